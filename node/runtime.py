@@ -26,6 +26,7 @@ from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import BucketsReassigned, DueAdded, Ticker
 from node.session.clock_skew import ClockSkews, ReportedClock
 from node.session.divergence import watch_replica
+from node.session.heartbeats import Heartbeat, Heartbeats
 from node.session.key_check import KeyCheck
 from node.session.lease_client import SessionClient
 from node.session.quorum_probe import QuorumProbe
@@ -69,7 +70,7 @@ PRUNE_EVERY_S = 600.0
 UPLOAD_GRACE_S = 0.5
 """Time allowed for pending run log uploads at shutdown. The remaining logs are uploaded after the next start."""
 STALLED_S = 2.0
-"""Time without a tick loop step after which the node is not ready: 20 times the normal interval."""
+"""Time without a tick loop step after which the node is not ready: four times the longest interval."""
 LEADERSHIP_TRANSFER_S = 1.0
 """Time allowed for leadership transfer at shutdown. It normally takes one round trip and two commits."""
 
@@ -112,12 +113,14 @@ class Runtime:
         self._key_check = KeyCheck(config.keys, reader)
         self.loop_lag = LoopLag(clock.monotonic)
         self.probe = QuorumProbe(log, clock, every_s=config.quorum_probe_every_s)
+        self.heartbeats = Heartbeats(config=config, log=log, clock=clock)
         session_client = SessionClient(
             config=config,
             log=log,
             reader=reader,
             clock=ReportedClock(clock, skews),
             skews=skews,
+            heartbeats=self.heartbeats,
             version=version,
             tzdata=tzdata,
             running=lambda: len(self.worker.attempts),
@@ -140,7 +143,13 @@ class Runtime:
             tracer=tracer,
         )
         self.gateway = Gateway(
-            config=config, log=log, reader=reader, logs=logs, clock=clock, has_lease=self.worker.may_start
+            config=config,
+            log=log,
+            reader=reader,
+            logs=logs,
+            clock=clock,
+            heartbeats=self.heartbeats,
+            has_lease=self.worker.may_start,
         )
         plans = PlanCache()
         self._ticks = TickLoop(
@@ -196,6 +205,7 @@ class Runtime:
     async def _run(self) -> None:
         self._log.subscribe(self._config.node, self._on_events)
         self._log.subscribe(EVERY_NODE, self._on_events)
+        self.heartbeats.subscribe(self._on_heartbeat)
         self._log.on_status(self._on_status)
         await self.worker.leases.find_survivors()
         await self.reaper.reap()
@@ -326,12 +336,21 @@ class Runtime:
 
     def _on_renewed(self, event: SessionRenewed) -> None:
         with self._reader.read_view() as view:
-            session, clock_ms, version = view.session(event.node), view.clock_ms(), view.cluster_version()
-        if self.probe.is_current:  # Otherwise this is an old renewal, replayed while catching up.
-            if event.reading is not None:
-                self._skews.observe(event.node, event.reading)
-            elif version < 5:
-                self._skews.observe_renewal(event.node, event.wall_ms, clock_ms)
+            clock_ms, has_heartbeats = view.clock_ms(), view.renewals().has_heartbeats
+        # Without a recent probe, this is an old renewal, replayed while catching up.
+        if self.probe.is_current and not has_heartbeats:
+            self._skews.observe_renewal(event.node, event.wall_ms, clock_ms)
+        self._observe_session(event.node)
+
+    def _on_heartbeat(self, heartbeat: Heartbeat) -> None:
+        if not self._leader.on_heartbeat(heartbeat.nodes) and heartbeat.sender in heartbeat.nodes:
+            self._observe_session(heartbeat.sender)
+        if heartbeat.reading is not None and self.probe.is_current:  # Otherwise it may be old.
+            self._skews.observe(heartbeat.sender, heartbeat.reading)
+
+    def _observe_session(self, node: str) -> None:
+        with self._reader.read_view() as view:
+            session = view.session(node)
         if session is not None:
             self._leader.on_renewed(session)
             self._check_tzdata(session)

@@ -50,6 +50,7 @@ from statemachine.model import cluster_version
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import APPLYING_VERSION, Undecodable, command_version, decode_command, encode_reply
+from statemachine.queries.read_view import ReadView
 from statemachine.recovery.quarantine import release_quarantine
 from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
 from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_tables
@@ -220,6 +221,13 @@ class Machine:
         """Return the highest incarnation of any proposer, or 0."""
         state = self.wrap(transaction)
         return newest_incarnation(state, state.tables)
+
+    def check_leases(self, leases: Sequence[tuple[str, int, int]], *, to_renew: bool) -> list[bool]:
+        """Check sessions, given as (node, incarnation, renewal), against the committed state (`Renewals.check`)."""
+        with self.begin() as transaction:
+            view = ReadView(transaction, transaction.tables)
+            check = view.renewals().check
+            return [check(view.session(lease[0]), *lease[1:], to_renew=to_renew) for lease in leases]
 
     def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
         """Apply the entry at `index`, which must be the next one. `proposal` is None for an entry without commands."""

@@ -26,7 +26,18 @@ from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
 from node.service.core.base import Identity
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
-from raftlog.base.interface import EVERY_NODE, EventListener, Lane, LogStatus, Proposal, Proposer, Role, StatusListener
+from raftlog.base.interface import (
+    EVERY_NODE,
+    NOTES,
+    EventListener,
+    Lane,
+    Lease,
+    LogStatus,
+    Proposal,
+    Proposer,
+    Role,
+    StatusListener,
+)
 from raftlog.storage.disk import LmdbDisk
 from statemachine.machine import Machine
 from statemachine.queries.read_view import ReadView
@@ -267,6 +278,17 @@ class MemoryNode(Proposer):
         if not await self._wait_for_leader(timeout_s):
             raise NoQuorum
         return self._cluster.index
+
+    async def poll_leases(
+        self, leases: Sequence[Lease], *, silent_s: float | None = None, note: bytes = b"", timeout_s: float = 2.0
+    ) -> Sequence[bool]:
+        """The leader hears every heartbeat here, so it is never wrong about `silent_s`."""
+        cluster = self._cluster
+        await asyncio.sleep(cluster.latency_s)
+        for node in cluster.nodes.values() if note else ():
+            node.publish(NOTES, cluster.index, [note])
+        accepted = cluster.machine.check_leases(leases, to_renew=silent_s is None)
+        return accepted if cluster.has_quorum else [False] * len(leases)
 
     async def _wait_for_leader(self, timeout_s: float) -> bool:
         deadline_s = self._cluster.now_s + timeout_s

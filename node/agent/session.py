@@ -15,7 +15,7 @@ from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Proposer
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.protocol.codec import decode_command, decode_reply
-from statemachine.protocol.commands import ERROR_CODES, AnyReply, Detach, Finish
+from statemachine.protocol.commands import ERROR_CODES, Detach, Finish
 
 HEALTHY_RENEWALS = 6
 BACKOFF_S_MAX = 8.0
@@ -101,7 +101,7 @@ class WorkerSessionClient(BaseSessionClient):
             logger.warning("failed to open a session; retrying: %s", error)
         self.error = error
 
-    async def _request_renewal(self, action: lease.Renew) -> AnyReply:
+    async def _request_renewal(self, action: lease.Renew) -> str:
         if action.renewal >= HEALTHY_RENEWALS:
             self._short_sessions = 0
         message = Renew(
@@ -114,4 +114,4 @@ class WorkerSessionClient(BaseSessionClient):
             down=self._down_now(),
         )
         results = await self.link.request([message], is_urgent=True, timeout_s=self.config.propose_timeout_s)
-        return decode_reply(_reply_of(results))
+        return decode_reply(_reply_of(results)).code

@@ -30,6 +30,7 @@ from node.gateway.connection import Connection
 from node.gateway.log_receiver import LogReceiver
 from node.gateway.requests import Requests
 from node.runlogs.store import RunLogs
+from node.session.heartbeats import Heartbeats
 from node.worker.assignment import MemberCallbacks
 from node.worker.target_secrets import TargetSecrets
 from raftlog.base.errors import LogError
@@ -62,6 +63,7 @@ class Gateway:
         reader: StateReader,
         logs: RunLogs,
         clock: Clock,
+        heartbeats: Heartbeats,
         has_lease: Callable[[], bool],
     ) -> None:
         self._config = config
@@ -70,7 +72,9 @@ class Gateway:
         self._logs = logs
         self._clock = clock
         self._secrets = TargetSecrets(reader, SecretCipher(config.keys))
-        self._requests = Requests(config=config, log=log, reader=reader, clock=clock, has_lease=has_lease)
+        self._requests = Requests(
+            config=config, log=log, reader=reader, clock=clock, heartbeats=heartbeats, has_lease=has_lease
+        )
         self._callbacks = MemberCallbacks(config, lambda: log.status.members)
         self._connections: dict[str, Connection] = {}
         self._members = Members(addresses=())

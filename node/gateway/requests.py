@@ -4,22 +4,29 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Literal, NamedTuple, Protocol
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.tasks import Tasks
+from node.session.heartbeats import Heartbeats
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Log
+from raftlog.base.interface import Lane, Lease, Log
+from statemachine.model.clock import is_clock_skewed
 from statemachine.model.fair_share import within_share
 from statemachine.model.limits import WORKER_RENEWALS_MAX
+from statemachine.model.records import DISCONNECTED
+from statemachine.model.targets import target_types_at
+from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import decode_reply, encode_command, encode_reply
 from statemachine.protocol.commands import PlainReply, RenewWorkers, RenewWorkersReply, WorkerRenewal, WorkerRequest
+from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
 RENEW_BATCH_S = 0.1
-"""Time for which renewals are collected into one command."""
+"""Time for which renewals are collected into one heartbeat or command."""
 COMMAND_BATCH_S = 0.05
 """Time for which other commands are collected, because each log entry costs a commit on every member."""
 PENDING_EVERY_S = 0.4
@@ -28,6 +35,7 @@ PENDING_EVERY_S = 0.4
 Kind = Literal["report", "session"]
 IN_FLIGHT_MAX: dict[Kind, int] = {"report": 8_192, "session": 128}
 """Commands of all workers, shared between tokens. A further one fails, and its worker sends it again."""
+_RENEWED = encode_reply(PlainReply())
 
 
 class Requester(Protocol):
@@ -50,26 +58,42 @@ class _Command(NamedTuple):
     data: bytes
 
 
-class _Renewal(NamedTuple):
+@dataclass(eq=False, slots=True)
+class _Renewal:
     requester: Requester
     request_id: int
     renewal: WorkerRenewal
+    is_answered: bool = False
+
+    def respond(self, reply: bytes | None) -> None:
+        """Send the first response, from the heartbeat or from the log."""
+        if not self.is_answered:
+            self.is_answered = True
+            self.requester.respond(self.request_id, reply)
 
 
 class Requests:
     """The proposer for workers. The state machine authorizes each request (statemachine/cluster/worker_sessions.py).
 
     Only renewals use the urgent lane, so that workers cannot delay the members' own. `has_lease` returns whether those
-    are being committed.
+    are being acknowledged.
     """
 
     def __init__(
-        self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock, has_lease: Callable[[], bool]
+        self,
+        *,
+        config: NodeConfig,
+        log: Log,
+        reader: StateReader,
+        clock: Clock,
+        heartbeats: Heartbeats,
+        has_lease: Callable[[], bool],
     ) -> None:
         self._config = config
         self._log = log
         self._reader = reader
         self._clock = clock
+        self._heartbeats = heartbeats
         self._has_lease = has_lease
         self._renewals: list[_Renewal] = []
         self._commands: dict[str, list[_Command]] = {}
@@ -106,6 +130,56 @@ class Requests:
             self._tasks.spawn(self._renew(waiting[start : start + WORKER_RENEWALS_MAX]))
 
     async def _renew(self, batch: Sequence[_Renewal]) -> None:
+        """Send a heartbeat for the workers, and log the renewals that change the state or that it does not renew."""
+        with self._reader.read_view() as view:
+            applied_index, sessions = view.applied_index(), self._own_sessions(batch, view)
+            unchanged = self._unchanged(sessions, view)
+        if self._heartbeats.is_stalled(applied_index):
+            return  # Without a response, the workers move to another member.
+        self._tasks.spawn(self._log_renewals([item for item in batch if item not in unchanged]))
+        leases = [Lease(item.renewal.node, item.renewal.incarnation, item.renewal.renewal) for item in sessions]
+        renewed = await self._heartbeats.send(leases, applied_index) if leases else ()
+        for (item, session), is_renewed in zip(sessions.items(), renewed, strict=True):
+            if is_renewed and item.renewal.draining == session.draining:  # A drain must take effect first.
+                item.respond(_RENEWED)
+        await self._log_renewals([item for item in batch if item in unchanged and not item.is_answered])
+
+    def _own_sessions(self, batch: Sequence[_Renewal], view: ReadView) -> dict[_Renewal, WorkerSession]:
+        """Return the sessions that their workers are authorized to renew by heartbeat. The voters do not check that."""
+        if not view.renewals().has_heartbeats:
+            return {}
+        now_ms, version = self._clock.wall_ms(), view.cluster_version()
+        tokens = map(view.token, {item.renewal.token_id for item in batch})
+        valid = {token.token_id for token in tokens if token is not None and token.admits_workers(now_ms)}
+        return {
+            item: session
+            for item in batch
+            if isinstance(session := view.session(item.renewal.node), WorkerSession)
+            and (session.token_id, session.incarnation) == (item.renewal.token_id, item.renewal.incarnation)
+            and session.token_id in valid
+            and session.live
+            and session.version_max >= version
+        }
+
+    def _unchanged(self, sessions: Mapping[_Renewal, WorkerSession], view: ReadView) -> set[_Renewal]:
+        """Return the renewals that would change nothing if they were logged."""
+        now_ms, renewals = self._clock.wall_ms(), view.renewals()
+        kinds = len(target_types_at(view.cluster_version()))
+        return {
+            item
+            for item, session in sessions.items()
+            if renewals.accepts_heartbeats(session)
+            and (session.draining, session.running, session.down)
+            == (item.renewal.draining, item.renewal.running, item.renewal.down)
+            and (session.http, session.kinds_known) == (self._config.http, kinds)
+            and (session.off_at_ms is not None) == is_clock_skewed(item.renewal.wall_ms, now_ms)
+            and not (session.teams and any(view.claims_of(session.node, DISCONNECTED)))
+            and not renewals.has_node_runs(session.node)
+        }
+
+    async def _log_renewals(self, batch: Sequence[_Renewal]) -> None:
+        if not batch:
+            return
         renewals = tuple(item.renewal for item in batch)
         command = encode_command(RenewWorkers(now_ms=self._clock.wall_ms(), http=self._config.http, renewals=renewals))
         [result] = await self._commit([command], Lane.URGENT, "", batch)
@@ -113,7 +187,7 @@ class Requests:
         codes = reply.codes if isinstance(reply, RenewWorkersReply) else ()
         replies = {code: encode_reply(PlainReply(code=code)) for code in set(codes)}
         for index, item in enumerate(batch):
-            item.requester.respond(item.request_id, replies[codes[index]] if codes else None)
+            item.respond(replies[codes[index]] if codes else None)
 
     async def _commit(
         self, commands: Sequence[bytes], lane: Lane, flow: str, batch: Sequence[_Renewal | _Command]

@@ -2,8 +2,9 @@
 
 Every command is a compare-and-set, so two nodes that both believe they are the leader do no harm.
 
-A session expires when this node has not seen its renewal number increase for a TTL. That is only meaningful while this
-node is watching, so a new or stalled leader first grants every session a full TTL.
+A session expires when this node has seen neither a heartbeat nor a logged renewal for a TTL. That is only meaningful
+while this node is watching, so a new or stalled leader first grants every session a full TTL. Other members may have
+acknowledged a heartbeat that this node missed, so a majority must confirm the expiry (`Action.silent_s`).
 
 A member without a Raft connection has probably crashed. Its session expires after the shorter member lease, counted
 from when this node first saw its last renewal, even as a follower. The missing connection is only a hint: the member
@@ -73,6 +74,8 @@ class Action:
     command: LeaderCommand
     is_urgent: bool = True
     """False if it concerns a worker. When thousands fail at once, the renewals of the others must go first."""
+    silent_s: float | None = None
+    """For an expiry, the lease that has run out. A majority must confirm that before the command is proposed."""
 
 
 @dataclass(slots=True)
@@ -141,6 +144,13 @@ class Coordinator:
         """Record a session's latest renewal, in any role. Read the session before the clock."""
         _observe_renewals(self._first_seen, now_s, (session,))
 
+    def hear(self, now_s: float, node: str) -> bool:
+        """Record a heartbeat, in any role. Return False if no session of the node has been observed yet."""
+        for by_node in (self._last_renewals, self._first_seen):
+            if (seen := by_node.get(node)) is not None:
+                seen.seen_s = now_s
+        return node in self._first_seen
+
     def on_result(self, action: Action) -> None:
         """Record that an action completed or failed, so that it may be proposed again."""
         self._proposed.pop(action.key, None)
@@ -174,16 +184,17 @@ class Coordinator:
         actions: list[Action] = []
         gone: list[WorkerSession] = []
         budget = REVOKED_CLAIMS_MAX - ACTION_CLAIMS * len(self._proposed)
+        ttl_s = self._settings.session_ttl_s
         for worker in self._sweep.next_slice(view):
             _observe_renewals(self._first_seen, now_s, [worker])
             found = []
             if worker.live:
                 _observe_renewals(self._last_renewals, now_s, [worker])
                 silent_s = self.silent_s(now_s, worker.node)
-                if silent_s >= self._settings.session_ttl_s:
-                    found = [_expire(now_ms, worker.node, worker.incarnation, worker.renewal)]
+                if silent_s >= ttl_s and worker.suspect:
+                    found = [_expire(now_ms, worker.node, worker.incarnation, worker.renewal, ttl_s)]
                 # Later than a member: a worker may be moving to another member, and it has no buckets to give up.
-                elif silent_s >= self._settings.session_ttl_s / 2 and not worker.suspect:
+                elif silent_s >= ttl_s / 2 and not worker.suspect:
                     found = [_suspect(now_ms, worker)]
             elif worker.teams:
                 if now_s >= self._lease_check_s.get(worker.node, now_s):
@@ -228,7 +239,7 @@ class Coordinator:
 
     def _expire_dead(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
         return [
-            _expire(now_ms, session.node, session.incarnation, session.renewal)
+            _expire(now_ms, session.node, session.incarnation, session.renewal, self._ttl_s(session.node))
             for session in live
             if self.silent_s(now_s, session.node) >= self._ttl_s(session.node)
         ]
@@ -261,7 +272,8 @@ class Coordinator:
         node, seen_s = session.node, self._first_seen[session.node].seen_s
         runs = [run for run_id, _ in view.claims_of(node, DISCONNECTED) if (run := view.run(run_id))]
         leases = {run.run_id: run.attempt_lease for run in runs if run.attempt_lease and not run.is_remote}
-        ends_s = {run_id: seen_s + lease.length_ms / 1000 for run_id, lease in leases.items()}
+        lengths_s = {run_id: lease.length_ms / 1000 for run_id, lease in leases.items()}
+        ends_s = {run_id: seen_s + length_s for run_id, length_s in lengths_s.items()}
         self._lease_check_s[node] = min([now_s + LEASE_CHECK_EVERY_S, *ends_s.values()])
         expired = [run_id for run_id, end_s in ends_s.items() if end_s <= now_s]
         # A remote attempt need not be killed first, so each check looks for a node to take it over.
@@ -271,7 +283,8 @@ class Coordinator:
         command = ExpireLeases(
             now_ms=now_ms, node=node, incarnation=session.incarnation, renewal=session.renewal, run_ids=run_ids
         )
-        return [Action(key=("expire_leases", node, session.incarnation), command=command)]
+        silent_s = max((lengths_s[run_id] for run_id in run_ids if run_id in lengths_s), default=None)
+        return [Action(key=("expire_leases", node, session.incarnation), command=command, silent_s=silent_s)]
 
     def _assign(self, now_s: float, now_ms: int, live: Sequence[Session], view: ReadView) -> list[Action]:
         eligible = [session.node for session in live if session.takes_buckets and not session.draining]
@@ -351,6 +364,6 @@ def _suspect(now_ms: int, session: Session) -> Action:
     return Action(key=("suspect", session.node, session.incarnation), command=command)
 
 
-def _expire(now_ms: int, node: str, incarnation: int, renewal: int) -> Action:
+def _expire(now_ms: int, node: str, incarnation: int, renewal: int, silent_s: float | None = None) -> Action:
     command = ExpireSession(now_ms=now_ms, node=node, incarnation=incarnation, renewal=renewal)
-    return Action(key=("expire", node, incarnation), command=command)
+    return Action(key=("expire", node, incarnation), command=command, silent_s=silent_s)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import filterfalse
 
 from node.base.clock import Clock
@@ -13,7 +13,7 @@ from node.base.tasks import Tasks, Wakeup
 from node.leader.coordinator import Action, Coordinator, LeaderCommand
 from node.leader.repair import Repairer
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Log, LogStatus, Role
+from raftlog.base.interface import Lane, Lease, Log, LogStatus, Role
 from statemachine.cluster.upgrades import newest_versions
 from statemachine.model import cluster_version
 from statemachine.model.records import Session
@@ -23,6 +23,7 @@ from statemachine.protocol.commands import (
     AssignBuckets,
     Command,
     ExpireLeases,
+    ExpireSession,
     ForgetWorkers,
     RaiseVersion,
     Repair,
@@ -53,6 +54,7 @@ class LeaderLoop:
         self._clock = clock
         self._coordinator = Coordinator(config.cluster)
         self._repairer = Repairer()
+        self._repaired_index = 0
         self._term: int | None = None
         self._version_check_s = float("-inf")
         self._raise_by_s: float | None = None
@@ -66,6 +68,11 @@ class LeaderLoop:
     def on_renewed(self, session: Session) -> None:
         """Note the time of a renewal, so that failure detection does not start over if this node is elected."""
         self._coordinator.observe(self._clock.boottime(), session)
+
+    def on_heartbeat(self, nodes: Iterable[str]) -> bool:
+        """Note the time of a heartbeat. Return False if `on_renewed` has not been given one of these sessions."""
+        now_s = self._clock.boottime()
+        return False not in [self._coordinator.hear(now_s, node) for node in nodes]
 
     def on_buckets_moved(self) -> None:
         """Recheck the bucket distribution at the next regular step."""
@@ -88,15 +95,18 @@ class LeaderLoop:
             # After opening the view, so that no renewal in it counts from before it was sent.
             now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
             actions = self._coordinator.step(now_s, now_ms, view, status.disconnected)
+            has_heartbeats = bool(actions) and view.renewals().has_heartbeats
             if view.scheduling().pause is not None:
                 self._repairer.step_down()  # ticks are overdue on purpose, and need time to recover after the resume
-            repair = self._repairer.step(now_s, now_ms, view)
+            # An idle cluster applies an entry every few seconds, and scans no more often than that.
+            is_new, self._repaired_index = view.applied_index() != self._repaired_index, view.applied_index()
+            repair = self._repairer.step(now_s, now_ms, view) if is_new else None
             if now_s >= self._version_check_s:
                 self._version_check_s = now_s + VERSION_CHECK_EVERY_S
                 self._check_version(now_s, now_ms, view, status.members)
                 self._retire_removed(now_ms, view, status.members)
         for action in actions:
-            self._tasks.spawn(self._propose(action))
+            self._tasks.spawn(self._confirm(action) if has_heartbeats else self._propose(action))
         if repair is not None:
             self._tasks.spawn(self._repair(repair))
 
@@ -136,6 +146,16 @@ class LeaderLoop:
                 fields = {"run_id": subject} if item.table in RUN_ID_AT else {}
                 logger.warning("repaired %s in %s: %s", subject, item.table, code, extra=fields)
         self._repairer.on_result()
+
+    async def _confirm(self, action: Action) -> None:
+        """Propose an action, but an expiry only if a majority confirms that the lease has run out."""
+        command = action.command
+        if action.silent_s is not None and isinstance(command, ExpireSession | ExpireLeases):
+            lease = Lease(command.node, command.incarnation, command.renewal)
+            if not all(await self._log.poll_leases([lease], silent_s=action.silent_s)):
+                self._coordinator.on_result(action)
+                return
+        await self._propose(action)
 
     async def _propose(self, action: Action) -> None:
         purpose, lane = _describe(action.command), Lane.URGENT if action.is_urgent else Lane.WORK

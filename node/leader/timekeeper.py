@@ -16,7 +16,7 @@ from node.base.clock import Clock, rfc3339
 from node.base.config import NodeConfig
 from node.base.proposals import commit
 from node.base.tasks import Wakeup
-from node.session.clock_skew import NEAR_MS, TRUSTED_MS, ClockSkews
+from node.session.clock_skew import CLOCK_EVERY_MS, NEAR_MS, TRUSTED_MS, ClockSkews
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
@@ -27,8 +27,6 @@ from statemachine.protocol.commands import SetClock
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
-CLOCK_EVERY_MS = 8_000
-"""Age of the stored clock at which the leader advances it. With an election, that stays below CLOCK_SKEW_MAX_MS."""
 STEP_EVERY_S = 1.0
 WAITING_STEP_EVERY_S = 0.1
 """Interval between steps while the leader does not know the time."""

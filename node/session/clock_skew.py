@@ -36,6 +36,8 @@ RENEWALS_BEFORE_ALARM = 9
 """Renewals to see before logging skew. After an outage the first ones are old, so a correct clock looks ahead."""
 SAMPLES_EXPIRE_S = 60.0
 """Time without a renewal after which a node's clock is ignored."""
+CLOCK_EVERY_MS = 8_000
+"""Age of the stored clock at which the leader advances it. With an election, that stays below CLOCK_SKEW_MAX_MS."""
 READING_FRESH_S = 3.0
 """Age up to which a reading counts in the leader's decisions. The clock may have been corrected since."""
 

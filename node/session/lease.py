@@ -104,6 +104,7 @@ class SessionKeeper:
         self._renew_every_s = settings.member_renew_every_s if is_member else settings.renew_every_s
         self._fence_s = settings.member_fence_s if is_member else settings.fence_s
         self._run_s = settings.lease_kill_s(settings.member_lease_s) if is_member else settings.kill_s
+        self._opened_s = float("-inf")
         self._killed_for_s = float("-inf")
         """The `acknowledged_s` for which KillUnleased was last returned."""
         self.incarnation: int | None = None
@@ -128,13 +129,18 @@ class SessionKeeper:
         """Return whether the attempts that have no lease of their own may keep running at `now_s`."""
         return now_s < self.acknowledged_s + self._run_s
 
+    @property
+    def _lapse_s(self) -> float:
+        """The time at which the session is given up. A slow Open can outlast the lease, which one renewal restores."""
+        return max(self.acknowledged_s + self._settings.kill_s, self._opened_s + self._fence_s)
+
     def next_step_s(self, now_s: float) -> float:
         """Return the time at which `step` is next needed. Directly after a step, it is later than `now_s`."""
         if self.incarnation is None and self.shutting_down:
             return float("inf")  # No further session is opened.
         if self.incarnation is None:
             return self._open_not_before_s if self._opening_sent_s is None else now_s + OPEN_RETRY_S
-        kill_at_s = self.acknowledged_s + (self._run_s if self.may_run(now_s) else self._settings.kill_s)
+        kill_at_s = min(self.acknowledged_s + self._run_s, self._lapse_s) if self.may_run(now_s) else self._lapse_s
         if len(self._sent_s) >= RENEWALS_IN_FLIGHT_MAX:
             return kill_at_s
         return min(self._last_sent_s + self._renew_every_s, kill_at_s)
@@ -148,7 +154,7 @@ class SessionKeeper:
         before = (self.shutting_down, self._draining)
         for event in events:
             actions.extend(self._handle(now_s, event))
-        if self.incarnation is not None and now_s >= self.acknowledged_s + self._settings.kill_s:
+        if self.incarnation is not None and now_s >= self._lapse_s:
             actions.extend(self._lapse(now_s, "no renewal was acknowledged in time"))
         if self.incarnation is not None and not self.may_run(now_s) and self._killed_for_s != self.acknowledged_s:
             self._killed_for_s = self.acknowledged_s
@@ -178,7 +184,7 @@ class SessionKeeper:
             return
         if event.code == "ok":
             self.incarnation = event.incarnation
-            self.renewal = 0
+            self.renewal, self._opened_s = 0, now_s
             self._sent_s.clear()
             self.acknowledged_s = self._opening_sent_s if event.sent_s is None else event.sent_s
             # A new session is not draining until a renewal says so.

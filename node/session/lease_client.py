@@ -1,4 +1,4 @@
-"""Propose the commands that open, renew and end this node's session."""
+"""Open, renew and end this node's session."""
 
 from __future__ import annotations
 
@@ -15,14 +15,23 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.proposals import commit
 from node.base.tasks import Tasks
-from node.session.clock_skew import ClockSkews
+from node.session.clock_skew import CLOCK_EVERY_MS, ClockSkews
+from node.session.heartbeats import Heartbeats
 from node.session.lease import Open, Opened, Renew, Renewed, SessionEvent
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Log, Proposer
+from raftlog.base.interface import Lane, Lease, Log, Proposer
+from statemachine.cluster.integrity import REPORTS_PER_CHECKPOINT
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
+from statemachine.model.records import DISCONNECTED, Session
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.commands import AnyReply, Command, ExpireSession, OpenSession, RenewSession, SessionReply
+from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
+
+LOG_EVERY_S = 55.0
+"""Longest interval between a member's logged renewals. They compare the replicas, and sample the queue every minute."""
+_REPORTED = ("draining", "down", "keys", "running", "commands_failed")
+"""The fields of a renewal that are stored in the session."""
 
 logger = logging.getLogger(__name__)
 
@@ -56,7 +65,8 @@ class BaseSessionClient(ABC):
     async def _open(self, action: Open, notify: Notify) -> None: ...
 
     @abstractmethod
-    async def _request_renewal(self, action: Renew) -> AnyReply: ...
+    async def _request_renewal(self, action: Renew) -> str | None:
+        """Return the code of the reply, or None if the renewal was not acknowledged. Raises LogError."""
 
     def call(self, action: Open | Renew, notify: Notify) -> None:
         """Start the action in the background and pass its result to the callback."""
@@ -65,13 +75,13 @@ class BaseSessionClient(ABC):
 
     async def _renew(self, action: Renew, notify: Notify) -> None:
         try:
-            reply = await self._request_renewal(action)
+            code = await self._request_renewal(action)
         except LogError as error:
             logger.warning("failed to renew the session (renewal %d): %s", action.renewal, error)
             notify(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=None))
         else:
-            notify(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=reply.code))
-            if action.draining:
+            notify(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=code))
+            if action.draining and code is not None:
                 self._draining.set()
 
     async def wait_draining(self, *, timeout_s: float) -> None:
@@ -133,8 +143,12 @@ class SessionClient(BaseSessionClient):
     reader: StateReader
     skews: ClockSkews
     """Is given the cluster clock before the session is reported open, and so before any attempt starts."""
+    heartbeats: Heartbeats
     tzdata: str
     _tokens_logged = False
+    _logging: tuple[RenewSession, asyncio.Task[str | None]] | None = None
+    """The last renewal that was proposed, and its result."""
+    _logged_s = float("-inf")
 
     async def _open(self, action: Open, notify: Notify) -> None:
         try:
@@ -170,27 +184,86 @@ class SessionClient(BaseSessionClient):
             keys=self.config.keys.report(),
         )
 
-    async def _request_renewal(self, action: Renew) -> AnyReply:
+    async def _request_renewal(self, action: Renew) -> str | None:
+        """Send a heartbeat, and log the renewal too if it changes the state or the heartbeat fails."""
         with self.reader.read_view() as view:
-            applied_index, has_readings = view.applied_index(), view.cluster_version() >= 5
-            commands_failed, digest = view.counters().commands_failed, view.digest_report()
+            command, has_heartbeats = self._renewal(action, view), view.renewals().has_heartbeats
+            is_change = has_heartbeats and self._changes_state(command, view)
+            session = view.session(self.config.node)
             if not self._tokens_logged and view.requires_tokens():
                 self._tokens_logged = True
                 logger.info("the cluster requires tokens; this is permanent and applies to every node")
-        command = RenewSession(
+        if not has_heartbeats:
+            return await self._log_renewal(command)
+        if self.heartbeats.is_stalled(command.applied_index):
+            return None
+        logged = self._start_logging(command) if is_change else None
+        lease = Lease(command.node, command.incarnation, command.renewal)
+        [is_renewed] = await self.heartbeats.send([lease], command.applied_index, self.skews.reading())
+        if not is_renewed:
+            logged = logged or self._start_logging(command)
+            return None if logged is None else await logged
+        if logged is not None and session is not None and session.draining != command.draining:
+            await logged  # A drain is acknowledged only once it has taken effect.
+        return "ok"
+
+    def _changes_state(self, command: RenewSession, view: ReadView) -> bool:
+        session, renewals = view.session(command.node), view.renewals()
+        return (
+            session is None
+            or not renewals.check(session, command.incarnation, command.renewal, to_renew=True)
+            or any(getattr(session, name) != getattr(command, name) for name in _REPORTED)
+            or self._is_report_due(command, session, view)
+            or renewals.has_maintenance(command.now_ms)
+            or any(view.claims_of(command.node, DISCONNECTED))
+        )
+
+    def _is_report_due(self, command: RenewSession, session: Session, view: ReadView) -> bool:
+        """Return whether to log a renewal for the digest that it reports."""
+        if self.clock.monotonic() >= self._logged_s + LOG_EVERY_S:
+            return True
+        # The members take turns to log a renewal just before the leader of an idle cluster would log the time.
+        live = [one for one in view.sessions() if one.live]
+        clock_due_ms = (view.clock_ms() or 0) + CLOCK_EVERY_MS - 1000 * self.config.cluster.member_renew_every_s
+        if command.now_ms >= clock_due_ms and session == min(live, key=lambda one: one.applied_index):
+            return True
+        # A replica is compared as soon as it starts: it begins a checkpoint, which the others then report.
+        if session.renewal < REPORTS_PER_CHECKPOINT:
+            return True
+        has_newcomer = any(one.renewal <= 2 * REPORTS_PER_CHECKPOINT for one in live)
+        check = view.replica_checks().get(command.node) if has_newcomer else None
+        return check is not None and check.report.index != view.digest_report().index
+
+    def _start_logging(self, command: RenewSession) -> asyncio.Task[str | None] | None:
+        """Propose a renewal unless one like it is in flight, so that a slow log cannot hold up the heartbeats."""
+        if self._logging is not None:
+            last, task = self._logging
+            if not task.done() and (last.incarnation, last.draining) == (command.incarnation, command.draining):
+                return None
+        self._logging = command, self._tasks.spawn(self._log_renewal(command))
+        return self._logging[1]
+
+    async def _log_renewal(self, command: RenewSession) -> str | None:
+        self._logged_s = self.clock.monotonic()
+        try:
+            reply = await self._propose(command)
+        except LogError as error:
+            logger.warning("failed to log renewal %d of the session: %s", command.renewal, error)
+            return None
+        self._observe_cluster_clock()
+        return reply.code
+
+    def _renewal(self, action: Renew, view: ReadView) -> RenewSession:
+        return RenewSession(
             now_ms=self.clock.wall_ms(),
             node=self.config.node,
             incarnation=action.incarnation,
             renewal=action.renewal,
             draining=action.draining,
-            applied_index=applied_index,
+            applied_index=view.applied_index(),
             running=self.running(),
-            commands_failed=commands_failed,
-            digest=digest,
+            commands_failed=view.counters().commands_failed,
+            digest=view.digest_report(),
             down=self._down_now(),
             keys=self.config.keys.report(),
-            reading=self.skews.reading() if has_readings else None,
         )
-        reply = await self._propose(command)
-        self._observe_cluster_clock()
-        return reply

@@ -19,7 +19,7 @@ from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
 from statemachine.model.records import DISCONNECTED, Session
-from statemachine.model.timekeeping import ClockReading
+from statemachine.model.workers import WorkerSession
 from statemachine.protocol.commands import (
     REAP_SLICE_MAX,
     CreateToken,
@@ -37,6 +37,7 @@ from statemachine.runs.losses import revoke_claim
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import session_prefix
 from statemachine.store.sessions import NodeState
+from statemachine.store.tables import read_applied_index
 
 
 def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
@@ -73,6 +74,16 @@ def renewal_error(node_state: NodeState, incarnation: int, renewal: int) -> str 
     return "renewed" if renewal < session.renewal else None
 
 
+def is_repeat(ctx: ApplyContext, node_state: NodeState, renewal: int) -> bool:
+    """Return whether a renewal must not let heartbeats resume, because it does not defeat a pending expiry."""
+    return ctx.version >= 5 and renewal == node_state.session.renewal
+
+
+def entry_index(ctx: ApplyContext) -> int:
+    """Return `Session.applied_index` for a node that reports none (see `Renewals.accepts_heartbeats`)."""
+    return read_applied_index(ctx.transaction, ctx.tables) + 1 if ctx.version >= 5 else 0
+
+
 def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
     """Renew a live session of a node that has a replica."""
     if command.digest is not None:  # First, because a diverged replica may have the wrong sessions.
@@ -93,18 +104,18 @@ def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
         running=command.running,
         down=command.down,
         keys=command.keys,
-        suspect=False,
+        suspect=node_state.session.suspect and is_repeat(ctx, node_state, command.renewal),
         off_at_ms=ctx.off_at_ms(command.now_ms),
     )
     node_state.wall_ms = command.now_ms
     ctx.invalidate_clock()
     adopt(ctx, command.node, DISCONNECTED)
-    _run_maintenance(ctx)
-    _announce(ctx, command, command.renewal, command.reading)
+    run_maintenance(ctx)
+    _announce(ctx, command, command.renewal)
     return SessionReply()
 
 
-def _run_maintenance(ctx: ApplyContext) -> None:
+def run_maintenance(ctx: ApplyContext) -> None:
     """Do the background work of the state. In recovery, defer it, so that a bug cannot fail the renewal."""
     if ctx.deferred is None:
         roll_up(ctx, ROLLUP_MAX)
@@ -116,7 +127,7 @@ def _run_maintenance(ctx: ApplyContext) -> None:
 
 
 def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:
-    """Stop dispatching to a session until its next renewal."""
+    """Stop dispatching to a session until its next logged renewal. It accepts no heartbeats meanwhile."""
     node_state = ctx.node(command.node)
     if node_state is None or command.incarnation != node_state.session.incarnation or not node_state.session.live:
         return PlainReply(code="unknown_session")
@@ -152,6 +163,11 @@ def retire_member(ctx: ApplyContext, command: RetireMember) -> Reply:
 
 def end_session(ctx: ApplyContext, node_state: NodeState) -> None:
     session = node_state.session
+    if ctx.version >= 5 and (session.suspect or session.draining):
+        # The node was alive until moments ago, but its last logged renewal may be days old.
+        node_state.wall_ms = ctx.now_ms
+        if isinstance(session, WorkerSession):
+            session = msgspec.structs.replace(session, renewed_ms=ctx.now_ms)
     node_state.session = msgspec.structs.replace(session, live=False)
     ctx.invalidate_clock()
     if node_state.held_due or node_state.held_ahead:
@@ -177,11 +193,9 @@ def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
     return False
 
 
-def _announce(
-    ctx: ApplyContext, command: OpenSession | RenewSession, renewal: int, reading: ClockReading | None = None
-) -> None:
+def _announce(ctx: ApplyContext, command: OpenSession | RenewSession, renewal: int) -> None:
     renewed = SessionRenewed(
-        node=command.node, incarnation=command.incarnation, renewal=renewal, wall_ms=command.now_ms, reading=reading
+        node=command.node, incarnation=command.incarnation, renewal=renewal, wall_ms=command.now_ms
     )
     ctx.emit(EVERY_NODE, renewed)
 
@@ -196,6 +210,7 @@ def session_of(ctx: ApplyContext, command: OpenSession) -> Session:
         ahead=command.ahead,
         wall_ms=command.now_ms,
         opened_ms=command.now_ms,
+        applied_index=entry_index(ctx),
         off_at_ms=ctx.off_at_ms(command.now_ms),
         version=command.version,
         version_min=command.version_min,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from statemachine.cluster.sessions import run_maintenance
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, TIME_MS_MAX
 from statemachine.model.timekeeping import Timekeeping, gaps_before, with_gap
 from statemachine.protocol.commands import AcceptClock, PlainReply, SetClock
@@ -23,6 +24,7 @@ def set_clock(ctx: ApplyContext, command: SetClock) -> PlainReply:
     for node_state in ctx.nodes.values():
         if node_state.session.node in command.synced:
             node_state.session = replace(node_state.session, off_at_ms=None)
+    run_maintenance(ctx)  # An idle cluster logs few renewals.
     return PlainReply()
 
 

@@ -15,7 +15,14 @@ from msgspec.structs import asdict, replace
 
 from statemachine.access.tokens import find_token, is_worker_token
 from statemachine.cluster.leases import adopt
-from statemachine.cluster.sessions import end_session, latest_incarnation, renewal_error, session_of
+from statemachine.cluster.sessions import (
+    end_session,
+    entry_index,
+    is_repeat,
+    latest_incarnation,
+    renewal_error,
+    session_of,
+)
 from statemachine.model.fair_share import within_share
 from statemachine.model.limits import (
     RETRY_AFTER_MAX_S,
@@ -190,7 +197,7 @@ def _renew(ctx: ApplyContext, item: c.WorkerRenewal, http: str) -> str:
         return error
     if worker.session.version_max < ctx.version:
         return "upgrade_required"
-    worker.wall_ms = item.wall_ms
+    worker.wall_ms, repeats = item.wall_ms, is_repeat(ctx, worker, item.renewal)
     worker.session = replace(
         worker.session,
         renewal=item.renewal,
@@ -198,7 +205,8 @@ def _renew(ctx: ApplyContext, item: c.WorkerRenewal, http: str) -> str:
         draining=item.draining,
         running=item.running,
         down=item.down,
-        suspect=False,
+        suspect=worker.session.suspect and repeats,
+        applied_index=worker.session.applied_index if repeats else entry_index(ctx),
         off_at_ms=_off_at_ms(ctx, item.wall_ms),
         http=http,
         renewed_ms=ctx.now_ms,

@@ -458,7 +458,7 @@ class Session(Record, frozen=True, kw_only=True):
     held_due: int = 0
     held_ahead: int = 0
     renewal: int = 0
-    """Sequence number of the last applied renewal."""
+    """Sequence number of the last logged renewal. Heartbeats do not change it."""
     wall_ms: int
     """The node's wall clock at its last renewal or later command."""
     opened_ms: int
@@ -467,7 +467,7 @@ class Session(Record, frozen=True, kw_only=True):
     draining: bool = False
     """True if the node gets no new claims and no buckets."""
     applied_index: int = 0
-    """The node's applied index at the last renewal."""
+    """The node's applied index at the last logged renewal, or else the index of that entry."""
     commands_failed: int = 0
     """The node's own `Counters.commands_failed` at `applied_index`."""
     running: int = 0

@@ -32,7 +32,7 @@ class WorkerSession(Session, frozen=True, kw_only=True):
     """The worker token that opened the session. No other token may act for this node id."""
     pool_id: str
     renewed_ms: int
-    """The cluster time of the last renewal."""
+    """The cluster time of the last logged renewal, or of the session's end."""
     kinds_known: int
     """The number of target types at the cluster version of the last renewal. Only these are indexed."""
     teams: dict[str, ClaimCounts] = msgspec.field(default_factory=dict)

@@ -63,7 +63,7 @@ from statemachine.model.records import (
     TeamName,
     Token,
 )
-from statemachine.model.timekeeping import ClockJump, ClockReading, StepMs
+from statemachine.model.timekeeping import ClockJump, StepMs
 from statemachine.protocol.events import (
     BucketsMoved,
     ClockSet,
@@ -581,7 +581,6 @@ class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
     down: Down = ()
     digest: DigestReport | None = None
     keys: KeyReport | None = None
-    reading: Annotated[ClockReading | None, since(5)] = None
 
 
 class SuspectSession(Command, frozen=True, kw_only=True, tag="suspect_session"):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 
 from statemachine.model.records import AttemptLease, Run, RunKind, RunState
-from statemachine.model.timekeeping import ClockReading
 
 EVENT_REASON_LENGTH_MAX = 200
 """Longer reasons are truncated in `RunChange`. The run keeps the full text."""
@@ -77,7 +76,6 @@ class SessionRenewed(msgspec.Struct, frozen=True, kw_only=True, array_like=True,
     incarnation: int
     renewal: int
     wall_ms: int
-    reading: ClockReading | None = None
 
 
 class ClockSet(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="clock_set"):

@@ -91,6 +91,7 @@ from statemachine.protocol.codec import (
 )
 from statemachine.protocol.commands import JobReply, RepairTable
 from statemachine.queries.job_index import JobIndex
+from statemachine.queries.renewals import Renewals
 from statemachine.queries.run_index import RunIndex, run_ids_before
 from statemachine.recovery.snapshot import digest_of
 from statemachine.repair.defects import RepairScan, find_stuck
@@ -530,6 +531,9 @@ class ReadView:
 
     def worker_totals(self) -> WorkerTotals:
         return WorkerTotals(*map(sum, zip(*(pool.totals for pool in self.worker_pools()), strict=True)))
+
+    def renewals(self) -> Renewals:
+        return Renewals(self._transaction, self._tables)
 
     def ended_sessions(self) -> list[tuple[str, int]]:
         """Return (node, incarnation) for ended sessions that still have claims to revoke."""

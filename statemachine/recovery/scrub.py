@@ -15,6 +15,8 @@ STEP_BYTES = 256 * 1024
 ROW_OVERHEAD_BYTES = 64
 """Added to each row's size, which limits a step to about 3,000 small rows: a few milliseconds."""
 STEP_EVERY_MS = 800
+STEPS_MERGED_MAX = 10
+"""Steps that one entry makes up for, because an idle cluster logs one only every few seconds."""
 PAUSE_MS = 10_000
 """Time between the end of a scrub and the start of the next."""
 START_PAGES_MAX = 4096
@@ -26,7 +28,8 @@ def scrub_if_due(transaction: Transaction) -> None:
     ledger, now_ms = transaction.ledger, read_clock_ms(transaction, transaction.tables)
     if now_ms is None or abs(now_ms - ledger.scrub_step_ms) < (STEP_EVERY_MS if ledger.scrub_table else PAUSE_MS):
         return
-    ledger.scrub_step_ms, bytes_left = now_ms, STEP_BYTES
+    steps = min(abs(now_ms - ledger.scrub_step_ms) // STEP_EVERY_MS, STEPS_MERGED_MAX) if ledger.scrub_table else 1
+    ledger.scrub_step_ms, bytes_left = now_ms, steps * STEP_BYTES
     first = TABLE_NAMES.index(ledger.scrub_table) if ledger.scrub_table in TABLE_NAMES else 0
     for name in TABLE_NAMES[first:]:
         table = getattr(transaction.tables, name)

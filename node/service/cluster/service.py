@@ -55,6 +55,7 @@ class Cluster(BaseService):
         deps: Dependencies,
         *,
         skews: ClockSkews,
+        applied_indexes: Mapping[str, int],
         archive: Archive,
         set_draining: Callable[[bool, float | None], None],
         drain_worker: Callable[[str, bool, float | None], bool],
@@ -65,6 +66,7 @@ class Cluster(BaseService):
         self._node = deps.identity.node
         self._log = deps.log
         self._skews = skews
+        self._applied_indexes = applied_indexes
         self._archive = archive
         self._set_draining = set_draining
         self._drain_worker = drain_worker
@@ -363,7 +365,7 @@ class Cluster(BaseService):
                 kind_slots=session.kind_slots,
                 tags=session.tags,
                 keys=None if session.keys is None else NodeKeysResponse(**asdict(session.keys)),
-                applied_index=session.applied_index or None,
+                applied_index=max(session.applied_index, self._applied_indexes.get(node, 0)) or None,
                 draining=_is_draining(session),
                 disk_low=node in status.low_disks,
                 slow_commit_s=status.slow_disks.get(node),

@@ -16,6 +16,7 @@ from chaos.sim.environment.network import NO_PROCESS
 from chaos.sim.faults import FaultInjector
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.plan import Plan
+from node.leader.loop import LeaderLoop
 from node.session.lease import SessionKeeper
 
 FAULT_AT_S = 10.0
@@ -95,3 +96,23 @@ def test_member_that_appears_dead_stops_before_its_claims_move(
     history = play(disconnect)
     assert session_ends_s(history)[0] - FAULT_AT_S < 3.6
     assert {violation.guarantee for violation in find_violations(history)} == (set() if kills else {"lease-safety"})
+
+
+def cut_from_leader(cluster: SimulatedCluster, leader: SimulatedNode) -> None:
+    """Disconnect a follower from the leader only. The third member still acknowledges its heartbeats."""
+    pair = {leader.name, max(cluster.nodes.keys() - {leader.name})}
+    network = cluster.world.network
+    network.cut_links(cluster.faults.links(lambda one, other: {one, other} == pair), 6.9)
+    network.reset_nth((sorted(network.connections).index((min(pair), max(pair))) + 0.5) / 3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("confirms", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_heartbeats_that_the_leader_misses_delay_the_expiry(
+    play: Play, monkeypatch: pytest.MonkeyPatch, confirms: bool
+) -> None:
+    if not confirms:
+        monkeypatch.setattr(LeaderLoop, "_confirm", LeaderLoop._propose)
+    history = play(cut_from_leader)
+    assert session_ends_s(history)[0] - FAULT_AT_S < 6
+    assert {violation.guarantee for violation in find_violations(history)} == (set() if confirms else {"lease-safety"})

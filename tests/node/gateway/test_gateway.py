@@ -6,16 +6,19 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from node.base import worker_protocol as wire
 from node.base.isolation import error_counts
 from node.gateway.connection import URGENT_BURST
 from node.interface.errors import LogLost
 from node.service.tokens import TokenRequest
+from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands
 from statemachine.protocol.codec import decode_reply, encode_command
 from tests.support.node.remote_workers import Member, QueueChannel, eventually, open_member
+from tests.support.statemachine.driver import open_session
 
 
 @pytest.fixture
@@ -138,3 +141,37 @@ async def test_renewals_are_rate_limited_and_batched(member: Member) -> None:
     assert URGENT_BURST <= codes.count("unknown_session") < 100 and set(codes) == {"unknown_session", None}
     [batch] = [command for command in member.live.log.commands[before:] if b"renew_workers" in command]
     assert b"xxx" not in batch
+
+
+async def open_idle_worker(member: Member) -> tuple[QueueChannel, dict[str, int]]:
+    """Open the session of w1, and return its channel and the fields of a renewal that changes nothing."""
+    channel = member.connect()
+    await greet(channel, "w1")
+    now_ms = member.live.clock.wall_ms()
+    command = replace(open_session("w1", 1, now_ms=now_ms, slots=1, ahead=0), version_max=VERSION_MAX)
+    assert await ask(channel, wire.Propose(request_id=1, command=encode_command(command))) == ["ok"]
+    return channel, {"wall_ms": now_ms}
+
+
+def logged_renewal(member: Member) -> int:
+    with member.live.read_view() as view:
+        session = view.session("w1")
+    assert session is not None
+    return session.renewal
+
+
+@pytest.mark.parametrize("change", [{"draining": True}, {"running": 1}, {"down": ("http",)}, {"wall_ms": 0}])
+async def test_a_renewal_is_logged_only_if_it_changes_the_session(member: Member, change: dict[str, object]) -> None:
+    channel, idle = await open_idle_worker(member)
+    assert await ask(channel, renew(2, **idle)) == ["ok"]
+    assert logged_renewal(member) == 0
+    assert await ask(channel, renew(3, renewal=2, **idle | change)) == ["ok"]
+    await eventually(lambda: logged_renewal(member) == 2)
+
+
+async def test_a_heartbeat_needs_the_current_session_and_its_token(member: Member) -> None:
+    intruder = member.connect(await other_token(member))
+    await greet(intruder, "w1")
+    channel, idle = await open_idle_worker(member)
+    assert await ask(channel, renew(2, incarnation=2, **idle)) == ["unknown_session"]
+    assert await ask(intruder, renew(1, **idle)) == ["unknown_session"]

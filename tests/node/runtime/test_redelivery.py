@@ -102,7 +102,10 @@ class FirstStart:
     ) -> None:
         self.run_id: str | None = None
         blocked: set[str] = set()
-        original = MemoryNode.propose
+        original, poll = MemoryNode.propose, MemoryNode.poll_leases
+
+        async def poll_leases(node: MemoryNode, leases: list[Any], **options: Any) -> Any:
+            return [False] * len(leases) if node.name in blocked else await poll(node, leases, **options)
 
         async def propose(node: MemoryNode, data: bytes, **options: Any) -> bytes:
             command = decode_command(data)
@@ -121,6 +124,7 @@ class FirstStart:
             return reply
 
         monkeypatch.setattr(MemoryNode, "propose", propose)
+        monkeypatch.setattr(MemoryNode, "poll_leases", poll_leases)
 
 
 def test_an_indefinite_start_is_repeated_and_runs_once(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -31,6 +31,12 @@ class OwnedState(State):
     def run(self, run_id: str) -> None:
         return None
 
+    def deadlines_until(self, horizon_ms: int) -> list[object]:
+        return []
+
+    def active_backfills(self) -> list[object]:
+        return []
+
     def scheduling(self) -> Scheduling:
         return Scheduling()
 

@@ -238,7 +238,7 @@ async def test_cluster_status_reports_skew_and_applied_index(live: LiveNode) -> 
     def renewed() -> int | None:
         with live.read_view() as view:
             session = view.session("n1")
-        return session.applied_index if session is not None and session.applied_index > 0 else None
+        return session.applied_index if session is not None and session.renewal > 0 else None
 
     assert await live.wait_until(renewed) > 0
     (node,) = (await live.service.cluster.status()).nodes

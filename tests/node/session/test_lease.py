@@ -103,7 +103,18 @@ def test_first_lease_counts_from_the_send_of_the_open() -> None:
     (action,) = keeper.step(0.0)
     assert isinstance(action, Open)
     keeper.step(30.0, [Opened(opening=action.opening, incarnation=4, code="ok")])
-    assert keeper.incarnation is None, "the session opened and lapsed in the same step"
+    assert not keeper.may_start(30.0) and not keeper.may_run(30.0)
+    keeper.step(30.0 + CLUSTER.fence_s)
+    assert keeper.incarnation is None
+
+
+def test_a_renewal_restores_the_lease_of_a_slow_open() -> None:
+    keeper = SessionKeeper(CLUSTER)
+    (action,) = keeper.step(0.0)
+    assert isinstance(action, Open)
+    keeper.step(7.0, [Opened(opening=action.opening, incarnation=4, code="ok")])
+    keeper.step(7.1, [Renewed(incarnation=4, renewal=1, code="ok")])
+    assert keeper.may_start(7.1)
 
 
 def test_rejected_renewal_or_ended_session_kills_immediately() -> None:

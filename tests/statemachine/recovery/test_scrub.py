@@ -101,3 +101,13 @@ def test_a_scrub_finds_damage_that_checksums_cannot(
     state.driver.machine = Machine(state.driver.environment)
     with pytest.raises(CorruptState, match="rotation"):
         state.finish_scrub()
+
+
+def test_an_entry_makes_up_for_the_steps_since_the_last_one(state: Scrubbed) -> None:
+    state.finish_scrub()
+    steps, state.renewals = state.renewals, state.renewals + scrub.PAUSE_MS // 1000
+    finished_ms = state.ledger.scrubbed_ms
+    for _ in range(steps // 2):
+        state.renewals += 3
+        state.renew()
+    assert state.ledger.scrubbed_ms != finished_ms

@@ -89,14 +89,14 @@ MUTANTS: dict[str, Mutant] = {
     # Stateless workers
     "worker-expired-early": Mutant(
         "node.leader.coordinator:Coordinator._check_workers",
-        "silent_s >= self._settings.session_ttl_s:",
-        "silent_s >= self._settings.session_ttl_s / 2:",
+        "self._settings.session_ttl_s",
+        "self._settings.session_ttl_s / 2",
         WORKER_LEASES,
     ),
     "worker-never-expired": Mutant(
         "node.leader.coordinator:Coordinator._check_workers",
-        "silent_s >= self._settings.session_ttl_s:",
-        "False:",
+        "silent_s >= ttl_s and",
+        "False and",
         WORKERS,
     ),
     "revoked-token-gets-claims": Mutant(

@@ -7,7 +7,18 @@ from collections.abc import Sequence
 from typing import Any
 
 from raftlog.base.errors import DiskFull, LogError, NoQuorum
-from raftlog.base.interface import Damage, EventListener, Lane, LogStatus, Proposal, Proposer, Role, StatusListener
+from raftlog.base.interface import (
+    NOTES,
+    Damage,
+    EventListener,
+    Lane,
+    Lease,
+    LogStatus,
+    Proposal,
+    Proposer,
+    Role,
+    StatusListener,
+)
 from statemachine.machine import Machine
 from tests.support.statemachine.driver import set_version
 
@@ -111,6 +122,17 @@ class DirectLog(Proposer):
         if self.cut is not None:
             raise NoQuorum
         return self.index
+
+    async def poll_leases(
+        self, leases: Sequence[Lease], *, silent_s: float | None = None, note: bytes = b"", timeout_s: float = 2.0
+    ) -> Sequence[bool]:
+        """The only node hears every heartbeat, so it is never wrong about `silent_s`."""
+        await asyncio.sleep(0)
+        if self.cut is not None:
+            return [False] * len(leases)
+        for listener in self._listeners.get(NOTES, []) if note else ():
+            listener(self.index, [note])
+        return self.machine.check_leases(leases, to_renew=silent_s is None)
 
     async def transfer_leadership(self, to: str | None = None, *, timeout_s: float = 2.0) -> bool:
         await asyncio.sleep(0)

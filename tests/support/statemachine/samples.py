@@ -5,7 +5,7 @@ from __future__ import annotations
 from statemachine.dead.causes import dead_run_of
 from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Secret, Team, Token
 from statemachine.model.targets import HttpTarget
-from statemachine.model.timekeeping import ClockJump, ClockReading
+from statemachine.model.timekeeping import ClockJump
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import (
     encode_command,
@@ -64,7 +64,6 @@ COMMANDS: list[c.Command] = [
         renewal=2,
         draining=True,
         digest=DigestReport(index=0, digest=b""),
-        reading=ClockReading(wall_ms=1, time_ms=None, epoch=0, leads=False),
     ),
     c.SetClock(now_ms=1, jump=ClockJump(offset_ms=60_000, since_ms=1, accept_ms=2), synced=("n1",)),
     c.AcceptClock(now_ms=1),

@@ -76,7 +76,7 @@ class Model:
         self.history = ModelHistory()
         self.outbox: dict[int, tuple[int, int]] = {}
         self.clock_ms = 0
-        self.proposer_ms = 0
+        self.index = self.proposer_ms = 0
         self.events: list[tuple[str, Any]] = []
         self.calendars: dict[str, Calendar] = {}
         self.backfills: dict[str, Backfill] = {}
@@ -86,6 +86,7 @@ class Model:
         self.events, self.proposer_ms = [], 0
         self.history.begin_apply()
         self.proposer = node
+        self.index += 1
         self.redefined.clear()
         replies = []
         for command in commands:
@@ -115,6 +116,8 @@ class Model:
         self.clock_ms = self.proposer_ms = max(self.clock_ms, command.now_ms)
         for node in self.sessions.keys() & command.synced:
             self.sessions[node] = replace(self.sessions[node], off_at_ms=None)
+        self.roll_up()
+        self.scan_late_runs()
         return c.PlainReply()
 
     @property
@@ -981,6 +984,7 @@ class Model:
             ahead=command.ahead,
             wall_ms=command.now_ms,
             opened_ms=command.now_ms,
+            applied_index=self.index,
             off_at_ms=self.off_at_ms(command.now_ms),
             version=command.version,
             tzdata=command.tzdata,
@@ -1006,7 +1010,8 @@ class Model:
         has_peers = any(other.live for node, other in self.sessions.items() if node != command.node)
         alone = 0 if has_peers else session.alone + command.renewal - session.renewal
         fields = {"alone": alone, "renewal": command.renewal, "wall_ms": command.now_ms, "draining": command.draining}
-        fields["suspect"] = False
+        fields["suspect"] = session.suspect and command.renewal == session.renewal
+        fields["applied_index"] = command.applied_index
         fields["off_at_ms"] = self.off_at_ms(command.now_ms)
         self.sessions[command.node] = replace(session, down=command.down, **fields)
         self.roll_up()
@@ -1058,7 +1063,8 @@ class Model:
         return c.PlainReply()
 
     def end(self, session: Session) -> None:
-        self.sessions[session.node] = replace(session, live=False)
+        wall_ms = self.now_ms if session.suspect or session.draining else session.wall_ms
+        self.sessions[session.node] = replace(session, live=False, wall_ms=wall_ms)
         if self.claims(session.node, session.incarnation):
             self.ended.add((session.node, session.incarnation))
         self.events.append(("*", ev.SessionEnded(node=session.node, incarnation=session.incarnation)))

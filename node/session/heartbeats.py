@@ -1,0 +1,76 @@
+"""Renew the sessions of this member and its workers in memory, and receive the heartbeats of all members."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from node.base.clock import Clock
+from node.base.config import NodeConfig
+from raftlog.base.interface import NOTES, Lease, Log
+from statemachine.model.timekeeping import ClockReading
+
+STALLED_TTLS = 2
+"""Session TTLs for which a replica may apply nothing while others are ahead. A commit on a slow disk takes seconds."""
+
+logger = logging.getLogger(__name__)
+
+
+class Heartbeat(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """The note that every node receives with a renewal. New fields are appended with a default."""
+
+    sender: str
+    applied_index: int
+    nodes: tuple[str, ...]
+    """The sender itself, or some of its workers."""
+    reading: ClockReading | None = None
+    """The sender's clocks, if it renews its own session."""
+
+
+_decode = msgspec.msgpack.Decoder(Heartbeat).decode
+
+
+class Heartbeats:
+    """This member's heartbeats, and what it has learned from those of the others."""
+
+    def __init__(self, *, config: NodeConfig, log: Log, clock: Clock) -> None:
+        self._config = config
+        self._log = log
+        self._clock = clock
+        self.applied_indexes: dict[str, int] = {}
+        """Each member's applied index in its last heartbeat."""
+        self._behind: tuple[int, float] | None = None
+        """This replica's applied index while another is ahead, and the time since which it has not moved."""
+        self._was_stalled = False
+
+    def subscribe(self, listener: Callable[[Heartbeat], None]) -> None:
+        def on_notes(_: int, notes: Sequence[bytes]) -> None:
+            for heartbeat in map(_decode, notes):
+                self.applied_indexes[heartbeat.sender] = heartbeat.applied_index
+                listener(heartbeat)
+
+        self._log.subscribe(NOTES, on_notes)
+
+    def is_stalled(self, applied_index: int) -> bool:
+        """Return whether this replica has stopped applying. It then sees no claims, and so must renew no session."""
+        now_s, limit_s = self._clock.monotonic(), STALLED_TTLS * self._config.cluster.session_ttl_s
+        if applied_index >= max(self.applied_indexes.values(), default=0):
+            self._behind = None
+        elif self._behind is None or self._behind[0] != applied_index:
+            self._behind = applied_index, now_s
+        is_stalled = self._behind is not None and now_s - self._behind[1] >= limit_s
+        if is_stalled and not self._was_stalled:
+            logger.error("giving up the session: this node has applied nothing for %g s; check its disk", limit_s)
+        self._was_stalled = is_stalled
+        return is_stalled
+
+    async def send(
+        self, leases: Sequence[Lease], applied_index: int, reading: ClockReading | None = None
+    ) -> Sequence[bool]:
+        """Return for each session whether a majority renewed it."""
+        nodes = tuple(lease.holder for lease in leases)
+        heartbeat = Heartbeat(sender=self._config.node, applied_index=applied_index, nodes=nodes, reading=reading)
+        note, timeout_s = msgspec.msgpack.encode(heartbeat), self._config.cluster.suspect_after_s
+        return await self._log.poll_leases(leases, note=note, timeout_s=timeout_s)

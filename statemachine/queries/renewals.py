@@ -1,0 +1,74 @@
+"""The state's part in in-memory session renewals: which sessions accept them, and when one must be logged instead.
+
+See "Heartbeats" in node/DESIGN.md.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from statemachine.model.limits import LATE_ROWS_MAX
+from statemachine.model.records import Session
+from statemachine.store.checksums import Transaction
+from statemachine.store.keys import LANE_END, PINNED_START, node_digest, split_waiting_key
+from statemachine.store.rollup_queue import backlog_of
+from statemachine.store.tables import Tables
+from statemachine.store.version_history import read_history
+
+HEARTBEATS_VERSION = 5
+"""The first cluster version at which sessions are renewed in memory."""
+STUCK_AFTER_MS = 60_000
+"""Wait after which a queued run needs only the maintenance of an idle cluster."""
+
+
+class Renewals:
+    """Queries about session renewals, valid as long as their read view."""
+
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
+
+    @cached_property
+    def _heartbeats_index(self) -> int | None:
+        history = read_history(self._transaction, self._tables)
+        return next((index for version, index in history if version >= HEARTBEATS_VERSION), None)
+
+    @property
+    def has_heartbeats(self) -> bool:
+        return self._heartbeats_index is not None
+
+    def accepts_heartbeats(self, session: Session) -> bool:
+        """Return whether a heartbeat may renew the session.
+
+        One from before the upgrade must first log a renewal. That defeats any expiry that a leader decided without a
+        poll, and that is still on its way to the log.
+        """
+        is_upgraded = self._heartbeats_index is not None and session.applied_index >= self._heartbeats_index
+        return is_upgraded and session.live and not session.suspect
+
+    def check(self, session: Session | None, incarnation: int, renewal: int, *, to_renew: bool) -> bool:
+        """Return whether this version of the session accepts heartbeats if `to_renew`, or else will never again."""
+        if session is None or session.incarnation != incarnation:
+            return False
+        if to_renew:
+            return self.accepts_heartbeats(session)
+        return session.renewal == renewal and (session.suspect or not session.live)
+
+    def has_maintenance(self, now_ms: int) -> bool:
+        """Return whether there is work for a member's logged renewal: results to roll up, or a queue to dispatch."""
+        transaction, tables = self._transaction, self._tables
+        if backlog_of(transaction, tables) or transaction.count(tables.fan_outs):
+            return True
+        return transaction.count(tables.waiting) > LATE_ROWS_MAX or any(
+            now_ms - split_waiting_key(key)[2] < STUCK_AFTER_MS for key, _ in transaction.cursor(db=tables.waiting)
+        )
+
+    def has_node_runs(self, node: str) -> bool:
+        """Return whether node runs wait for this worker. Only a command that reads its session dispatches them."""
+        cursor, start = self._transaction.cursor(db=self._tables.waiting), PINNED_START
+        while start < LANE_END and cursor.set_range(start):
+            lane = cursor.key()[:1]
+            if self._transaction.has_prefix(lane + node_digest(node), db=self._tables.waiting):
+                return True
+            start = bytes((lane[0] + 1,))
+        return False

@@ -1,0 +1,74 @@
+"""Heartbeats of members, in the in-memory cluster on virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.fuzz.cluster import MemoryNode
+from node.session.heartbeats import STALLED_TTLS
+from statemachine.model.records import Session
+from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import SuspectSession
+from statemachine.queries.read_view import ReadView
+from tests.support.node.memory_cluster import MemoryCluster
+
+ENTRIES_PER_MINUTE_MAX = 10
+"""An entry makes each member write about 90 KB, so this is 1.3 GB a day."""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
+    with closing(MemoryCluster(tmp_path)) as started:
+        started.run(6)
+        yield started
+
+
+def session(cluster: MemoryCluster, node: str = "n2") -> Session:
+    found = cluster.read(lambda view: view.session(node))
+    assert found is not None
+    return found
+
+
+def test_an_idle_cluster_logs_few_entries_and_still_compares_its_replicas(cluster: MemoryCluster) -> None:
+    index = cluster.index
+    cluster.run(120)
+    assert cluster.index - index <= 2 * ENTRIES_PER_MINUTE_MAX
+    assert [(one.incarnation, one.live) for one in cluster.read(ReadView.sessions)] == [(1, True)] * 3
+    assert all(check.matches and check.report.index > index for check in cluster.read(ReadView.replica_checks).values())
+
+
+def test_a_suspect_member_recovers_through_a_log_that_takes_seconds(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    original = MemoryNode.propose
+
+    async def propose(node: MemoryNode, data: bytes, **options: Any) -> bytes:
+        await asyncio.sleep(4)
+        return await original(node, data, **options)
+
+    monkeypatch.setattr(MemoryNode, "propose", propose)
+    suspect = SuspectSession(now_ms=cluster.now_ms, node="n2", incarnation=1, renewal=session(cluster).renewal)
+    cluster.apply(cluster.nodes["n1"], encode_command(suspect))
+    cluster.run(5)
+    for _ in range(15):
+        assert not session(cluster).suspect
+        cluster.run(1)
+    assert (session(cluster).incarnation, session(cluster).live) == (1, True)
+
+
+def test_a_member_whose_replica_stands_still_loses_its_session(cluster: MemoryCluster) -> None:
+    node = cluster.nodes["n2"].node
+    assert node is not None
+    heartbeats = node.runtime.heartbeats
+    is_stalled, frozen = heartbeats.is_stalled, cluster.index - 1
+    heartbeats.is_stalled = lambda applied_index: is_stalled(frozen)  # type: ignore[method-assign]
+    cluster.run(STALLED_TTLS * 6 - 1)
+    assert not session(cluster).suspect
+    cluster.run(4.5)
+    assert session(cluster).suspect
