@@ -140,6 +140,8 @@ def newest_feature(value: Struct) -> Feature:
     newest = Feature(version_of(kind)) if kind in _CLASS_MARKS else _NOTHING_NEW
     for field in versioned_fields(kind):
         if field.is_new and (content := getattr(value, field.name)) != field.default:
+            if not field.version and isinstance(content, str) and content not in field.values:
+                continue  # Every Finish has such a field, and the general case would triple the time to encode it.
             for feature in (Feature(field.version), *_features_in(content, field.values)):
                 if feature.version > newest.version:
                     newest = Feature(feature.version, f"{field.name}.{feature.path}".rstrip("."))
