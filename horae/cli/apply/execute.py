@@ -216,6 +216,11 @@ async def validate_new_job(client: Client, desired: DesiredJob, planned: Counter
 
     In a dry run, `planned` counts the new jobs of each team. Raises Invalid or Refused.
     """
+    if desired.renamed_from:  # The job may have completed under its former name.
+        former = replace(desired, request=desired.request | {"name": desired.renamed_from}, renamed_from=None)
+        if (remaining := await validate_new_job(client, former, None)) is None:
+            return None
+        desired = replace(desired, request=remaining.request | {"name": desired.key[1]})
     try:
         found = await validate_job(client, desired, None)
     except Refused as rejected:

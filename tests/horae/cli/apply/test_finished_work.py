@@ -93,6 +93,7 @@ def test_a_job_that_deleted_itself_is_not_created_again(horae: Horae, server: Se
     apply(horae, manifest)
     run_ticks(server, 1, is_last="max_runs" not in fields)
     assert (apply(horae, manifest), apply(horae, manifest, "--diff"), server.backend.jobs()) == (*["completed"] * 2, [])
+    assert apply(horae, manifest | {"name": "renamed", "renamed_from": "beat"}) == "completed"
     later = rfc3339(NOW_MS + 3_600_000)
     more = {name: 3 if name == "max_runs" else later for name, value in fields.items() if value}
     assert apply(horae, manifest | more) == "created"
