@@ -70,7 +70,7 @@ def openapi() -> dict[str, Any]:
 
 
 def test_definition_fields_are_the_request_fields() -> None:
-    assert {*DEFINITION_FIELDS, "idempotency_key"} == set(JobRequest.__struct_fields__)
+    assert {*DEFINITION_FIELDS, "runs_used", "finished", "idempotency_key"} == set(JobRequest.__struct_fields__)
 
 
 def test_every_field_is_in_the_stored_job_and_the_response() -> None:
@@ -121,7 +121,7 @@ def test_every_field_has_a_labelled_form_input(openapi: dict[str, Any]) -> None:
     assert [item for own in (inputs, *targets.values()) for item in own if item["label"] == item["path"]] == []
 
 
-@pytest.mark.parametrize(("field", "least", "most"), with_ranges(JobRequest))
+@pytest.mark.parametrize(("field", "least", "most"), [row for row in with_ranges(JobRequest) if row[0] != "runs_used"])
 def test_job_ranges_are_enforced_by_the_api_and_the_state_machine(field: str, least: float, most: float) -> None:
     for value in (least, most):
         assert error_paths({field: value}) == []
@@ -129,6 +129,10 @@ def test_job_ranges_are_enforced_by_the_api_and_the_state_machine(field: str, le
     for value in (least - 1, most + 1):
         assert error_paths({field: value}) == [field]
         assert str(job_error(msgspec.structs.replace(admitted({}), **{field: value}))).startswith(f"job.{field} ")
+
+
+def test_runs_used_is_bounded_although_it_is_not_part_of_the_stored_job() -> None:
+    assert [error_paths({"runs_used": value}) for value in (-1, 10**9, 10**9 + 1)] == [["runs_used"], [], ["runs_used"]]
 
 
 @pytest.mark.parametrize(("days", "paths"), [(0, ["keep_days"]), (0.001, []), (400, []), (401, ["keep_days"])])

@@ -53,12 +53,13 @@ class CommandRunner:
                 + ("" if allow_daemons else "; to leave daemons running, set target.allow_daemons")
             )
 
+        tail = b""
+
         def write(data: bytes) -> None:
             nonlocal tail
             tail = (tail + data[-OUTPUT_BYTES_MAX:])[-OUTPUT_BYTES_MAX:]
             output.write(data)
 
-        tail = b""
         allow_daemons = bool(assignment.target.get("allow_daemons"))
         progress.may_be_running = True
         try:

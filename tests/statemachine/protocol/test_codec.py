@@ -39,7 +39,8 @@ def test_a_command_round_trips(command: c.Command) -> None:
 
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command.__struct_config__.tag)
 def test_command_from_a_newer_version_decodes_without_its_new_field(command: c.Command) -> None:
-    fields = msgspec.msgpack.decode(encode(command)[1:])
+    # A build that writes a new field also writes the defaults of the fields before it.
+    fields = msgspec.msgpack.decode(msgspec.msgpack.encode(command))
     assert decode_command(VERSION + msgspec.msgpack.encode([*fields, {"new": [1]}])) == command
 
 
