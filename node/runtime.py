@@ -18,6 +18,7 @@ from node.leader.loop import LeaderLoop
 from node.leader.notifier import Notifier
 from node.leader.reencryption import ReencryptionLoop
 from node.leader.retention import RetentionLoop
+from node.leader.tick_check import TickCheckLoop
 from node.leader.timekeeper import TimekeeperLoop
 from node.policy.plans import PlanCache
 from node.runlogs.store import RunLogs
@@ -166,6 +167,7 @@ class Runtime:
             config=config, log=log, reader=reader, clock=clock, skews=skews, probe=self.probe
         )
         self._retention = RetentionLoop(config=config, log=log, reader=reader, clock=clock)
+        self._tick_check = TickCheckLoop(config=config, log=log, reader=reader, clock=clock, tzdata=tzdata)
         self._reencryption = ReencryptionLoop(
             config=config, log=log, reader=reader, clock=clock, random_bytes=random_bytes
         )
@@ -221,6 +223,7 @@ class Runtime:
                     self._timekeeper.run(),
                     supervise("notification", self._notifier.run),
                     supervise("retention", self._retention.run),
+                    supervise("schedule", self._tick_check.run),
                     supervise("keys", self._reencryption.run),
                     supervise("keys", lambda: self._key_check.run(lambda: self.probe.is_current)),
                     supervise("gateway", self.gateway.run),

@@ -46,6 +46,7 @@ from statemachine.jobs.calendars import delete_calendar, put_calendar
 from statemachine.jobs.crud import create_jobs, delete_job, put_job
 from statemachine.jobs.fire import fire
 from statemachine.jobs.pause import pause_job, resume_job
+from statemachine.jobs.reschedule import reschedule
 from statemachine.model import cluster_version
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.protocol import commands as c
@@ -145,6 +146,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.ArchiveRuns: archive_runs,
     c.RestoreRun: restore_run,
     c.Repair: repair,
+    c.Reschedule: reschedule,
     c.CreateToken: create_token,
     c.RevokeToken: revoke_token,
     c.PutSecret: put_secret,

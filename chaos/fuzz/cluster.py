@@ -170,8 +170,10 @@ class MemoryNode(Proposer):
         self.started_s = 0.0
         self.restart_after_s: float | None = None
         """Set while the node drains."""
+        self.tzdata = "t"
+        """The version that the node reports from its next start."""
         self._cluster = cluster
-        self._clock = SimulatedClock(cluster.loop, cluster.epoch_ms, rate=1.0, offset_s=0.0, booted_s=1000.0)
+        self.clock = SimulatedClock(cluster.loop, cluster.epoch_ms, rate=1.0, offset_s=0.0, booted_s=1000.0)
         self._process = Process(name)
         self._dead: list[Process] = []
         self._listeners: dict[str, list[EventListener]] = {}
@@ -198,7 +200,7 @@ class MemoryNode(Proposer):
             executors=cluster.executors(self.name),
             logs=RunLogs(LogFolder(cluster.root / self.name, bytes_max=10**9), node=self.name),
             sender=Receiver(),
-            clock=self._clock,
+            clock=self.clock,
             random=random.Random(f"{self.name} {self.incarnation}"),
         )
         config = NodeConfig(
@@ -208,7 +210,7 @@ class MemoryNode(Proposer):
             tags={"host": self.name},
             keys=KeyStore(Keyring.of_secret(CLUSTER_SECRET)),
         )
-        identity = Identity(node=self.name, raft_addresses={}, tzdata="t")
+        identity = Identity(node=self.name, raft_addresses={}, tzdata=self.tzdata)
         self.node = compose(config, dependencies, identity, version="0")
         cluster.loop.create_task(self.node.runtime.run()).add_done_callback(self._exited)
 

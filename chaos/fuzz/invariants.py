@@ -11,7 +11,7 @@ from typing import Protocol
 from statemachine.dead.causes import dead_run_of
 from statemachine.dead.index import GroupKey
 from statemachine.history.rollup import with_rollup_entry
-from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS
+from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, WRONG_NEXT_TICK
 from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunKind, RunState, Session
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.model.workers import WorkerSession
@@ -319,7 +319,8 @@ def check_health_and_labels(driver: Driver) -> None:
         for key in driver.table("late_jobs"):
             cause = view.last_error(key.decode(), "late", JobStats())
             assert cause is not None
-            if cause.reason not in LOST_TICK_DETAILS and cause.run_id not in pending:
+            # The leader, and not a run, clears WRONG_NEXT_TICK.
+            if cause.reason not in (*LOST_TICK_DETAILS, WRONG_NEXT_TICK) and cause.run_id not in pending:
                 run = view.run(cause.run_id)
                 assert run is not None and run.state not in FINAL_STATES, "the end of this run must clear the mark"
     listed = {health_prefix(team, health) + key for team, health, key in rows if health not in ("new", "healthy")}

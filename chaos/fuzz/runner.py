@@ -122,6 +122,8 @@ def _check_state(cluster: MemoryCluster) -> Iterator[Finding]:
         ]
     if counters.healed or broken:
         yield Finding("repair", f"repaired {counters.healed}, would repair {broken}")
+    if counters.next_ticks_corrected:  # The time and the zone rules never change in a scenario.
+        yield Finding("repair", f"corrected {counters.next_ticks_corrected} next ticks")
     if counters.commands_failed:
         yield Finding("failed-command", "a command raised an exception and was rolled back")
 

@@ -58,6 +58,7 @@ from node.base.keyring import KeyFile, KeyringError
 from node.base.s3 import S3Store
 from node.composition import Node, NodeDependencies, compose
 from node.cron.schedule import pin_tzdata
+from node.cron.zones import load_all_zones
 from node.interface.errors import Rebuilding
 from node.runlogs.local import LogFolder
 from node.runlogs.remote import open_log_store
@@ -315,6 +316,7 @@ def _compose(
         tracer=tracer,
         backups=_backup_schedule(settings),
     )
+    load_all_zones()
     identity = Identity(
         node=settings.node_id,
         raft_addresses=settings.peers,

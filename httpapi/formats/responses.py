@@ -654,6 +654,7 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     workers: Annotated[WorkerTotalsResponse, doc("The workers. `GET /v1/cluster/workers` lists them.")]
     nodes: Annotated[list[NodeResponse], doc("The nodes that have a replica of the state.")]
     clock_jump: Annotated[ClockJumpResponse | None, doc("The clock jump that the cluster is not following, or null.")]
+    tzdata_after_restart: Annotated[str | None, doc("Version that was installed since the node started, or null.")]
 
 
 class NodeReportResponse(ResponseBody, frozen=True, kw_only=True):

@@ -19,7 +19,7 @@ Scope = Callable[[Scheduler, Arguments], Awaitable[None]]
 
 TEAM_FIELDS = frozenset((
     "cluster_id", "node", "leader", "term", "applied_index", "quorum", "stale_s", "requires_tokens", "cluster_version",
-    "tzdata", "pause", "alarms", "nodes", "workers", "clock_jump", "unreachable",
+    "tzdata", "tzdata_after_restart", "pause", "alarms", "nodes", "workers", "clock_jump", "unreachable",
 ))  # fmt: skip
 TEAM_NODE_FIELDS = frozenset((
     "node", "http", "raft", "role", "live", "reachable", "buckets", "running", "claims", "slots", "kind_slots", "tags",

@@ -27,6 +27,7 @@ from node.cron.zones import FIRST_S, LAST_S, Zone, pin_tzdata
 from statemachine.model.limits import SCHEDULES_MAX
 
 __all__ = [
+    "RULE_SHIFT_MAX_MS",
     "ClockChange",
     "InvalidSchedule",
     "Schedule",
@@ -41,6 +42,8 @@ __all__ = [
 SCHEDULE_CACHE_SIZE = 8192
 CLOCK_CHANGE_HORIZON_MS = 366 * 86_400_000
 """Look-ahead for clock changes in a preview: one leap year."""
+RULE_SHIFT_MAX_MS = 3 * 3_600_000
+"""The most by which new time zone rules are assumed to move a tick."""
 
 
 class ScheduleSpec(Struct, frozen=True, kw_only=True):
@@ -114,6 +117,17 @@ class Schedule:
             else:
                 until_ms = middle_ms
         return tick_ms
+
+    def counterpart(self, at_ms: int) -> int:
+        """Return the tick that corresponds to one computed under other time zone rules.
+
+        That is the nearest tick within RULE_SHIFT_MAX_MS, the earlier on a tie, or else `at_ms` itself.
+        """
+        if self._spec.tz == "UTC" or (later_ms := self.next(at_ms - 1)) == at_ms:
+            return at_ms
+        ticks = (self.last_between(at_ms - RULE_SHIFT_MAX_MS - 1, at_ms), later_ms)
+        near = [tick_ms for tick_ms in ticks if tick_ms is not None and tick_ms <= at_ms + RULE_SHIFT_MAX_MS]
+        return min(near, key=lambda tick_ms: abs(tick_ms - at_ms), default=at_ms)
 
     def describe(self) -> str:
         """Return a description such as "at 02:00 on weekdays, Europe/Berlin"."""

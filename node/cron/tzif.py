@@ -11,7 +11,7 @@ from calendar import isleap
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import date
-from functools import lru_cache
+from functools import cache, lru_cache
 from importlib.resources import files
 
 EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
@@ -86,8 +86,13 @@ def zone_names() -> frozenset[str]:
 
 def read_zone_file(name: str) -> ZoneFile:
     """Read a zone listed in `zone_names()`. Raises OSError, ValueError or struct.error if the package is damaged."""
-    content = files("tzdata").joinpath("zoneinfo", *name.split("/")).read_bytes()
-    return parse_zone_file(content)
+    return parse_zone_file(zone_bytes(name))
+
+
+@cache
+def zone_bytes(name: str) -> bytes:
+    """Return the content of a zone's file, as it was when this process first read it."""
+    return files("tzdata").joinpath("zoneinfo", *name.split("/")).read_bytes()
 
 
 def parse_zone_file(content: bytes) -> ZoneFile:

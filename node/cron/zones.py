@@ -6,16 +6,20 @@ their daylight saving time. Segments are cached per zone and year.
 
 from __future__ import annotations
 
+import re
 import zoneinfo
 from bisect import bisect_right
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone
 from functools import lru_cache
+from importlib.resources import files
+from io import BytesIO
 from typing import NamedTuple
 
 import tzdata  # type: ignore[import-untyped]  # only IANA_VERSION is used
 
-from node.cron.tzif import DAY_S, YearlyRule, ZoneFile, read_zone_file, zone_names
+from node.cron.tzif import DAY_S, YearlyRule, ZoneFile, read_zone_file, zone_bytes, zone_names
 
 FIRST_S = int(datetime(1, 1, 3, tzinfo=UTC).timestamp())
 LAST_S = int(datetime(9990, 1, 1, tzinfo=UTC).timestamp())
@@ -113,6 +117,26 @@ def pin_tzdata() -> str:
     zoneinfo.reset_tzpath([])
     zoneinfo.ZoneInfo.clear_cache()
     return tzdata_version()
+
+
+def load_all_zones() -> None:
+    """Read every zone file now, so that an update of the package cannot give this process a mix of rules."""
+    for name in zone_names():
+        zone_bytes(name)
+
+
+def updated_tzdata_version() -> str | None:
+    """Return the version that a restart would use, if the package was replaced since this process loaded it."""
+    with suppress(OSError):
+        if found := re.search(r"IANA_VERSION = \W(\w+)", files("tzdata").joinpath("__init__.py").read_text()):
+            return None if found[1] == tzdata_version() else found[1]
+    return None
+
+
+@lru_cache(maxsize=1024)
+def zone_info(name: str) -> zoneinfo.ZoneInfo:
+    """Return a zone in `zone_names()` as a `tzinfo`, with the same rules as `zone`."""
+    return zoneinfo.ZoneInfo.from_file(BytesIO(zone_bytes(name)), key=name)
 
 
 def tzdata_version() -> str:

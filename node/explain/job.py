@@ -8,10 +8,11 @@ from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, 
 from node.explain.failures import missing_requirements, unreachable_nodes
 from node.explain.interruptions import current_interruptions
 from node.explain.runs import explain_run, is_waiting
-from node.explain.ticks import not_started, overdue, why_no_next_tick
+from node.explain.ticks import not_started, overdue, why_no_next_tick, wrong_next_tick
 from node.explain.waits import ready_at_ms, wait_finding
 from node.interface.explanations import Explanation, Finding, Severity
 from node.policy.pending_reasons import obstacles_in
+from statemachine.model.health import WRONG_NEXT_TICK
 from statemachine.model.records import FINAL_STATES, Job, JobError, Run, RunKind, RunState
 from statemachine.queries.read_view import ReadView
 
@@ -60,7 +61,8 @@ def explain_job(evidence: Evidence, runs: Iterable[Run], error: JobError | None)
     blocking = {one.run_id for one in of_runs if one.code == "overlap"}
     shown = (one for one in of_runs if one.severity != "info" or (one.code == "running" and one.run_id not in blocking))
     findings = [*stopped, *shown, *unmet]
-    if error is not None and error.run_id not in explained:
+    findings += wrong_next_tick(evidence)
+    if error is not None and error.run_id not in explained and error.reason != WRONG_NEXT_TICK:
         message = (
             f"The last error, at {instant(error.at_ms)}, was: {error.detail or error.reason}. Its run has expired."
         )
@@ -82,6 +84,8 @@ def explain_job(evidence: Evidence, runs: Iterable[Run], error: JobError | None)
         headline = f"A run has been waiting for {duration(evidence.now_ms - ready_at_ms(evidence, run))}."
     elif found is not None:
         headline = found.summary
+    elif any(one.code == WRONG_NEXT_TICK for one in findings):
+        headline = "The job's next tick is wrong."
     elif severity in ("warning", "error"):
         headline = "The job cannot run." if unmet else "The job is behind its schedule."
     else:

@@ -11,6 +11,7 @@ from node.explain.runs import calendar_finding, deleted_finding, explain_run
 from node.explain.waits import jitter
 from node.interface.explanations import Explanation, Finding
 from statemachine.history.retention import RetentionRule
+from statemachine.model.health import WRONG_NEXT_TICK
 from statemachine.model.records import Job, Run, RunKind
 from statemachine.queries.read_view import ReadView
 
@@ -102,6 +103,19 @@ def overdue(evidence: Evidence, tick_ms: int) -> Iterator[Finding]:
             severity="warning",
             message=f"No run has been created for the tick at {instant(tick_ms)}, {duration(late_ms)} after its time.",
             remedy="Under load, ticks are held back while earlier runs of the job wait. Otherwise, check the nodes.",
+            commands=["horae doctor"],
+        )
+
+
+def wrong_next_tick(evidence: Evidence) -> Iterator[Finding]:
+    """Report a stored next tick that the leader has found wrong and has not corrected."""
+    late = evidence.view.tick_index().late_cause(evidence.job.job_id)
+    if late is not None and late.reason == WRONG_NEXT_TICK:
+        yield Finding(
+            code="wrong_next_tick",
+            severity="warning",
+            message=f"The check at {instant(late.at_ms)} found that {late.detail}.",
+            remedy="Install the same tzdata on every node. If the schedule cannot be evaluated, update the job.",
             commands=["horae doctor"],
         )
 

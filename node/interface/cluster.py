@@ -37,6 +37,7 @@ class ClusterView:
     disk_free_bytes: int | None
     cluster_version: int
     tzdata: str
+    tzdata_after_restart: str | None
     nodes: Sequence[NodeResponse]
     workers: WorkerTotals
     pause: ClusterPause | None

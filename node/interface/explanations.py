@@ -14,6 +14,7 @@ FindingCode = Literal[
     "job_paused", "paused_on_failure", "cluster_paused", "quarantined", "job_deleted",
     # The schedule
     "no_tick", "before_creation", "not_started", "schedule_ended", "max_runs", "calendar", "dst", "jitter",
+    "wrong_next_tick",
     # Missed ticks
     "outage", "tick_overdue", "fired_late", "misfire", "start_deadline", "superseded", "history_expired", "no_record",
     # Waits

@@ -190,3 +190,4 @@ class UnrunnableJobsResponse(ResponseBody, frozen=True, kw_only=True):
     examples: Annotated[list[UnrunnableJobResponse], doc("The first few of those jobs.")]
     queued_runs: Annotated[int, doc("Queued runs of any job that no live node can run, up to 10,000.")]
     next_cursor: Annotated[str | None, doc("Cursor of the next page, or null after the last job.")]
+    wrong_next_ticks: Annotated[int, doc("Jobs of any page whose next tick differs from their schedule, up to 10,000.")]

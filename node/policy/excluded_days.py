@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
+from node.cron.zones import zone_info
 from statemachine.model.limits import DAY_MAX
 from statemachine.model.records import Calendar
 
@@ -21,7 +22,7 @@ class ExcludedDays:
 
     def __init__(self, calendars: Sequence[Calendar], tz: str) -> None:
         """Use the time zone `tz` for calendars that have none."""
-        self._calendars = [(ZoneInfo(calendar.tz or tz), calendar.spans) for calendar in calendars]
+        self._calendars = [(zone_info(calendar.tz or tz), calendar.spans) for calendar in calendars]
 
     def excluded_from(self, at_ms: int) -> int | None:
         """Return the start of the excluded period that contains `at_ms`, or None if it is not excluded."""

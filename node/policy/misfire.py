@@ -48,7 +48,10 @@ def account_ticks(
     runs_max: int,
     excluded: ExcludedDays | None = None,
 ) -> Account:
-    """Turn the ticks from `expected_ms` (itself a tick) to `until_ms` into skips and at most `runs_max` runs."""
+    """Turn the ticks from `expected_ms` to `until_ms` into skips and at most `runs_max` runs.
+
+    `expected_ms` counts as a tick. If other time zone rules gave it, its run replaces that of its counterpart.
+    """
     late_ms = now_ms - round(job.misfire_grace_s * 1000) - jitter_ms - 1
     runs: list[FireRun] = []
     skips: list[FireSkip] = []
@@ -64,7 +67,7 @@ def account_ticks(
         runs_at_ms = _missed_run(ticks, job, expected_ms, last_ms, _oldest_ms(job, now_ms, jitter_ms), excluded)
         runs += [FireRun(due_ms=at_ms, release_ms=at_ms + jitter_ms) for at_ms in runs_at_ms]
         skips += _missed_skips(ticks, expected_ms, last_ms, runs_at_ms, excluded)
-        due_ms = ticks.next(last_ms)
+        due_ms = ticks.next(_replaced_ms(ticks, last_ms) if runs_at_ms == (expected_ms,) else last_ms)
     while due_ms is not None and due_ms <= until_ms and len(runs) < runs_max and len(skips) < SKIPS_MAX:
         excluded_until_ms = None if excluded is None else excluded.excluded_until(due_ms)
         if excluded_until_ms is not None:
@@ -76,8 +79,19 @@ def account_ticks(
             continue
         is_missed = is_catching_up and due_ms <= late_ms
         runs.append(FireRun(due_ms=due_ms, release_ms=due_ms + jitter_ms, catch_up=is_missed))
-        due_ms = ticks.next(due_ms)
+        due_ms = ticks.next(_replaced_ms(ticks, due_ms) if due_ms == expected_ms else due_ms)
     return Account(runs=tuple(runs), skips=tuple(skips), next_ms=due_ms)
+
+
+def _replaced_ms(ticks: Schedule, run_ms: int) -> int:
+    """Return the time up to which a run at a stored tick accounts for the schedule's ticks."""
+    return max(run_ms, ticks.counterpart(run_ms))
+
+
+def would_skip(job: Job, late_ms: int) -> bool:
+    """Return whether the job's policy skips its only missed tick if that is fired `late_ms` after its release."""
+    limit_s = 0 if job.misfire_policy == "skip" else job.misfire_window_s
+    return limit_s is not None and late_ms > 1000 * max(limit_s, job.misfire_grace_s)
 
 
 def _missed_run(

@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import compress
 from operator import attrgetter, itemgetter, ne
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 
@@ -38,7 +38,7 @@ from statemachine.model.limits import (
     TEAM_LENGTH_MAX,
     TIME_MS_MAX,
 )
-from statemachine.model.records import Job
+from statemachine.model.records import Job, TimeField
 from statemachine.model.targets import NoopTarget
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
@@ -51,6 +51,8 @@ _OPTIONAL = [name for name in JobSpec.__struct_fields__ if name not in _ALWAYS_S
 """The fields that `admit` copies from the request only if they differ from their defaults."""
 _optional_values = itemgetter(*map(JobRequest.__struct_fields__.index, _OPTIONAL))
 _DEFAULTS = attrgetter(*_OPTIONAL)(JobSpec(name="", team="", target=NoopTarget()))
+_TIME_FIELDS: tuple[TimeField, ...] = get_args(TimeField)
+WHOLE_MS_CHARACTERS = len("2026-01-01T00:00:00.000")
 _OFFSET = re.compile(r"([Zz]|[+-]\d\d:\d\d)\s*\Z", re.ASCII)
 
 
@@ -134,6 +136,23 @@ def admit(
         first_due_ms=times.first_due_ms,
         ticks_after_ms=since_ms if times.first_due_ms is None else min(since_ms, times.first_due_ms - 1),
     )
+
+
+def local_times_of(request: JobRequest, job: Job, before: Job | None) -> dict[TimeField, str]:
+    """Return the texts of the admitted job's times that depend on the rules of its zone.
+
+    Responses show instants, so an update that repeats an instant keeps its text.
+    """
+    found: dict[TimeField, str] = {}
+    if job.tz == TZ_WITHOUT_WALL_TIMES:
+        return found
+    kept = before.local_times if before is not None and before.tz == job.tz else {}
+    for field, text in zip(_TIME_FIELDS, (request.run_at, request.starts_at, request.ends_at), strict=True):
+        if text is not None and not _OFFSET.search(text):
+            found[field] = text.strip()[:WHOLE_MS_CHARACTERS]
+        elif field in kept and getattr(job, field) == getattr(before, field):
+            found[field] = kept[field]
+    return found
 
 
 def field_errors(specific: Iterable[ErrorAt], over_limit: Iterable[ErrorAt] = ()) -> list[FieldError]:

@@ -46,7 +46,7 @@ from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, make_plan, spec_of
 from node.policy.resume_point import resume_point, skipped_range
-from node.policy.validation import Before, admit, has_same_ticks, parse_args
+from node.policy.validation import Before, admit, has_same_ticks, local_times_of, parse_args
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.create_groups import CreateGroups
 from node.service.core.idempotency import request_digest
@@ -99,7 +99,7 @@ EVERY_VERSION = INT_MAX
 TRIES_MAX = 5
 """Attempts to apply a change to a job that is being modified or fired concurrently."""
 RETRY_CODES = ("version_conflict", "not_due")
-_SERVER_FIELDS = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_after_ms", *PAUSE_FIELDS)
+_SERVER_FIELDS = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_after_ms", "local_times", *PAUSE_FIELDS)
 """Job fields that a request cannot set."""
 
 
@@ -228,6 +228,9 @@ class Jobs(BaseService):
         if job.notify is not None:
             stored = None if before is None else before.job.notify
             job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
+        if local_times := local_times_of(request, job, None if before is None else before.job):
+            with self._reads.open_at(0) as (view, _):
+                job = replace(job, local_times=local_times) if view.cluster_version() >= 5 else job
         return job
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:

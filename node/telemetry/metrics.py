@@ -292,6 +292,10 @@ def _runs(view: ReadView, counters: Counters, now_ms: int) -> Iterable[Metric]:
     healths: dict[str, int] = {health: counts.get(health, 0) for health in HEALTHS}
     text = "Jobs by health, as in `horae job list --health`."
     yield _labelled(GaugeMetricFamily, "horae_jobs_by_health", text, "health", healths)
+    text = "Jobs whose stored next tick differs from their schedule and is not corrected yet, up to 10,000."
+    yield GaugeMetricFamily("horae_jobs_wrong_next_tick", text, value=view.tick_index().wrong_next_ticks())
+    text = "Next ticks that were corrected, normally after a wrong time or an update of the time zone data."
+    yield CounterMetricFamily("horae_next_ticks_corrected", text, value=counters.next_ticks_corrected)
     dead = {team: view.dead_list.count(team) for team in counters.dead_by_team}
     text = "Dead runs that have been neither redriven nor dismissed."
     yield _labelled(GaugeMetricFamily, "horae_dead_list_runs", text, "team", dead)

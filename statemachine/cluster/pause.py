@@ -46,6 +46,12 @@ def resume_cluster(ctx: ApplyContext, command: ResumeCluster) -> Reply:
     return PlainReply()
 
 
+def limit_skipped_ticks(ctx: ApplyContext, now_ms: int) -> None:
+    """Keep a resume with `skip_missed` from skipping the future, after the cluster's time has stepped back."""
+    if ctx.scheduling.skip_until_ms > now_ms:
+        _put(ctx, replace(ctx.scheduling, skip_until_ms=now_ms))
+
+
 def pause_restored(transaction: Transaction, tables: Tables, reason: str) -> None:
     """Pause a state that no node is using. The result depends only on the state and `reason`."""
     pause = ClusterPause(since_ms=read_clock_ms(transaction, tables) or 0, reason=reason, restored=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from statemachine.cluster.pause import limit_skipped_ticks
 from statemachine.cluster.sessions import run_maintenance
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, TIME_MS_MAX
 from statemachine.model.timekeeping import Timekeeping, gaps_before, with_gap
@@ -45,6 +46,7 @@ def _move(ctx: ApplyContext, timekeeping: Timekeeping, now_ms: int, step_ms: int
     )
     if step_ms:
         timekeeping = replace(timekeeping, epoch=timekeeping.epoch + 1, step_ms=step_ms)
+        limit_skipped_ticks(ctx, now_ms)
     if timekeeping != ctx.timekeeping:
         ctx.emit(EVERY_NODE, ClockSet(step_ms=step_ms))
     ctx.set_clock(now_ms, timekeeping)

@@ -3,7 +3,8 @@
 The leader finds expired records (`find_expired`) and proposes PruneRuns, which checks them again before deleting. Two
 kinds of run are kept even if they have expired:
 - A job's most recently fired run, because its index row stores the job's next tick.
-- A run whose tick could be fired again after a resume or an update. Deleting it would let the tick run twice.
+- A run whose tick could be fired again after a resume, an update or a step back of the time. Deleting it would
+  let the tick run twice.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from statemachine.model.limits import (
     PRUNE_SCAN_MAX,
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
+    TIME_DOUBTED_MS,
     TIME_MS_MAX,
 )
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, Team
@@ -34,7 +36,7 @@ from statemachine.model.timekeeping import Gaps, age_cutoff_ms
 from statemachine.protocol.codec import decode_backfill, decode_job, decode_run
 from statemachine.protocol.commands import PlainReply, PruneItem, PruneRuns
 from statemachine.protocol.events import RunsPruned
-from statemachine.store.apply_context import EVERY_NODE, ApplyContext, read_gaps
+from statemachine.store.apply_context import EVERY_NODE, ApplyContext, read_clock_ms, read_gaps
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
@@ -239,6 +241,29 @@ def _jobs_in(transaction: Transaction, tables: Tables, table: Any, after_id: str
 
 def needed_from_ms(transaction: Transaction, tables: Tables, job: Job) -> int | None:
     """Return the time from which the job's scheduled runs must be kept, or None if none must be."""
+    times_ms = (_revisited_from_ms(transaction, tables, job), _doubted_from_ms(transaction, tables))
+    return min((at_ms for at_ms in times_ms if at_ms is not None), default=None)
+
+
+def _doubted_from_ms(transaction: Transaction, tables: Tables) -> int | None:
+    """Return the earliest tick that would come again if a recent gap in the cluster's time proved to be an error."""
+    if not (gaps := read_gaps(transaction, tables)):
+        return None
+    now_ms = read_clock_ms(transaction, tables) or 0
+    recent = [
+        (from_ms, until_ms)
+        for from_ms, until_ms in gaps
+        if until_ms - from_ms > PRUNE_AFTER_MS and now_ms - until_ms < TIME_DOUBTED_MS
+    ]
+    if not recent:
+        return None
+    earliest_ms = now_ms - sum(until_ms - from_ms for from_ms, until_ms in recent)
+    # The ticks that a gap skipped are one record, which is due at the gap's start.
+    return min([earliest_ms, *(from_ms - FIRE_AHEAD_MAX_MS for from_ms, until_ms in recent if until_ms > earliest_ms)])
+
+
+def _revisited_from_ms(transaction: Transaction, tables: Tables, job: Job) -> int | None:
+    """Return the earliest tick that the job's position in its schedule, an update or a resume depends on."""
     if job.deleted_ms is None and job.paused_ms is not None:
         # A resume or an update can fire again any tick whose jitter delay had not passed when the pause began.
         unreleased_ms = job.paused_ms - round(job.jitter_s * 1000)

@@ -22,6 +22,12 @@ def read_completed(transaction: Transaction, tables: Tables, team: str, name: st
     return transaction.read(_key(team, name), tables.completed_jobs, _decode)
 
 
+def runs_used_before_deletion(transaction: Transaction, tables: Tables, job: Job) -> int:
+    """Return the part of `max_runs` that a deleted job had used, or all of it if that is not remembered."""
+    completed = read_completed(transaction, tables, job.team, job.name)
+    return completed.runs_used if completed is not None and completed.at_ms == job.deleted_ms else job.max_runs or 0
+
+
 def record_completion(ctx: ApplyContext, job: Job) -> None:
     """Record a job that is about to be deleted, and forget the team's oldest record beyond COMPLETED_JOBS_MAX.
 

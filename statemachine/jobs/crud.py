@@ -9,6 +9,7 @@ import msgspec
 
 from statemachine.access.grants import GrantKey, grant_key, missing_grant
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
+from statemachine.jobs.completed import runs_used_before_deletion
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key, unindex_job
 from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.validation import job_error
@@ -25,7 +26,7 @@ from statemachine.runs.overlap import has_active_runs, mark_active_runs
 from statemachine.runs.supersede import supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.checksums import Transaction
-from statemachine.store.job_health import forget_health
+from statemachine.store.job_health import forget_health, index_health, read_health
 from statemachine.store.keys import pack_row, prefixes_in
 from statemachine.store.schedule_cursor import (
     clear_next_due,
@@ -140,6 +141,22 @@ def remove_job(ctx: ApplyContext, job: Job) -> None:
     ctx.count("jobs", -1)
     ctx.usage[job.team].jobs -= 1
     ctx.emit(EVERY_NODE, JobDeleted(job_id=job.job_id))
+
+
+def restore_job(ctx: ApplyContext, job: Job) -> bool:
+    """Undo `remove_job` for a job without a next tick. Return False if its name is taken or a calendar is gone."""
+    is_taken = job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None
+    if is_taken or unknown_calendar(ctx.transaction, ctx.tables, job):
+        return False
+    if job.max_runs is not None:
+        start_budget(ctx, job, runs_used_before_deletion(ctx.transaction, ctx.tables, job))
+    ctx.put_job(job := msgspec.structs.replace(job, deleted_ms=None))
+    index_jobs(ctx, [job])
+    add_calendar_refs(ctx, job)
+    index_health(ctx, [(job, "new", read_health(ctx.transaction, ctx.tables, job))])
+    ctx.count("jobs")
+    ctx.usage[job.team].jobs += 1
+    return True
 
 
 class NewJobs:

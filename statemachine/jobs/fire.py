@@ -129,7 +129,7 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> No
     run = scheduled_run(ctx, job, run_id, tick.due_ms, tick.release_ms, catch_up=tick.catch_up)
     before = ctx.run(run_id)
     if before is None:
-        if tick.due_ms < ctx.now_ms and is_archived_tick(ctx, job.job_id, tick.due_ms):
+        if (tick.due_ms < ctx.now_ms or _may_be_rewound(ctx, job)) and is_archived_tick(ctx, job.job_id, tick.due_ms):
             return
         if run.state is RunState.QUEUED or tick.due_ms != first_ms or not may_release_early(ctx, job, run):
             create(ctx, run)
@@ -142,6 +142,11 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> No
             change(ctx, rearmed, Transition.RELEASE)
     elif is_held(before):
         ctx.put_run(replace(before, rearm_release_ms=tick.release_ms))
+
+
+def _may_be_rewound(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether future ticks of the job may have run and been archived while the cluster's time was wrong."""
+    return job.version > 1 and ctx.timekeeping is not None and ctx.timekeeping.epoch > 0
 
 
 # Validation

@@ -72,7 +72,7 @@ def pause(ctx: ApplyContext, job: Job, reason: str | None, *, by: str | None = N
     """Pause an active job, on request or automatically, and return its new version."""
     next_ms = next_tick(ctx.transaction, ctx.tables, job)
     clear_next_due(ctx, job)
-    return _put_next_version(ctx, job, paused_ms=ctx.now_ms, pause_reason=reason, paused_by=by, first_due_ms=next_ms)
+    return put_next_version(ctx, job, paused_ms=ctx.now_ms, pause_reason=reason, paused_by=by, first_due_ms=next_ms)
 
 
 def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
@@ -86,7 +86,7 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
         by=job.paused_by,
         reason=job.pause_reason,
     )
-    resumed = _put_next_version(
+    resumed = put_next_version(
         ctx, job, paused_ms=None, pause_reason=None, paused_by=None, interruptions=past, first_due_ms=due_ms
     )
     if command.skip is not None:
@@ -98,7 +98,8 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
     return resumed
 
 
-def _put_next_version(ctx: ApplyContext, job: Job, **fields: object) -> Job:
+def put_next_version(ctx: ApplyContext, job: Job, **fields: object) -> Job:
+    """Store and return a new version of the job with these fields. The caller updates the `due` index."""
     archive(ctx, job)
     changed = msgspec.structs.replace(job, version=job.version + 1, updated_ms=ctx.now_ms, **fields)
     ctx.put_job(changed)

@@ -13,6 +13,8 @@ AUTOMATIC_PAUSE = "pause_on_failure:"
 """The start of the `pause_reason` of a job that was paused because it kept failing."""
 WAITING = "waiting"
 """The reason given for a late run that has not started."""
+WRONG_NEXT_TICK = "wrong_next_tick"
+"""The reason given for a job whose stored next tick differs from its schedule and cannot be corrected yet."""
 REPLACED = "replaced"
 """The reason of a run that `overlap_policy: replace` has stopped."""
 LOST_TICK_DETAILS = {

@@ -289,3 +289,14 @@ RUNS_SCAN_MAX = 10_000
 """Rows scanned for one page of a job's runs before a partial page is returned."""
 ALARMS_MAX = 100
 """Maximum corruption alarms, one per node. The oldest is dropped first."""
+
+# Next ticks
+
+MISDATED_AFTER_MS = 2 * CLOCK_SKEW_MAX_MS
+"""A timestamp that is further in the future was written while the cluster's time was wrong."""
+RESCHEDULE_ITEMS_MAX = 64
+"""Jobs per Reschedule."""
+REDATED_RUNS_MAX = 128
+"""Runs per item of a Reschedule."""
+TIME_DOUBTED_MS = 6 * 3600 * 1000
+"""Time after a gap in the cluster's time for which ticks stay known, in case the time returns."""

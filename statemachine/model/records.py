@@ -15,7 +15,7 @@ import msgspec
 from statemachine.model.cluster_version import OMIT_DEFAULT, since
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
-from statemachine.model.limits import CAUSE_LENGTH_MAX, RUN_ID_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX
+from statemachine.model.limits import CAUSE_LENGTH_MAX, RUN_ID_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX, WORD_LENGTH_MAX
 from statemachine.model.targets import TargetType
 
 FORMAT_VERSION = 3
@@ -91,6 +91,10 @@ class Interruption(Record, frozen=True, kw_only=True):
     reason: str | None = None
 
 
+TimeField = Literal["run_at_ms", "starts_at_ms", "ends_at_ms"]
+LocalTime = Annotated[str, msgspec.Meta(max_length=WORD_LENGTH_MAX)]
+
+
 class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """A stored job: its spec, its parsed times and its status. Ticks never rewrite it.
 
@@ -120,6 +124,8 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The name of the token that paused the job. None if `pause_on_failure` did, or if it was not recorded."""
     interruptions: tuple[Interruption, ...] = ()
     """The job's recent pauses and quarantines that have ended, oldest first."""
+    local_times: Annotated[dict[TimeField, LocalTime], since(5)] = msgspec.field(default_factory=dict)
+    """The text of the times that were given without an offset, so that they can follow a change of the zone's rules."""
 
     @property
     def target_type(self) -> str:
@@ -513,6 +519,16 @@ class DueEntry(Record, frozen=True, kw_only=True):
     """Lets the ticker queue ticks per team without reading their jobs."""
 
 
+@since(5)
+class TickCheck(Record, frozen=True, kw_only=True):
+    """The conditions under which the leader last checked the next ticks of all jobs."""
+
+    epoch: int
+    """The number of steps of the cluster's time."""
+    tzdata: Annotated[str, msgspec.Meta(max_length=WORD_LENGTH_MAX)]
+    """The members' version of the time zone data, or "" if they differed."""
+
+
 class TimerEntry(Record, frozen=True, kw_only=True):
     """A pending release, retry or lease expiry: the value in `timers`, keyed by (at_ms, bucket, run_id)."""
 
@@ -689,6 +705,7 @@ class Counters(Record, frozen=True, kw_only=True):
     """Notifications dropped after the last try, or because the outbox was full."""
     healed: dict[str, int] = msgspec.field(default_factory=dict)
     """Repairs by type of defect (repair/handler.py)."""
+    next_ticks_corrected: Annotated[int, since(5)] = 0
 
 
 class IdempotencyEntry(Record, frozen=True, kw_only=True):

@@ -34,9 +34,11 @@ from statemachine.model.limits import (
     NONCE_LENGTH_MAX,
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
+    REDATED_RUNS_MAX,
     REENCRYPTED_SECRETS_MAX,
     REPAIR_ITEMS_MAX,
     REPAIR_KEY_BYTES_MAX,
+    RESCHEDULE_ITEMS_MAX,
     RUN_ID_LENGTH_MAX,
     SECRET_NAME_LENGTH_MAX,
     SLOTS_MAX,
@@ -61,6 +63,7 @@ from statemachine.model.records import (
     Stamp,
     Team,
     TeamName,
+    TickCheck,
     Token,
 )
 from statemachine.model.timekeeping import ClockJump, StepMs
@@ -177,6 +180,52 @@ class FireReply(Reply, frozen=True, kw_only=True, tag="fire"):
     """One code per item: ok | not_due (compare-and-set failed) | stale_epoch | stale_version | clock_off | backlog (too
     many catch-up runs) | malformed.
     """
+
+    codes: tuple[str, ...] = ()
+
+
+@since(5)
+class JobTimes(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """The instants of a job's `run_at`, `starts_at` and `ends_at`."""
+
+    run_at_ms: TimeMs | None
+    starts_at_ms: TimeMs | None
+    ends_at_ms: TimeMs | None
+
+
+@since(5)
+class RescheduleItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """The result of comparing one job's stored next tick with its schedule."""
+
+    job_id: JobId
+    version: Count
+    action: Literal["keep", "report", "move", "rewind"]
+    """keep: the next tick is right. report: it is wrong, so make the job late. move: replace it. rewind: replace it in
+    a new job version, which may fire earlier ticks again."""
+    stored_ms: TimeMs | None = None
+    next_ms: TimeMs | None = None
+    run_ids: Annotated[tuple[RunId, ...], Meta(max_length=REDATED_RUNS_MAX)] = ()
+    """Runs and skips that were written at a time that has not come yet (runs/misdated.py)."""
+    skip: FireSkip | None = None
+    """The ticks of those skips that stay skipped."""
+    times: JobTimes | None = None
+    """New instants for the local times of the job, in a rewind."""
+    detail: Reason | None = None
+    """The text of a report."""
+
+
+@since(5)
+class Reschedule(Command, frozen=True, kw_only=True, tag="reschedule"):
+    """Correct or report next ticks. Each correction is a compare-and-set on the job's version and next tick."""
+
+    items: Annotated[tuple[RescheduleItem, ...], Meta(max_length=RESCHEDULE_ITEMS_MAX)] = ()
+    checked: TickCheck | None = None
+    """Set once all jobs have been checked."""
+
+
+@since(5)
+class RescheduleReply(Reply, frozen=True, kw_only=True, tag="reschedule"):
+    """One code per item: ok | not_due (compare-and-set failed) | unknown_job | quarantined | name_taken | malformed."""
 
     codes: tuple[str, ...] = ()
 
@@ -1045,6 +1094,7 @@ AnyCommand = (
     | ArchiveRuns
     | RestoreRun
     | Repair
+    | Reschedule
     | CreateToken
     | RevokeToken
     | PutSecret
@@ -1075,6 +1125,7 @@ AnyReply = (
     | RenewWorkersReply
     | AssignReply
     | RepairReply
+    | RescheduleReply
     | TokenReply
     | SecretReply
 )

@@ -93,6 +93,7 @@ from statemachine.protocol.commands import JobReply, RepairTable
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.renewals import Renewals
 from statemachine.queries.run_index import RunIndex, run_ids_before
+from statemachine.queries.tick_index import TickIndex
 from statemachine.recovery.snapshot import digest_of
 from statemachine.repair.defects import RepairScan, find_stuck
 from statemachine.runs.max_runs import runs_used
@@ -287,6 +288,9 @@ class ReadView:
     def predict_reply(self, job: Job, before: Job | None) -> JobReply:
         """Return the reply to creating `job` or replacing `before` with it, apart from the team's job limit."""
         return predict_reply(self._transaction, self._tables, job, before)
+
+    def tick_index(self) -> TickIndex:
+        return TickIndex(self._transaction, self._tables)
 
     # Backfills, calendars and idempotency keys
 

@@ -34,7 +34,7 @@ _TABLES_OF = {
     RunState.RUNNING: ("claims", "timers", "fan_outs"),
     RunState.RETRYING: ("timers",),
 }
-_RUN_ID_AT = RUN_ID_AT | {"waiting": lambda key: split_waiting_key(key)[3], "fan_outs": split_fan_out_key}
+RUN_ID_IN = RUN_ID_AT | {"waiting": lambda key: split_waiting_key(key)[3], "fan_outs": split_fan_out_key}
 
 
 def run_ids_before(transaction: Transaction, tables: Tables, job_id: str, end: bytes) -> Iterator[str]:
@@ -86,7 +86,7 @@ class RunIndex:
         for name in ("claims", "timers", "waiting", "parked", "fan_outs"):
             if name in names or needs_parents:
                 for key, value in self._transaction.cursor(db=getattr(self._tables, name)):
-                    run_id = _RUN_ID_AT[name](key)
+                    run_id = RUN_ID_IN[name](key)
                     yield run_id if name in names and (name != "timers" or decode_timer(value).kind in kinds) else None
                     if needs_parents and run_id[13:].partition("-")[2].startswith("n"):
                         yield parent_id_of(run_id)

@@ -18,6 +18,11 @@ def record_creation(ctx: ApplyContext, run: Run) -> None:
     _record(ctx, run, "ended")
 
 
+def record_removal(ctx: ApplyContext, run: Run) -> None:
+    """Queue an entry that takes a skip out of the statistics again."""
+    _record(ctx, run, "reopened")
+
+
 def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
     """Queue an entry if a state change affects statistics or notifications."""
     if before.late_noted:

@@ -165,6 +165,15 @@ def move_lane(ctx: ApplyContext, run: Run, lane: bytes) -> None:
     ctx.put_run(moved)
 
 
+def move_times(ctx: ApplyContext, run: Run, moved: Run) -> None:
+    """Replace an unfinished run with one that differs only in its times."""
+    if not is_held(run):
+        _leave(ctx, run)
+        _enter(ctx, moved)
+    _set_deadline(ctx, moved, deadline_ms(run), deadline_ms(moved))
+    ctx.put_run(moved)
+
+
 def move_claim(ctx: ApplyContext, run: Run, incarnation: int, **fields: Any) -> Run:
     """Move a claim to another session, with any stop request. Its node and token stay unless `fields` sets them."""
     moved = msgspec.structs.replace(run, session=incarnation, **fields)

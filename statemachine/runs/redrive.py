@@ -13,6 +13,7 @@ from statemachine.model.records import FanOut, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import PlainReply, Redrive, Reply
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change
+from statemachine.runs.misdated import ready_ms
 from statemachine.runs.overlap import apply_overlap_policy, is_backlog_full
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import overlap_scope, parent_id_of
@@ -70,7 +71,7 @@ def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
         **attempt_policy(job, run.attempt + 1),
         retries=run.retries + 1,
         losses=0,
-        release_ms=max(run.release_ms, ctx.now_ms),
+        release_ms=max(ready_ms(ctx, run), ctx.now_ms),
         finished_ms=None,
         retry_at_ms=None,
         log_bytes=None,

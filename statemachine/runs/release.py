@@ -13,6 +13,7 @@ from statemachine.protocol.commands import PlainReply, Release, Reply, RunNow, R
 from statemachine.runs.attempts import expire_lease
 from statemachine.runs.deadlines import start_by_ms
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, create, timer_ms
+from statemachine.runs.misdated import ready_ms
 from statemachine.runs.overlap import apply_overlap_policy
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import NONCE_PATTERN, RunKey, row_key, run_id_of
@@ -76,6 +77,7 @@ def _store_key(ctx: ApplyContext, job: Job, run_id: str, command: RunNow) -> Non
 
 def _retry(ctx: ApplyContext, run: Run) -> None:
     fields = UNCLAIMED | {"attempt": run.attempt + 1, "finished_ms": None, "retry_at_ms": None}
+    fields["release_ms"] = ready_ms(ctx, run)
     change(ctx, run, Transition.RELEASE, retries=run.retries + 1, **fields)
 
 

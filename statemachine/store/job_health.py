@@ -68,6 +68,13 @@ def mark_late(ctx: ApplyContext, job: Job, cause: JobError) -> None:
         index_health(ctx, [(job, before, read_health(transaction, tables, job))])
 
 
+def clear_late(ctx: ApplyContext, job: Job) -> None:
+    """Remove the reason why a job is late."""
+    before = read_health(ctx.transaction, ctx.tables, job)
+    ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.late_jobs)
+    index_health(ctx, [(job, before, read_health(ctx.transaction, ctx.tables, job))])
+
+
 def reindex_health(ctx: ApplyContext, before: Job, after: Job) -> None:
     """Update the index after a job was paused, resumed, quarantined or released."""
     old, new = (read_health(ctx.transaction, ctx.tables, job) for job in (before, after))

@@ -182,7 +182,12 @@ def check_versions(facts: Facts) -> Iterator[Note]:
     elif newer:
         yield Note("warning", f"A newer cluster version is supported by {', '.join(newer)}, but not in use", remedy)
     if len(zones := _groups((node, status["tzdata"]) for node, status in facts.statuses.items())) > 1:
-        yield Note("warning", f"Mixed time zone data: {', '.join(zones)}", "Install the same tzdata on every node.")
+        remedy = "Install the same tzdata on every node, and restart it. Until then, next ticks are not recomputed."
+        yield Note("warning", f"Mixed time zone data: {', '.join(zones)}", remedy)
+    for node, status in facts.statuses.items():
+        if installed := status.get("tzdata_after_restart"):
+            detail = f"{node} uses tzdata {status['tzdata']}, but {installed} is installed"
+            yield Note("warning", detail, "Restart the nodes, one at a time.")
     yield Note("ok", f"Release {', '.join(releases) or 'unknown'}, cluster version {facts.status['cluster_version']}")
 
 
@@ -350,6 +355,9 @@ def check_jobs(facts: Facts) -> Iterator[Note]:
         yield Note("error", f"No node can run {jobs['unrunnable']:,} of {scope}", remedy)
     if jobs["queued_runs"]:
         yield Note("error", f"Queued runs that no node can run: {jobs['queued_runs']:,}", remedy)
+    if wrong := jobs.get("wrong_next_ticks"):
+        detail = f"Jobs whose next tick differs from their schedule: {wrong:,}"
+        yield Note("error", detail, "Find them with `horae job list --health late`, and run `horae job explain JOB`.")
     for job in jobs["examples"][: PROBLEMS_SHOWN_MAX - 2]:
         yield Note("error", f"{job['team']}/{job['name']}: {job['reason']}", remedy)
     yield Note("ok", f"No problem found in {scope}")

@@ -17,6 +17,7 @@ from typing import Unpack
 from msgspec.structs import asdict, replace
 
 from node.base.clock import rfc3339, rfc3339_or_none
+from node.cron.zones import updated_tzdata_version
 from node.interface.cluster import ClusterView
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, OutcomeUnknown, Unavailable
 from node.interface.paging import Consistency, Page, PageOptions
@@ -116,6 +117,7 @@ class Cluster(BaseService):
             backup_interval_s=self._deps.backup_interval_s,
             cluster_version=cluster_version,
             tzdata=self._deps.identity.tzdata,
+            tzdata_after_restart=updated_tzdata_version(),
             nodes=[
                 replace(member, applied_index=read.applied_index) if member.node == self._node else member
                 for member in nodes

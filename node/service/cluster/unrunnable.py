@@ -37,6 +37,7 @@ async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobsRes
             total=view.counters().jobs,
             unrunnable=len(found),
             examples=found[:EXAMPLES_MAX],
+            wrong_next_ticks=view.tick_index().wrong_next_ticks(),
             queued_runs=unplaceable(view),
             next_cursor=encode_cursor(LISTING, after) if has_more else None,
         )

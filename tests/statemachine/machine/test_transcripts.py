@@ -192,6 +192,7 @@ QUERIES: dict[str, Callable[..., Iterator[str]]] = {
     "calendars": lambda view: iter([format_record(calendar) for calendar in view.calendars()]),
     "backfills": lambda view, job_id: iter([format_record(backfill) for backfill in view.backfills_of(job_id)]),
     "clock": lambda view: iter([format_value(view.clock_ms())]),
+    "late": lambda view, job_id: iter([format_value(view.tick_index().late_cause(job_id))]),
     "timekeeping": lambda view: iter([format_value(view.timekeeping())]),
     "outages": lambda view: iter([format_record(outage) for outage in view.outages()] or ["none"]),
     "stats": lambda view, job_id: iter([format_record(view.job_stats(job_id)) or "nothing"]),

@@ -53,6 +53,7 @@ def test_command_from_a_newer_version_decodes_without_its_new_field(command: c.C
         c.FireReply(codes=("ok", "not_due")),
         c.SessionReply(remaining=True),
         c.AssignReply(codes=("ok",)),
+        c.RescheduleReply(codes=("ok",)),
         c.RepairReply(codes=("healthy", "timer")),
     ],
 )

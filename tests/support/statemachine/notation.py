@@ -195,6 +195,17 @@ def _fire_skip(step: str) -> c.FireSkip:
     )
 
 
+def _reschedule(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
+    """`reschedule A rewind A@5000 stored_ms=9000 next_ms=5000`: a job, an action and the misdated runs."""
+    now_ms, (job_id, action, *run_ids) = fields.pop("now_ms"), names
+    if "skip" in fields:
+        fields["skip"] = _fire_skip(fields["skip"])
+    if "run_at_ms" in fields:
+        fields["times"] = c.JobTimes(run_at_ms=fields.pop("run_at_ms"), starts_at_ms=None, ends_at_ms=None)
+    fields = {"version": 1, "job_id": job_id, "action": action, "run_ids": tuple(map(long_run_id, run_ids))} | fields
+    return c.Reschedule(now_ms=now_ms, items=(c.RescheduleItem(**fields),))
+
+
 def _assign_buckets(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
     """`assign_buckets 0-1023/0=n1`: a bucket range, the expected epoch, and the new owner or `none`."""
     moves = []
@@ -221,6 +232,7 @@ _PARSERS = {
     "pause_job": _with_skip_and_body,
     "resume_job": _with_skip_and_body,
     "fire": _fire,
+    "reschedule": _reschedule,
     "finish": _finish,
     "finish_unsent": _finish,
     "start": _start,

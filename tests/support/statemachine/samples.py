@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from statemachine.dead.causes import dead_run_of
-from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Secret, Team, Token
+from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Secret, Team, TickCheck, Token
 from statemachine.model.targets import HttpTarget
 from statemachine.model.timekeeping import ClockJump
 from statemachine.protocol import commands as c
@@ -86,6 +86,11 @@ COMMANDS: list[c.Command] = [
     c.ForgetWorkers(now_ms=1, sessions=(("w1", 1),)),
     c.PruneRuns(now_ms=1, items=(c.PruneItem(job_id="A", version=1, run_ids=("r",), job=True),)),
     c.Repair(now_ms=1, items=(c.RepairItem(table="timers", key=b"k"),)),
+    c.Reschedule(
+        now_ms=1,
+        items=(c.RescheduleItem(job_id="A", version=1, action="move", stored_ms=2, next_ms=3, run_ids=("r",)),),
+        checked=TickCheck(epoch=1, tzdata="2026a"),
+    ),
     c.ReportNotification(now_ms=1, at_ms=2, number=3, error="no"),
     c.AssignBuckets(now_ms=1, moves=(c.BucketMove(bucket=1, expected_epoch=0, node=None),)),
     c.RaiseVersion(now_ms=1, version=1, members=("n1",)),

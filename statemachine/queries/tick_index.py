@@ -1,0 +1,84 @@
+"""Read the rows that the check of next ticks needs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Literal, NamedTuple
+
+from statemachine.jobs.completed import runs_used_before_deletion
+from statemachine.model.health import WRONG_NEXT_TICK
+from statemachine.model.records import Job, JobError, Run, TickCheck
+from statemachine.protocol.codec import decode_run, decoder_of
+from statemachine.queries.run_index import RUN_ID_IN
+from statemachine.runs.max_runs import runs_used
+from statemachine.store.checksums import Transaction
+from statemachine.store.job_health import read_error
+from statemachine.store.keys import row_due_ms, row_prefix, row_run_id, split_due_key, tick_row_key, unpack_row
+from statemachine.store.schedule_cursor import first_unrecorded, rows_before
+from statemachine.store.tables import TICK_CHECK_KEY, Tables
+
+ScannedTable = Literal["jobs", "late_jobs", "due", "runs", "timers", "claims", "waiting", "parked"]
+LATE_JOBS_READ_MAX = 10_000
+_ID_IN = RUN_ID_IN | {"due": lambda key: split_due_key(key)[2]}
+_decode_error = decoder_of(JobError)
+_decode_check = decoder_of(TickCheck)
+
+
+class TickRecord(NamedTuple):
+    """A row of a job's fired ticks. `run` is None if the run was archived."""
+
+    due_ms: int
+    job_version: int
+    run: Run | None
+
+
+class TickIndex:
+    """The stored next ticks and the records around them."""
+
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
+
+    def last_check(self) -> TickCheck | None:
+        """Return the conditions under which all jobs were last checked, or None if they never were."""
+        return self._transaction.read(TICK_CHECK_KEY, self._tables.meta, _decode_check)
+
+    def stored_ms(self, job: Job) -> int | None:
+        """Return the job's stored next tick, also if it is paused or deleted."""
+        return first_unrecorded(self._transaction, self._tables, job)
+
+    def is_used_up(self, job: Job) -> bool:
+        """Return whether the job, which may be deleted, has reached its `max_runs`."""
+        count = runs_used if job.deleted_ms is None else runs_used_before_deletion
+        return job.max_runs is not None and count(self._transaction, self._tables, job) >= job.max_runs
+
+    def scan(self, table: ScannedTable, start: bytes) -> Iterator[tuple[bytes, str]]:
+        """Yield each key of a table from `start` on, with the job id or run id in it."""
+        id_in = _ID_IN.get(table, bytes.decode)
+        return ((key, id_in(key)) for key, _ in self._transaction.rows(b"", start, db=getattr(self._tables, table)))
+
+    def records_until(self, job_id: str, until_ms: int) -> Iterator[TickRecord]:
+        """Yield the job's ticks that are due up to `until_ms`, newest first."""
+        prefix, end = row_prefix(job_id, scheduled=True), tick_row_key(job_id, until_ms + 1)
+        return self._records(job_id, rows_before(self._transaction, self._tables, prefix, end))
+
+    def records_after(self, job_id: str, after_ms: int) -> Iterator[TickRecord]:
+        """Yield the job's ticks that are due after `after_ms`, oldest first."""
+        prefix, start = row_prefix(job_id, scheduled=True), tick_row_key(job_id, after_ms + 1)
+        return self._records(job_id, self._transaction.rows(prefix, start, db=self._tables.job_runs))
+
+    def late_cause(self, job_id: str) -> JobError | None:
+        """Return why a job is late, also if another health hides that."""
+        return read_error(self._transaction, self._tables.late_jobs, job_id)
+
+    def wrong_next_ticks(self) -> int:
+        """Count the jobs with an uncorrected next tick, among the first LATE_JOBS_READ_MAX late jobs."""
+        rows = islice(self._transaction.cursor(db=self._tables.late_jobs), LATE_JOBS_READ_MAX)
+        return sum(_decode_error(value).reason == WRONG_NEXT_TICK for _, value in rows)
+
+    def _records(self, job_id: str, rows: Iterator[tuple[bytes, bytes]]) -> Iterator[TickRecord]:
+        prefix = row_prefix(job_id, scheduled=True)
+        for key, value in rows:
+            run = self._transaction.read(row_run_id(job_id, key).encode(), self._tables.runs, decode_run)
+            yield TickRecord(row_due_ms(key, prefix), unpack_row(value)[0], run)
