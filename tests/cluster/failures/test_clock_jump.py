@@ -62,7 +62,7 @@ async def test_clock_jumps_move_no_run_and_expire_no_history(
             await cluster.kill(leader)
             cluster.start(leader)
             await cluster.wait_ready(leader)
-        await create(api, f"created {offset_s}", schedule="@yearly", target={"type": "noop"})
+        await create(api, f"created {offset_s}", schedule="@yearly", tz="UTC", target={"type": "noop"})
         await sink.wait_count(len(sink.requests) + 6, 30)
         code, output = await horae("doctor", "--server", servers)
         assert code != 0 and "accept-time" in output, output
