@@ -151,14 +151,16 @@ class SessionClient(BaseSessionClient):
     _logged_s = float("-inf")
 
     async def _open(self, action: Open, notify: Notify) -> None:
+        level = logging.DEBUG  # The quorum probe logs why a read index fails.
         try:
             await self.log.read_index(timeout_s=self.config.propose_timeout_s)
+            level = logging.WARNING
             await self.flush_reports()
             self._observe_cluster_clock()
             sent_s, command = self.clock.boottime(), self._member_open_command()
             reply = await self._propose(command)
         except LogError as error:
-            logger.warning("failed to open a session: %s", error)
+            logger.log(level, "failed to open a session: %s", error)
             notify(Opened(opening=action.opening, code=None))
         else:
             self._observe_cluster_clock()

@@ -30,8 +30,11 @@ class QuorumProbe:
         self._clock = clock
         self._every_s = every_s
         self._requested_s = self._warned_s = float("-inf")
-        self.refusal: str | None = None
-        """The local error that rejected the last probe, such as a new member that is catching up, or None."""
+        self._refusal = ""
+        """The local error that rejected the last probe, such as that of a new member."""
+        self._failed_at_index: int | None = None
+        """The applied index when the last probe failed, or None if it succeeded."""
+        self._is_advancing = False
 
     @property
     def stale_s(self) -> float:
@@ -44,14 +47,18 @@ class QuorumProbe:
         return self.stale_s < QUORUM_LOST_S + self._log.status.disk_delay_s
 
     @property
-    def slow_disks(self) -> str:
-        """A description of the slow disks that can make a probe fail, or ""."""
-        return self._log.status.describe_slow_disks()
+    def local_cause(self) -> str:
+        """The reason why probes fail although a majority may be reachable, or ""."""
+        status = self._log.status
+        if status.is_receiving_snapshot:
+            return status.waiting_reason
+        replay = f"this node is catching up with the leader (at Raft log entry {status.applied_index:,})"
+        return self._refusal or status.describe_slow_disks() or (replay if self._is_advancing else "")
 
     @property
     def failure(self) -> str:
         """The reason why probes fail."""
-        return self.refusal or self.slow_disks or "this node cannot reach a majority of the cluster"
+        return self.local_cause or "this node cannot reach a majority of the cluster"
 
     async def barrier(self, timeout_s: float) -> int:
         """Wait until this node has applied the read index, and return it. Raises LogError."""
@@ -70,17 +77,20 @@ class QuorumProbe:
             requested_s = self._clock.monotonic()
             try:
                 await self.barrier(timeout_s=max(self._every_s, PROBE_TIMEOUT_S))
-                self.refusal = None
+                self._refusal, self._failed_at_index, self._is_advancing = "", None, False
             except LogClosed:
                 return
             except LogError as error:
-                self.refusal = str(error) if isinstance(error, LogOverloaded) else None
-                if requested_s >= self._warned_s + WARN_EVERY_S:
-                    self._warned_s = requested_s
-                    logger.warning("%s", self.refusal or self._describe(error))
+                self._on_failure(error, requested_s)
             await asyncio.sleep(max(requested_s + self._every_s - self._clock.monotonic(), 0.0))
 
-    def _describe(self, error: LogError) -> str:
-        if self.slow_disks:
-            return f"reads time out: {self.slow_disks}"
-        return f"cannot reach a majority of the cluster: {error}"
+    def _on_failure(self, error: LogError, requested_s: float) -> None:
+        status, before = self._log.status, self._failed_at_index
+        self._refusal = str(error) if isinstance(error, LogOverloaded) else ""
+        self._failed_at_index = status.applied_index
+        self._is_advancing = before is not None and status.applied_index > before
+        is_undecided = before is None and status.quorum and not self.local_cause  # The next probe will tell.
+        if requested_s >= self._warned_s + WARN_EVERY_S and not is_undecided:
+            self._warned_s = requested_s
+            level = logging.INFO if status.is_receiving_snapshot else logging.WARNING
+            logger.log(level, "%s", self.local_cause or f"cannot reach a majority of the cluster: {error}")

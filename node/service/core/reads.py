@@ -58,8 +58,8 @@ class Reads:
         except LogOverloaded as error:
             raise Unavailable(f"Cannot read now: {error}. Retry, or use another node.") from error
         except LogError as error:
-            if disks := self._probe.slow_disks:
-                raise Unavailable(f"Cannot read now: {disks}. Retry, or use another node.") from error
+            if cause := self._probe.local_cause:
+                raise Unavailable(f"Cannot read now: {cause}. Retry, or use another node.") from error
             raise Unavailable from error
 
     async def open(self, consistency: Consistency = "linearizable") -> AbstractContextManager[tuple[ReadView, Read]]:

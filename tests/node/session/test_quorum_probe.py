@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 import pytest
+from msgspec.structs import replace
 
 from node.base.config import NodeConfig
 from node.session.quorum_probe import QuorumProbe
@@ -17,7 +18,7 @@ from tests.support.raftlog.sample_status import STATUS
 class Log:
     """A fake log whose read barriers take one second."""
 
-    status = STATUS
+    status = replace(STATUS, quorum=False)
 
     def __init__(self, clock: Clock, *errors: LogError | None) -> None:
         self.clock = clock
@@ -65,6 +66,30 @@ async def test_catching_up_is_not_logged_as_a_lost_quorum_nor_for_every_probe(ca
     log = Log(clock, *[LogOverloaded("catching up")] * 11, LogClosed())
     await QuorumProbe(log, clock, every_s=0.0).run()  # type: ignore[arg-type]
     assert caplog.messages == ["catching up"] * 2
+
+
+async def test_a_snapshot_transfer_is_logged_as_progress(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO")
+    clock = Clock()
+    log = Log(clock, NoQuorum(), LogClosed())
+    log.status = replace(STATUS, is_receiving_snapshot=True, waiting_reason="copying (42% received)")
+    await QuorumProbe(log, clock, every_s=0.0).run()  # type: ignore[arg-type]
+    assert [(record.levelname, record.message) for record in caplog.records] == [("INFO", "copying (42% received)")]
+
+
+@pytest.mark.parametrize(("entries", "expected"), [(1000, "catching up"), (0, "majority")])
+async def test_a_member_that_replays_the_log_does_not_blame_the_majority(
+    caplog: pytest.LogCaptureFixture, entries: int, expected: str
+) -> None:
+    class Replaying(Log):
+        async def read_index(self, *, timeout_s: float = 5.0) -> int:
+            self.status = replace(self.status, quorum=True, applied_index=self.status.applied_index + entries)
+            return await super().read_index(timeout_s=timeout_s)
+
+    clock = Clock()
+    probe = QuorumProbe(Replaying(clock, NoQuorum(), NoQuorum(), LogClosed()), clock, every_s=0.0)  # type: ignore[arg-type]
+    await probe.run()
+    assert [expected in text for text in (*caplog.messages, probe.failure)] == [True, True]
 
 
 async def test_probe_without_quorum_is_frequent_enough_not_to_look_hung(
