@@ -81,7 +81,7 @@ def show(value: Any, output: str | None, as_text: Callable[[Any], str]) -> None:
 
 def plural(count: int, noun: str, nouns: str | None = None) -> str:
     """Return a count with its noun, as in "1 run" or "2 runs". Pass `nouns` for an irregular plural."""
-    return f"{count} {noun if count == 1 else nouns or noun + 's'}"
+    return f"{count:,} {noun if count == 1 else nouns or noun + 's'}"
 
 
 def format_time(time: str) -> str:

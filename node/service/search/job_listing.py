@@ -17,7 +17,7 @@ from statemachine.model.limits import JOB_ID_LENGTH_MAX, TIME_MS_MAX
 from statemachine.model.records import BUCKETS, Job
 from statemachine.queries.job_index import NameEntry
 from statemachine.queries.read_view import DuePlace, ReadView
-from statemachine.store.keys import bucket_of, folded_name, name_key
+from statemachine.store.keys import NAME_SORTED_BYTES_MAX, bucket_of, folded_name, name_key
 
 JOBS_SCAN_MAX = 10_000
 """Jobs scanned per page. At this limit, the page ends early with a cursor."""
@@ -31,7 +31,7 @@ PLAIN, STARTS_WITH, CONTAINS = "=", "^", "~"
 """The first character of a position in a search: the section of the result that it belongs to."""
 
 Entries = Iterable[tuple[str, Job | None]]
-"""Positions and their jobs. A job is None if it is listed at another position; it still counts as scanned."""
+"""Positions and their jobs. A job is None if it is ruled out or listed elsewhere; it still counts as scanned."""
 
 
 @dataclass(kw_only=True)
@@ -81,7 +81,7 @@ async def _search(view: ReadView, where: JobFilter, sort: JobSort | None, place:
     """List the jobs for a substring search, which has no index.
 
     If one page cannot scan all jobs, the names that start with the text come first, so that a job is always found by
-    its name.
+    its name. The others then follow by name too, unless `sort` is set, because that index is far smaller than the jobs.
     """
     if place is None:
         is_large = _count(view, where.team) > JOBS_SCAN_MAX and where.name is None and where.prefix is None
@@ -96,7 +96,7 @@ async def _search(view: ReadView, where: JobFilter, sort: JobSort | None, place:
     first: Entries = ()
     if section == STARTS_WITH:
         first, after = await _by_name(view, where, prefix, after, descending=False), None
-    rest = await _in_order(view, where, sort, after)
+    rest = await _in_order(view, where, sort or "name", after)
     return chain(
         ((STARTS_WITH + position, job) for position, job in first),
         ((CONTAINS + at, None if job and folded_name(job.name).startswith(prefix) else job) for at, job in rest),
@@ -147,7 +147,14 @@ async def _by_name(view: ReadView, where: JobFilter, prefix: bytes, place: str |
             if key.startswith(prefix) and (after is None or (key < after if descending else key > after)):
                 entries.append(entry)
         entries.sort(reverse=descending)
-    return ((key.decode("latin-1"), view.job(job_id)) for key, job_id in entries)
+    text = (where.text or "").casefold().encode()
+    return ((key.decode("latin-1"), view.job(job_id) if _may_contain(key, text) else None) for key, job_id in entries)
+
+
+def _may_contain(key: bytes, text: bytes) -> bool:
+    """Return False if a key of the name index shows that the name does not contain the case-folded text."""
+    name = key.partition(b"\0")[0]
+    return text in key or not name.isascii() or len(name) >= NAME_SORTED_BYTES_MAX
 
 
 async def _by_tick(view: ReadView, where: JobFilter, after: DuePlace | None) -> Entries:

@@ -76,6 +76,7 @@ async def test_pages_add_up_to_the_filtered_and_sorted_list(
     monkeypatch.setattr(job_listing, "JOBS_SCAN_MAX", bound)
     monkeypatch.setattr(job_listing, "JOBS_SORTED_MAX", bound)
     names = ({}, {"name": "ab"}, {"prefix": "A"}, {"prefix": "é" * 150}, {"prefix": "x"}, {"text": "AB"})
+    names += ({"text": "É"}, {"text": "b"})
     names += ({"labels": (("size", "2"),)}, {"health": ("paused", "late"), "text": "A"}, {"health": ("new",)})
     sorts = (None, *get_args(JobSort))
     for team, name, state, sort in product((None, "red"), names, (None, "active", "paused"), sorts):
