@@ -13,11 +13,11 @@ from itertools import chain, islice
 from node.interface.jobs import JobFilter, JobSort
 from node.interface.responses import LabelListResponse, LabelResponse
 from node.service.core.paging import PAGE_BYTES_MAX, in_turns, invalid_cursor, stored_bytes
-from statemachine.model.limits import JOB_ID_LENGTH_MAX, TIME_MS_MAX
+from statemachine.model.limits import JOB_ID_LENGTH_MAX, NAME_SORTED_BYTES_MAX, TIME_MS_MAX
 from statemachine.model.records import BUCKETS, Job
 from statemachine.queries.job_index import NameEntry
 from statemachine.queries.read_view import DuePlace, ReadView
-from statemachine.store.keys import NAME_SORTED_BYTES_MAX, bucket_of, folded_name, name_key
+from statemachine.store.keys import bucket_of, folded_name, name_key
 
 JOBS_SCAN_MAX = 10_000
 """Jobs scanned per page. At this limit, the page ends early with a cursor."""

@@ -163,7 +163,7 @@ class Case(NamedTuple):
 JOB_FILTERS = {
     "": 7,
     "team=red": 3,
-    "q=JOB": 7,
+    "q=JOB&sort=name": 7,
     "name=d-job": 2,
     "prefix=d": 2,
     "label=env": 5,
