@@ -47,6 +47,7 @@ from statemachine.jobs.crud import create_jobs, delete_job, put_job
 from statemachine.jobs.fire import fire
 from statemachine.jobs.pause import pause_job, resume_job
 from statemachine.jobs.reschedule import reschedule
+from statemachine.misfires import track_absences
 from statemachine.model import cluster_version
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.protocol import commands as c
@@ -325,6 +326,7 @@ class Machine:
 
 def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | bytes]) -> list[bytes]:
     replies = [command if isinstance(command, bytes) else _execute(ctx, command) for command in commands]
+    track_absences(ctx)
     _maintain(ctx, roll_up_excess)
     _dispatch(ctx)
     return replies
@@ -343,7 +345,7 @@ def _recover_command(recovery: Recovery, command: c.Command) -> bytes:
     recovery.proposer_ms = command.now_ms
     inner = _decode(command.command) if isinstance(command, c.Audited) else None
     named = inner if isinstance(inner, c.Command) else command
-    reply = recovery.run(str(named.__struct_config__.tag), partial(_execute, command=command))
+    reply = recovery.run(str(named.__struct_config__.tag), partial(_execute_alone, command=command))
     if reply is not None:
         return reply
     failed = c.PlainReply(code="internal_error")
@@ -368,6 +370,12 @@ def _execute(ctx: ApplyContext, command: c.Command) -> bytes:
     promote_freed(ctx)
     ctx.subject = None
     return _OK if reply is OK else encode_reply(reply)
+
+
+def _execute_alone(ctx: ApplyContext, command: c.Command) -> bytes:
+    reply = _execute(ctx, command)
+    track_absences(ctx)
+    return reply
 
 
 def _maintain(ctx: ApplyContext, step: Step) -> None:

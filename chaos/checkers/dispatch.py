@@ -302,11 +302,24 @@ def catch_up_runs_in_order(history: History) -> Iterator[Violation]:
     for span in spans_of(history, _catching_up(latest.jobs)):
         run = latest.runs.get(span.run_id)
         if run is not None and run.overlap_policy != "allow" and span.run_id not in redriven:
-            by_job[span.job_id].append(span)
+            by_job[span.job_id].append(_since_missed(history, span, run, latest.jobs[run.job_id]))
     for spans in by_job.values():
         for missed in spans:
             if latest.runs[missed.run_id].catch_up:
                 yield from _order_violations(missed, spans, latest.runs)
+
+
+def _since_missed(history: History, span: Span, run: Run, job: Job) -> Span:
+    """Leave out the lost claims of a tick that was fired in time, and so may have become a catch-up run after them."""
+    if not (run.catch_up and run.token > 1) or run.created_ms - run.due_ms > job.misfire_grace_s * 1000:
+        return span
+    first = span.first
+    for position, entry in enumerate(history.truth[span.first : span.last + 1], span.first):
+        if isinstance(entry, Claimed) and entry.run_id == run.run_id:
+            first = position
+        elif isinstance(entry, Finished | Detached) and (entry.run_id, entry.code) == (run.run_id, "ok"):
+            break
+    return span._replace(first=first)
 
 
 def _order_violations(missed: Span, spans: list[Span], runs: Mapping[str, Run]) -> Iterator[Violation]:

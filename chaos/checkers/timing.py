@@ -5,13 +5,22 @@ All times are compared with the true clock, which the history has and the nodes 
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from math import inf
 
-from chaos.history.events import Claimed, Defined, Finished, Fired, History, Violation
-from chaos.history.queries import accepted_claims, claims_of, first_deliveries, jobs_with_constant, latest_state
+from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionEnded, SessionOpened, Violation
+from chaos.history.queries import (
+    accepted_claims,
+    claims_of,
+    first_deliveries,
+    jobs_with_constant,
+    latest_state,
+    redriven_runs,
+)
 from chaos.history.slots import SlotUsage
-from statemachine.model.records import FINAL_STATES, SkipReason
+from statemachine.model.records import FINAL_STATES, RunKind, SkipReason
 
 BOUND_MS = 6_000
 """Tolerated clock error: 3 s for a correct clock, 2 s by which a node may differ from cluster time, and a margin."""
@@ -38,6 +47,49 @@ def no_early_misfires(history: History) -> Iterator[Violation]:
             if reason.startswith(SkipReason.MISFIRE) and early_ms > BOUND_MS:
                 message = f"job {entry.job_id}: {until_ms} was skipped as a misfire {early_ms / 1000:.1f} s early"
                 yield Violation("no-silent-skips", message)
+
+
+def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
+    """Check the ticks that start after waiting, well beyond their grace period, while no matching node had a session.
+
+    With `skip` there are none, with `run_once` one per absence, and with `catch_up` they are catch-up runs. Only the
+    first version of a job is checked, because a change schedules its waiting ticks again.
+    """
+    state, graces_s = latest_state(history), _graces_s(history)
+    jobs = {job.job_id: job for job in jobs_with_constant(history, "misfire_policy", "run_on", "jitter_s")}
+    absences: dict[str, tuple[float, float]] = {}
+    incarnations: dict[str, int] = {}
+    fired_s: dict[tuple[str, int], float] = {}
+    claimed, redriven = set[str](), redriven_runs(history)
+    started: defaultdict[tuple[str, float], set[str]] = defaultdict(set)
+    for entry in history.truth:
+        match entry:
+            case SessionEnded() if incarnations.get(entry.node, 0) <= entry.incarnation:
+                absences[entry.node] = (entry.at_s, inf)
+            case SessionOpened():
+                since_s, until_s = absences.get(entry.node, (0.0, inf))
+                absences[entry.node] = (since_s if until_s == inf else entry.at_s, entry.at_s)
+                incarnations[entry.node] = entry.incarnation
+            case Fired(at_s=float(at_s)):
+                fired_s |= {(entry.job_id, due_ms): at_s for due_ms in entry.runs_ms}
+            case Claimed(job_version=1) if entry.job_id in jobs and entry.run_id not in redriven:
+                job, run = jobs[entry.job_id], state.runs.get(entry.run_id)
+                if run is None or run.kind is not RunKind.SCHEDULED:
+                    continue
+                nodes = [node for node, tags in history.tags.items() if job.run_on.items() <= tags.items()]
+                periods = [absences.get(node, (0.0, inf)) for node in nodes or [entry.node]]
+                since_s, until_s = max(period[0] for period in periods), min(period[1] for period in periods)
+                release_s = (run.due_ms - history.epoch_ms) / 1000 + job.jitter_s
+                ready_s = max(release_s, fired_s.get((job.job_id, run.due_ms), inf))
+                may_have_begun = entry.run_id in claimed and ready_s <= since_s + BOUND_MS / 1000
+                claimed.add(entry.run_id)
+                late_s = until_s - max(since_s, ready_s) - graces_s[job.job_id].get(1, inf)
+                if late_s <= BOUND_MS / 1000 or may_have_begun or run.catch_up:
+                    continue
+                started[job.job_id, since_s].add(run.run_id)
+                if len(started[job.job_id, since_s]) > (job.misfire_policy == "run_once"):
+                    message = f"run {run.run_id} started {late_s:.0f} s after it was missed ({job.misfire_policy})"
+                    yield Violation("no-silent-skips", message)
 
 
 def _graces_s(history: History) -> dict[str, dict[int, float]]:

@@ -110,7 +110,7 @@ class _JobOracle:
         )
 
     def _is_catching_up(self, revision: Revision) -> bool:
-        missed = self.model.faults or any(one.resumed_from == "paused_at" for one in self.active)
+        missed = self.model.faults or any(one.resumed_from == "paused_at" or not one.nodes for one in self.active)
         return revision["misfire_policy"] == "catch_up" and bool(missed)
 
     # No more than max_runs ticks execute.
@@ -353,14 +353,14 @@ class _JobOracle:
         if reason == "deadline":
             deadline_s = revision["start_deadline_s"]
             return deadline_s is not None and end_ms >= tick + deadline_s * 1000
-        if run["kind"] == "node":
+        if run["kind"] == "node" and reason != "misfire":
             return self._may_withdraw_node_run(run, reason)
         if reason == "misfire":
             is_late = end_ms >= tick + revision.jitter_ms + revision["misfire_grace_s"] * 1000
             is_behind = (
                 self._is_disturbed(run) or self._is_catching_up(revision) or self._may_be_exhausted(revision, tick)
             )
-            return is_late and (is_behind or tick < revision.started.last_ms + PROMPT_MS)
+            return is_late and (is_behind or not revision.nodes or tick < revision.started.last_ms + PROMPT_MS)
         if reason == "calendar" and True not in self.model.exclusions(revision, tick, tick - AHEAD_MS, end_ms + 100):
             return False
         is_withdrawn = run["kind"] == "scheduled" and reason in ("paused", "superseded", "calendar")

@@ -41,8 +41,12 @@ class LiveClient(Client):
     def steady_job(self) -> JobRequest:
         return self._for_live_run(super().steady_job())
 
+    def pinned_job(self) -> JobRequest:
+        request = super().pinned_job()
+        return msgspec.structs.replace(self._for_live_run(request), run_on=request.run_on)
+
     def _for_live_run(self, request: JobRequest) -> JobRequest:
-        # Live nodes have no tags. Checkers read the final state, so no run may be pruned.
+        # Live nodes have no zones. Checkers read the final state, so no run may be pruned.
         request = msgspec.structs.replace(request, run_on={}, keep_runs=None, keep_days=None)
         if request.notify is not None:
             url = f"{self.sink_url}/{request.notify.url.rpartition('/')[2]}"

@@ -27,6 +27,7 @@ from chaos.live.node import Exit, LiveNode
 from chaos.live.plan import CLOCK_KINDS, FaultFailed, LivePlan
 from chaos.recording.archived import missing_files
 from chaos.recording.replica_log import Replica, SharedLog
+from chaos.workload.jobs import PINNED_TAGS
 from chaos.workload.requests import NodeUnreachable
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.interface.errors import HoraeError
@@ -177,10 +178,17 @@ class LiveCluster:
             for name in self._names
         }
 
+    @property
+    def pinned_node(self) -> str:
+        """The only member that has PINNED_TAGS."""
+        return self._names[-1]
+
     def _add_node(self, place: NodePlace, peers: Iterable[NodePlace]) -> None:
         name = place.name
         listener = replace(place, raft=f"0.0.0.0:{RAFT_PORT}") if self._plan.isolated else place
         command = [*self._plan.program, *listener.serve_arguments(peers, self.secret_file_of(name)), *NODE_FLAGS]
+        if name == self.pinned_node:
+            command += [f"--tag={tag}={value}" for tag, value in PINNED_TAGS.items()]
         environment, enter = self._environment(name), self._namespace_setter(name)
         if "slow-disks" in self._plan.nemeses:
             command = [*slow_syncs.WRAPPER, *command]

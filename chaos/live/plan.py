@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from chaos.workload.jobs import ABSENT_S, ABSENT_TAGGED
 from node.launcher.process import HORAE
 
 Role = Literal["leader", "any", "minority", "all"]
@@ -58,6 +59,7 @@ class Kind(NamedTuple):
 KINDS = {
     "kill": Kind(DOWNTIMES_S),
     "pause": Kind(PAUSES_S),
+    ABSENT_TAGGED: Kind((ABSENT_S,)),
     "kill-supervisor": Kind(AT_ONCE, exclusive=True),
     "partition": Kind(CUTS_S),
     "one-way": Kind(CUTS_S),
@@ -140,7 +142,7 @@ class PlannedFault:
     drain. `long-restart`: use SIGKILL. `transfer`: name a successor, which may be down, behind or already the leader.
     `corrupt`: truncate the data file instead of flipping bits. `pause-cluster`: kill nodes during the pause.
     `kill-worker`: use SIGTERM. `partition-worker`: cut only the link to its member. `slow-disks`: slow every member,
-    whatever the role.
+    whatever the role. `absent-tagged`: use SIGTERM.
     """
 
 
@@ -151,12 +153,13 @@ def draw_schedule(seed: int, *, duration_s: float, kinds: Sequence[str]) -> list
     """
     rng = random.Random(f"live {seed}")
     gap_s = rng.choice(GAPS_S)
+    is_all_long = all(min(KINDS[kind].durations_s) > LASTS_IN_SHORT_RUN_S for kind in kinds)
     at_s, planned, deck = FIRST_S, list[PlannedFault](), list[str]()
     while at_s < duration_s - 1.0:
         if not deck:
             deck = rng.sample(list(kinds), len(kinds))
         fault = _drawn(rng, len(planned), at_s, deck.pop())
-        if duration_s < SHORT_RUN_S and fault.lasts_s > LASTS_IN_SHORT_RUN_S and set(kinds) != {"long-outage"}:
+        if duration_s < SHORT_RUN_S and fault.lasts_s > LASTS_IN_SHORT_RUN_S and not is_all_long:
             continue
         planned.append(fault)
         together = rng.random() < 0.4

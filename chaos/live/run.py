@@ -36,6 +36,7 @@ from chaos.recording.archived import with_archived_args
 from chaos.recording.replica_replay import Replayed, replay_across_upgrade
 from chaos.recording.replica_state import Backlog, final_state
 from chaos.workload.hostile import HostileWorkload
+from chaos.workload.jobs import ABSENT_TAGGED, PINNED_TAGS
 from chaos.workload.requests import Call
 from node.base.clock import SystemClock
 
@@ -135,7 +136,8 @@ class LiveRun:
         self._clients += clients
         for client in clients:
             client.sink_url = cluster.sink_url
-        return [asyncio.create_task(client.work(every_s, JOBS_PER_CLIENT)) for client in clients]
+        pinned = ABSENT_TAGGED in self._plan.nemeses
+        return [asyncio.create_task(client.work(every_s, JOBS_PER_CLIENT, pinned=pinned)) for client in clients]
 
     async def _heal(self) -> None:
         """Restart all nodes, record the healing time, and stop the clients.
@@ -255,6 +257,7 @@ class LiveRun:
             notifications=[self._notification(line.notified) for line in lines if line.notified],
             samples=cluster.samples,
             workers=tuple(cluster.workers),
+            tags={name: PINNED_TAGS if name == cluster.pinned_node else {} for name in cluster.processes},
             caught_up_s=self._caught_up_s,
             recorded_targets=("http",),
             preemptive_pauses=True,

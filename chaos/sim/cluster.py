@@ -26,6 +26,7 @@ from chaos.sim.hosts.worker import SimulatedWorker
 from chaos.sim.plan import HEAL_S, Plan
 from chaos.workload.completions import finish_attempt
 from chaos.workload.hostile import HostileWorkload
+from chaos.workload.jobs import ABSENT_TAGGED, PINNED_TAGS
 from chaos.workload.leases import EDITOR_CLIENTS, LONG_JOBS, keep_changing, run_long_job
 from chaos.workload.requests import Call, Requests
 from chaos.workload.workload import Client
@@ -167,7 +168,8 @@ class SimulatedCluster:
         clients = [self._client(number) for number in range(CLIENTS + READERS)]
         self.clients += clients
         jobs = self.plan.jobs // CLIENTS + 1
-        works = [client.work(self.plan.call_every_s, jobs) for client in clients[:CLIENTS]]
+        pinned = ABSENT_TAGGED in self.plan.faults
+        works = [client.work(self.plan.call_every_s, jobs, pinned=pinned) for client in clients[:CLIENTS]]
         return works + [client.read_only(READ_EVERY_S) for client in clients[CLIENTS:]]
 
     def _lease_workload(self) -> list[Coroutine[None, None, None]]:
@@ -325,4 +327,5 @@ def tags_of(members: Sequence[str], learners: Sequence[str], *, removable: bool)
     """Return the placement tags of each node. `removable` is True if the learner may be removed permanently."""
     zones = {name: {"zone": ZONES[number % len(ZONES)]} for number, name in enumerate((*members, *learners))}
     special = (*learners, *members[:1]) if removable or not learners else learners
+    zones[members[-1]] |= PINNED_TAGS
     return {name: zone | (GPU_TAGS if name in special else {}) for name, zone in zones.items()}

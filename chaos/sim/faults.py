@@ -21,6 +21,7 @@ from chaos.sim.hosts.host import Host
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.hosts.raft_process import BEFORE_APPEND, EDGES, MOMENTS, CrashPoint, RaftProcess
 from chaos.sim.hosts.worker import SimulatedWorker
+from chaos.workload.jobs import ABSENT_S, ABSENT_TAGGED
 from executor.http.dialer import CONNECT_TIMEOUT_S
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol.codec import encode_command
@@ -232,6 +233,13 @@ def _crash_after(
         faults.later(CHAIN_POLL_S, _crash_after, faults, leader, crashing, later_s, polls_left - 1)
     else:
         faults.later(later_s, leader.crash, "killed in a chain", 5.0)
+
+
+def absent_tagged(faults: FaultInjector) -> str:
+    """Keep the only node that can run the pinned jobs down for much longer than their misfire grace period."""
+    node = faults.nodes[faults.world.members[-1]]
+    node.crash("absent", ABSENT_S)
+    return f"{node.name} for {ABSENT_S}s"
 
 
 def leave(faults: FaultInjector) -> str:
@@ -725,6 +733,7 @@ KINDS: dict[str, Callable[[FaultInjector], str]] = {
     "reset-storm": reset_storm,
     "learner": learner,
     "worker": worker,
+    ABSENT_TAGGED: absent_tagged,
     "clock-step": clock_step,
     "no-egress": no_egress,
 }

@@ -45,6 +45,11 @@ NOTIFIES: tuple[Notify | None, ...] = (
 )
 RUN_ON: tuple[dict[str, str], ...] = (*({},) * 9, {"zone": "a"}, {"zone": "b"}, {"gpu": "yes"}, {"gpu": "yes"})
 """Node selectors. Only some nodes have these tags."""
+PINNED_TAGS = {"host": "pinned"}
+"""Tags that only the last member has."""
+ABSENT_TAGGED = "absent-tagged"
+"""The fault that keeps that member down. Jobs are pinned to it only in tests that may have this fault."""
+ABSENT_S = 18.0
 KEEP_RUNS = (None, None, None, 1, 4)
 KEEP_DAYS = (None, None, None, 0.0005, 0.001)
 """Retention settings. The `keep_days` values equal 43 s and 86 s."""
@@ -116,6 +121,16 @@ class JobGenerator:
             backoff_base_s=1.0,
             schedule=f"@every {STEADY_S}s",
             args={"of": serial},
+        )
+
+    def pinned(self, serial: int) -> JobRequest:
+        """Return a frequent job that only one member can run, with any misfire policy and a short grace period."""
+        return msgspec.structs.replace(
+            self.steady(serial),
+            run_on=PINNED_TAGS,
+            misfire_policy=self._dice.choice(["skip", "run_once", "catch_up"]),
+            misfire_grace_s=2.0,
+            overlap_policy=self._dice.choice(["allow", "allow", "skip", "queue_all"]),
         )
 
     def valid(self, serial: int, now_s: float) -> JobRequest:

@@ -321,11 +321,16 @@ class Client:
         days = [(now + timedelta(days=number)).date().isoformat() for number in excluded]
         return CalendarRequest(days=[*days, "2030-05-01/2030-05-03"], tz=tz)
 
-    async def work(self, every_s: float, jobs: int) -> None:
-        """Create the calendars and `jobs` jobs, then send a random mix of requests until stopped."""
+    async def work(self, every_s: float, jobs: int, *, pinned: bool = False) -> None:
+        """Create the calendars and `jobs` jobs, then send a random mix of requests until stopped.
+
+        With `pinned`, also create a job that only one member can run.
+        """
         for name in CALENDARS:
             await self.set_calendar(name)
         await self.create(self.steady_job())
+        if pinned:
+            await self.create(self.pinned_job())
         for _ in range(jobs):
             if not self.stopping:
                 await self.create()
@@ -369,6 +374,9 @@ class Client:
 
     def random_job(self) -> JobRequest:
         return self._generator.valid(self._requests.number(), self._requests.now())
+
+    def pinned_job(self) -> JobRequest:
+        return self._generator.pinned(self._requests.number())
 
     def steady_job(self) -> JobRequest:
         return self._generator.steady(self._requests.number())

@@ -145,6 +145,9 @@ def _why_skipped(evidence: Evidence, run: Run, tick_ms: int) -> list[Finding]:
     if reason == SkipReason.PAUSED:
         unknown = Finding(code="no_record", severity="warning", message=_PAUSE_UNKNOWN)
         found = interruptions_between(evidence, min(tick_ms, skipped_ms), skipped_ms) or [unknown]
+    elif reason == SkipReason.MISFIRE and run.until_ms is None:  # It had a run, which waited.
+        causes = why_late(evidence, run, max(skipped_ms, ready_at_ms(evidence, run) + LATE_MS))
+        found = [_misfire(evidence, run, detail), *causes]
     elif reason == SkipReason.MISFIRE:
         found = [_misfire(evidence, run, detail), *interruptions_between(evidence, tick_ms, skipped_ms)]
     elif reason == SkipReason.DEADLINE:
@@ -181,6 +184,8 @@ def _misfire(evidence: Evidence, run: Run, detail: str) -> Finding:
     job = evidence.view.job_version(run.job_id, run.job_version)
     grace = "" if job is None else f" of {duration(job.misfire_grace_s * 1000)}"
     message = f"The scheduler reached the tick only at {instant(run.created_ms)}, after its misfire_grace_s{grace}."
+    if run.until_ms is None:
+        message = f"The tick's run had not started within its misfire_grace_s{grace}."
     message += f" {sentence(detail or 'the misfire policy was skip')}"
     remedy = "To run missed ticks in future, set `--misfire-policy run_once` or `catch_up`."
     return Finding(

@@ -28,6 +28,7 @@ from statemachine.runs.abort import abort_run
 from statemachine.runs.deadlines import end_by_ms, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, next_token, skip
+from statemachine.runs.overlap import apply_misfire_policy
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
@@ -322,6 +323,9 @@ def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:
         skip(ctx, run, SkipReason.PAUSED.value)
     elif missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
+    elif run.due_ms < ctx.now_ms and run.fan_out is None:
+        job = ctx.job(run.job_id)
+        return job is not None and apply_misfire_policy(ctx, job, run)
     else:
         return False
     return True

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from statemachine.model.records import Job, Run, Session
+from itertools import islice
+
+from statemachine.misfires import may_misfire
+from statemachine.model.limits import CATCH_UP_PARKED_MAX
+from statemachine.model.records import Job, Run, RunState, Session
 from statemachine.model.transitions import Transition
 from statemachine.model.workers import WorkerSession
 from statemachine.runs.lifecycle import change
 from statemachine.runs.node_runs import node_matches
+from statemachine.runs.overlap import parked_ids
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import kind_of_lane
+from statemachine.store.keys import kind_of_lane, overlap_scope
 
 NODE_UNAVAILABLE = "node_unavailable"
 NODE_LEFT = "node_left"
@@ -37,6 +42,7 @@ def end_if_unavailable(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """End a new or waiting node run if its node has been unavailable for over `misfire_grace_s`. Return whether it did.
 
     The run is dead, unless its node is a worker that was shut down, as when a pool is scaled in: then it is cancelled.
+    A tick keeps waiting if the job's misfire policy may still run it.
     """
     node, kind = str(run.node), kind_of_lane(run.lane) if run.lane else job.target_type
     session = ctx.session(node)
@@ -49,9 +55,19 @@ def end_if_unavailable(ctx: ApplyContext, job: Job, run: Run) -> bool:
         return False
     if isinstance(session, WorkerSession) and session.draining:
         _end(ctx, run, Transition.CANCEL, f"{NODE_LEFT}: worker {node} was shut down")
+    elif _runs_when_missed(ctx, job, run):
+        return False
     else:
         _end(ctx, run, Transition.EXHAUST, f"{NODE_UNAVAILABLE}: node {node} {problem}")
     return True
+
+
+def _runs_when_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether the misfire policy keeps the node run. Few may wait, as they count against the team's limit."""
+    if job.misfire_policy == "skip" or not may_misfire(ctx, run):
+        return False
+    parked = islice(parked_ids(ctx, overlap_scope(run)), CATCH_UP_PARKED_MAX - 1, None)
+    return run.state is RunState.QUEUED or not any(parked)
 
 
 def _end(ctx: ApplyContext, run: Run, move: Transition, reason: str) -> None:

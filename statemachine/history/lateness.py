@@ -4,7 +4,8 @@ Each session renewal scans the next LATE_ROWS_MAX rows of the ready queue; 50,00
 that is reported as late is marked, so that it is not reported again when it starts.
 
 The scan also removes superseded and quarantined runs that the dispatcher never reaches because no node can run them,
-and ends node runs whose node is unavailable. It records why each run waits, so that a late start can be explained.
+ends node runs whose node is unavailable, and applies the misfire policy to ticks that have no node. It records why
+each run waits, so that a late start can be explained.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from statemachine.runs.abort import abort_run
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import move_lane, with_wait
+from statemachine.runs.overlap import apply_misfire_policy
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import late_after_ms, mark_late
@@ -127,6 +129,8 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
         move_lane(ctx, moved, lane_of(ctx, replace(job, priority=run.priority)))
         return
     run = recorder.record(key, run)
+    if apply_misfire_policy(ctx, job, run):
+        return
     _mark_job(ctx, job, run)
     notify = ctx.notify_of(job)
     if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:

@@ -7,13 +7,14 @@ changes nothing, so every tick is recorded exactly once.
 from __future__ import annotations
 
 from functools import partial
-from itertools import islice
+from itertools import groupby, islice
 from operator import attrgetter
 
 from msgspec.structs import replace
 
 from statemachine.jobs.post_run import maybe_remove
 from statemachine.jobs.skips import collides, is_valid_skip, record_skip
+from statemachine.misfires import has_no_node
 from statemachine.model.limits import (
     CATCH_UP_PARKED_MAX,
     FIRE_AHEAD_MAX_MS,
@@ -21,18 +22,18 @@ from statemachine.model.limits import (
     JOB_ID_LENGTH_MAX,
     TIME_MS_MAX,
 )
-from statemachine.model.records import Job, RunState, SkipReason
+from statemachine.model.records import Job, RunKind, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.early_release import may_release_early
 from statemachine.runs.lanes import lane_of
-from statemachine.runs.lifecycle import activate, change, create, is_held, reason_code
+from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, create, is_held, reason_code
 from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.overlap import parked_keys_of_job
 from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import bucket_of, due_key, pack_row, run_id_of, tick_row_key
+from statemachine.store.keys import SEPARATOR, bucket_of, due_key, pack_row, run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import is_archived_tick, set_next_due
 
 _is_catch_up = attrgetter("catch_up")
@@ -61,7 +62,7 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
         return "stale_version"
     if _is_ahead_of(ctx.clock_ms, item):
         return "clock_off"
-    if any(map(_is_catch_up, item.runs)) and _is_backlogged(ctx, item.job_id):
+    if _must_catch_up(ctx, job, item) and _is_backlogged(ctx, item.job_id):
         return "backlog"
     if item.skips and any(collides(ctx, item.job_id, ticks) for ticks in item.skips):
         return "not_due"
@@ -88,9 +89,27 @@ def _is_ahead_of(clock_ms: int | None, item: FireItem) -> bool:
     )
 
 
+def _must_catch_up(ctx: ApplyContext, job: Job | None, item: FireItem) -> bool:
+    """Return whether the item's ticks were missed, or will be because no node can run them, and must run in order."""
+    if any(map(_is_catch_up, item.runs)):
+        return True
+    return job is not None and job.misfire_policy == "catch_up" and not job.all_nodes and has_no_node(ctx, job)
+
+
 def _is_backlogged(ctx: ApplyContext, job_id: str) -> bool:
-    """Return whether catch-up must wait because the job has too many parked runs."""
-    return sum(1 for _ in islice(parked_keys_of_job(ctx, job_id), CATCH_UP_PARKED_MAX + 1)) > CATCH_UP_PARKED_MAX
+    """Return whether catch-up must wait because the job has too many parked runs.
+
+    The node runs of an absent node do not count, because they would stop the job on the other nodes.
+    """
+    parked = 0
+    for _, keys in groupby(parked_keys_of_job(ctx, job_id), lambda key: key.partition(SEPARATOR)[0]):
+        first, *others = islice(keys, CATCH_UP_PARKED_MAX + 1)
+        job, run = ctx.job(job_id), ctx.run(RUN_ID_AT["parked"](first))
+        if not (job and run and run.kind is RunKind.NODE and has_no_node(ctx, job, run)):
+            parked += 1 + len(others)
+        if parked > CATCH_UP_PARKED_MAX:
+            return True
+    return False
 
 
 def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> None:

@@ -117,6 +117,10 @@ BACKFILL_OUTSTANDING_MAX = 64
 """Unfinished runs per backfill."""
 CATCH_UP_PARKED_MAX = 64
 """Catch-up pauses while a job has more parked runs than this, on all nodes together."""
+LATER_TICKS_SCAN_MAX = 16
+"""Later ticks that are read to decide what becomes of a missed one."""
+LAST_HEARD_MAX_MS = 5_000
+"""An absence begins at its node's last report, but at most this long before it is noticed."""
 CALENDARS_MAX = 1000
 CALENDAR_NAME_LENGTH_MAX = 64
 CALENDAR_SPANS_MAX = 2000

@@ -502,6 +502,10 @@ class Session(Record, frozen=True, kw_only=True):
     """The cluster versions that the node's build supports. `version` is its release."""
     keys: KeyReport | None = None
 
+    @property
+    def is_available(self) -> bool:
+        return self.live and not self.draining and not self.suspect and self.off_at_ms is None
+
 
 class BucketOwner(Record, frozen=True, kw_only=True):
     """The node that fires a bucket's ticks. Each assignment increments the epoch."""

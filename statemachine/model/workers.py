@@ -39,10 +39,6 @@ class WorkerSession(Session, frozen=True, kw_only=True):
     """The node's claims by team, including those of its earlier sessions."""
 
     @property
-    def is_available(self) -> bool:
-        return self.live and not self.draining and not self.suspect and self.off_at_ms is None
-
-    @property
     def claims(self) -> int:
         return sum(sum(due) + sum(ahead) for due, ahead in self.teams.values())
 

@@ -13,6 +13,9 @@ from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
+from statemachine.misfires import SUPERSEDED, can_catch_up, has_no_node, is_missed, may_misfire, misfire_reason
 from statemachine.model.health import REPLACED
 from statemachine.model.job_spec import OverlapPolicy, concurrency_limit, has_concurrency_limit
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
@@ -22,7 +25,16 @@ from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
 from statemachine.runs.early_release import take_back
-from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip, with_wait
+from statemachine.runs.lifecycle import (
+    CATCHING_UP,
+    activate,
+    active_key,
+    change,
+    deactivate,
+    is_unstarted,
+    skip,
+    with_wait,
+)
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
@@ -57,6 +69,8 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
     if job.all_nodes and run.kind is not RunKind.NODE:
         change(ctx, run, Transition.RELEASE, fan_out=FanOut())
         return
+    if job.misfire_policy != "skip" and may_misfire(ctx, run):
+        run = _follow_missed_ticks(ctx, job, run)
     scope = overlap_scope(run)
     policy = run.overlap_policy or job.overlap_policy
     if not has_concurrency_limit(job):
@@ -82,6 +96,31 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
         cause = blockers.parked if policy == "queue_one" and blockers.parked is not None else blockers.cause
         skip(ctx, run, f"{SkipReason.OVERLAP.value}: {cause}")
         note_blocked(ctx, job, run, blockers.active_id)
+
+
+def _follow_missed_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
+    """Keep the overlap policy from dropping a due tick that the misfire policy wants to run. Return the tick."""
+    if job.misfire_policy == "catch_up":
+        return replace(run, catch_up=True) if has_no_node(ctx, job, run) or is_missed(ctx, job, run) else run
+    if job.overlap_policy == "skip" and (active_id := _blockers_of(ctx, overlap_scope(run)).active_id):
+        active = _existing(ctx, active_id)
+        if is_unstarted(active) and is_missed(ctx, job, active):
+            skip(ctx, active, SUPERSEDED)
+    return run
+
+
+def apply_misfire_policy(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Skip a queued run, or make it catch up in order, if it was missed. Return whether it has changed."""
+    if not is_missed(ctx, job, run):
+        return False
+    if reason := misfire_reason(ctx, job, run):
+        skip(ctx, run, reason)
+        return True
+    if job.misfire_policy != "catch_up" or run.catch_up or run.parked or not can_catch_up(ctx, job, run):
+        return False
+    deactivate(ctx, run)
+    apply_overlap_policy(ctx, change(ctx, run, Transition.REARM, catch_up=True, exclusive=False))
+    return True
 
 
 def promote_freed(ctx: ApplyContext) -> None:
@@ -240,6 +279,8 @@ def _promote(ctx: ApplyContext, scope: str) -> None:
         run, job = _existing(ctx, run_id), ctx.job(_job_id_of(scope))
         if job is None or is_superseded(ctx, run):
             supersede(ctx, run)
+            continue
+        if apply_misfire_policy(ctx, job, run):
             continue
         blockers = blockers or _blockers_of(ctx, scope)
         if not _may_start(run, concurrency_limit(job, run.overlap_policy or job.overlap_policy), blockers):

@@ -116,6 +116,7 @@ class Tables:
     sessions: Any  # node → Session
     workers: Any  # node → WorkerSession
     worker_pools: Any  # pool id → WorkerPool
+    absences: Any  # member or pool id → last period without claims, by target type (misfires.py)
     free_workers: Any  # kind, ahead, room, pool id, node → nothing (sessions.py)
     ended_sessions: Any  # node \0 incarnation → nothing: sessions with claims left to revoke
     replica_checks: Any  # node → ReplicaCheck

@@ -35,6 +35,7 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "clock-step": processes.clock_step,
     "restart": processes.restart,
     "rolling": processes.rolling,
+    "absent-tagged": processes.absent_tagged,
     "upgrade": processes.upgrade,
     "transfer": administration.transfer,
     "wipe": storage.wipe,

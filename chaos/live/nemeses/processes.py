@@ -33,6 +33,19 @@ async def kill(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) 
 
 
 @asynccontextmanager
+async def absent_tagged(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Stop the only node that can run the pinned jobs: with SIGKILL, or SIGTERM if the fault's `variant` is set."""
+    node = cluster.nodes[cluster.pinned_node]
+    node.wanted.clear()
+    cluster.expect_exit(node.name, planned.lasts_s + READY_S)
+    node.terminate() if planned.variant else node.kill()
+    try:
+        yield f"{node.name} {planned.lasts_s:.1f} s"
+    finally:
+        node.up()
+
+
+@asynccontextmanager
 async def pause(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Send SIGSTOP, and SIGCONT when the fault ends."""
     victims = victims_of(cluster, planned, rng)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
 from chaos.checkers.timing import (
     deadlines_are_enforced,
+    missed_ticks_follow_policy,
     no_early_misfires,
     no_early_starts,
     no_starts_after_deadline,
@@ -16,7 +18,7 @@ from chaos.checkers.timing import (
     start_delay_is_bounded,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Fault, Fired, History, SessionOpened
+from chaos.history.events import Defined, Fault, Fired, History, SessionEnded, SessionOpened
 from statemachine.model.records import Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
 from tests.support.chaos.histories import (
@@ -47,10 +49,27 @@ def started(at_s: float, version: int = 1, *, call_s: float | None = None, ended
     return replace(GOOD, truth=truth, calls=calls, states=[state([], jobs={"job1": limited})])
 
 
+def after_absence(*dues_s: int, back_s: float = 30.0, **fields: Any) -> History:
+    """Return a history in which the only node is away from 1 s on, and then starts these ticks. The grace is 2 s."""
+    truth = [
+        Defined(index=1, job_id=JOB, version=1, first_ms=None, misfire_grace_s=2.0),
+        Fired(index=2, at_s=0.5, job_id=JOB, runs_ms=[EPOCH_MS + due_s * 1000 for due_s in dues_s], skips=[]),
+        SessionEnded(index=3, at_s=1.0, node="n1", incarnation=1),
+        SessionOpened(index=4, at_s=back_s, node="n1", incarnation=2),
+        *(claimed(due_s, at_s=back_s) for due_s in dues_s),
+    ]
+    return replace(
+        GOOD, truth=truth, tags={"n1": {}}, states=[state(list(map(run, dues_s)), jobs={JOB: job(**fields)})]
+    )
+
+
 SOON_MS = EPOCH_MS + 6000
 LATER_MS = EPOCH_MS + 10_000_000
 
 INVALID: list[InvalidCase] = [
+    ("missed tick not skipped", missed_ticks_follow_policy, after_absence(4), "after it was missed"),
+    ("two missed ticks run", missed_ticks_follow_policy, after_absence(4, 6, misfire_policy="run_once"), "run_once"),
+    ("missed tick not in order", missed_ticks_follow_policy, after_absence(4, misfire_policy="catch_up"), "catch_up"),
     (
         "early misfire",
         no_early_misfires,
@@ -93,6 +112,8 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("short absence", missed_ticks_follow_policy, after_absence(4, back_s=10.0)),
+    ("one missed tick runs", missed_ticks_follow_policy, after_absence(4, misfire_policy="run_once")),
     ("finished run", deadlines_are_enforced, ending_with(run(4, end_by_ms=SOON_MS))),
     ("deadline not reached", deadlines_are_enforced, ending_with(run(4, RunState.QUEUED, start_by_ms=LATER_MS))),
     (

@@ -55,6 +55,7 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
         (("lag", "narrow"), ("lag", "narrow")),
         (("ring", "bridge", "flap", "swizzle"), ("cut",)),
         (("rolling",), ("leave", "crash")),
+        (("absent-tagged",), ("crash",)),
     ],
 )
 def test_fault_has_its_intended_effect(kinds: tuple[str, ...], traces: tuple[str, ...], tmp_path: Path) -> None:

@@ -99,6 +99,15 @@ def test_outage_explains_misfires_and_late_runs(cluster: ExplainedCluster) -> No
     assert codes(cluster.explain(skips, at_ms=EPOCH_MS + 60_000)) == []
 
 
+def test_absent_node_explains_misfires(cluster: ExplainedCluster) -> None:
+    job = cluster.create(run_on={"host": "n3"}, misfire_grace_s=3)
+    cluster.crash("n3", 30)
+    cluster.run(45)
+    missed = cluster.explain(job, at_ms=EPOCH_MS + 20_000)
+    assert codes(missed) == ["misfire", "no_matching_node"] and "No node was available" in missed.findings[0].message
+    assert codes(cluster.explain(job, at_ms=EPOCH_MS + 40_000)) == []
+
+
 def test_overlap_names_the_blocking_run(cluster: ExplainedCluster) -> None:
     policies = ("skip", "queue_one", "replace")
     skips, queues, replaces = (cluster.create(one, takes_s=13, overlap_policy=one, max_retries=0) for one in policies)
@@ -254,7 +263,7 @@ def test_durations_have_at_most_two_units() -> None:
 
 
 def test_late_job_reports_its_longest_wait(cluster: ExplainedCluster) -> None:
-    job = cluster.create(run_on={"gpu": "yes"})
+    job = cluster.create(run_on={"gpu": "yes"}, misfire_grace_s=600)
     cluster.run(20)
     cluster.ask(lambda api: api.pause.pause())
     cluster.run(70)

@@ -131,7 +131,7 @@ def test_only_a_manual_pause_hides_a_failure(line: Timeline) -> None:
 
 @pytest.mark.parametrize("notify", [None, Notify(on=("late",), url="http://u")])
 def test_a_job_is_late_until_its_newest_waiting_run_starts(line: Timeline, notify: Notify | None) -> None:
-    line.create(run_on={"gpu": "a100"}, notify=notify)
+    line.create(run_on={"gpu": "a100"}, notify=notify, misfire_grace_s=600)
     first, second = line.tick(), line.tick()
     line.wait(28)
     assert line.health() == "new"
@@ -196,7 +196,7 @@ def test_a_first_run_that_hangs_makes_its_job_late(line: Timeline) -> None:
 
 
 def test_a_run_that_waits_is_the_cause_of_the_overlaps_behind_it(line: Timeline) -> None:
-    line.create(overlap_policy="skip", run_on={"gpu": "a100"})
+    line.create(overlap_policy="skip", run_on={"gpu": "a100"}, misfire_grace_s=600)
     waiting, *_ = (line.tick() for _ in range(4))
     assert line.cause() == ("late", "waiting", waiting)
 

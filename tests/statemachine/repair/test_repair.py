@@ -270,7 +270,7 @@ def test_a_live_session_is_removed_from_ended_sessions(owned: Driver) -> None:
 
 def test_repairing_a_run_promotes_the_run_that_it_blocked(owned: Driver) -> None:
     """The parked run is in the same command, and must not be counted as a defect."""
-    owned.put(first_due_ms=NOW_MS, overlap_policy="queue_all", max_retries=0)
+    owned.put(first_due_ms=NOW_MS, overlap_policy="queue_all", max_retries=0, misfire_grace_s=7200)
     owned.apply(fire(tick(NOW_MS, NOW_MS + 1)), fire(tick(NOW_MS + 1, None)))
     first, second = f"{NOW_MS:012x}-A", f"{NOW_MS + 1:012x}-A"
     owned.apply(c.Release(now_ms=NOW_MS, run_id=first, token=0), c.Release(now_ms=NOW_MS, run_id=second, token=0))

@@ -149,6 +149,7 @@ MUTANTS: dict[str, Mutant] = {
     "max-runs-ignored": Mutant("statemachine.jobs.fire:_advance", "job.max_runs is not None", "False"),
     "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
+    "absent-node-never-misfires": Mutant("statemachine.misfires:may_misfire", "ctx.version >= 5", "False"),
     "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_start", "< limit", "<= limit"),
     "busy-job-released-early": Mutant(
         "statemachine.runs.early_release:_is_eligible",

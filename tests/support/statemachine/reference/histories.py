@@ -76,6 +76,7 @@ def put_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         run_timeout_s=numbers.pick((None, None, None, 2.5, 40)),
         max_concurrent=numbers.pick((None, None, None, 1, 2)),
         misfire_policy=numbers.pick(("skip", "skip", "skip", "catch_up")),
+        misfire_grace_s=(60.0, 2.0)[JOBS.index(job_id) // 2 % 2],
         notify=numbers.pick(NOTIFIES),
         pause_on_failure=numbers.pick((None, 1, 2)),
         after_completion=numbers.pick(("keep", "delete")),

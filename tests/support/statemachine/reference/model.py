@@ -31,6 +31,7 @@ from statemachine.model.records import (
 from statemachine.model.targets import CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
+from tests.support.statemachine.reference.absences import ModelAbsences
 from tests.support.statemachine.reference.history import FINAL, Change, ModelHistory
 
 SECOND = 1000
@@ -74,6 +75,7 @@ class Model:
         self.turns: dict[str, tuple[int, int]] = {}
         self.counts: Counter[str] = Counter()
         self.history = ModelHistory()
+        self.absences = ModelAbsences()
         self.outbox: dict[int, tuple[int, int]] = {}
         self.clock_ms = 0
         self.index = self.proposer_ms = 0
@@ -88,7 +90,7 @@ class Model:
         self.proposer = node
         self.index += 1
         self.redefined.clear()
-        replies = []
+        replies, sessions = [], dict(self.sessions)
         for command in commands:
             self.observe_clock(node, command.now_ms)
             handler: Callable[[Any], c.Reply] = getattr(self, command.__struct_config__.tag)
@@ -96,6 +98,7 @@ class Model:
             replies.append(handler(command))
             self.redefined |= {job_id for job_id, job in before.items() if self.jobs.get(job_id) is not job}
             self.promote()
+        self.absences.track(sessions, self.sessions, self.now_ms)
         self.dispatch()
         self.promote()
         self.drop_idle_teams()
@@ -108,12 +111,19 @@ class Model:
         self.proposer_ms = max(self.proposer_ms, wall_ms)
         session = self.sessions.get(node)
         if session is not None and session.live and session.off_at_ms is None and not self.is_clock_skewed(wall_ms):
-            self.clock_ms = max(self.clock_ms, wall_ms)
+            self.move_clock(wall_ms)
+
+    def move_clock(self, to_ms: int) -> None:
+        left_tick_overdue = any(self.clock_ms <= due_ms < to_ms for due_ms in self.due.values())
+        if self.clock_ms and to_ms - self.clock_ms >= (5 * SECOND if left_tick_overdue else 15 * SECOND + 1):
+            self.absences.outage = (self.clock_ms, to_ms)
+        self.clock_ms = max(self.clock_ms, to_ms)
 
     def set_clock(self, command: c.SetClock) -> c.Reply:
         if not self.clock_ms:
             self.events.append(("*", ev.ClockSet()))
-        self.clock_ms = self.proposer_ms = max(self.clock_ms, command.now_ms)
+        self.move_clock(command.now_ms)
+        self.proposer_ms = self.clock_ms
         for node in self.sessions.keys() & command.synced:
             self.sessions[node] = replace(self.sessions[node], off_at_ms=None)
         self.roll_up()
@@ -1266,6 +1276,8 @@ class Model:
         if self.is_late(run):
             self.skip(run, "deadline")
             return
+        if self.must_catch_up(job, run) and run.kind is RunKind.SCHEDULED and not run.has_started:
+            run = self.set(run, catch_up=True)
         policy = run.overlap_policy or job.overlap_policy
         if not self.has_concurrency_limit(job) and policy == "allow" and not run.catch_up:
             self.set(self.begin_backfill_deadline(run, job), state=RunState.QUEUED)
@@ -1285,6 +1297,32 @@ class Model:
             self.replace(run, job, early)
         else:
             self.skip(run, f"overlap: {(parked if policy == 'queue_one' else active + parked)[0].run_id}")
+
+    def must_catch_up(self, job: Job, run: Run) -> bool:
+        is_missed = self.absences.is_missed(job, run, self.sessions, self.now_ms)
+        return job.misfire_policy == "catch_up" and (is_missed or self.absences.has_no_node(job, self.sessions))
+
+    def is_overtaken(self, job: Job, run: Run) -> bool:
+        for later in self.runs_of(job.job_id):
+            is_dropped = later.state in (RunState.SKIPPED, RunState.CANCELLED) and "misfire" not in str(later.reason)
+            waits = later.parked or later.catch_up or self.absences.is_missed(job, later, self.sessions, self.now_ms)
+            is_behind = is_dropped or later.state is RunState.SCHEDULED or (later.state is RunState.QUEUED and waits)
+            if later.kind is RunKind.SCHEDULED and later.due_ms > run.due_ms and not is_behind:
+                return True
+        return False
+
+    def misfires(self, run: Run) -> bool:
+        """Apply the policy `skip` or `catch_up` to a queued run, and return whether it changed the run."""
+        job = self.jobs[run.job_id]
+        if not self.absences.is_missed(job, run, self.sessions, self.now_ms):
+            return False
+        if job.misfire_policy == "skip":
+            self.skip(run, "misfire: no node was available to run it")
+        elif run.catch_up or run.parked or self.is_overtaken(job, run):
+            return False
+        else:
+            self.apply_overlap_policy(self.set(run, state=RunState.SCHEDULED, catch_up=True, exclusive=False))
+        return True
 
     def replace(self, run: Run, job: Job, early: Run | None) -> None:
         for other in self.parked(job):
@@ -1316,6 +1354,8 @@ class Model:
         job = self.jobs.get(job_id)
         if job is None or (job.version != run.job_version and not run.retries):
             self.supersede(run)
+        elif self.misfires(run):
+            pass
         elif self.fits(run, job):
             release_ms = max(run.release_ms, self.now_ms)
             self.set(self.begin_backfill_deadline(run, job), parked=False, exclusive=True, release_ms=release_ms)
@@ -1458,6 +1498,8 @@ class Model:
             self.supersede(run)
         elif self.is_late(run):
             self.skip(run, "deadline")
+        elif self.misfires(run):
+            pass
         elif self.need_now(run) != self.need_of(run):
             self.needs[run.run_id] = self.need_now(run)
         else:
@@ -1569,6 +1611,8 @@ class Model:
             has_node = any(session.live and tags.items() <= session.tags.items() for session in self.sessions.values())
             if late_ms >= 1000 and tags != job.run_on and not has_node:
                 self.needs[run.run_id] = self.need_now(self.set(run, job_version=job.version))
+                continue
+            if late_ms >= 1000 and self.misfires(run):
                 continue
             if job is None or job.notify is None or "late" not in job.notify.on or run.late_noted or run.has_started:
                 continue
