@@ -59,6 +59,7 @@ class ChildSettings(msgspec.Struct, frozen=True, kw_only=True):
     secret_file: str
     bootstrap: bool
     raft_log_mib: int
+    timeout_scale: int
     map_bytes: int
     log_level: str
     log_format: str
@@ -79,6 +80,7 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
         secret_file=str(settings.cluster_secret_file),
         bootstrap=settings.bootstrap,
         raft_log_mib=settings.raft_log_mib,
+        timeout_scale=settings.timeout_scale,
         map_bytes=settings.map_bytes,
         log_level=settings.log_level,
         log_format=settings.log_format,
@@ -162,7 +164,7 @@ def main(text: str) -> int:
         keyring_id=keys.keyring_id,
         secrets=keys.cluster_secrets,
         bootstrap=settings.bootstrap,
-        raft=RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB),
+        raft=RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB).scaled(settings.timeout_scale),
         map_bytes=settings.map_bytes,
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),
     )

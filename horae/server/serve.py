@@ -362,7 +362,8 @@ async def _raft_process(settings: ServeSettings, stop_requested: asyncio.Event) 
     A failure after a stop request counts as StoppedEarly: the same signal may have killed the starting Raft process.
     """
     try:
-        log = await start_raft_process(command_line(settings), settings.data_dir, RaftConfig())
+        config = RaftConfig().scaled(settings.timeout_scale)
+        log = await start_raft_process(command_line(settings), settings.data_dir, config)
     except LogHalted:
         raise
     except (LogError, OSError) as error:

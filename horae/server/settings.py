@@ -86,6 +86,7 @@ class ServeSettings(ExecutionSettings):
     archive_store: str | None = None
     archive_store_endpoint: str | None = None
     raft_log_mib: int = RaftConfig().log_keep_bytes // MIB
+    timeout_scale: int = 1
     log_mib: int = 2_048
     """Enough for about two million short logs, or two thousand uncompressed logs of the maximum size."""
     log_store: str | None = None
@@ -108,6 +109,7 @@ class ServeSettings(ExecutionSettings):
             first_token=self._first_token(),
             has_tls=self.has_tls,
             local_workers=self.local_worker_ids,
+            timeout_scale=self.timeout_scale,
             runs_keep_days=self.keep_days,
             archive=ArchiveSettings(after_s=self.archive_after_s, wait_s=self.archive_wait_s),
         )

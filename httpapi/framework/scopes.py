@@ -24,7 +24,7 @@ TEAM_FIELDS = frozenset((
 TEAM_NODE_FIELDS = frozenset((
     "node", "http", "raft", "role", "live", "reachable", "buckets", "running", "claims", "slots", "kind_slots", "tags",
     "applied_index", "skew_s", "draining", "disk_low", "digest_matches", "digest_index", "scrubbed_at", "version",
-    "cluster_version_min", "cluster_version_max", "slow_commit_s",
+    "cluster_version_min", "cluster_version_max", "slow_commit_s", "timeout_scale",
 ))  # fmt: skip
 """The fields that a team token sees. The others are null, so that a new field is hidden until it is listed here."""
 

@@ -122,6 +122,8 @@ class Link:
         self.output = OutputQueue(self._enqueue)
         self.member: str | None = None
         """The ID of the member that the worker is connected to."""
+        self.timeout_scale = 1
+        """The factor for timeouts, from the last member."""
         self.error = "not connected yet"
         """The reason why the last connection attempts failed."""
 
@@ -139,7 +141,7 @@ class Link:
             self._wakeup.wake()
         if is_urgent and self._slow_timer is None:
             self._expect_progress()
-        timer = loop.call_later(timeout_s, batch.finish)
+        timer = loop.call_later(timeout_s * self.timeout_scale, batch.finish)
         try:
             await batch.done
         finally:
@@ -154,7 +156,7 @@ class Link:
         if self._slow_timer is not None:
             self._slow_timer.cancel()
         loop = asyncio.get_running_loop()
-        self._slow_timer = loop.call_later(FAILOVER_AFTER_S, self._is_slow.set) if again else None
+        self._slow_timer = loop.call_later(FAILOVER_AFTER_S * self.timeout_scale, self._is_slow.set) if again else None
 
     def _awaits_urgent(self) -> bool:
         return any(batch.is_urgent for _, batch in self._requests.values())
@@ -178,7 +180,7 @@ class Link:
     async def _use(self, current: _Greeted) -> _Greeted | None:
         """Use a connection until it closes, or return a better one."""
         logger.info("connected to member %s at %s", current.welcome.member, current.address)
-        self.member = current.welcome.member
+        self.member, self.timeout_scale = current.welcome.member, current.welcome.timeout_scale
         self._expect_progress(again=self._awaits_urgent())
         self._clock.observe(current.welcome.wall_ms, CONNECT_TIMEOUT_S)
         self._deliver(current.welcome)
@@ -255,7 +257,7 @@ class Link:
     async def _greet(self, address: str, errors: dict[str, Exception]) -> _Greeted | None:
         channel = None
         try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S * self.timeout_scale):
                 channel = await self._connect(address)
                 await channel.send(encode_frame(Hello(protocol=PROTOCOL_VERSION, node=self._node)))
                 greeting = decode_greeting(await channel.receive())

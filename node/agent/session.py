@@ -7,10 +7,12 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from msgspec.structs import replace
+
 from node.agent.link import Link
 from node.base.worker_protocol import Propose, Renew
 from node.session import lease
-from node.session.lease_client import BaseSessionClient, Notify
+from node.session.lease_client import BaseSessionClient, Notify, opened
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Proposer
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
@@ -82,8 +84,10 @@ class WorkerSessionClient(BaseSessionClient):
             await asyncio.sleep(self.random() * min(2.0 ** (self._short_sessions - 1), BACKOFF_S_MAX))
         await self.flush_reports()
         incarnation, sent_s = self._latest + 1, self.clock.boottime()
+        command = self._open_command(incarnation, VERSION_MIN, VERSION_MAX)
+        command = replace(command, timeout_scale=self.link.timeout_scale)
         try:
-            reply = await self._propose(self._open_command(incarnation, VERSION_MIN, VERSION_MAX))
+            reply = await self._propose(command)
         except LogError as error:
             self._set_error(str(error))
             notify(lease.Opened(opening=action.opening, code=None))
@@ -94,7 +98,7 @@ class WorkerSessionClient(BaseSessionClient):
             self._short_sessions = min(self._short_sessions + (reply.code == "ok"), 10)
         else:
             self._set_error(reply.detail or ERROR_CODES.get(reply.code, reply.code))
-        notify(lease.Opened(opening=action.opening, incarnation=incarnation, code=reply.code, sent_s=sent_s))
+        notify(opened(action, command, reply.code, sent_s))
 
     def _set_error(self, error: str) -> None:
         if error != self.error:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from node.base.keyring import KeyStore
 from node.base.names import label_error
@@ -94,6 +94,11 @@ class ClusterSettings:
     def member_fence_s(self) -> float:
         return self.member_lease_s * self.fence_fraction
 
+    def scaled(self, factor: int) -> ClusterSettings:
+        """Return the settings for a session with this timeout scale."""
+        names = ("session_ttl_s", "member_lease_s", "suspect_after_s")
+        return replace(self, **{name: getattr(self, name) * factor for name in names})
+
     def lease_kill_s(self, lease_s: float) -> float:
         """Return the time after a renewal at which an attempt with this lease is killed."""
         return lease_s * (1 - self.drift_fraction) - self.kill_time_s
@@ -173,6 +178,8 @@ class NodeConfig:
     public_url: str | None = None
     """Base URL of the API behind a reverse proxy, without a trailing slash."""
     cluster: ClusterSettings = field(default_factory=ClusterSettings)
+    timeout_scale: int = 1
+    """Factor for the timeouts of this member's sessions and those of its workers. Each session records its own."""
     clock_hold_s: float = 300.0
     """Time for which the cluster keeps its own time after the wall clocks have jumped. The leader's value applies."""
     keys: KeyStore = field(default_factory=KeyStore, repr=False, compare=False)

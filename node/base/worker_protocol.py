@@ -121,6 +121,8 @@ class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
     """Base URL at which targets reach the API."""
     is_shared: bool = False
     """True if the operator chose `api_url` for targets, so that they must not be given the addresses in `Members`."""
+    timeout_scale: int = 1
+    """The member's timeout scale, which the worker uses for its next session."""
 
 
 class Rejected(Message, frozen=True, kw_only=True, tag="rejected"):

@@ -91,7 +91,7 @@ class Gateway:
         """Serve a worker that has authenticated with this token, until it disconnects. Closes the channel."""
         node = "unknown"
         try:
-            async with asyncio.timeout(SILENCE_S):
+            async with asyncio.timeout(SILENCE_S * self._config.timeout_scale):
                 hello = decode_hello(await channel.receive())
                 node = hello.node
                 admitted = await self._admit(hello, token_id)
@@ -140,8 +140,15 @@ class Gateway:
 
     def _welcome(self) -> Welcome:
         config = self._config
-        is_shared = config.callback_url is not None
-        return Welcome(member=config.node, wall_ms=self._clock.wall_ms(), api_url=config.api_url, is_shared=is_shared)
+        with self._reader.read_view() as view:
+            timeout_scale = config.timeout_scale if view.cluster_version() >= 5 else 1
+        return Welcome(
+            member=config.node,
+            wall_ms=self._clock.wall_ms(),
+            api_url=config.api_url,
+            is_shared=config.callback_url is not None,
+            timeout_scale=timeout_scale,
+        )
 
     def _valid_token(self, view: ReadView, token_id: str) -> Token | None:
         token = view.token(token_id)
@@ -237,7 +244,8 @@ class Gateway:
             await asyncio.sleep(CHECK_EVERY_S)
 
     def _check(self) -> None:
-        connections, silent_s = list(self._connections.values()), self._clock.monotonic() - SILENCE_S
+        connections = list(self._connections.values())
+        silent_s = self._clock.monotonic() - SILENCE_S * self._config.timeout_scale
         with self._reader.read_view() as view:
             revoked = {one for one in {c.token_id for c in connections} if self._valid_token(view, one) is None}
             members = self._other_members(view)

@@ -136,6 +136,7 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
         float | None,
         doc("Seconds that a commit (two syncs) takes if the node's disk is slow or stuck, otherwise null."),
     ]
+    timeout_scale: Annotated[int, doc("Factor by which the node's session extends its timeouts (`--timeout-scale`).")]
     digest_matches: Annotated[
         bool | None, doc("True if the node's state digest equals the responding node's. Null if not compared yet.")
     ]

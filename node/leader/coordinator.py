@@ -121,6 +121,8 @@ class Coordinator:
         """Like `_last_renewals`, but including ended sessions and what this node saw as a follower, and never reset."""
         self._unreachable: set[str] = set()
         """The members that have no Raft connection to this node, and whose build observes the member lease."""
+        self._scales: dict[str, int] = {}
+        """The timeout scale of each live session of a node with a replica."""
         self._lease_check_s: dict[str, float] = {}
         """Time at which each disconnected node's claims are read next."""
         self._skewed_since_s: dict[str, float] = {}
@@ -168,6 +170,7 @@ class Coordinator:
         _observe_renewals(self._last_renewals, now_s, live)
         _observe_renewals(self._first_seen, now_s, sessions)
         self._unreachable = {session.node for session in live if session.node in disconnected}
+        self._scales = {session.node: view.timeout_scale(session.node) for session in live}
         self._compare_clocks(now_s, live, view)
         actions = self._expire_dead(now_s, now_ms, live)
         actions += self._suspect_silent(now_s, now_ms, live)
@@ -184,13 +187,14 @@ class Coordinator:
         actions: list[Action] = []
         gone: list[WorkerSession] = []
         budget = REVOKED_CLAIMS_MAX - ACTION_CLAIMS * len(self._proposed)
-        ttl_s = self._settings.session_ttl_s
         for worker in self._sweep.next_slice(view):
             _observe_renewals(self._first_seen, now_s, [worker])
             found = []
             if worker.live:
                 _observe_renewals(self._last_renewals, now_s, [worker])
-                silent_s = self.silent_s(now_s, worker.node)
+                silent_s, ttl_s = self.silent_s(now_s, worker.node), self._settings.session_ttl_s
+                if silent_s >= ttl_s / 2:
+                    ttl_s *= view.timeout_scale(worker.node)
                 if silent_s >= ttl_s and worker.suspect:
                     found = [_expire(now_ms, worker.node, worker.incarnation, worker.renewal, ttl_s)]
                 # Later than a member: a worker may be moving to another member, and it has no buckets to give up.
@@ -245,13 +249,17 @@ class Coordinator:
         ]
 
     def _ttl_s(self, node: str) -> float:
-        return self._settings.member_lease_s if node in self._unreachable else self._settings.session_ttl_s
+        ttl_s = self._settings.member_lease_s if node in self._unreachable else self._settings.session_ttl_s
+        return ttl_s * self._scales[node]
+
+    def _suspect_after_s(self, node: str) -> float:
+        return self._settings.suspect_after_s * self._scales[node]
 
     def _suspect_silent(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
         return [
             _suspect(now_ms, session)
             for session in live
-            if not session.suspect and self.silent_s(now_s, session.node) >= self._settings.suspect_after_s
+            if not session.suspect and self.silent_s(now_s, session.node) >= self._suspect_after_s(session.node)
         ]
 
     def _expire_ended(self, now_ms: int, view: ReadView) -> list[Action]:
@@ -303,7 +311,7 @@ class Coordinator:
         Skew counts only once it persists: after an outage, the first node to renew appears far ahead of the others.
         """
         skewed_since_s = self._skewed_since_s.get(node, now_s)
-        return max(self.silent_s(now_s, node), now_s - skewed_since_s) < self._settings.suspect_after_s
+        return max(self.silent_s(now_s, node), now_s - skewed_since_s) < self._suspect_after_s(node)
 
     def _may_propose(self, key: ActionKey, now_s: float) -> bool:
         """Allow one proposal per action at a time, because its effect is only visible after it commits."""

@@ -33,17 +33,17 @@ class LookAhead:
         """Make the next `reach_ms` recompute the look-ahead. Used after the wall clock was set back."""
         self._next_probe_ms = self._horizon_ms = 0
 
-    def reach_ms(self, now_ms: int, view: ReadView, disk_delay_s: float = 0.0) -> int:
+    def reach_ms(self, now_ms: int, view: ReadView, extra_delay_s: float = 0.0) -> int:
         """Return the look-ahead in milliseconds. It shrinks only as time passes, so that a burst is fired fully.
 
-        `disk_delay_s` is the time that slow disks may add to a Fire.
+        `extra_delay_s` is the time that slow disks and links may add to a Fire.
         """
         if now_ms >= self._next_probe_ms:
             self._next_probe_ms = now_ms + PROBE_EVERY_MS
             until_ms = now_ms + round(self._settings.look_ahead_max_s * 1000)
             counts = view.due_counts(now_ms, until_ms, window_ms=WINDOW_MS, instants_max=PROBE_INSTANTS_MAX)
             self._reach_ms = self._stretched_ms(max(counts.values(), default=0))
-        reach_ms = min(self._reach_ms + round(disk_delay_s * 1000), round(self._settings.look_ahead_max_s * 1000))
+        reach_ms = min(self._reach_ms + round(extra_delay_s * 1000), round(self._settings.look_ahead_max_s * 1000))
         self._horizon_ms = max(self._horizon_ms, now_ms + reach_ms)
         return self._horizon_ms - now_ms
 

@@ -74,7 +74,7 @@ class TickLoop:
         with self._reader.read_view() as view:
             self._read_owned(view)
             self._ticker.scheduling = view.scheduling()
-            self._ticker.disk_delay_s = self._log.status.disk_delay_s
+            self._ticker.extra_delay_s = self._log.status.extra_delay_s
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned)

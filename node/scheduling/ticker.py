@@ -182,8 +182,8 @@ class Ticker:
         self._queue = _TickQueue()
         self.scheduling = Scheduling()
         """The cluster-wide pause state, which the caller sets before each step."""
-        self.disk_delay_s = 0.0
-        """The time that slow disks may add to a command, which the caller sets before each step."""
+        self.extra_delay_s = 0.0
+        """The time that slow disks and links may add to a command, which the caller sets before each step."""
         self._rewind_ms: int | None = None
         self._next_reread_ms = 0
         self._rows_read = 0
@@ -251,7 +251,7 @@ class Ticker:
 
     def _on_fired(self, now_ms: int, event: FireResult) -> None:
         self._fires_in_flight -= 1
-        is_slow = now_ms - event.fire.now_ms > SLOW_FIRE_MS + self.disk_delay_s * 1000
+        is_slow = now_ms - event.fire.now_ms > SLOW_FIRE_MS + self.extra_delay_s * 1000
         self._fires_allowed = 1 if is_slow else min(self._fires_allowed + 1, self._fires_max)
         self._catching_up -= {item.job_id for item in event.fire.items}
         codes = event.codes if event.codes is not None else ("no_answer",) * len(event.fire.items)
@@ -291,7 +291,7 @@ class Ticker:
         self._rejected &= self._releasing.keys()
 
     def _fires(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> list[Fire]:
-        horizon_ms = now_ms + self._look_ahead.reach_ms(now_ms, view, self.disk_delay_s)
+        horizon_ms = now_ms + self._look_ahead.reach_ms(now_ms, view, self.extra_delay_s)
         if not owned:
             return []
         self._scan(now_ms, horizon_ms, view, owned)

@@ -72,5 +72,5 @@ class Heartbeats:
         """Return for each session whether a majority renewed it."""
         nodes = tuple(lease.holder for lease in leases)
         heartbeat = Heartbeat(sender=self._config.node, applied_index=applied_index, nodes=nodes, reading=reading)
-        note, timeout_s = msgspec.msgpack.encode(heartbeat), self._config.cluster.suspect_after_s
-        return await self._log.poll_leases(leases, note=note, timeout_s=timeout_s)
+        timeout_s = self._config.cluster.suspect_after_s * self._config.timeout_scale
+        return await self._log.poll_leases(leases, note=msgspec.msgpack.encode(heartbeat), timeout_s=timeout_s)

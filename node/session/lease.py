@@ -33,6 +33,8 @@ class Opened:
     incarnation: int = 0
     sent_s: float | None = None
     """When the command was first proposed, if that was later than the Open action."""
+    timeout_scale: int = 1
+    """The scale that the session has recorded. The leader applies it too, whatever its own setting."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -100,10 +102,9 @@ class SessionKeeper:
     """State machine that keeps a session open, replacing it when it lapses. Performs no I/O."""
 
     def __init__(self, settings: ClusterSettings, *, is_member: bool = False) -> None:
-        self._settings = settings
+        self._unscaled, self._is_member = settings, is_member
         self._renew_every_s = settings.member_renew_every_s if is_member else settings.renew_every_s
-        self._fence_s = settings.member_fence_s if is_member else settings.fence_s
-        self._run_s = settings.lease_kill_s(settings.member_lease_s) if is_member else settings.kill_s
+        self._set_scale(1)
         self._opened_s = float("-inf")
         self._killed_for_s = float("-inf")
         """The `acknowledged_s` for which KillUnleased was last returned."""
@@ -120,6 +121,11 @@ class SessionKeeper:
         self._open_not_before_s = float("-inf")
         self._sent_s: dict[int, float] = {}
         self._last_sent_s = float("-inf")
+
+    def _set_scale(self, timeout_scale: int) -> None:
+        self._settings = settings = self._unscaled.scaled(timeout_scale)
+        self._fence_s = settings.member_fence_s if self._is_member else settings.fence_s
+        self._run_s = settings.lease_kill_s(settings.member_lease_s) if self._is_member else settings.kill_s
 
     def may_start(self, now_s: float) -> bool:
         """Return whether the lease allows an attempt to start at `now_s`."""
@@ -184,6 +190,7 @@ class SessionKeeper:
             return
         if event.code == "ok":
             self.incarnation = event.incarnation
+            self._set_scale(event.timeout_scale)
             self.renewal, self._opened_s = 0, now_s
             self._sent_s.clear()
             self.acknowledged_s = self._opening_sent_s if event.sent_s is None else event.sent_s

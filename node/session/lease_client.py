@@ -38,6 +38,12 @@ logger = logging.getLogger(__name__)
 Notify = Callable[[SessionEvent], None]
 
 
+def opened(action: Open, command: OpenSession, code: str, sent_s: float) -> Opened:
+    """Return the event for the reply to a command that was first proposed at `sent_s`."""
+    incarnation, scale = command.incarnation, command.timeout_scale
+    return Opened(opening=action.opening, incarnation=incarnation, code=code, sent_s=sent_s, timeout_scale=scale)
+
+
 @dataclass(kw_only=True, eq=False)
 class BaseSessionClient(ABC):
     """Client that executes the session keeper's actions, on a member or on a stateless worker."""
@@ -164,7 +170,7 @@ class SessionClient(BaseSessionClient):
             notify(Opened(opening=action.opening, code=None))
         else:
             self._observe_cluster_clock()
-            notify(Opened(opening=action.opening, incarnation=command.incarnation, code=reply.code, sent_s=sent_s))
+            notify(opened(action, command, reply.code, sent_s))
 
     def _observe_cluster_clock(self) -> None:
         """Record the cluster clock. The replica is current, because it has just answered this node's request."""
@@ -175,6 +181,9 @@ class SessionClient(BaseSessionClient):
         with self.reader.read_view() as view:
             previous = view.session(self.config.node)
             version_min = VERSION_MIN if view.cluster_version() else VERSION_MAX  # The first session sets the version.
+            scale = self.config.timeout_scale if (view.cluster_version() or VERSION_MAX) >= 5 else 1
+        if scale != self.config.timeout_scale:
+            logger.warning("--timeout-scale does not extend sessions yet; restart this node after the upgrade")
         return replace(
             self._open_command(1 if previous is None else previous.incarnation + 1, version_min, VERSION_MAX),
             http=self.config.http,
@@ -184,6 +193,7 @@ class SessionClient(BaseSessionClient):
             first_token=self.config.first_token,
             takes_buckets=self.config.takes_buckets,
             keys=self.config.keys.report(),
+            timeout_scale=scale,
         )
 
     async def _request_renewal(self, action: Renew) -> str | None:

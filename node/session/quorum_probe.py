@@ -43,8 +43,8 @@ class QuorumProbe:
 
     @property
     def is_current(self) -> bool:
-        """True if a probe has succeeded recently enough, given the speed of the disks."""
-        return self.stale_s < QUORUM_LOST_S + self._log.status.disk_delay_s
+        """True if a probe has succeeded recently enough, given the speed of the disks and links."""
+        return self.stale_s < QUORUM_LOST_S + self._log.status.extra_delay_s
 
     @property
     def local_cause(self) -> str:

@@ -1,19 +1,27 @@
-"""Raft settings. `RaftConfig` must be the same on every node; `Identity` is specific to one node."""
+"""Raft settings. `RaftConfig` must be the same on every node, except for its timeout scale;
+`Identity` is specific to one node.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from raftlog.base.interface import Damage
 
 MIB = 1024 * 1024
+_SCALED = (
+    *("timeout_scale", "election_min_s", "election_max_s", "leader_fallback_s", "startup_wait_s"),
+    *("connection_timeout_s", "retry_s", "work_target_s", "client_target_s", "snapshot_idle_s"),
+)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RaftConfig:
     """Timeouts in seconds and size limits in bytes. A node calls `validate()` before it starts."""
 
+    timeout_scale: int = 1
+    """The factor that `scaled` has applied to the timeouts."""
     heartbeat_s: float = 0.1
     """Interval between heartbeats. It doubles while the log is idle."""
     election_min_s: float = 0.6
@@ -123,6 +131,10 @@ class RaftConfig:
     cover the transfer of the largest state over a slow link, or a wiped node would never rejoin.
     """
 
+    def scaled(self, factor: int) -> RaftConfig:
+        """Return these settings with longer timeouts. Heartbeats keep their rate, which a peer may depend on."""
+        return replace(self, **{name: getattr(self, name) * factor for name in _SCALED})
+
     def validate(self) -> None:
         """Raise ValueError naming the first violated constraint."""
         for holds, relation in self._relations():
@@ -135,7 +147,10 @@ class RaftConfig:
             (self.election_min_s > 3 * self.heartbeat_s, "election_min_s > 3 x heartbeat_s"),
             (self.election_max_s > self.election_min_s, "election_max_s > election_min_s"),
             (self.leader_fallback_s > 3 * self.heartbeat_s, "leader_fallback_s > 3 x heartbeat_s"),
-            (self.leader_fallback_s <= 3.0, "leader_fallback_s <= 3, so that an isolated leader steps down soon"),
+            (
+                self.leader_fallback_s <= 3.0 * self.timeout_scale,
+                "leader_fallback_s <= 3, so that an isolated leader steps down soon",
+            ),
             (self.connection_timeout_s >= self.election_max_s, "connection_timeout_s >= election_max_s"),
             (self.retry_s > self.heartbeat_s, "retry_s > heartbeat_s"),
             (0 < self.apply_slice_s <= self.apply_slice_max_s, "0 < apply_slice_s <= apply_slice_max_s"),

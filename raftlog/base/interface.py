@@ -29,8 +29,10 @@ STUCK_COMMIT_S = 8.0
 """Duration of one commit from which a disk counts as stuck. Its node stops leading, and requests do not wait for it."""
 COMMITS_PER_PROPOSAL = 6
 """Commits that a proposal may wait for: two appends and the apply, each behind a commit in progress."""
-DISK_DELAY_MAX_S = 18.0
-"""Upper limit of `LogStatus.disk_delay_s`. It keeps an API write within the 30 s that a client waits."""
+EXTRA_DELAY_MAX_S = 18.0
+"""Upper limit of `LogStatus.extra_delay_s`. It keeps an API write within the 30 s that a client waits."""
+DELAY_PER_SCALE_S = 2.0
+"""The part of `LogStatus.extra_delay_s` for each step of the timeout scale above 1."""
 SLOW_DISK_REMEDY = "move the data directory to a faster disk, or move other write-heavy workloads off it"
 
 
@@ -210,6 +212,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """Duration of the last LMDB commit, including its syncs, or of the commit in progress once that is longer."""
     slow_disks: Mapping[str, float] = {}
     """The seconds that a commit takes, for this node and each connected node whose disk is slow or stuck."""
+    timeout_scale: int = 1
+    """This node's `RaftConfig.timeout_scale`."""
     first_index: int = 1
     """Index of the oldest entry that has not been compacted."""
     log_bytes: int = 0
@@ -236,15 +240,16 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """The connected nodes that are rebuilding a damaged database."""
 
     @property
-    def disk_delay_s(self) -> float:
-        """The time that slow disks may add to a proposal or a read. Every timeout of the `Log` grows by this much."""
+    def extra_delay_s(self) -> float:
+        """The time that slow disks and links may add to a proposal or a read. Their timeouts grow by this much."""
+        link_delay_s = DELAY_PER_SCALE_S * (self.timeout_scale - 1)
         if not self.slow_disks:
-            return 0.0
+            return link_delay_s
         latencies = {node: seconds for node, seconds in self.slow_disks.items() if seconds < STUCK_COMMIT_S}
         available = sorted(latencies.get(member, 0.0) for member in self.members if member not in self.disconnected)
         quorum = available[: len(self.members) // 2 + 1]
         slowest_s = max(latencies.get(self.node, 0.0), latencies.get(self.leader or "", 0.0), *quorum)
-        return min(COMMITS_PER_PROPOSAL * slowest_s, DISK_DELAY_MAX_S)
+        return min(link_delay_s + COMMITS_PER_PROPOSAL * slowest_s, EXTRA_DELAY_MAX_S)
 
     def describe_slow_disks(self) -> str:
         """Name the slow disks if they can explain a timeout on this node. Otherwise return ""."""

@@ -83,6 +83,8 @@ class Vote(Message, tag="response_vote", omit_defaults=True):
 
     term: Number
     round: Number = 0
+    timeout_scale: Index = 1
+    """The voter's. It determines how long the voter would wait before voting again if it lost its disk."""
 
 
 class PreVoteRequest(Message, tag="pre_vote"):

@@ -91,9 +91,11 @@ class VoteTracker:
     def __init__(self) -> None:
         self.round = 0
         self._voters: set[str] = set()
+        self.timeout_scale = inf
+        """The lowest timeout scale among the voters."""
 
     def start(self, round_number: int) -> None:
-        self.round, self._voters = round_number, set()
+        self.round, self._voters, self.timeout_scale = round_number, set(), inf
 
     def is_first(self, voter: str) -> bool:
         if voter in self._voters:
@@ -147,7 +149,7 @@ class Elections(SyncObjAdapter):
         self._is_transfer = False
         """True if the current campaign is part of a leadership transfer."""
         self._heard_leader_at = -inf
-        self._candidacy_ends_at = self._postponed_to = -inf
+        self._requested_at = self._postponed_to = -inf
         self._durable_vote = journal.current_term, journal.voted_for
         self._requested_round = 0
         """The round of the vote request that is being handled."""
@@ -247,7 +249,7 @@ class Elections(SyncObjAdapter):
         now = self._clock()
         if (vote := (self.current_term, self._journal.voted_for)) != self._durable_vote:
             self._durable_vote = vote
-            self._candidacy_ends_at = now + self._config.election_max_s  # The requests leave now.
+            self._requested_at = now  # The requests leave now.
             self.election_deadline += 2 * min(commit_s, STUCK_COMMIT_S)
         elif commit_s > self._config.heartbeat_s and self._postponed_to < self.election_deadline < now:
             self.election_deadline = self._postponed_to = now + self._config.election_min_s * self._random.random()
@@ -256,7 +258,7 @@ class Elections(SyncObjAdapter):
         """Discard the votes, and start another round. A voter whose vote is durable repeats it without a commit."""
         self._votes.start(self._votes.round + 1)
         self.vote_count = 1
-        self._candidacy_ends_at = self._clock() + self._config.election_max_s
+        self._requested_at = self._clock()
         self._pre_votes.reset()
         self._reset_election_timer()
         for peer in self._peers:
@@ -303,19 +305,21 @@ class Elections(SyncObjAdapter):
             self._handle_vote_request(peer, message)
 
     def _grant_vote(self, candidate: str) -> None:
-        self._outbox.put(candidate, Vote(self.current_term, self._requested_round))
+        self._outbox.put(candidate, Vote(self.current_term, self._requested_round, self._config.timeout_scale))
 
     def _is_voter(self, voter: str) -> bool:
         return voter in self._members
 
     def _has_candidacy_expired(self) -> bool:
         """Return True if votes no longer count, because a voter may have lost its disk and may vote again."""
-        return self._clock() > self._candidacy_ends_at
+        share = min(self._votes.timeout_scale / self._config.timeout_scale, 1.0)
+        return self._clock() > self._requested_at + share * self._config.election_max_s
 
     def _on_vote(self, peer: str, message: Vote) -> None:
         is_current = (message.term, message.round) == (self.current_term, self._votes.round)
         if not (is_current and self._is_voter(peer) and self.role() is Role.CANDIDATE):
             return
+        self._votes.timeout_scale = min(self._votes.timeout_scale, message.timeout_scale)
         if self._has_candidacy_expired():
             self._request_votes_again()
         elif self._votes.is_first(peer):

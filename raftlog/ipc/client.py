@@ -46,7 +46,7 @@ class _Poll:
 
 
 class _Timeout:
-    """A timer that calls `expire` after `timeout_s`, plus the delay that slow disks explain at that time."""
+    """A timer that calls `expire` after `timeout_s`, plus the delay that slow disks and links explain at that time."""
 
     def __init__(self, client: LogClient, timeout_s: float, expire: Callable[[], None]) -> None:
         self._client = client
@@ -57,7 +57,7 @@ class _Timeout:
         self._handle.cancel()
 
     def _check(self, extended_s: float) -> None:
-        if extended_s < self._client.status.disk_delay_s:
+        if extended_s < self._client.status.extra_delay_s:
             self._handle = asyncio.get_running_loop().call_later(EXTENSION_S, self._check, extended_s + EXTENSION_S)
         else:
             self._expire()
@@ -227,7 +227,7 @@ class LogClient(asyncio.Protocol):
         response = self._loop.create_future()
         self._member_responses.append(response)
         self._send(protocol.MEMBER, node, address or "")
-        timeout_s += self.status.disk_delay_s
+        timeout_s += self.status.extra_delay_s
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await response

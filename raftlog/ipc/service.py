@@ -87,7 +87,7 @@ class LogService:
         if status.role is Role.LEADER and not self._was_leader:
             self._heard_s = self._clock()
         self._was_leader = status.role is Role.LEADER
-        if self._was_leader and self._clock() - self._heard_s >= CLIENT_SILENCE_S + status.disk_delay_s:
+        if self._was_leader and self._clock() - self._heard_s >= CLIENT_SILENCE_S + status.extra_delay_s:
             logger.warning("no request from the node process for %g s; transferring leadership", CLIENT_SILENCE_S)
             self._heard_s = self._clock()  # retry after the same delay if no member takes over
             self._node.transfer(None)

@@ -665,6 +665,7 @@ class RaftNode:
             proposals_pending=len(self._proposals),
             commit_seconds=self._core.last_commit_s,
             slow_disks=self._latency.slow_disks,
+            timeout_scale=self._config.timeout_scale,
             first_index=self._journal.first_index,
             log_bytes=self._core.log_bytes(),
             snapshots_sent=self._core.snapshots_out.installed,

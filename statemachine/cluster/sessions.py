@@ -36,7 +36,7 @@ from statemachine.protocol.events import SessionEnded, SessionRenewed
 from statemachine.runs.losses import revoke_claim
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import session_prefix
-from statemachine.store.sessions import NodeState
+from statemachine.store.sessions import NodeState, put_timeout_scale
 from statemachine.store.tables import read_applied_index
 
 
@@ -53,6 +53,7 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
             create_token(ctx, CreateToken(now_ms=command.now_ms, token=command.first_token))
         require_tokens(ctx.transaction, ctx.tables)
     ctx.add_session(session_of(ctx, command))
+    put_timeout_scale(ctx.transaction, ctx.tables, command.node, command.timeout_scale)
     # Adopt in this apply, or dispatch would give the slots of these attempts to other runs.
     adopt(ctx, command.node, DISCONNECTED)
     adopt(ctx, command.node, latest)

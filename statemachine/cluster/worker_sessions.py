@@ -39,7 +39,7 @@ from statemachine.protocol.codec import Undecodable, command_version, decode_com
 from statemachine.runs.supersede import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR
-from statemachine.store.sessions import NodeState, WorkerState, pool_id_of
+from statemachine.store.sessions import NodeState, WorkerState, pool_id_of, put_timeout_scale
 
 _Report = c.Start | c.Finish | c.Withdraw | c.Abandon | c.Detach
 _MALFORMED = c.PlainReply(code="malformed", detail="not a command that this worker may send")
@@ -110,7 +110,7 @@ def _exceeds_job_limits(ctx: ApplyContext, run: Run, report: _Report) -> bool:
 
 
 def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:
-    """Open a worker's session. Only its capacity, tags and versions are taken from the command."""
+    """Open a worker's session. Only its capacity, tags, versions and timeout scale are taken from the command."""
     node, previous = command.node, ctx.node(command.node)
     is_own = isinstance(previous, WorkerState) and previous.session.token_id == token.token_id
     if not (previous is None or is_own or _has_left(ctx, previous)):
@@ -139,6 +139,7 @@ def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:
         kinds_known=len(target_types_at(ctx.version)),
     )
     ctx.add_worker(replace(session, off_at_ms=_off_at_ms(ctx, command.now_ms)), pool)
+    put_timeout_scale(ctx.transaction, ctx.tables, node, command.timeout_scale)
     adopt(ctx, node, DISCONNECTED)
     adopt(ctx, node, latest)
     return c.SessionReply()

@@ -293,6 +293,8 @@ RUNS_SCAN_MAX = 10_000
 """Rows scanned for one page of a job's runs before a partial page is returned."""
 ALARMS_MAX = 100
 """Maximum corruption alarms, one per node. The oldest is dropped first."""
+TIMEOUT_SCALE_MAX = 5
+"""Largest factor by which a node may extend its session's timeouts."""
 
 # Next ticks
 

@@ -45,6 +45,7 @@ from statemachine.model.limits import (
     TAGS_MAX,
     TEAM_LENGTH_MAX,
     TIME_MS_MAX,
+    TIMEOUT_SCALE_MAX,
     TOKEN_ID_LENGTH_MAX,
     WORD_LENGTH_MAX,
     WORKER_RENEWALS_MAX,
@@ -612,6 +613,8 @@ class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
     keys: KeyReport | None = None
     first_token: Token | None = None
     """A token to create if this command turns authentication on. Revoking it is therefore permanent."""
+    timeout_scale: Annotated[int, Meta(ge=1, le=TIMEOUT_SCALE_MAX), since(5)] = 1
+    """The factor by which the node extends this session's timeouts, and so the leader must too."""
 
 
 class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):

@@ -524,6 +524,10 @@ class ReadView:
         """Return the latest session, live or not, of each node that has a replica, in order of node id."""
         return [decode_session(value) for _, value in self._transaction.cursor(db=self._tables.sessions)]
 
+    def timeout_scale(self, node: str) -> int:
+        """Return the factor by which a node's latest session extends its timeouts."""
+        return int.from_bytes(self._transaction.get(node.encode(), db=self._tables.timeout_scales) or b"\1")
+
     def workers(self, after: str = "", prefix: str = "") -> Iterator[WorkerSession]:
         """Yield the latest session, live or not, of each stateless worker whose id follows `after`, in order of id."""
         start = after[:NODE_LENGTH_MAX].encode() + SEPARATOR

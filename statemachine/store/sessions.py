@@ -186,6 +186,7 @@ class Workers:
         self._count(worker, None)
         del self._loaded[worker.session.node]
         self._transaction.delete(worker.session.node.encode(), db=self._tables.workers)
+        put_timeout_scale(self._transaction, self._tables, worker.session.node, 1)
 
     def reindex(self, worker: WorkerState) -> None:
         """Bring `free_workers` up to date with a worker."""
@@ -308,3 +309,11 @@ def read_worker(transaction: Transaction, tables: Tables, node: str) -> WorkerSe
 
 def read_pools(transaction: Transaction, tables: Tables) -> dict[str, WorkerPool]:
     return {key.decode(): _decode_pool(value) for key, value in transaction.cursor(db=tables.worker_pools)}
+
+
+def put_timeout_scale(transaction: Transaction, tables: Tables, node: str, scale: int) -> None:
+    """Record the timeout scale of a node's new session. `Session` cannot grow, because `WorkerSession` extends it."""
+    if scale == 1:
+        transaction.delete(node.encode(), db=tables.timeout_scales)
+    else:
+        transaction.put(node.encode(), bytes([scale]), db=tables.timeout_scales)

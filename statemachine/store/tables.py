@@ -115,6 +115,7 @@ class Tables:
     notification_failures: Any  # job_id → NotificationFailure of each failing destination, newest first
     sessions: Any  # node → Session
     workers: Any  # node → WorkerSession
+    timeout_scales: Any  # node → the timeout scale of its latest session (1 byte), unless that is 1
     worker_pools: Any  # pool id → WorkerPool
     absences: Any  # member or pool id → last period without claims, by target type (misfires.py)
     free_workers: Any  # kind, ahead, room, pool id, node → nothing (sessions.py)

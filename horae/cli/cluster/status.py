@@ -89,6 +89,14 @@ def describe_slow_disk(node: Json) -> str:
     return sanitize(f"The disk of {node['node']} is slow: the two syncs of a commit take {seconds:.2f} s")
 
 
+def describe_timeout_scales(view: Json) -> str:
+    """Describe the members' timeout scales in one line if they differ, otherwise return ""."""
+    members = [item for item in view["nodes"] if item["role"] in ("leader", "follower") and item["live"] is not False]
+    scales = {item["node"]: item.get("timeout_scale", 1) for item in members}
+    listed = ", ".join(f"{scale} on {node}" for node, scale in scales.items())
+    return sanitize(f"The members have different timeout scales: {listed}") if len(set(scales.values())) > 1 else ""
+
+
 def _disk(node: Json) -> str:
     return ", ".join(["low"] * node["disk_low"] + ["slow"] * bool(node.get("slow_commit_s"))) or "ok"
 
@@ -164,6 +172,7 @@ def _cluster(view: Json) -> str:
         if item["connection_error"]
     ]
     errors += [f"{slow}. {SLOW_DISK_REMEDY}" for item in view["nodes"] if (slow := describe_slow_disk(item))]
+    errors += filter(None, [describe_timeout_scales(view)])
     errors += [sanitize(held) for item in view["nodes"] if (held := describe_held_runs(item))]
     errors += map(describe_unreachable, view.get("unreachable", ()))
     return "\n\n".join(filter(None, (head, table(columns, rows), describe_alarms(view["alarms"]), "\n".join(errors))))

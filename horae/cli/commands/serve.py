@@ -14,7 +14,7 @@ from horae.cli.support.options import FILE, Duration, NumberRange, setting_for
 from horae.server.bind_policy import AUTH_MODES, PROBES
 from horae.server.settings import ServeSettings
 from node.base.config import REQUESTS_PER_S_MAX, ConfigError
-from statemachine.model.limits import ARCHIVE_AFTER_MS
+from statemachine.model.limits import ARCHIVE_AFTER_MS, TIMEOUT_SCALE_MAX
 
 RAFT_LOG_MIB_MAX = 4_096
 """Upper limit of --raft-log-mib. A snapshot transfer can grow the log eightfold, to half of LMDB's maximum size."""
@@ -167,6 +167,12 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
     "--raft-log-mib",
     type=click.IntRange(1, RAFT_LOG_MIB_MAX),
     help="Raft log size to retain, in MiB. A node that needs older entries receives a full snapshot instead.",
+)
+@setting(
+    "--timeout-scale",
+    type=click.IntRange(1, TIMEOUT_SCALE_MAX),
+    help="Factor for the election, connection and session timeouts, for slow links. Failover takes that much longer. "
+    "Use the same value on every member; workers follow their member.",
 )
 @setting(
     "--log-mib",

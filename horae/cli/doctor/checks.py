@@ -16,6 +16,7 @@ from horae.cli.cluster.status import (
     STUCK_COMMIT_S,
     describe_lost_quorum,
     describe_slow_disk,
+    describe_timeout_scales,
     describe_unreachable,
 )
 from horae.cli.support.output import Json, cell
@@ -166,6 +167,8 @@ def check_raft(facts: Facts) -> Iterator[Note]:
         for peer in status["nodes"]:
             if peer["connection_error"]:
                 yield Note("warning", f"{name} to {peer['node']} ({peer['raft']}): {peer['connection_error']}", remedy)
+    if facts.reports and (scales := describe_timeout_scales(facts.status)):
+        yield Note("warning", scales, "Set the same --timeout-scale on every member, and restart them one at a time.")
     if facts.server_errors:  # A node that is not a member yet is the only one to know that it cannot connect.
         yield Note("skipped", "Some servers did not report. Their /readyz and logs show their connection errors")
     yield Note("ok", "Every responding node is connected to every member")

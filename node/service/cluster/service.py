@@ -83,7 +83,7 @@ class Cluster(BaseService):
             status = self._log.status
             quorum = status.quorum or consistency == "linearizable"
             nodes = self._node_views(
-                status, view, is_current=quorum and read.stale_s <= QUORUM_LOST_S + status.disk_delay_s
+                status, view, is_current=quorum and read.stale_s <= QUORUM_LOST_S + status.extra_delay_s
             )
             stale_s, requires_tokens = self._stale_s(read.stale_s, view), view.requires_tokens()
             cluster_version = view.cluster_version()
@@ -371,6 +371,7 @@ class Cluster(BaseService):
                 draining=_is_draining(session),
                 disk_low=node in status.low_disks,
                 slow_commit_s=status.slow_disks.get(node),
+                timeout_scale=view.timeout_scale(node),
                 skew_s=skews_s.get(node),
                 digest_matches=checks[node].matches if node in checks else None,
                 digest_index=checks[node].report.index if node in checks else None,

@@ -18,6 +18,7 @@ from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.plan import Plan
 from node.leader.loop import LeaderLoop
 from node.session.lease import SessionKeeper
+from statemachine.queries.read_view import ReadView
 
 FAULT_AT_S = 10.0
 Fault = Callable[[SimulatedCluster, SimulatedNode], None]
@@ -116,3 +117,33 @@ def test_heartbeats_that_the_leader_misses_delay_the_expiry(
     history = play(cut_from_leader)
     assert session_ends_s(history)[0] - FAULT_AT_S < 6
     assert {violation.guarantee for violation in find_violations(history)} == (set() if confirms else {"lease-safety"})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_recorded", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_leader_waits_for_the_longer_lease_of_a_member_with_another_timeout_scale(
+    play: Play, monkeypatch: pytest.MonkeyPatch, is_recorded: bool
+) -> None:
+    config = SimulatedNode._config
+    monkeypatch.setattr(
+        SimulatedNode, "_config", lambda node: replace(config(node), timeout_scale=2 if node.name == "n1" else 1)
+    )
+    if not is_recorded:
+        monkeypatch.setattr(ReadView, "timeout_scale", lambda self, node: 1)
+    history = play(lambda cluster, _: disconnect(cluster, cluster.nodes["n1"]))
+    assert (session_ends_s(history)[0] - FAULT_AT_S > 5) == is_recorded
+    violated = {violation.guarantee for violation in find_violations(history)}
+    assert not violated if is_recorded else "lease-safety" in violated
+
+
+def slow_disks(cluster: SimulatedCluster, _: SimulatedNode) -> None:
+    for node in cluster.nodes.values():
+        assert node.raft is not None
+        node.raft.slow_s = 1.4
+
+
+@pytest.mark.slow
+def test_no_session_ends_when_every_sync_takes_700_ms(play: Play) -> None:
+    history = play(slow_disks)
+    assert session_ends_s(history) == []
+    assert list(find_violations(history)) == []

@@ -48,6 +48,9 @@ class Cluster:
     bucket_reads: int = 0
     """Number of times that all buckets were read."""
 
+    def timeout_scale(self, node: str) -> int:
+        return 1
+
     def sessions(self) -> list[Session]:
         return list(self.nodes.values())
 

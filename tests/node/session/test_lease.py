@@ -315,3 +315,12 @@ def test_conflicting_cluster_settings_are_named_in_the_error(change: dict[str, f
 
 def test_default_cluster_settings_are_valid() -> None:
     assert CLUSTER.errors() == []
+
+
+@pytest.mark.parametrize(("is_member", "fence_s"), [(True, 3 * CLUSTER.member_fence_s), (False, 3 * CLUSTER.fence_s)])
+def test_lease_has_the_scale_that_its_session_recorded(is_member: bool, fence_s: float) -> None:
+    keeper = SessionKeeper(CLUSTER, is_member=is_member)
+    keeper.step(0.0)
+    keeper.step(0.0, [Opened(opening=1, incarnation=1, code="ok", timeout_scale=3)])
+    assert keeper.may_start(fence_s - 0.01)
+    assert not keeper.may_start(fence_s + 0.01)

@@ -69,3 +69,11 @@ def test_duplicate_member_is_rejected() -> None:
 def test_majority_is_more_than_half(size: int, majority: int) -> None:
     members = tuple(f"n{number}" for number in range(size))
     assert majority_of(members) == majority
+
+
+@pytest.mark.parametrize("factor", [2, 5])
+def test_scaled_settings_are_valid_and_keep_the_heartbeat_rate(factor: int) -> None:
+    default, scaled = RaftConfig(), RaftConfig().scaled(factor)
+    scaled.validate()
+    assert scaled.startup_wait_s == scaled.election_max_s == factor * default.election_max_s
+    assert scaled.heartbeat_s == default.heartbeat_s

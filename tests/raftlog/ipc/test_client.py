@@ -92,7 +92,7 @@ async def test_timeouts_wait_for_a_slow_disk_until_it_is_stuck(client: LogClient
 def test_only_the_disks_that_a_proposal_waits_for_delay_it(slow: str, disconnected: str, delay_s: float) -> None:
     status = replace(STATUS, node="n1", leader="n2", members=("n1", "n2", "n3", "n4", "n5"))
     status = replace(status, slow_disks=dict.fromkeys(slow.split(), 1.0), disconnected=tuple(disconnected.split()))
-    assert status.disk_delay_s == delay_s
+    assert status.extra_delay_s == delay_s
 
 
 async def test_concurrent_commands_share_one_proposal(client: LogClient, process: FakeRaftProcess) -> None:

@@ -57,6 +57,20 @@ def test_worker_runs_a_job_and_leaves(cluster: Driver) -> None:
     assert not worker(cluster).live
 
 
+def test_timeout_scale_lasts_as_long_as_the_session_record(cluster: Driver) -> None:
+    def scales() -> list[int]:
+        with cluster.read_view() as view:
+            return [view.timeout_scale(node) for node in ("n2", "w2")]
+
+    member = open_session("n2", 1, slots=0, ahead=0)
+    cluster.apply(replace(member, timeout_scale=3), open_worker("w2", timeout_scale=2))
+    assert scales() == [3, 2]
+    cluster.apply(replace(member, incarnation=2), from_worker("w2", expire("w2")))
+    assert scales() == [1, 2]
+    cluster.apply(c.ForgetWorkers(now_ms=NOW_MS, sessions=(("w2", 1),)))
+    assert scales() == [1, 1]
+
+
 def test_worker_cannot_set_what_only_members_decide(cluster: Driver) -> None:
     admin = Token(token_id="evil", name="evil", role="admin", digest=b"d" * 32)
     cluster.apply(open_worker("w2", requires_tokens=True, first_token=admin, takes_buckets=True, http="evil:1"))

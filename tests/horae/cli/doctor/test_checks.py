@@ -36,6 +36,7 @@ CASES: list[tuple[str, str, str, dict[str, Any]]] = [
     ("versions", "ok", "", REMOVED | {f"{N2_SEEN}.version": "0.0.1"}),
     ("nodes", "warning", "n2 is draining", {f"{N2_SEEN}.draining": True}),
     ("workers", "warning", "2 of 2", {f"{N1}.status.workers.live": 2}),
+    ("raft", "warning", "1 on n1, 3 on n2", {f"{N2_SEEN}.timeout_scale": 3}),
     ("raft", "warning", "expired", {f"{N2_SEEN}.connection_error": "certificate has expired"}),
     ("versions", "warning", "9.0.0 (n2)", {f"{N2_SEEN}.version": "9.0.0"}),
     ("versions", "warning", "supported by n2", {f"{N2_SEEN}.cluster_version_max": 99}),

@@ -47,6 +47,7 @@ keep_days = 7.5
 local_workers = 2
 requests_per_s = 20
 raft_log_mib = 2
+timeout_scale = 2
 log_mib = 3
 log_store = "s3://logs/prod"
 log_store_endpoint = "http://127.0.0.1:9000"

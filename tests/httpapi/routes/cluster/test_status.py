@@ -22,7 +22,7 @@ async def test_cluster_response_has_the_documented_fields(backend: Backend, api:
         *("node", "http", "raft", "role", "live"),
         *("reachable", "connection_error", "buckets", "running", "claims"),
         *("slots", "kind_slots", "tags", "applied_index", "skew_s"),
-        *("draining", "disk_low", "slow_commit_s", "digest_matches", "digest_index", "scrubbed_at"),
+        *("draining", "disk_low", "slow_commit_s", "timeout_scale", "digest_matches", "digest_index", "scrubbed_at"),
         *("version", "cluster_version_min", "cluster_version_max", "keys"),
     ]
     assert (body["node"], body["term"], body["quorum"]) == ("n1", 1, True)
