@@ -53,11 +53,11 @@ class CommandRunner:
                 + ("" if allow_daemons else "; to leave daemons running, set target.allow_daemons")
             )
 
-        tail = b""
+        tail = bytearray()
 
         def write(data: bytes) -> None:
-            nonlocal tail
-            tail = (tail + data[-OUTPUT_BYTES_MAX:])[-OUTPUT_BYTES_MAX:]
+            tail.extend(data[-OUTPUT_BYTES_MAX:])
+            del tail[:-OUTPUT_BYTES_MAX]
             output.write(data)
 
         allow_daemons = bool(assignment.target.get("allow_daemons"))

@@ -163,7 +163,7 @@ class Case(NamedTuple):
 JOB_FILTERS = {
     "": 7,
     "team=red": 3,
-    "q=JOB&sort=name": 7,
+    "q=JOB": 7,
     "name=d-job": 2,
     "prefix=d": 2,
     "label=env": 5,
@@ -188,9 +188,11 @@ RUN_FILTERS = {
     "job_id={job_id}": 4,
     "from={tick2}&to={tick4}": 6,
 }
+JOB_QUERIES = {query + order: count for query, count in JOB_FILTERS.items() for order in JOB_ORDERS}
+del JOB_QUERIES["q=JOB"]  # Without `sort`, the order of a search depends on the table's size; see test_job_listing.py.
 BY_RUN_ID = (("run_id",), True)
 CASES = {
-    "/v1/jobs": Case(jobs, {query + order: count for query, count in JOB_FILTERS.items() for order in JOB_ORDERS}),
+    "/v1/jobs": Case(jobs, JOB_QUERIES),
     "/v1/upcoming": Case(upcoming, {"": 9, "team=red": 5, "within=15m": 5, "from={later}&within=30m": 4}, ("at",)),
     "/v1/jobs/{job_id}/runs": Case(runs, {"": 4, "state=dead": 3, "from={tick2}": 3, "to={tick4}": 3}, *BY_RUN_ID),
     "/v1/runs": Case(runs, RUN_FILTERS, *BY_RUN_ID),
