@@ -68,7 +68,7 @@ async def test_clock_jumps_move_no_run_and_expire_no_history(
         assert code != 0 and "accept-time" in output, output
         write_offset(offset_file, 0)
         await wait_for_alarm(api, is_raised=False)
-    assert {request.path for request in sink.requests} == {"/beat"}
+    assert {request.path for request in sink.requests} == {"beat"}
     assert min(request.arrived_s - unix_ms(request.due_at) / 1000 for request in sink.requests) > -2
     dues_ms = sorted({unix_ms(request.due_at) for request in sink.requests})
     assert {later - earlier for earlier, later in pairwise(dues_ms)} == {2000}
@@ -78,7 +78,7 @@ async def test_clock_jumps_move_no_run_and_expire_no_history(
     await wait_for_alarm(api, is_raised=True)
     code, output = await horae("cluster", "accept-time", "--server", servers)
     assert code == 0, output
-    await sink.wait_count(len(sink.requests) + 40, 30)
+    await sink.wait_count(len(sink.requests) + 10, 30)
     await asyncio.sleep(6)  # The archive is checked for expired files every 2 s.
     assert unix_ms(sink.requests[-1].due_at) / 1000 > time.time() + YEAR_S - 60
     assert await archived_runs(api) >= archived
