@@ -183,7 +183,7 @@ MUTANTS: dict[str, Mutant] = {
     "dismissal-not-applied": Mutant("statemachine.dead.dismiss:dismiss_run", "not remove(ctx, run)", "True"),
     "old-labels-stay-indexed": Mutant("statemachine.jobs.indexes:unindex_job", "if job.labels:", "if False:"),
     "pause-keeps-health": Mutant(
-        "statemachine.jobs.pause:_put_next_version", "reindex_health(ctx, job, changed)", "pass"
+        "statemachine.jobs.pause:put_next_version", "reindex_health(ctx, job, changed)", "pass"
     ),
     # Requests and replication
     "max-retries-zero-means-default": Mutant(

@@ -107,3 +107,9 @@ def test_raft_check_does_not_pass_while_a_server_is_missing() -> None:
 
 def test_every_check_has_a_failing_case() -> None:
     assert {check for check, result, _, _ in CASES if result != "ok"} == set(CHECKS) - {"jobs"}  # see test_command.py
+
+
+def test_wrong_next_ticks_are_an_error() -> None:
+    jobs = {"checked": 5, "next_cursor": None, "unrunnable": 0, "queued_runs": 0, "examples": [], "wrong_next_ticks": 3}
+    note = next(CHECKS["jobs"](Facts(jobs=jobs)))
+    assert (note.result, note.detail[-1]) == ("error", "3")
