@@ -243,7 +243,9 @@ class SessionClient(BaseSessionClient):
         if session.renewal < REPORTS_PER_CHECKPOINT:
             return True
         has_newcomer = any(one.renewal <= 2 * REPORTS_PER_CHECKPOINT for one in live)
-        check = view.replica_checks().get(command.node) if has_newcomer else None
+        # So do the members of a busy cluster, because only a majority at one checkpoint proves a divergence.
+        is_busy = command.applied_index - session.applied_index > len(live) + 1
+        check = view.replica_checks().get(command.node) if has_newcomer or is_busy else None
         return check is not None and check.report.index != view.digest_report().index
 
     def _start_logging(self, command: RenewSession) -> asyncio.Task[str | None] | None:

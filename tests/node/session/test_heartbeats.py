@@ -14,7 +14,7 @@ from chaos.fuzz.cluster import MemoryNode
 from node.session.heartbeats import STALLED_TTLS
 from statemachine.model.records import Session
 from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import SuspectSession
+from statemachine.protocol.commands import RenewSession, SuspectSession
 from statemachine.queries.read_view import ReadView
 from tests.support.node.memory_cluster import MemoryCluster
 
@@ -72,3 +72,15 @@ def test_a_member_whose_replica_stands_still_loses_its_session(cluster: MemoryCl
     assert not session(cluster).suspect
     cluster.run(4.5)
     assert session(cluster).suspect
+
+
+def test_all_members_report_a_checkpoint_that_one_busy_member_starts(cluster: MemoryCluster) -> None:
+    cluster.run(30)
+    index = cluster.index
+    for renewal in range(10_000, 10_008):
+        fields: dict[str, Any] = {"applied_index": cluster.index, "digest": cluster.read(ReadView.digest_report)}
+        command = RenewSession(now_ms=cluster.now_ms, node="n2", incarnation=1, renewal=renewal, **fields)
+        cluster.apply(cluster.nodes["n2"], encode_command(command))
+    cluster.run(1)
+    checks = cluster.read(ReadView.replica_checks)
+    assert checks["n1"].report.index == checks["n3"].report.index > index
