@@ -116,7 +116,8 @@ def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:
     if not (previous is None or is_own or _has_left(ctx, previous)):
         return c.PlainReply(code="node_taken")
     if not command.version_min <= ctx.version <= command.version_max:
-        return c.PlainReply(code="upgrade_required")
+        detail = f"this worker does not support cluster version {ctx.version}; run the members' release on it"
+        return c.PlainReply(code="upgrade_required", detail=detail if ctx.version >= 5 else None)
     latest = latest_incarnation(previous)
     if not latest < command.incarnation <= WORKER_INCARNATION_MAX:
         return c.PlainReply(code="stale_incarnation", detail=f"latest incarnation is {latest}")

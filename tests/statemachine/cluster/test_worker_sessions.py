@@ -289,3 +289,7 @@ def test_members_and_workers_that_are_live_or_hold_claims_or_have_returned_are_n
     with cluster.read_view() as view:
         assert [session.node for session in view.workers("w1")] == ["w2", "w3"]
         assert view.worker_totals().disconnected_claims == 1
+
+
+def test_an_outdated_worker_is_told_the_cluster_version(cluster: Driver) -> None:
+    assert f"version {VERSION_MAX}" in cluster.apply(open_worker("w2", version_max=4)).reply.detail
