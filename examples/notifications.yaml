@@ -1,4 +1,5 @@
-# Alert people when a job fails, and resolve the PagerDuty incident when it recovers.
+# Alert people when a job stops working or is unfinished after an hour,
+# and resolve the PagerDuty incident when it recovers.
 # The e-mail address needs `horae serve --smtp-url`. Store the other destinations as secrets, and then test them:
 #   echo 'https://hooks.slack.com/services/T000/B000/XXXX' | horae secret set slack
 #   echo 'https://….logic.azure.com/workflows/…' | horae secret set teams
@@ -12,7 +13,7 @@ target:
   url: https://billing.example/report
 max_retries: 0
 notify:
-  "on": [dead, recovered]
+  overdue_s: 3600
   to:
     - ops@example.com
     - ${secret:slack}

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import pairwise
 
 from chaos.history.events import FinalState, History, Notification, Violation
 from chaos.history.queries import latest_state, runs_of
 from statemachine.model.job_spec import Notify
-from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Job, Run, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Job, Run, RunKind, RunState, SkipReason
 
 DELIVERY_S = 15.0
 """Time to deliver a notification after its event or after healing.
@@ -16,6 +17,11 @@ Covers a session renewal, the leader's polling twice a second, and a rejected fi
 """
 CLOCK_SKEW_S = 12.0
 """Maximum clock skew between nodes. Only timestamps further apart than this show which event came first."""
+HELD_S = 300.0
+"""Longest time for which a notification waits for a digest."""
+SETTLE_FACTOR = 5
+"""Multiple of `late_s` for which a job may retry unreported, and a flapping job must work to have recovered."""
+OPENERS = ("dead", "failed", "unhealthy")
 FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
 NOTIFIED_SKIPS = (SkipReason.OVERLAP.value, SkipReason.MISFIRE.value, SkipReason.DEADLINE.value)
 EventKey = tuple[str, str, int | None]
@@ -29,13 +35,23 @@ def every_notification_arrives(history: History) -> Iterator[Violation]:
     for state in history.states:
         for job, notify in _subscribed(history, state):
             for run in runs_of(state, job.job_id):
-                if run.run_id in redriven:
+                if run.run_id in redriven or _follows_health(notify):
                     continue
-                for event, run_id, attempt in _expected(history, notify, run):
+                for event, run_id, attempt in _expected(history, job, notify, run):
                     if (event, run_id, attempt) not in sent:
                         number = "" if attempt is None else f", attempt {attempt}"
                         message = f"{state.node}: missing {event} notification for run {run_id}{number}"
                         yield Violation("notifications", message)
+
+
+def _follows_health(notify: Notify) -> bool:
+    return "unhealthy" in notify.on or set(notify.on) == {"dead", "recovered"}
+
+
+def _events(notify: Notify) -> set[str]:
+    """Return the events that the settings subscribe to."""
+    implied = {"unhealthy": _follows_health(notify), "overdue": notify.overdue_s is not None}
+    return {*notify.on, *(event for event, is_implied in implied.items() if is_implied)}
 
 
 def _key(notification: Notification) -> EventKey:
@@ -58,7 +74,9 @@ def _redriven(history: History) -> set[str | None]:
     return {op.subject for op in history.operations if op.kind.startswith("redrive")}
 
 
-def _expected(history: History, notify: Notify, run: Run) -> Iterator[EventKey]:
+def _expected(history: History, job: Job, notify: Notify, run: Run) -> Iterator[EventKey]:
+    if job.deleted_ms is None and _is_overdue(notify, run) and _is_long_ago(history, run.finished_ms or 0):
+        yield "overdue", run.run_id, None
     for event, attempt, at_ms in _events_of(notify, run):
         if event in notify.on and _is_long_ago(history, at_ms):
             yield (event, run.run_id, attempt)
@@ -80,6 +98,13 @@ def _events_of(notify: Notify, run: Run) -> Iterator[tuple[str, int | None, int]
             yield "late", None, max(ended_ms, attempt.finished_ms or 0)
 
 
+def _is_overdue(notify: Notify, run: Run) -> bool:
+    """Return whether a tick or a manual run that has executed finished after `overdue_s`."""
+    if notify.overdue_s is None or run.kind is RunKind.BACKFILL or run.state not in (RunState.SUCCEEDED, RunState.DEAD):
+        return False
+    return (run.finished_ms or 0) > run.due_ms + notify.overdue_s * 1000
+
+
 def _is_late(notify: Notify, run: Run, attempt: Attempt) -> bool:
     """Return whether the attempt was the first to start, and started late. A lost attempt's start may be unknown."""
     earlier = [other for other in run.attempts if other.attempt < attempt.attempt]
@@ -99,14 +124,10 @@ def recoveries_are_notified(history: History) -> Iterator[Violation]:
         for job, notify in _subscribed(history, state):
             if "recovered" not in notify.on:
                 continue
-            sent = sorted(
-                {
-                    (notification.number, notification.event, notification.run_id)
-                    for notification in history.notifications
-                    if notification.job_id == job.job_id
-                }
-            )
+            sent = _created(history, state, job)
             yield from _spurious_recoveries(sent)
+            if _follows_health(notify):
+                continue  # A success is not enough: see `alerts_follow_health`.
             for run in runs_of(state, job.job_id):
                 if run.state is RunState.SUCCEEDED and _is_long_ago(history, run.finished_ms or run.created_ms):
                     failure = _last_failure_before(state, sent, run)
@@ -115,12 +136,64 @@ def recoveries_are_notified(history: History) -> Iterator[Violation]:
                         yield Violation("notifications", message)
 
 
+def _created(history: History, state: FinalState, job: Job) -> list[tuple[int, str, str]]:
+    """Return (number, event, run ID) of the job's sent and pending notifications, in order of creation."""
+    pending = {number: (event, "") for number, job_id, event, _ in state.outbox if job_id == job.job_id}
+    sent = {item.number: (item.event, item.run_id) for item in history.notifications if item.job_id == job.job_id}
+    return sorted((number, *item) for number, item in (pending | sent).items())
+
+
+def alerts_follow_health(history: History) -> Iterator[Violation]:
+    """Check that a job whose alerts follow its health gets one message when it stops, and one when it recovers."""
+    state = latest_state(history)
+    for number, job_id, event, at_ms in state.outbox:
+        if history.healthy_s_since(at_ms) > HELD_S + DELIVERY_S:
+            yield Violation("notifications", f"{event} notification {number} of job {job_id} is still pending")
+    for job, notify in _subscribed(history, state):
+        if not _follows_health(notify):
+            continue
+        events = [event for _, event, _ in _created(history, state, job) if event in (*OPENERS, "recovered")]
+        if any("recovered" not in pair for pair in pairwise(events)):
+            yield Violation("notifications", f"job {job.job_id} was notified twice in one outage: {', '.join(events)}")
+        seen = [(item.at_s, item.health[job.job_id]) for item in history.health_reports if job.job_id in item.health]
+        # A check runs with the change of health, but a job may recover or be deleted in the same step.
+        was_late = any(first[1] == second[1] == "late" for first, second in pairwise(seen))
+        died = any(
+            run.state is RunState.DEAD and _is_long_ago(history, run.finished_ms or 0)
+            for run in runs_of(state, job.job_id)
+        )
+        if not events and (was_late or (died and "dead" in notify.on)):
+            yield Violation("notifications", f"job {job.job_id} stopped, but no notification was sent")
+        if (
+            job.deleted_ms is None
+            and events
+            and (events[-1] == "recovered") == _is_stopped_at_end(history, job, notify, state)
+        ):
+            yield Violation("notifications", f"the last notification of job {job.job_id}, {events[-1]}, is out of date")
+
+
+def _is_stopped_at_end(history: History, job: Job, notify: Notify, state: FinalState) -> bool | None:
+    """Return True if the job was late at the end, False if it had been working for a long time, and otherwise None."""
+    since_s = history.end_s - SETTLE_FACTOR * notify.late_s - DELIVERY_S
+    reports = [report for report in history.health_reports if report.at_s >= since_s]
+    healths = {report.health.get(job.job_id) for report in reports}
+    if since_s < history.healed_s or len(reports) < 2:
+        return None
+    if healths == {"late"}:
+        return True
+    since_ms = history.wall_ms(since_s - CLOCK_SKEW_S)
+    recent = [run for run in runs_of(state, job.job_id) if (run.finished_ms or run.created_ms) >= since_ms]
+    is_clean = all(run.state in (RunState.SUCCEEDED, RunState.CLAIMED) and run.attempt == 1 for run in recent)
+    has_worked = any(run.state is RunState.SUCCEEDED and _is_long_ago(history, run.finished_ms or 0) for run in recent)
+    return False if healths == {"healthy"} and is_clean and has_worked else None
+
+
 def _spurious_recoveries(sent: list[tuple[int, str, str]]) -> Iterator[Violation]:
     failing = False
     for _, event, run_id in sent:
         if event == "recovered" and not failing:
             yield Violation("notifications", f"run {run_id} was notified as recovered without an earlier failure")
-        failing = event != "recovered" if event in ("dead", "failed", "recovered") else failing
+        failing = event != "recovered" if event in (*OPENERS, "recovered") else failing
 
 
 def _last_failure_before(state: FinalState, sent: list[tuple[int, str, str]], run: Run) -> int | None:
@@ -163,7 +236,7 @@ def no_spurious_notifications(history: History) -> Iterator[Violation]:
 
 
 def _problem(notification: Notification, notify: Notify | None, run: Run) -> str | None:
-    if notify is None or notification.event not in notify.on or notification.url != notify.url:
+    if notify is None or notification.event not in _events(notify) or notification.url != notify.url:
         return "the job did not subscribe to it"
     if notification.event == "dead" and (run.state is not RunState.DEAD or notification.failures < notify.threshold):
         return f"the run is {run.state.value}, after {notification.failures} consecutive dead runs"

@@ -18,6 +18,7 @@ from chaos.checkers import (
     operations,
     reads,
     retention,
+    stops,
     ticks,
     timing,
 )
@@ -53,6 +54,7 @@ Status = Literal["valid", "violated", "unknown", "not exercised"]
 GUARANTEES: Mapping[str, str] = {
     "one-run-per-tick": "Each tick has one run, and each claim has one call",
     "no-silent-skips": "Every tick has a run or a recorded skip",
+    "no-silent-stops": "A job that stops for longer than its policy allows is reported",
     "fencing": "Only the current fencing token is accepted",
     "at-least-once": "A run is attempted until it succeeds or exhausts its retries",
     "durability": "Acknowledged writes are never lost",
@@ -175,6 +177,12 @@ CHECKS: tuple[Check, ...] = (
     Check("no-silent-skips", dispatch.catch_up_drops_no_ticks, _catch_up_runs, "catch-up runs"),
     Check("no-silent-skips", ticks.calendars_are_obeyed, _entries(CalendarSet), "calendar updates"),
     Check("no-silent-skips", ticks.schedule_limits_hold, _runs(), "stored runs"),
+    Check(
+        "no-silent-stops",
+        stops.stopped_jobs_are_reported,
+        lambda history: len({stop.job_id for stop in stops.stops_of(history)}),
+        "stopped jobs",
+    ),
     Check("fencing", attempts.tokens_increase, _entries(Claimed, Finished), "claims and results"),
     Check("fencing", attempts.call_tokens_never_decrease, _calls, "target calls"),
     Check("fencing", attempts.stale_completions_are_fenced, _entries(Completed), "completions"),
@@ -277,6 +285,7 @@ CHECKS: tuple[Check, ...] = (
     Check("placement", dispatch.dead_nodes_hold_no_claims, _down_at_the_end, "dead nodes"),
     Check("notifications", notifications.every_notification_arrives, _notifications(), "notifications"),
     Check("notifications", notifications.recoveries_are_notified, _notifications("recovered"), "recoveries"),
+    Check("notifications", notifications.alerts_follow_health, _notifications("unhealthy", "dead"), "alerts"),
     Check("notifications", notifications.no_spurious_notifications, _notifications(), "notifications"),
     Check("retention", retention.no_early_pruning, _entries(Pruned), "pruned runs"),
     Check("retention", retention.pruned_runs_stay_deleted, _entries(Pruned), "pruned runs"),

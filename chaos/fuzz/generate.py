@@ -54,7 +54,8 @@ def _args(draw: Draw) -> Json:
 def _notify(draw: Draw) -> Json:
     events = draw.sample(get_args(NotifyEvent), 3)
     url = draw.pick("http://receiver.test/", "http://receiver.test/down", f"http://receiver.test/{SECRET}")
-    return {"url": url, "on": events, "late_s": draw.pick(0, 2), "silence_s": draw.pick(0, 5)}
+    overdue = {"overdue_s": draw.pick(1, 5)} if "overdue" in events else {}
+    return {"url": url, "on": events, "late_s": draw.pick(0, 2), "silence_s": draw.pick(0, 5)} | overdue
 
 
 JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {

@@ -12,7 +12,7 @@ from statemachine.dead.causes import dead_run_of
 from statemachine.dead.index import GroupKey
 from statemachine.history.rollup import with_rollup_entry
 from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, WRONG_NEXT_TICK
-from statemachine.model.records import DISCONNECTED, FINAL_STATES, JobStats, Run, RunKind, RunState, Session
+from statemachine.model.records import DISCONNECTED, FINAL_STATES, Incident, JobStats, Run, RunKind, RunState, Session
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import (
@@ -21,11 +21,13 @@ from statemachine.protocol.codec import (
     decode_run,
     decode_stats,
     decode_timer,
+    decoder_of,
 )
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import (
     LANE_SLOW,
     U64,
+    alert_key,
     bucket_of,
     dead_key,
     health_prefix,
@@ -307,6 +309,11 @@ def check_health_and_labels(driver: Driver) -> None:
     """Check the indexes and counts by health and label against a recount, and that a late job can recover."""
     jobs = {key: decode_job(value) for key, value in driver.table("jobs").items()}
     assert {*driver.table("late_jobs"), *driver.table("last_failures")} <= set(jobs)
+    timers = driver.table("alert_timers")
+    for key, value in driver.table("incidents").items():
+        check_ms = decoder_of(Incident)(value).check_ms
+        assert check_ms is None or alert_key(check_ms, key.decode()) in timers, "a delayed alert must have its timer"
+        assert key in jobs or alert_key(check_ms or 0, key.decode()) in timers, "an incident must end with its job"
     indexed = [(key, job, team) for key, job in jobs.items() for team in (None, job.team)]
     labels = {label_prefix(team, *label) + key for key, job, team in indexed for label in job.labels.items()}
     assert set(driver.table("label_jobs")) == labels

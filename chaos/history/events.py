@@ -453,7 +453,7 @@ class TargetCallEnd:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Notification:
-    """One try to deliver a notification, recorded by the receiver."""
+    """One try to deliver a notification, alone or in a digest, recorded by the receiver."""
 
     at_s: float
     node: str
@@ -471,6 +471,17 @@ class Notification:
     late_s: float | None
     accepted: bool
     """True if the receiver accepted it, even if the response was lost."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class HealthReport:
+    """One read of the public API by the observer, which began at `at_s`."""
+
+    at_s: float
+    finding: Literal["quorum", "pause"] | None = None
+    """The check of `horae doctor` that says that no job can run, if any. Its other findings explain no stop."""
+    health: Mapping[str, str] = field(default_factory=dict)
+    """The health of each job. Empty if there is a finding."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -574,6 +585,8 @@ class FinalState:
     """Whether each dead run is in the dead list. Empty until that list is complete."""
     index_answers: Mapping[str, tuple[Sequence[str], Sequence[str]]] = field(default_factory=dict)
     """The answers to queries, from an index and from a scan of the records."""
+    outbox: Sequence[tuple[int, str, str, int]] = ()
+    """(number, job ID, event, time of the event) of each pending notification, such as one that waits for a digest."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -600,6 +613,7 @@ class History:
     """Leader changes, in time order."""
     samples: Sequence[Sample] = field(default=())
     notifications: Sequence[Notification] = field(default=())
+    health_reports: Sequence[HealthReport] = field(default=())
     votes: Sequence[VoteSent] = field(default=())
     workers: Sequence[str] = field(default=())
     """Names of the worker nodes."""

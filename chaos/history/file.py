@@ -27,6 +27,7 @@ EVENTS: Mapping[str, tuple[type, ...]] = {
     "leaders": (h.LeaderObserved,),
     "samples": (h.Sample,),
     "notifications": (h.Notification,),
+    "health_reports": (h.HealthReport,),
     "votes": (h.VoteSent,),
 }
 """The History fields that hold events, with their event types, in file order."""

@@ -9,7 +9,6 @@ import msgspec
 from chaos.history.events import Notification
 
 MESSAGE_ID = "webhook-id"
-EVENT_PREFIX = "run."
 REFUSED = 0.3
 LOST = 0.2
 """Fractions of first tries that a flaky receiver rejects, and that it accepts without responding."""
@@ -20,20 +19,26 @@ def may_fail(url: str, tries: int) -> bool:
     return url.endswith("flaky") and tries == 1
 
 
-def parse_notification(
+def parse_notifications(
     at_s: float, node: str, url: str, body: bytes, message_id: str, *, accepted: bool
-) -> Notification:
+) -> list[Notification]:
+    """Return the notification in a request, or each one in a digest."""
     message: dict[str, Any] = msgspec.json.decode(body)
-    data = message["data"]
+    events = message["data"]["events"] if message["type"] == "digest" else [message | {"id": message_id}]
+    return [_notification(at_s, node, url, event, accepted=accepted) for event in events]
+
+
+def _notification(at_s: float, node: str, url: str, message: dict[str, Any], *, accepted: bool) -> Notification:
+    data, message_id = message["data"], message["id"]
     return Notification(
         at_s=at_s,
         node=node,
         message_id=message_id,
         number=int(message_id.rpartition(".")[2]),
-        event=message["type"].removeprefix(EVENT_PREFIX),
+        event=message["type"].partition(".")[2],
         url=url,
         job_id=data["job_id"],
-        run_id=data["run_id"],
+        run_id=data["run_id"] or "",
         attempt=data["attempt"],
         failures=data["consecutive_failures"],
         late_s=data["late_s"],

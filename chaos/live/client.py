@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import aiohttp
 import msgspec
@@ -45,9 +45,14 @@ class LiveClient(Client):
         request = super().pinned_job()
         return msgspec.structs.replace(self._for_live_run(request), run_on=request.run_on)
 
+    def stopped_jobs(self) -> list[JobRequest]:
+        return [self._with_sink(request) for request in super().stopped_jobs()]
+
     def _for_live_run(self, request: JobRequest) -> JobRequest:
         # Live nodes have no zones. Checkers read the final state, so no run may be pruned.
-        request = msgspec.structs.replace(request, run_on={}, keep_runs=None, keep_days=None)
+        return self._with_sink(msgspec.structs.replace(request, run_on={}, keep_runs=None, keep_days=None))
+
+    def _with_sink(self, request: JobRequest) -> JobRequest:
         if request.notify is not None:
             url = f"{self.sink_url}/{request.notify.url.rpartition('/')[2]}"
             request = msgspec.structs.replace(request, notify=msgspec.structs.replace(request.notify, url=url))
@@ -66,6 +71,7 @@ class HttpScheduler(NodeHttp):
     def __init__(self, session: aiohttp.ClientSession, url: str, token: str | None = None) -> None:
         super().__init__(session, url, token)
         self.jobs = _Jobs(self)
+        self.cluster = _Cluster(self)
         self.teams = _Teams(self)
         self.runs = _Runs(self)
         self.dead_runs = _DeadRuns(self)
@@ -120,6 +126,18 @@ class _Jobs(_Service):
         payload = {"args": args, "overlap_policy": overlap_policy}
         body, _ = await self._http.request("POST", f"/v1/jobs/{job_id}:run", key=idempotency_key, body=payload)
         return _run(body)
+
+
+class _Status(NamedTuple):
+    quorum: bool
+    applied_index: int
+    pause: Json | None
+
+
+class _Cluster(_Service):
+    async def status(self, *, consistency: Consistency = "linearizable") -> _Status:
+        body, _ = await self._http.request("GET", f"/v1/cluster?consistency={consistency}")
+        return _Status(*(body[name] for name in _Status._fields))
 
 
 class _Teams(_Service):
@@ -217,7 +235,7 @@ def _job_view(body: Json) -> JobView:
         created_ms=_unix_ms(body["created_at"]) or 0,
         updated_ms=_unix_ms(body["updated_at"]) or 0,
     )
-    return JobView(job=job, next_run_ms=_unix_ms(body["next_run_at"]))
+    return JobView(job=job, next_run_ms=_unix_ms(body["next_run_at"]), health=body["health"])
 
 
 def _job_changed(body: Json) -> JobChanged:

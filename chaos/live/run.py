@@ -16,6 +16,7 @@ from chaos.checkers.verdict import find_violations
 from chaos.history.events import (
     Claimed,
     FinalState,
+    HealthReport,
     History,
     Metadata,
     Notification,
@@ -25,7 +26,7 @@ from chaos.history.events import (
     Violation,
 )
 from chaos.history.file import write_history
-from chaos.history.notifications import parse_notification
+from chaos.history.notifications import parse_notifications
 from chaos.live import sink
 from chaos.live.attacks import hostile_workload
 from chaos.live.client import HttpScheduler, LiveClient
@@ -37,7 +38,8 @@ from chaos.recording.replica_replay import Replayed, replay_across_upgrade
 from chaos.recording.replica_state import Backlog, final_state
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.jobs import ABSENT_TAGGED, PINNED_TAGS
-from chaos.workload.requests import Call
+from chaos.workload.observer import Observer
+from chaos.workload.requests import Call, Send
 from node.base.clock import SystemClock
 
 CLIENTS = 3
@@ -76,6 +78,7 @@ class LiveRun:
         self._epoch_ms = clock.wall_ms() - round(self._cluster.now() * 1000)
         self._progress = progress
         self._clients: list[LiveClient | HostileWorkload] = []
+        self._health_reports: list[HealthReport] = []
         self._backlog = Backlog()
         self._drained_s: float | None = None
         self._caught_up_s: float | None = None
@@ -94,11 +97,15 @@ class LiveRun:
             session = await cluster.log_in()
             await cluster.start_workers()
             work = await self._start_hostile_workload(session) if self._plan.hostile else self._start_workload(session)
+            observer = Observer(tuple(cluster.nodes), self._sender(session), cluster.now)
+            self._health_reports, observing = observer.reports, asyncio.create_task(observer.run())
             await nemeses.run(cluster.now() + self._plan.duration_s)
             if cluster.transfers:
                 self._progress(f"{cluster.now():7.1f} s  completed {cluster.transfers} leadership transfers")
             await self._heal()
             await self._settle(work)
+            if not observing.cancel():
+                cluster.failed(observing.exception())
             states = await self._stop()
         self._progress("replaying and checking")
         history = self._history(nemeses, states)
@@ -118,26 +125,33 @@ class LiveRun:
         await workload.wait_before_faults()
         return [task]
 
-    def _start_workload(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
-        """Start the ordinary workload, whose clients use all nodes."""
-        cluster = self._cluster
-        schedulers = {name: HttpScheduler(session, node.place.url) for name, node in cluster.nodes.items()}
+    def _sender(self, session: aiohttp.ClientSession) -> Send:
+        schedulers = {name: HttpScheduler(session, node.place.url) for name, node in self._cluster.nodes.items()}
 
         async def reach(node: str, call: Call) -> Any:
             return await call(schedulers[node])  # type: ignore[arg-type]  # the methods that a client calls
 
+        return reach
+
+    def _start_workload(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
+        """Start the ordinary workload, whose clients use all nodes."""
+        cluster, reach = self._cluster, self._sender(session)
         rng = random.Random(f"work {self._plan.seed}")
         every_s = rng.choice(CALL_EVERY_S)
         names = tuple(cluster.nodes)
         clients = [
             LiveClient(f"c{number}", names, reach, cluster.now, random.Random(rng.random()), self._epoch_ms)
-            for number in range(CLIENTS)
+            for number in range(CLIENTS + 1)
         ]
         self._clients += clients
         for client in clients:
             client.sink_url = cluster.sink_url
         pinned = ABSENT_TAGGED in self._plan.nemeses
-        return [asyncio.create_task(client.work(every_s, JOBS_PER_CLIENT, pinned=pinned)) for client in clients]
+        works = [
+            *(client.work(every_s, JOBS_PER_CLIENT, pinned=pinned) for client in clients[:-1]),
+            clients[-1].keep_stopped_jobs(),
+        ]
+        return [asyncio.create_task(work) for work in works]
 
     async def _heal(self) -> None:
         """Restart all nodes, record the healing time, and stop the clients.
@@ -254,7 +268,8 @@ class LiveRun:
             + ([] if calls else ["no target was called, so the run checked nothing"]),
             outages=sorted(outages, key=lambda outage: outage.from_s),
             leaders=cluster.leaders,
-            notifications=[self._notification(line.notified) for line in lines if line.notified],
+            notifications=[item for line in lines if line.notified for item in self._notifications(line.notified)],
+            health_reports=self._health_reports,
             samples=cluster.samples,
             workers=tuple(cluster.workers),
             tags={name: PINNED_TAGS if name == cluster.pinned_node else {} for name in cluster.processes},
@@ -288,9 +303,9 @@ class LiveRun:
                 found.append(f"the state of {state.node} at index {state.applied_index} differs from the replayed log")
         return found
 
-    def _notification(self, received: sink.Notified) -> Notification:
+    def _notifications(self, received: sink.Notified) -> list[Notification]:
         cluster = self._cluster
-        return parse_notification(
+        return parse_notifications(
             received.at - cluster.origin_s,
             cluster.node_of_peer.get(received.peer, "?"),
             cluster.sink_url + received.path,

@@ -10,6 +10,7 @@ from chaos.recording.archived import archived_runs, missing_files
 from node.archive.folder import ArchiveFolder
 from statemachine.dead.causes import is_summary
 from statemachine.model.health import HEALTHS
+from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import FINAL_STATES, Job, Run, RunState
 from statemachine.queries.read_view import ReadView
 from statemachine.store.job_health import INDEXED_HEALTHS
@@ -44,6 +45,7 @@ def final_state(node: str, view: ReadView, job_ids: Iterable[str], folders: Mapp
         hostile_jobs=[job.job_id for job in view.jobs(limit=JOBS_MAX) if job.team == HOSTILE_TEAM],
         dead_list={run.run_id: view.dead_list.is_listed(run) for run in dead},
         index_answers=_job_answers(view) | _dead_list_answers(view, jobs.values(), dead),
+        outbox=[(one.number, one.job_id, one.event, one.at_ms) for one in view.notifications_until(TIME_MS_MAX)],
     )
 
 

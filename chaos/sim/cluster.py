@@ -28,6 +28,7 @@ from chaos.workload.completions import finish_attempt
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.jobs import ABSENT_TAGGED, PINNED_TAGS
 from chaos.workload.leases import EDITOR_CLIENTS, LONG_JOBS, keep_changing, run_long_job
+from chaos.workload.observer import Observer
 from chaos.workload.requests import Call, Requests
 from chaos.workload.workload import Client
 from executor.base.interface import Assignment
@@ -81,6 +82,7 @@ class SimulatedCluster:
         self.clients: list[Client | HostileWorkload] = []
         self.targets: list[Requests] = []
         """Targets that accepted an attempt for asynchronous completion."""
+        self.observer = Observer(tuple(self.nodes), self.call_node, self.loop.time)
         self.faults = FaultInjector(world, self.nodes, self.workers)
         world.network.endpoints.update(self.nodes)
         world.truth.on_claimed = self.faults.race_with_zombie
@@ -112,7 +114,7 @@ class SimulatedCluster:
             "hostile": self._hostile_workload,
             "leases": self._lease_workload,
         }
-        for work in workloads[self.plan.workload]():
+        for work in (*workloads[self.plan.workload](), self.observer.run()):
             self.loop.call_soon(self.loop.create_task, work, context=self._client_process.context)
         if self.plan.workload != "hostile":
             self.loop.call_later(self.plan.faults_from_s, self.faults.start, self._heal, context=NO_PROCESS)
@@ -170,6 +172,8 @@ class SimulatedCluster:
         jobs = self.plan.jobs // CLIENTS + 1
         pinned = ABSENT_TAGGED in self.plan.faults
         works = [client.work(self.plan.call_every_s, jobs, pinned=pinned) for client in clients[:CLIENTS]]
+        self.clients.append(owner := self._client(len(clients)))
+        works.append(owner.keep_stopped_jobs())
         return works + [client.read_only(READ_EVERY_S) for client in clients[CLIENTS:]]
 
     def _lease_workload(self) -> list[Coroutine[None, None, None]]:
@@ -316,6 +320,7 @@ class SimulatedCluster:
             outages=self.world.outages.all(),
             leaders=self._leader_changes,
             notifications=list(self.world.receiver.notifications),
+            health_reports=self.observer.reports,
             votes=self.world.network.votes,
             workers=(*self.learners, *self.workers),
             tags={node.name: node.tags for node in self._hosts()},

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from chaos.workload.hostile import INTERIM, STALL
-from chaos.workload.policies import LASTING, LASTING_S, LEASE_S, PolicyJobGenerator
+from chaos.workload.policies import ALWAYS_FAILS, LASTING, LASTING_S, LEASE_S, PolicyJobGenerator
 from node.service.teams import TeamRequest
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.targets import CommandTarget, HttpTarget, NoopTarget
@@ -33,11 +33,15 @@ CONTESTED_NAMES = 0.2
 CONTESTED_NAMES_MAX = 3
 RELIABLE, FLAKY = "http://sink.example/bell", "http://sink.example/flaky"
 """Notification receivers: one accepts everything, and the other fails some first tries."""
+FOLLOWS_HEALTH = Notify(url=RELIABLE, late_s=2.0)
+"""The default events, with a threshold that is short enough for a stop to be reported within a test."""
 NOTIFIES: tuple[Notify | None, ...] = (
     None,
     None,
     None,
-    Notify(url=RELIABLE, on=("dead", "recovered")),
+    FOLLOWS_HEALTH,
+    Notify(url=FLAKY, on=("unhealthy", "recovered"), late_s=2.0),
+    Notify(url=RELIABLE, on=("dead",), overdue_s=3.0),
     Notify(url=RELIABLE, on=("failed", "recovered")),
     Notify(url=FLAKY, on=("dead", "failed", "recovered", "skipped")),
     Notify(url=FLAKY, on=("skipped", "late"), late_s=1.0),
@@ -121,6 +125,7 @@ class JobGenerator:
             backoff_base_s=1.0,
             schedule=f"@every {STEADY_S}s",
             args={"of": serial},
+            notify=FOLLOWS_HEALTH,
         )
 
     def pinned(self, serial: int) -> JobRequest:
@@ -132,6 +137,15 @@ class JobGenerator:
             misfire_grace_s=2.0,
             overlap_policy=self._dice.choice(["allow", "allow", "skip", "queue_all"]),
         )
+
+    def stopped(self, serial: int) -> list[JobRequest]:
+        """Return jobs that never work, so that every test has stops to report: no node matches, and runs fail."""
+        usual = msgspec.structs.replace(self.steady(serial), schedule="@every 5s", max_retries=0)
+        broken = HttpTarget(url=f"http://sink.example/{ALWAYS_FAILS}")
+        return [
+            msgspec.structs.replace(usual, name=f"{usual.name}-unmatched", run_on={"zone": "nowhere"}),
+            msgspec.structs.replace(usual, name=f"{usual.name}-broken", target=broken),
+        ]
 
     def valid(self, serial: int, now_s: float) -> JobRequest:
         script = self._dice.choice(SCRIPTS)

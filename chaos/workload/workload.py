@@ -28,7 +28,7 @@ CREATED_KEPT = 20
 """Number of recent creates whose idempotency keys are kept."""
 
 LIFTS_MAX = 5
-"""Maximum number of tries to remove the team's quota when a client stops."""
+"""Maximum number of tries to remove the team's quota, or its stopped jobs, when a client stops."""
 SINCE: tuple[ResumeFrom, ...] = ("now", "paused_at")
 REACTS = 0.3
 """Probability that a client calls `throttle_and_pause` after a request hits a failed node."""
@@ -356,6 +356,25 @@ class Client:
             await self.set_quota(TeamRequest())
             if self._requests.finished[-1].result == "ok":
                 return
+
+    async def keep_stopped_jobs(self) -> None:
+        """Create jobs that never work, and delete them once the client is stopped, so that the backlog can drain."""
+        for definition in self.stopped_jobs():
+            await self.create(definition)
+        while not self.stopping:  # noqa: ASYNC110
+            await asyncio.sleep(1.0)
+        # A create that got no response may have taken effect, so the jobs are found by name.
+        names = {operation.name for operation in self.operations}
+        for _ in range(LIFTS_MAX):
+            page = await self._requests.repeat("list", lambda scheduler: scheduler.jobs.list(limit=LIST_LIMIT_MAX))
+            self._jobs = [] if page is None else [view.job.job_id for view in page.items if view.job.name in names]
+            if page is not None and not self._jobs:
+                return
+            while self._jobs:
+                await self.delete()
+
+    def stopped_jobs(self) -> list[JobRequest]:
+        return self._generator.stopped(self._requests.number())
 
     async def read_only(self, every_s: float) -> None:
         """Read the jobs that other clients create and delete, until stopped."""

@@ -44,6 +44,15 @@ class JobCountsResponse(ResponseBody, frozen=True, kw_only=True):
     healthy: Annotated[Count, doc("Healthy jobs.")]
 
 
+class FailingDestinationResponse(ResponseBody, frozen=True, kw_only=True):
+    """A notification destination whose last delivery failed. The job's `notification_failures` names it."""
+
+    team: Annotated[str, doc("The team that uses the destination.")]
+    job_id: Annotated[str, doc("ID of a job whose notification was not delivered.")]
+    job_name: Annotated[str, doc("Name of that job.")]
+    error: Annotated[str, doc("Error of the last try.")]
+
+
 class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
     """The state of jobs, runs and the cluster."""
 
@@ -61,6 +70,9 @@ class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
     intervals: Annotated[list[IntervalResponse], doc("The time series, oldest first. The last one is in progress.")]
     total: Annotated[IntervalResponse, doc("All intervals together.")]
     cluster: Annotated[ClusterResponse, doc("The cluster's status.")]
+    failing_destinations: Annotated[
+        list[FailingDestinationResponse], doc("Up to 10 notification destinations that failed in the last 24 hours.")
+    ]
 
 
 class PeakResponse(ResponseBody, frozen=True, kw_only=True):
@@ -136,6 +148,10 @@ async def overview(
         "intervals": view.intervals,
         "total": view.total,
         "cluster": visible_status(await api.cluster.status(consistency=consistency)),
+        "failing_destinations": [
+            {"team": job.team, "job_id": job.job_id, "job_name": job.name, "error": failure.error}
+            for job, failure in view.failing_destinations
+        ],
     }
     return json_response(body, headers=read_headers(view.read))
 

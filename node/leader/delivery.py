@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import hashlib
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, Protocol
+from urllib.parse import urlencode
 
 import msgspec
 
@@ -28,7 +31,10 @@ LOG_LINES_MAX, LOG_CHARS_MAX = 30, 3000
 """Size of the log tail, except in e-mail and other messages of a job that subscribes to `output`."""
 OUTPUT_TRIES = 3
 """Tries for which an `output` message waits for an unreachable log. It is then sent without it."""
-INCIDENT_EVENTS = ("dead", "failed", "recovered")
+DIGEST_LINES_MAX, DIGEST_LINE_CHARS_MAX = 20, 140
+"""Size of the list of jobs in a digest for people."""
+INCIDENT_EVENTS = ("dead", "failed", "unhealthy", "recovered")
+_SEVERITIES = ("failure", "warning", "success", "info")
 _HEADLINES: dict[NotifyEvent, tuple[str, Literal["info", "success", "warning", "failure"]]] = {
     "dead": ("failed", "failure"),
     "failed": ("had a failed attempt", "failure"),
@@ -36,6 +42,8 @@ _HEADLINES: dict[NotifyEvent, tuple[str, Literal["info", "success", "warning", "
     "late": ("is late", "warning"),
     "skipped": ("skipped a run", "warning"),
     "output": ("wrote output", "info"),
+    "unhealthy": ("stopped working", "failure"),
+    "overdue": ("is overdue", "warning"),
 }
 
 
@@ -50,6 +58,11 @@ class Sender(Protocol):
 def message_id(notification: Notification) -> str:
     """Return an id that is stable across retries and nodes, so that receivers can deduplicate."""
     return f"{notification.run_id}.{notification.event}.{notification.number}"
+
+
+def digest_id(notifications: Sequence[Notification]) -> str:
+    """Return an id that is the same whenever the same notifications are sent together."""
+    return "digest." + hashlib.sha256(" ".join(map(message_id, notifications)).encode()).hexdigest()[:32]
 
 
 def headers_of(number: str, signing_secret: str | None, body: bytes, now_ms: int) -> Mapping[str, str]:
@@ -72,12 +85,25 @@ def headers_of(number: str, signing_secret: str | None, body: bytes, now_ms: int
 
 def body_of(notification: Notification, public_url: str | None = None) -> bytes:
     """Return the JSON payload (docs/notifications.md). Every field is always present."""
+    return msgspec.json.encode(_payload(notification, public_url))
+
+
+def digest_body_of(notifications: Sequence[Notification], public_url: str | None = None) -> bytes:
+    """Return the JSON payload of a digest, which has the id and the whole payload of each notification."""
+    events = [{"id": message_id(item), **_payload(item, public_url)} for item in notifications]
+    timestamp = rfc3339(max(item.at_ms for item in notifications))
+    data = {"team": notifications[0].team, "events": events}
+    return msgspec.json.encode({"type": "digest", "timestamp": timestamp, "data": data})
+
+
+def _payload(notification: Notification, public_url: str | None) -> dict[str, Any]:
+    has_run = _has_run(notification)
     data: dict[str, Any] = {
         "job_id": notification.job_id,
         "job_name": notification.job_name,
         "team": notification.team,
-        "run_id": notification.run_id,
-        "run_url": public_url and f"{public_url}/ui/runs/{notification.run_id}",
+        "run_id": notification.run_id if has_run else None,
+        "run_url": f"{public_url}/ui/runs/{notification.run_id}" if public_url and has_run else None,
         "due_at": _due_at(notification),
         "attempt": notification.attempt,
         "reason": notification.reason,
@@ -85,8 +111,17 @@ def body_of(notification: Notification, public_url: str | None = None) -> bytes:
         "consecutive_failures": notification.failures,
         "late_s": None if notification.late_ms is None else notification.late_ms / 1000,
     }
-    message = {"type": f"run.{notification.event}", "timestamp": rfc3339(notification.at_ms), "data": data}
-    return msgspec.json.encode(message)
+    subject = "job" if notification.event == "unhealthy" else "run"
+    return {"type": f"{subject}.{notification.event}", "timestamp": rfc3339(notification.at_ms), "data": data}
+
+
+def _has_run(notification: Notification) -> bool:
+    """Return False for a job that stopped without a run, for example by a quarantine."""
+    return notification.event != "unhealthy" or notification.attempt > 0
+
+
+def _reason_of(notification: Notification) -> str:
+    return ": ".join(filter(None, (notification.reason, notification.detail)))
 
 
 def message_of(notification: Notification, base_url: str, log: str) -> Message:
@@ -96,7 +131,7 @@ def message_of(notification: Notification, base_url: str, log: str) -> Message:
     facts = {
         "Job": notification.job_name,
         "Team": notification.team,
-        "Reason": ": ".join(filter(None, (notification.reason, notification.detail))),
+        "Reason": _reason_of(notification),
         "Delay": late_ms and f"{late_ms / 1000:.0f} s",
         "Node": notification.node,
         "Due": _due_at(notification),
@@ -108,8 +143,34 @@ def message_of(notification: Notification, base_url: str, log: str) -> Message:
         severity=severity,
         incident=f"horae-{notification.job_id}" + ("" if event in INCIDENT_EVENTS else f"-{event}"),
         facts={name: one_line(str(value)) for name, value in facts.items() if value},
-        link=f"{base_url}/ui/runs/{notification.run_id}",
+        link=f"{base_url}/ui/"
+        + (f"runs/{notification.run_id}" if _has_run(notification) else f"jobs/{notification.job_id}"),
         log=log,
+    )
+
+
+def digest_message_of(notifications: Sequence[Notification], base_url: str) -> Message:
+    """Return a digest for people. It counts and lists each job by its latest event, with failures first."""
+    team = notifications[0].team
+    latest = {item.job_id: item for item in notifications}.values()
+    ordered = sorted(latest, key=lambda item: _SEVERITIES.index(_HEADLINES[item.event][1]))
+    counts = Counter(_HEADLINES[item.event][0] for item in ordered)
+    summary = ", ".join(
+        f"{count} job {headline}" if count == 1 else f"{count} jobs {headline.replace('is ', 'are ')}"
+        for headline, count in counts.items()
+    )
+    lines = [
+        one_line(f"{item.job_name} {_HEADLINES[item.event][0]}: {_reason_of(item)}")
+        for item in ordered[:DIGEST_LINES_MAX]
+    ]
+    more = [f"and {len(ordered) - len(lines)} more"] if len(ordered) > len(lines) else []
+    return Message(
+        title=one_line(f"[Horae] {team}: {summary}"),
+        severity=_HEADLINES[ordered[0].event][1],
+        incident=f"horae-{digest_id(notifications)}",
+        facts={"Team": team, "Events": str(len(notifications))},
+        link=f"{base_url}/ui/?{urlencode({'team': team})}",
+        log="\n".join([*(line[:DIGEST_LINE_CHARS_MAX].rstrip(": ") for line in lines), *more]),
     )
 
 
@@ -161,6 +222,26 @@ class Delivery:
             return "the run's log is not available"
         text = "(The log is not available.)" if log is None else log
         return await self._alerts.send(destination, message_of(notification, self.base_url, text))
+
+    async def send_digest(self, notifications: Sequence[Notification]) -> str | None:
+        """Send notifications from the outbox that have the same team and destination in one message."""
+        first = notifications[0]
+        if first.to is None:
+            body = digest_body_of(notifications, self._config.public_url)
+            return await self.post(first.team, first.url, first.signing_secret, digest_id(notifications), body)
+        try:
+            destination, service = self._resolve(first.team, first.to)
+        except (SecretMissing, ValueError) as invalid:
+            return str(invalid)
+        if service.style == "incident":
+            # A job may have an incident of its own, which only its own message resolves. That pages nobody.
+            latest = {item.job_id: item for item in notifications if not self._is_outdated(item)}.values()
+            for recovery in (item for item in latest if item.event == "recovered"):
+                if error := await self._alerts.send(destination, message_of(recovery, self.base_url, "")):
+                    return error
+            if not (notifications := [item for item in latest if item.event != "recovered"]):
+                return None
+        return await self._alerts.send(destination, digest_message_of(notifications, self.base_url))
 
     async def alert(self, team: str, destination: str, message: Message) -> str | None:
         """Send a message to a destination of the team."""

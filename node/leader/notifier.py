@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
-from collections.abc import Iterable
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
 from typing import NamedTuple
 
 from executor.base.pacing import CURRENT_TEAM
@@ -19,11 +20,12 @@ from node.base.config import NodeConfig
 from node.base.isolation import contain
 from node.base.proposals import commit
 from node.base.tasks import Tasks
-from node.leader.delivery import Delivery, message_id
+from node.leader.delivery import Delivery, digest_id, message_id
+from node.leader.digests import DIGEST_MAX, Channel, Pacer, channel_of
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Log, Role
 from statemachine.model.fair_share import within_share
-from statemachine.model.limits import DETAIL_LENGTH_MAX
+from statemachine.model.limits import DETAIL_LENGTH_MAX, OUTBOX_MAX
 from statemachine.model.records import Notification
 from statemachine.model.targets import host_of
 from statemachine.protocol.commands import ReportNotification
@@ -37,7 +39,9 @@ ALERTS_MAX = 24
 """Concurrent deliveries to `notify.to`. Each is a process of about 40 MiB."""
 RECEIVER_MAX = 4
 """Concurrent deliveries from one team to one host or destination."""
-REPORTED_MAX = 4_096
+DIGEST = ""
+"""The job id in the slot of a digest."""
+REPORTED_MAX = OUTBOX_MAX
 """Number of finished deliveries to remember, so that they are not resent while the local outbox still lists them."""
 
 logger = logging.getLogger(__name__)
@@ -66,7 +70,10 @@ class Notifier:
         self._reader = reader
         self._clock = clock
         self._delivery = delivery
-        self._in_progress: dict[OutboxKey, Slot] = {}
+        self._pacer = Pacer()
+        self._in_progress: set[OutboxKey] = set()
+        self._slots: dict[OutboxKey, Slot] = {}
+        """The slot of each message in progress, by its first notification."""
         self._reported: dict[OutboxKey, None] = {}
         self._tasks = Tasks()
 
@@ -86,29 +93,56 @@ class Notifier:
         with self._reader.read_view() as view:
             if view.scheduling().is_restored:
                 return
-            busy = _usage(self._in_progress.values())
-            for notification in view.notifications_due(self._clock.wall_ms()):
-                key = notification.next_ms, notification.number
-                if key in self._in_progress or key in self._reported:
-                    continue
-                if _has_capacity(busy, slot := _slot_of(notification)):
-                    busy += _usage([slot])
-                    self._in_progress[key] = slot
-                    self._tasks.spawn(self._deliver(key, notification))
+            due = [item for item in view.notifications_due(self._clock.wall_ms()) if not self._is_taken(item)]
+        if not due:
+            return
+        now_s, busy = self._clock.boottime(), _usage(self._slots.values())
+        for message in self._messages(now_s, due):
+            if _has_capacity(busy, slot := _slot_of(message)):
+                busy += _usage([slot])
+                self._slots[_key_of(message[0])] = slot
+                self._in_progress.update(map(_key_of, message))
+                if message[0].may_digest:
+                    self._pacer.on_sent(now_s, channel_of(message[0]), message)
+                self._tasks.spawn(self._deliver(message))
 
-    async def _deliver(self, key: OutboxKey, notification: Notification) -> None:
-        CURRENT_TEAM.set(notification.team)
+    def _is_taken(self, notification: Notification) -> bool:
+        key = _key_of(notification)
+        return key in self._in_progress or key in self._reported
+
+    def _messages(self, now_s: float, due: Sequence[Notification]) -> list[Sequence[Notification]]:
+        """Group the due notifications into the messages to send now, oldest first."""
+        messages: list[Sequence[Notification]] = []
+        channels: defaultdict[Channel, list[Notification]] = defaultdict(list)
+        for notification in due:
+            if notification.may_digest:
+                channels[channel_of(notification)].append(notification)
+            else:
+                messages.append([notification])
+        self._pacer.expire(now_s, set(channels))
+        by_team = Counter(notification.team for notification in due)
+        for channel, items in channels.items():
+            items.sort(key=attrgetter("number"))
+            messages += self._pacer.messages(now_s, channel, items, is_crowded=by_team[channel.team] >= DIGEST_MAX)
+        return sorted(messages, key=lambda message: _key_of(message[0]))
+
+    async def _deliver(self, message: Sequence[Notification]) -> None:
+        first = message[0]
+        CURRENT_TEAM.set(first.team)
         try:
-            error = await self._delivery.send(notification)
+            try:
+                error = await (self._delivery.send_digest(message) if message[1:] else self._delivery.send(first))
+            except Exception as unexpected:
+                contain("notification", f"job {first.job_id}", unexpected)
+                error = "internal error; see the node's log"  # Counts as a failed try.
             if error is not None:
-                fields = {"run_id": notification.run_id, "job_id": notification.job_id}
-                logger.warning("failed to deliver notification %s: %s", message_id(notification), error, extra=fields)
-            await self._report(key, error)
-        except Exception as unexpected:
-            contain("notification", f"job {notification.job_id}", unexpected)
-            await self._report(key, "internal error; see the node's log")  # Counts as a failed try.
+                fields = {"run_id": first.run_id, "job_id": first.job_id}
+                name = digest_id(message) if message[1:] else message_id(first)
+                logger.warning("failed to deliver notification %s: %s", name, error, extra=fields)
+            await asyncio.gather(*(self._report(_key_of(notification), error) for notification in message))
         finally:
-            del self._in_progress[key]
+            del self._slots[_key_of(first)]
+            self._in_progress.difference_update(map(_key_of, message))
 
     async def _report(self, key: OutboxKey, error: str | None) -> None:
         """Commit the result. If that fails, the notification stays in the outbox and is sent again."""
@@ -125,9 +159,16 @@ class Notifier:
             del self._reported[next(iter(self._reported))]
 
 
-def _slot_of(notification: Notification) -> Slot:
+def _key_of(notification: Notification) -> OutboxKey:
+    return notification.next_ms, notification.number
+
+
+def _slot_of(message: Sequence[Notification]) -> Slot:
+    notification = message[0]
     receiver = notification.to or host_of(notification.url)
-    return Slot(notification.to is not None, notification.team, receiver, notification.job_id)
+    return Slot(
+        notification.to is not None, notification.team, receiver, DIGEST if message[1:] else notification.job_id
+    )
 
 
 def _usage(slots: Iterable[Slot]) -> Usage:
@@ -136,7 +177,7 @@ def _usage(slots: Iterable[Slot]) -> Usage:
 
 def _has_capacity(busy: Usage, slot: Slot) -> bool:
     # A job's alerts to one destination are sent one at a time, so that a recovery cannot overtake its failure.
-    if busy[slot[:3]] >= RECEIVER_MAX or (slot.is_alert and busy[slot]):
+    if busy[slot[:3]] >= RECEIVER_MAX or (slot.is_alert and (busy[slot] or busy[slot._replace(job_id=DIGEST)])):
         return False
     capacity = ALERTS_MAX if slot.is_alert else DELIVERIES_MAX
     return within_share(held=busy[slot[:2]], used=busy[slot[:1]], capacity=capacity, use_reserve=True)

@@ -176,6 +176,8 @@ def notify_errors(notify: Notify | None, *, allow_link_local: bool) -> Iterator[
     yield from _destination_errors(notify.to)
     if len(set(notify.on)) != len(notify.on):
         yield "notify.on", "lists an event twice"
+    if "overdue" in notify.on and notify.overdue_s is None:
+        yield "notify.overdue_s", "is required for the event overdue, for example 3600"
 
 
 def _destination_errors(destinations: Sequence[str]) -> Iterator[ErrorAt]:

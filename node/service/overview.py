@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from heapq import nsmallest
+from itertools import islice
 from typing import Literal
 
 from node.archive.selection import bound_at
@@ -16,10 +17,11 @@ from node.interface.paging import Consistency, Read
 from node.interface.responses import IntervalResponse
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import in_turns
+from node.service.notifications import failures_of
 from node.service.search.forecast import forecast_of
 from statemachine.history.activity import LAST_DAY, LAST_HOUR, Interval, combined, percentile_ms
 from statemachine.model.health import Health
-from statemachine.model.records import Run, RunState
+from statemachine.model.records import Job, NotificationFailure, Run, RunState
 from statemachine.queries.read_view import ReadView
 
 RESOLUTIONS = {"1h": LAST_HOUR, "24h": LAST_DAY}
@@ -34,6 +36,9 @@ REUSE_MINUTES_MAX = 10
 
 Period = Literal["1h", "24h"]
 OVERVIEW_LISTED_MAX = 10
+UNDELIVERED_ROWS_MAX = 10_000
+UNDELIVERED_AGE_MAX_MS = 86_400_000
+"""A notification that was dropped longer ago is shown only with its job. Retries are at most an hour apart."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -47,6 +52,7 @@ class OverviewView:
     longest_running: Sequence[Run]
     queued: int | None
     dead: int
+    failing_destinations: Sequence[tuple[Job, NotificationFailure]]
     step_ms: int
     intervals: Sequence[IntervalResponse]
     total: IntervalResponse
@@ -88,6 +94,7 @@ class Overview(BaseService):
                 longest_running=[run for run_id in longest if (run := view.run(run_id))],
                 queued=view.queued_runs(team, now_ms),
                 dead=view.dead_list.count(team),
+                failing_destinations=await _failing_destinations(view, team, now_ms),
                 step_ms=resolution.step_ms,
                 intervals=[_statistics(interval) for interval in series],
                 total=_statistics(_total_of(series)),
@@ -109,6 +116,19 @@ class Overview(BaseService):
             forecast = cached.forecast
         passed = (start_ms - forecast.start_ms) // FORECAST_STEP_MS
         return replace(forecast, start_ms=start_ms, runs=forecast.runs[passed : passed + FORECAST_MINUTES]), read
+
+
+async def _failing_destinations(view: ReadView, team: str | None, now_ms: int) -> list[tuple[Job, NotificationFailure]]:
+    """Return a recent failure, and its job, for each of the first few destinations that notifications do not reach."""
+    found: dict[tuple[str, str], tuple[Job, NotificationFailure]] = {}
+    async for job_id in in_turns(islice(view.jobs_with_notification_failures(), UNDELIVERED_ROWS_MAX)):
+        if (job := view.job(job_id)) is not None and team in (None, job.team):
+            for failure in failures_of(view, job):
+                if now_ms - failure.at_ms < UNDELIVERED_AGE_MAX_MS:
+                    found.setdefault((job.team, failure.destination), (job, failure))
+        if len(found) >= OVERVIEW_LISTED_MAX:
+            break
+    return list(found.values())[:OVERVIEW_LISTED_MAX]
 
 
 async def _running(view: ReadView, team: str | None, now_ms: int) -> tuple[dict[str, int], bool]:

@@ -15,8 +15,10 @@ from statemachine.access.tokens import create_token
 from statemachine.cluster.integrity import record_report
 from statemachine.cluster.leases import adopt, claimed_run_ids, claimed_runs, keep_with_node
 from statemachine.history.activity import sample_queue
+from statemachine.history.alerts import check_alerts
 from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
+from statemachine.history.stalls import scan_stalls
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
 from statemachine.model.records import DISCONNECTED, Session
 from statemachine.model.workers import WorkerSession
@@ -121,10 +123,12 @@ def run_maintenance(ctx: ApplyContext) -> None:
     if ctx.deferred is None:
         roll_up(ctx, ROLLUP_MAX)
         scan_late_runs(ctx)
+        scan_stalls(ctx)
+        check_alerts(ctx)
         sample_queue(ctx)
     else:
         slices = [partial(roll_up, limit=RECOVERY_ROLLUP_MAX)] * (ROLLUP_MAX // RECOVERY_ROLLUP_MAX)
-        ctx.deferred += [*slices, scan_late_runs, sample_queue]
+        ctx.deferred += [*slices, scan_late_runs, scan_stalls, check_alerts, sample_queue]
 
 
 def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:

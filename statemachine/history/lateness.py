@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from statemachine.dispatch.obstacles import Obstacles, format_tags
 from statemachine.dispatch.unavailable import end_if_unavailable, end_if_unmatched
-from statemachine.model.health import WAITING
+from statemachine.model.health import WAITING, WAITING_DETAIL
 from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS
 from statemachine.model.records import Job, JobError, Run, RunKind, Wait
 from statemachine.runs.abort import abort_run
@@ -26,6 +26,7 @@ from statemachine.runs.lifecycle import move_lane, with_wait
 from statemachine.runs.overlap import apply_misfire_policy
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.interruptions import last_resume_ms
 from statemachine.store.job_health import late_after_ms, mark_late
 from statemachine.store.keys import (
     LANE_END,
@@ -146,5 +147,7 @@ def _mark_job(ctx: ApplyContext, job: Job, run: Run) -> None:
     # A run that catches up or is redelivered has not been waiting since its release.
     since_ms = max(run.release_ms, run.created_ms, *(attempt.finished_ms or 0 for attempt in run.attempts))
     if ctx.now_ms - since_ms >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
-        detail = "the run is due, but no node has started it"
-        mark_late(ctx, job, JobError(run_id=run.run_id, at_ms=ctx.now_ms, reason=WAITING, detail=detail))
+        resumed_ms = last_resume_ms(ctx.transaction, ctx.tables) if ctx.version >= 5 else 0
+        if resumed_ms and 0 <= ctx.now_ms - resumed_ms < late_after_ms(ctx, job):
+            return
+        mark_late(ctx, job, JobError(run_id=run.run_id, at_ms=ctx.now_ms, reason=WAITING, detail=WAITING_DETAIL))

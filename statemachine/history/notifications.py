@@ -15,6 +15,7 @@ from struct import Struct
 from msgspec.structs import replace
 
 from statemachine.model.fair_share import within_share
+from statemachine.model.health import has_default_events
 from statemachine.model.job_spec import Notify, NotifyEvent
 from statemachine.model.limits import (
     NOTIFICATION_BACKOFF_MAX_MS,
@@ -50,10 +51,22 @@ _OUTBOX = Struct(">QQ")
 
 
 def events_of(
-    notify: Notify, stats: JobStats, entry: RollupEntry, now_ms: int, *, wrote_output: bool = False
+    notify: Notify,
+    stats: JobStats,
+    entry: RollupEntry,
+    now_ms: int,
+    *,
+    wrote_output: bool = False,
+    is_watched: bool = False,
 ) -> Iterator[NotifyEvent]:
-    """Yield the events to send for an entry. `stats` must already include it."""
+    """Yield the events to send for an entry. `stats` must already include it.
+
+    If the job's notifications follow its health (`is_watched`), alerts.py decides about `recovered`, and by default
+    `dead` is sent only as the first message of an outage.
+    """
     for event in _events(notify, stats, entry):
+        if is_watched and (event == "recovered" or (stats.told_failing and has_default_events(notify))):
+            continue
         if event in notify.on and not _is_silenced(notify, stats, event, now_ms):
             wrote_output = wrote_output and event == "late"  # The other messages contain the output.
             yield event
@@ -69,7 +82,7 @@ def has_output(entry: RollupEntry, attempt: Attempt | None) -> bool:
 
 def with_notified(stats: JobStats, event: NotifyEvent, now_ms: int) -> JobStats:
     """Return `stats` with the event recorded as sent."""
-    failing = stats.told_failing or event in ("dead", "failed")
+    failing = stats.told_failing or event in ("dead", "failed", "unhealthy")
     return replace(stats, told_ms=stats.told_ms | {event: now_ms}, told_failing=failing)
 
 
@@ -102,14 +115,21 @@ def _is_silenced(notify: Notify, stats: JobStats, event: NotifyEvent, now_ms: in
     return 0 <= now_ms - told_ms < notify.silence_s * 1000
 
 
+def has_room(ctx: ApplyContext, team: str, count: int) -> bool:
+    """Return whether the outbox can take `count` more notifications of the team."""
+    held = count_of(ctx.transaction, ctx.tables.outbox_counts, team) + count - 1
+    used = read_outbox(ctx.transaction, ctx.tables)[1] + count - 1
+    return held < OUTBOX_TEAM_MAX and within_share(held=held, used=used, capacity=OUTBOX_MAX)
+
+
 def enqueue_notification(ctx: ApplyContext, notification: Notification) -> bool:
     """Queue a notification for immediate delivery. Return False if the outbox is full."""
-    number, pending = read_outbox(ctx.transaction, ctx.tables)
+    number, _ = read_outbox(ctx.transaction, ctx.tables)
     team_pending = count_of(ctx.transaction, ctx.tables.outbox_counts, notification.team)
     if team_pending >= OUTBOX_TEAM_MAX // 2 and _is_failing(ctx, notification):
         ctx.count("notifications_failed")  # The rest of the team's share is kept for destinations that work.
         return False
-    if team_pending >= OUTBOX_TEAM_MAX or not within_share(held=team_pending, used=pending, capacity=OUTBOX_MAX):
+    if not has_room(ctx, notification.team, 1):
         ctx.count("notifications_failed")
         _record_result(ctx, notification, "too many notifications are pending", None)
         return False

@@ -7,7 +7,7 @@ statistics row is written once per batch and neighbouring rows are written toget
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import reduce
 from typing import Any
 
@@ -18,13 +18,22 @@ from statemachine.history.notifications import enqueue_notification, events_of, 
 from statemachine.jobs.post_run import run_post_run_actions
 from statemachine.model.health import health_of, is_failure, job_error_of, lateness_after
 from statemachine.model.job_spec import Notify, NotifyEvent
-from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX
+from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX, STALL_MIN_MS
 from statemachine.model.records import Attempt, Job, JobError, JobStats, Notification, RollupEntry, Run, RunState
 from statemachine.protocol.codec import encode
 from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
-from statemachine.store.job_health import HealthChange, index_health, read_error, read_stats
-from statemachine.store.keys import is_backfill_id, job_id_of, node_run_id, prefixes_in
+from statemachine.store.interruptions import read_cluster_pauses
+from statemachine.store.job_health import (
+    HealthChange,
+    index_health,
+    is_watched,
+    overdue_key,
+    read_error,
+    read_stats,
+    request_alert_check,
+)
+from statemachine.store.keys import U64, due_ms_of, is_backfill_id, job_id_of, node_run_id, prefixes_in
 from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
 
@@ -65,7 +74,7 @@ def _team_of(ctx: ApplyContext, job_id: str) -> str:
     return NO_TEAM if job is None else job.team
 
 
-def _roll_up_job(ctx: ApplyContext, job_id: str, stats: JobStats, entries: Iterable[RollupEntry]) -> JobStats | None:
+def _roll_up_job(ctx: ApplyContext, job_id: str, stats: JobStats, entries: Sequence[RollupEntry]) -> JobStats | None:
     """Act on the job's entries and return its new statistics, or None if retention has already removed the job."""
     live_job = ctx.job(job_id)
     job = live_job or last_version(ctx.transaction, ctx.tables, job_id)
@@ -76,7 +85,19 @@ def _roll_up_job(ctx: ApplyContext, job_id: str, stats: JobStats, entries: Itera
         stats = with_rollup_entry(stats, entry)
         if notify is not None:
             stats = _notify(ctx, job, notify, stats, entry)
-    return stats if live_job is None else run_post_run_actions(ctx, live_job, stats)
+    if live_job is not None:
+        stats = run_post_run_actions(ctx, live_job, stats)
+    if notify is not None and job.after_completion == "delete" and ctx.job(job_id) is None:
+        stats = _notify_last_loss(ctx, job, notify, stats, entries[-1])
+    return stats
+
+
+def _notify_last_loss(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry: RollupEntry) -> JobStats:
+    """Send `unhealthy` if a job has deleted itself after losing its last tick, because it has no health to follow."""
+    lost = lateness_after(None, entry, is_expected=_is_expected_loss(ctx, job, entry))
+    if lost is None or stats.told_failing or not is_watched(ctx, job):
+        return stats
+    return queue_event(ctx, job, notify, "unhealthy", stats, replace(entry, reason=lost.reason, detail=lost.detail))
 
 
 def _update_stats_only(
@@ -92,12 +113,28 @@ def _update_stats_only(
 def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry: RollupEntry) -> JobStats:
     """Queue the entry's notifications. Return `stats` with them marked as sent, except any that a full outbox drops."""
     wrote_output = "output" in notify.on and has_output(entry, _attempt_of(ctx, entry))
-    for event in list(events_of(notify, stats, entry, ctx.now_ms, wrote_output=wrote_output)):
-        for notification in _per_destination(ctx, notify, _notification(job, notify, event, stats, entry), entry):
-            if enqueue_notification(ctx, notification):
-                stats = with_notified(stats, event, ctx.now_ms)
-    if entry.kind == "ended" and entry.state is RunState.SUCCEEDED:
-        return replace(stats, told_failing=False)
+    watched = is_watched(ctx, job)
+    for event in list(events_of(notify, stats, entry, ctx.now_ms, wrote_output=wrote_output, is_watched=watched)):
+        stats = queue_event(ctx, job, notify, event, stats, entry)
+    if entry.kind == "ended":
+        key = overdue_key(notify, entry.run_id, due_ms_of(entry.run_id))
+        if key is not None and entry.at_ms <= U64.unpack_from(key)[0]:
+            ctx.transaction.delete(key, db=ctx.tables.alert_timers)
+    is_success = entry.kind == "ended" and entry.state is RunState.SUCCEEDED
+    if watched and is_success == stats.told_failing and entry.kind != "start_delay":
+        request_alert_check(ctx, job)  # The entry may contradict the last notification, without a change of health.
+    return replace(stats, told_failing=False) if is_success and not watched else stats
+
+
+def queue_event(
+    ctx: ApplyContext, job: Job, notify: Notify, event: NotifyEvent, stats: JobStats, entry: RollupEntry
+) -> JobStats:
+    """Queue an event for each destination. Return `stats` with it marked as sent, unless the outbox is full."""
+    for notification in _per_destination(ctx, notify, _notification(job, notify, event, stats, entry), entry):
+        # A webhook that lists its events gets each on its own, as before digests existed. Output cannot be summarized.
+        may_digest = event != "output" and (notification.to is not None or is_watched(ctx, job))
+        if enqueue_notification(ctx, replace(notification, may_digest=may_digest)):
+            stats = with_notified(stats, event, ctx.now_ms)
     return stats
 
 
@@ -224,7 +261,7 @@ class HealthRollup:
         was_late = is_late = False
         if not is_routine:
             late = read_error(ctx.transaction, ctx.tables.late_jobs, job_id)
-            was_late, is_late = late is not None, self._store_errors(job_id, late, entries)
+            was_late, is_late = late is not None, self._store_errors(job, late, entries)
         old, new = health_of(job, before, is_late=was_late), health_of(job, after, is_late=is_late)
         if old != new:
             self._changes.append((job, old, new))
@@ -233,16 +270,29 @@ class HealthRollup:
         if self._changes:
             index_health(self._ctx, self._changes)
 
-    def _store_errors(self, job_id: str, stored: JobError | None, entries: Sequence[RollupEntry]) -> bool:
+    def _store_errors(self, job: Job, stored: JobError | None, entries: Sequence[RollupEntry]) -> bool:
         """Store the job's last failure and why it is late. Return whether it is late."""
-        transaction, tables, key, late = self._ctx.transaction, self._ctx.tables, job_id.encode(), stored
+        transaction, tables, key, late = self._ctx.transaction, self._ctx.tables, job.job_id.encode(), stored
         if failed := next(filter(is_failure, reversed(entries)), None):
             failure = job_error_of(failed.run_id, failed.at_ms, failed.reason, failed.detail)
             transaction.put(key, encode(failure), db=tables.last_failures)
         for entry in entries:
-            late = lateness_after(late, entry, is_backfill=is_backfill_id(entry.run_id))
+            late = lateness_after(late, entry, is_expected=_is_expected_loss(self._ctx, job, entry))
         if late is None and stored is not None:
             transaction.delete(key, db=tables.late_jobs)
         elif late != stored:
             transaction.put(key, encode(late), db=tables.late_jobs)
         return late is not None
+
+
+def _is_expected_loss(ctx: ApplyContext, job: Job, entry: RollupEntry) -> bool:
+    """Return whether the run is part of a backfill, or was skipped because someone had paused its job."""
+    if ctx.version < 5 or entry.state is not RunState.SKIPPED or is_backfill_id(entry.run_id):
+        return is_backfill_id(entry.run_id)
+    due_ms = due_ms_of(entry.run_id)
+    pauses = [(item.since_ms, item.until_ms or 0) for item in read_cluster_pauses(ctx.transaction, ctx.tables)]
+    pauses += [(item.since_ms, item.until_ms or 0) for item in job.interruptions if item.kind == "job_paused"]
+    if ctx.scheduling.pause is not None:
+        pauses.append((ctx.scheduling.pause.since_ms, due_ms))
+    # A tick that was due just before the pause may not have started either.
+    return any(since_ms - STALL_MIN_MS <= due_ms <= until_ms for since_ms, until_ms in pauses)

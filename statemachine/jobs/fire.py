@@ -33,6 +33,7 @@ from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.overlap import parked_keys_of_job
 from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.job_health import watch_overdue
 from statemachine.store.keys import SEPARATOR, bucket_of, due_key, pack_row, run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import is_archived_tick, set_next_due
 
@@ -147,6 +148,7 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> No
     run_id = run_id_of(job.job_id, tick.due_ms)
     run = scheduled_run(ctx, job, run_id, tick.due_ms, tick.release_ms, catch_up=tick.catch_up)
     before = ctx.run(run_id)
+    watch_overdue(ctx, job, run_id, tick.due_ms)
     if before is None:
         if (tick.due_ms < ctx.now_ms or _may_be_rewound(ctx, job)) and is_archived_tick(ctx, job.job_id, tick.due_ms):
             return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, get_args
 
+from statemachine.model.job_spec import DEFAULT_EVENTS, Notify
 from statemachine.model.limits import ERROR_LENGTH_MAX
 from statemachine.model.records import Job, JobError, JobStats, RollupEntry, RunState, SkipReason
 
@@ -13,14 +14,20 @@ AUTOMATIC_PAUSE = "pause_on_failure:"
 """The start of the `pause_reason` of a job that was paused because it kept failing."""
 WAITING = "waiting"
 """The reason given for a late run that has not started."""
+WAITING_DETAIL = "the run is due, but no node has started it"
 WRONG_NEXT_TICK = "wrong_next_tick"
 """The reason given for a job whose stored next tick differs from its schedule and cannot be corrected yet."""
 REPLACED = "replaced"
 """The reason of a run that `overlap_policy: replace` has stopped."""
+UNFIRED = "unfired"
+"""The reason given for a tick that was not fired, or a run that was not released."""
+UNREPORTED = "unreported"
+"""The reason given for a claim whose node has not reported its start or its result."""
 LOST_TICK_DETAILS = {
     SkipReason.DEADLINE.value: "the run was skipped because it did not start within start_deadline_s",
     SkipReason.MISFIRE.value: "a tick was missed and skipped",
     REPLACED: "the run was stopped because the next one was due",
+    UNFIRED: "a tick or a retry was due, but no node scheduled it",
 }
 """The reasons for losing a tick that make its job late, with the detail to show."""
 
@@ -42,6 +49,16 @@ def _is_paused_automatically(job: Job) -> bool:
     return (job.pause_reason or "").startswith(AUTOMATIC_PAUSE)
 
 
+def has_default_events(notify: Notify) -> bool:
+    """Return whether `on` is the default list. Stored settings do not show whether a user chose it."""
+    return set(notify.on) - {"overdue"} == set(DEFAULT_EVENTS)
+
+
+def follows_health(notify: Notify) -> bool:
+    """Return whether the settings ask for one notification when the job stops, from cluster version 5 on."""
+    return "unhealthy" in notify.on or has_default_events(notify)
+
+
 def job_error_of(run_id: str, at_ms: int, reason: str | None, detail: str | None) -> JobError:
     """Build an error from a run's reason, which may carry its own detail, and the detail of its last attempt."""
     code, _, own_detail = (reason or "failed").partition(": ")
@@ -54,10 +71,11 @@ def is_failure(entry: RollupEntry) -> bool:
     return entry.kind == "retried" or (entry.kind == "ended" and entry.state is RunState.DEAD)
 
 
-def lateness_after(late: JobError | None, entry: RollupEntry, *, is_backfill: bool) -> JobError | None:
+def lateness_after(late: JobError | None, entry: RollupEntry, *, is_expected: bool) -> JobError | None:
     """Return why a job is late after one more rollup entry, or None if it is not.
 
     A waiting or blocking run keeps the job late until it moves on, and a lost tick until a run succeeds on every node.
+    `is_expected` is true if the loss of this run would not be a fault.
     """
     if late is not None and late.reason not in LOST_TICK_DETAILS:
         if entry.run_id != late.run_id or entry.kind == "waiting":
@@ -66,6 +84,6 @@ def lateness_after(late: JobError | None, entry: RollupEntry, *, is_backfill: bo
     if entry.kind == "ended" and entry.state is RunState.SUCCEEDED and entry.reason is None:
         return None
     reason = (entry.reason or "").partition(":")[0]
-    if entry.kind in ("ended", "node_ended") and reason in LOST_TICK_DETAILS and not is_backfill:
+    if entry.kind in ("ended", "node_ended") and reason in LOST_TICK_DETAILS and not is_expected:
         return JobError(run_id=entry.run_id, at_ms=entry.at_ms, reason=reason, detail=LOST_TICK_DETAILS[reason])
     return late

@@ -34,9 +34,11 @@ SOURCE_LENGTH_MAX = 512
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
 MisfirePolicy = Literal["skip", "run_once", "catch_up"]
 DeliveryMode = Literal["at_least_once", "at_most_once"]
-NotifyEvent = Literal["dead", "failed", "recovered", "late", "skipped", "output"]
+NotifyEvent = Literal["dead", "failed", "recovered", "late", "skipped", "output", "unhealthy", "overdue"]
 """dead: a run used all its attempts. failed: an attempt failed. recovered: a run succeeded after a failure
-notification. late: a run started late. skipped: a tick was skipped unintentionally. output: a run wrote output."""
+notification. late: a run started late. skipped: a tick was skipped unintentionally. output: a run wrote output.
+unhealthy: the job stopped doing its work. overdue: a run is unfinished `overdue_s` after its due time."""
+DEFAULT_EVENTS: tuple[NotifyEvent, ...] = ("dead", "recovered")
 
 KeepRuns = Annotated[
     int | None,
@@ -64,10 +66,16 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
 
     on: Annotated[
         tuple[NotifyEvent, ...],
-        doc("Events to send notifications for.", "Events", max_items=5),
-        msgspec.Meta(extra_json_schema={"maxItems": 6}),  # `output` does not count towards `max_items`.
+        doc(
+            "Events to send notifications for. The default sends one message when the job stops for any reason (`dead` "
+            "or `unhealthy`), and one when it recovers.",
+            "Events",
+            max_items=5,
+        ),
+        msgspec.Meta(extra_json_schema={"maxItems": 8}),  # The later events do not count towards `max_items`.
         since(4, "output"),
-    ] = ("dead", "recovered")
+        since(5, "unhealthy", "overdue"),
+    ] = DEFAULT_EVENTS
     to: Annotated[
         tuple[str, ...],
         doc(
@@ -96,6 +104,16 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
             le=DAY_S,
         ),
     ] = LATE_DEFAULT_S
+    overdue_s: Annotated[
+        float | None,
+        doc(
+            "Send `overdue` for a run that is unfinished this many seconds after its due time.",
+            "Overdue after (s)",
+            ge=1,
+            le=30 * DAY_S,
+        ),
+        since(5),
+    ] = None
     signing_secret: SigningSecret = None
 
     @property

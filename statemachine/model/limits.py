@@ -270,6 +270,19 @@ QUEUE_SAMPLE_MAX = 5000
 """The longest queue that a sample counts by team: about 10 ms."""
 LATE_ROWS_MAX = 256
 """Waiting runs checked for lateness per renewal: about 2 ms."""
+STALL_ROWS_MAX = 32
+"""Claims, and parked runs, checked for a stall per maintenance step. A busy cluster always has some."""
+STALL_MIN_MS = 10_000
+"""Minimum time before a tick or a claim has stalled, whatever `late_s` is. It exceeds a failover."""
+ALERT_CHECKS_MAX = 1024
+"""Rows of `alert_timers` handled per maintenance step."""
+ALERT_RETRY_MS = 10_000
+"""Delay before an alert that did not fit in the outbox is tried again."""
+SETTLE_FACTOR = 5
+"""Multiple of `late_s` for which a job may retry unreported, and a flapping job must work to have recovered.
+
+With the defaults, a run dies before that.
+"""
 WAIT_NODES_MAX = 5
 """Nodes named in a `Wait`."""
 INTERRUPTIONS_KEPT_MAX = 8

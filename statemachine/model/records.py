@@ -793,6 +793,23 @@ class JobError(Record, frozen=True, kw_only=True):
     detail: str | None = None
 
 
+StoredEvent = Annotated[NotifyEvent, since(5, "unhealthy", "overdue")]
+
+
+@since(5)
+class Incident(Record, frozen=True, kw_only=True):
+    """The state of the alerts of a job that has stopped, or has not been reported as recovered (history/alerts.py)."""
+
+    succeeded_when_told: int = 0
+    """`JobStats.succeeded` when `unhealthy` was sent. The job has not recovered until that rises."""
+    since_ms: int | None = None
+    """The time since which the job's health has differed from its last notification, or None if they agree."""
+    results: int = 0
+    """A count of the job's results at `since_ms`, which shows whether the difference was interrupted."""
+    check_ms: int | None = None
+    """The time of the job's row in `alert_timers`."""
+
+
 class Notification(Record, frozen=True, kw_only=True):
     """A pending notification in `outbox`. It outlives its job and its run."""
 
@@ -800,7 +817,7 @@ class Notification(Record, frozen=True, kw_only=True):
     """Cluster-wide sequence number."""
     next_ms: int = 0
     """Time of the next delivery attempt."""
-    event: NotifyEvent
+    event: StoredEvent
     url: str
     team: str
     job_id: str
@@ -825,6 +842,8 @@ class Notification(Record, frozen=True, kw_only=True):
     log_bytes: Annotated[int | None, OMIT_DEFAULT] = None
     is_whole_log: Annotated[bool, OMIT_DEFAULT] = False
     """True if the job subscribes to `output`, so that the message should have as much of the log as possible."""
+    may_digest: Annotated[bool, since(5)] = False
+    """True if it may be delayed, and sent in one message with others for the same team and destination."""
 
     @property
     def destination(self) -> str:
@@ -839,7 +858,7 @@ class NotificationFailure(Record, frozen=True, kw_only=True):
     """A job's last failed delivery to a destination. The next successful one removes it."""
 
     destination: str
-    event: NotifyEvent
+    event: StoredEvent
     run_id: str
     at_ms: int
     error: str

@@ -736,6 +736,10 @@ class ReadView:
         """Return the last failure of each destination that the job's notifications do not reach, newest first."""
         return read_failures(self._transaction, self._tables, job_id)
 
+    def jobs_with_notification_failures(self) -> Iterator[str]:
+        """Yield the ids of the jobs that have `notification_failures`, including deleted ones."""
+        return (key.decode() for key, _ in self._transaction.cursor(db=self._tables.notification_failures))
+
     def notifications_pending(self) -> int:
         """Return the number of pending notifications."""
         return read_outbox(self._transaction, self._tables)[1]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from functools import cached_property
 
+from statemachine.history.alerts import due_alerts
 from statemachine.model.limits import LATE_ROWS_MAX
 from statemachine.model.records import Session
 from statemachine.store.checksums import Transaction
@@ -55,9 +56,11 @@ class Renewals:
         return session.renewal == renewal and (session.suspect or not session.live)
 
     def has_maintenance(self, now_ms: int) -> bool:
-        """Return whether there is work for a member's logged renewal: results to roll up, or a queue to dispatch."""
+        """Return whether there is work for a member's logged renewal: results, alerts or a queue to dispatch."""
         transaction, tables = self._transaction, self._tables
         if backlog_of(transaction, tables) or transaction.count(tables.fan_outs):
+            return True
+        if next(due_alerts(transaction, tables, now_ms), None) is not None:
             return True
         return transaction.count(tables.waiting) > LATE_ROWS_MAX or any(
             now_ms - split_waiting_key(key)[2] < STUCK_AFTER_MS for key, _ in transaction.cursor(db=tables.waiting)

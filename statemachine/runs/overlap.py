@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from statemachine.misfires import SUPERSEDED, can_catch_up, has_no_node, is_missed, may_misfire, misfire_reason
-from statemachine.model.health import REPLACED
+from statemachine.model.health import REPLACED, WAITING, WAITING_DETAIL
 from statemachine.model.job_spec import OverlapPolicy, concurrency_limit, has_concurrency_limit
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
 from statemachine.model.records import FINAL_STATES, FanOut, Job, JobError, Run, RunKind, RunState, SkipReason, Wait
@@ -312,13 +312,25 @@ def _existing(ctx: ApplyContext, run_id: str) -> Run:
     return run
 
 
+def note_parked(ctx: ApplyContext, job: Job, run: Run) -> None:
+    """Check the blocker of a parked run again, because the job's next tick may be far away or never come."""
+    rows = _scan_prefix(ctx, ctx.tables.active_by_job, parked_prefix(overlap_scope(run)))
+    blocker_id = next((_active_id(key) for key, _ in rows), None)
+    if blocker_id is not None and ctx.run(blocker_id) is not None:  # Repair removes a row that has no run.
+        note_blocked(ctx, job, run, blocker_id)
+
+
 def note_blocked(ctx: ApplyContext, job: Job, run: Run, blocker_id: str | None) -> None:
-    """Make the job late if `run`, which was just skipped or parked, is a tick and its blocker is overdue."""
-    if blocker_id is None or not is_tick(run) or is_backfill_id(blocker_id):
+    """Make the job late if `run`, which was skipped or parked, is a tick and its blocker is overdue."""
+    if blocker_id is None or not is_tick(run) or (is_backfill_id(blocker_id) and ctx.version < 5):
         return
     blocker = ctx.run(blocker_id)
     assert blocker is not None, "an active run must exist"
-    if blocker.claimed_ms is None:  # history/lateness.py reports a waiting run, and a retry makes the job failing.
+    if blocker.claimed_ms is None:
+        # history/lateness.py reports any other waiting run, and a retry makes the job failing.
+        waited_ms = ctx.now_ms - max(blocker.release_ms, blocker.created_ms)
+        if is_backfill_id(blocker_id) and waited_ms >= late_after_ms(ctx, job):
+            mark_late(ctx, job, JobError(run_id=blocker_id, at_ms=ctx.now_ms, reason=WAITING, detail=WAITING_DETAIL))
         return
     running_ms = ctx.now_ms - max(blocker.claimed_ms, blocker.release_ms)
     if running_ms >= late_after_ms(ctx, job) and running_ms > USUAL_FACTOR * _usual_ms(ctx, job):

@@ -16,6 +16,7 @@ from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, creat
 from statemachine.runs.misdated import ready_ms
 from statemachine.runs.overlap import apply_overlap_policy
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.job_health import watch_overdue
 from statemachine.store.keys import NONCE_PATTERN, RunKey, row_key, run_id_of
 
 _NONCE = re.compile(NONCE_PATTERN, re.ASCII)
@@ -66,6 +67,7 @@ def run_now(ctx: ApplyContext, command: RunNow) -> Reply:
         key = RunKey(command.now_ms, job.job_id, RunKind.MANUAL, command.nonce)
         ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
         apply_overlap_policy(ctx, create(ctx, _manual_run(job, run_id, command)))
+        watch_overdue(ctx, job, run_id, command.now_ms)
         _store_key(ctx, job, run_id, command)
     return RunReply(run_id=run_id)
 

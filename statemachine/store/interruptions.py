@@ -41,6 +41,11 @@ def read_cluster_pauses(transaction: Transaction, tables: Tables) -> tuple[Inter
     return transaction.read(INTERRUPTIONS_KEY, tables.meta, _decode) or ()
 
 
+def last_resume_ms(transaction: Transaction, tables: Tables) -> int:
+    """Return when the cluster was last resumed, or 0."""
+    return max((pause.until_ms or 0 for pause in read_cluster_pauses(transaction, tables)[-1:]), default=0)
+
+
 def note_clock_step(transaction: Transaction, tables: Tables, from_ms: int, to_ms: int) -> None:
     """Record a step of the cluster clock if it is long enough to be an outage."""
     if to_ms - from_ms >= OUTAGE_MIN_MS:

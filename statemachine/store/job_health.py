@@ -10,13 +10,13 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from struct import Struct
 
-from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, Health, health_of
-from statemachine.model.job_spec import LATE_DEFAULT_S
+from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, Health, follows_health, health_of
+from statemachine.model.job_spec import LATE_DEFAULT_S, Notify
 from statemachine.model.records import Job, JobError, JobStats
 from statemachine.protocol.codec import decode_stats, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Table, Transaction
-from statemachine.store.keys import health_prefix, team_prefix
+from statemachine.store.keys import alert_key, health_prefix, team_prefix
 from statemachine.store.tables import Tables
 
 INDEXED_HEALTHS: tuple[Health, ...] = ("quarantined", "paused", "failing", "late")
@@ -62,7 +62,9 @@ def mark_late(ctx: ApplyContext, job: Job, cause: JobError) -> None:
     """Make a job late until the run in `cause` moves on. The newest such run is kept, because it moves on last."""
     transaction, tables = ctx.transaction, ctx.tables
     known = read_error(transaction, tables.late_jobs, job.job_id)
-    if known is None or known.reason in LOST_TICK_DETAILS or known.run_id < cause.run_id:
+    if known is not None and is_watched(ctx, job) and not read_stats(transaction, tables, job.job_id).told_failing:
+        request_alert_check(ctx, job)  # The job may have been late before it had notification settings.
+    if known is None or (known.reason in LOST_TICK_DETAILS and known != cause) or known.run_id < cause.run_id:
         before = read_health(transaction, tables, job)
         transaction.put(job.job_id.encode(), encode(cause), db=tables.late_jobs)
         index_health(ctx, [(job, before, read_health(transaction, tables, job))])
@@ -84,23 +86,50 @@ def reindex_health(ctx: ApplyContext, before: Job, after: Job) -> None:
 def forget_health(ctx: ApplyContext, job: Job) -> None:
     """Remove a deleted job from the index, and delete its errors."""
     index_health(ctx, [(job, read_health(ctx.transaction, ctx.tables, job), "new")])
+    if ctx.transaction.get(job.job_id.encode(), db=ctx.tables.incidents) is not None:
+        request_alert_check(ctx, job)
     for table in (ctx.tables.late_jobs, ctx.tables.last_failures):
         ctx.transaction.delete(job.job_id.encode(), db=table)
 
 
 def index_health(ctx: ApplyContext, changes: Iterable[HealthChange]) -> None:
-    """Update the index and the counts."""
+    """Update the index and the counts, and request the alerts."""
     transaction, tables = ctx.transaction, ctx.tables
     moves: Counter[tuple[str, Health, Health]] = Counter()
     for job, before, after in changes:
         if before == after:
             continue
         moves[job.team, before, after] += 1
+        if (before in INDEXED_HEALTHS or after in INDEXED_HEALTHS) and is_watched(ctx, job):
+            request_alert_check(ctx, job)
         if before in INDEXED_HEALTHS:
             transaction.delete_all(_keys(job, before), db=tables.health_jobs)
         if after in INDEXED_HEALTHS:
             transaction.put_all([(key, b"") for key in _keys(job, after)], db=tables.health_jobs)
     _count(ctx, moves)
+
+
+def is_watched(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether the job's notifications follow its health."""
+    return ctx.version >= 5 and (notify := ctx.notify_of(job)) is not None and follows_health(notify)
+
+
+def request_alert_check(ctx: ApplyContext, job: Job) -> None:
+    """Make the next maintenance step compare the job's health with its last notification (history/alerts.py)."""
+    ctx.transaction.put(alert_key(0, job.job_id), b"", db=ctx.tables.alert_timers)
+
+
+def overdue_key(notify: Notify | None, run_id: str, due_ms: int) -> bytes | None:
+    """Return the run's key in `alert_timers`, or None if the settings have no `overdue_s`."""
+    if notify is None or notify.overdue_s is None:
+        return None
+    return alert_key(due_ms + round(notify.overdue_s * 1000), run_id)
+
+
+def watch_overdue(ctx: ApplyContext, job: Job, run_id: str, due_ms: int) -> None:
+    """Set the timer of the `overdue` event for a new tick or manual run."""
+    if key := overdue_key(ctx.notify_of(job), run_id, due_ms):
+        ctx.transaction.put(key, b"", db=ctx.tables.alert_timers)
 
 
 def _keys(job: Job, health: Health) -> list[bytes]:

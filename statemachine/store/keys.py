@@ -212,6 +212,11 @@ def outbox_key(next_ms: int, number: int) -> bytes:
     return _ROW.pack(next_ms, number)
 
 
+def alert_key(at_ms: int, subject: str) -> bytes:
+    """Return a key of `alert_timers`, for a job id or a run id."""
+    return U64.pack(at_ms) + subject.encode()
+
+
 def split_waiting_key(key: bytes) -> tuple[bytes, str, int, str]:
     """Return (lane, team, release_ms, run id)."""
     need = need_of(key)
@@ -333,3 +338,8 @@ def team_prefix(team: str) -> bytes:
 def job_id_of(subject: str) -> str:
     """Return the job id in a run id. A job id is returned unchanged: it never contains a hyphen."""
     return subject.split("-", 2)[1] if "-" in subject else subject
+
+
+def due_ms_of(run_id: str) -> int:
+    """Return the due time in a valid run id."""
+    return int(run_id.partition("-")[0], 16)

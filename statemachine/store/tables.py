@@ -52,6 +52,8 @@ LATE_PINNED_KEY = b"late_pinned"
 UNINDEXED_RUN_KEY = b"unindexed_run"
 VERSIONS_KEY = b"cluster_versions"
 QUEUE_SAMPLED_KEY = b"queue_sampled"
+STALLS_KEY = b"stalls/"
+"""Followed by the name of a table: the key at which history/stalls.py continues."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -113,6 +115,8 @@ class Tables:
     outbox: Any  # next_ms, number → Notification
     outbox_counts: Any  # team \0 → number of its pending notifications
     notification_failures: Any  # job_id → NotificationFailure of each failing destination, newest first
+    alert_timers: Any  # at_ms or 0 for now, job_id or run_id → nothing (history/alerts.py)
+    incidents: Any  # job_id → Incident
     sessions: Any  # node → Session
     workers: Any  # node → WorkerSession
     timeout_scales: Any  # node → the timeout scale of its latest session (1 byte), unless that is 1

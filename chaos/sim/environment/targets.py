@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from chaos.history.events import Notification, TargetCall, TargetCallEnd
-from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notification
+from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notifications
 from chaos.workload.jobs import LATER, call_duration_s
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 
@@ -174,9 +174,9 @@ class RecordingReceiver:
         """
         self._tries[message_id] += 1
         which = rng.random() if may_fail(url, self._tries[message_id]) else 1.0
-        notification = parse_notification(self._now(), node, url, body, message_id, accepted=which >= REFUSED)
-        self.notifications.append(notification)
-        self._trace_event("notified", node, message_id, notification.accepted)
+        accepted = which >= REFUSED
+        self.notifications += parse_notifications(self._now(), node, url, body, message_id, accepted=accepted)
+        self._trace_event("notified", node, message_id, accepted)
         return "no response" if which < REFUSED + LOST else None
 
 

@@ -114,6 +114,7 @@ class RaftProcess:
             raise
         # LMDB cannot open tables during a write transaction, and one may be open at any time after the first step.
         self.reader = StateReader(self.disk.environment)
+        self.reader.space()  # Its first call opens tables too.
         self._service = LogService(node=self.node, clock=self._clock)
         self._address = str(socket_path(machine.directory))
         self._loop.unix_listeners[self._address] = self._accept

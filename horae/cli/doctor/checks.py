@@ -19,7 +19,7 @@ from horae.cli.cluster.status import (
     describe_timeout_scales,
     describe_unreachable,
 )
-from horae.cli.support.output import Json, cell
+from horae.cli.support.output import Json, cell, sanitize
 
 Result = Literal["ok", "skipped", "warning", "error"]
 
@@ -50,6 +50,8 @@ class Facts:
     jobs: Json | None = None
     """The sum of the pages of GET /v1/cluster/unrunnable-jobs."""
     jobs_error: str = "This check needs a quorum."
+    failing_destinations: list[Json] | None = None
+    """From GET /v1/overview."""
 
     @property
     def reports(self) -> dict[str, Json]:
@@ -366,6 +368,20 @@ def check_jobs(facts: Facts) -> Iterator[Note]:
     yield Note("ok", f"No problem found in {scope}")
 
 
+def check_notifications(facts: Facts) -> Iterator[Note]:
+    if facts.failing_destinations is None:
+        yield Note("skipped", "This check needs a quorum, and a node with release 0.5.0 or later")
+        return
+    remedy = "`horae job show` names the destination. Correct it, and try it with `horae notify test`."
+    for item in facts.failing_destinations:
+        yield Note("warning", describe_failing_destination(item), remedy)
+    yield Note("ok", "No delivery is failing")
+
+
+def describe_failing_destination(item: Json) -> str:
+    return sanitize(f"A notification of {item['team']}/{item['job_name']} was not delivered: {item['error']}")
+
+
 CHECKS: dict[str, Callable[[Facts], Iterator[Note]]] = {
     "api": check_api,
     "quorum": check_quorum,
@@ -385,6 +401,7 @@ CHECKS: dict[str, Callable[[Facts], Iterator[Note]]] = {
     "keys": check_keys,
     "pause": check_pause,
     "jobs": check_jobs,
+    "notifications": check_notifications,
 }
 
 

@@ -105,6 +105,7 @@ async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, j
         async with connect(",".join(usable)) as client:
             try:
                 facts.jobs = await _check_jobs(client, jobs_max)
+                facts.failing_destinations = (await client.overview()).get("failing_destinations")
             except ClientError as error:
                 facts.jobs_error = str(error)
     return facts

@@ -13,6 +13,7 @@ import click
 from horae.cli.cluster.clock import JUMP_REMEDY, describe_jump
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
+from horae.cli.doctor.checks import describe_failing_destination
 from horae.cli.support.api import ClusterUnavailable, client_options, optional
 from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, plural, sanitize
 from horae.cli.support.watch import show_or_watch, watch_option
@@ -76,6 +77,7 @@ def _describe(view: Json, period: str) -> str:
             else f"{view['queued']:,}",
         ),
         ("Dead runs", _dead(view["dead"])),
+        *(("Alerts", describe_failing_destination(item)) for item in view.get("failing_destinations", ())[:1]),
         (f"Last {period}", _results(view)),
         ("Start delay", _delays(total)),
         ("Peak in 1h", _peak(view["forecast"], "peak_1h")),

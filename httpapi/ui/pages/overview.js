@@ -18,6 +18,7 @@ const POLL_MS = 5000;
 const FORECAST_POLL_MS = 30000;
 const JOBS_SHOWN_MAX = 8;
 const RUNS_SHOWN_MAX = 6;
+const UNDELIVERED_SHOWN_MAX = 3;
 const UNHEALTHY = ["failing", "late", "quarantined"];
 const PERIOD = { name: "period", label: "Period", type: "select", options: [["", "Last hour"], ["24h", "Last 24 hours"]] };
 
@@ -60,8 +61,9 @@ export function showOverview(page) {
   function draw({ body, staleSeconds }) {
     overview = body;
     showBanners(overview.cluster);
-    redraw(notices, [staleNotice(staleSeconds)]);
-    notices.hidden = staleSeconds === 0;
+    const undelivered = overview.failing_destinations?.slice(0, UNDELIVERED_SHOWN_MAX) ?? [];
+    redraw(notices, [staleNotice(staleSeconds), ...undelivered.map(undeliveredNotice)]);
+    notices.hidden = staleSeconds === 0 && undelivered.length === 0;
     refreshForecast();
     drawSummary();
     redraw(attention, overview.jobs.total ? attentionOf(overview, team()) : [firstSteps(overview)]);
@@ -79,6 +81,11 @@ export function showOverview(page) {
 const number = (value) => value.toLocaleString("en-GB");
 const peakSize = (forecast, peak) => `${forecast.is_estimate ? "~" : ""}${count(peak.runs, "run")}`;
 const runningCount = (overview) => `${number(overview.running)}${overview.has_more_running ? "+" : ""}`;
+
+function undeliveredNotice({ job_id: jobId, job_name: name, error }) {
+  const job = element("a", { href: jobUrl(jobId), "data-key": `undelivered ${jobId}` }, name);
+  return element("p", { class: "notice stale", role: "status" }, "A notification of ", job, ` was not delivered: ${error}`);
+}
 
 function tile(label, value, note, href, tone = null) {
   const parts = [element("span", { class: "soft" }, label), element("strong", {}, value), element("span", { class: "soft" }, note)];

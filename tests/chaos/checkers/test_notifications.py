@@ -6,10 +6,16 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace as replace_run
 
-from chaos.checkers.notifications import every_notification_arrives, no_spurious_notifications, recoveries_are_notified
+from chaos.checkers.notifications import (
+    alerts_follow_health,
+    every_notification_arrives,
+    no_spurious_notifications,
+    recoveries_are_notified,
+)
 from chaos.checkers.verdict import Checker
-from chaos.history.events import History, Notification
+from chaos.history.events import HealthReport, History, Notification
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
@@ -68,7 +74,36 @@ ONLY_FAILED = Notify(url=URL, on=("failed",))
 WITH_THRESHOLD = Notify(url=URL, on=("dead", "recovered"), threshold=2)
 REDRIVEN = replace(history(DEAD), operations=[replace(operation("read_run", DEAD.run_id), kind="redrive")])
 
+DEFAULT = Notify(url=URL, late_s=2.0)
+STOPPED, RECOVERED = notification("unhealthy"), notification("recovered", 40, 2)
+
+
+def watched(health: str, *sent: Notification, pending: tuple[str, ...] = ()) -> History:
+    """Return a history of a job with the default events, whose health does not change."""
+    outbox = [(9, JOB, event, EPOCH_MS + 90_000) for event in pending]
+    final = state([ended(RunState.SUCCEEDED, due_s=70)], jobs={JOB: job(notify=DEFAULT)}, outbox=outbox)
+    reports = [HealthReport(at_s=at_s, health={JOB: health}) for at_s in range(2, 95, 2)]
+    return replace(GOOD, notifications=sent, states=[final], health_reports=reports)
+
+
 INVALID: list[InvalidCase] = [
+    ("stop not notified", alerts_follow_health, watched("late"), "no notification was sent"),
+    ("death not notified", alerts_follow_health, history(DEAD, notify=DEFAULT), "no notification was sent"),
+    ("stop notified twice", alerts_follow_health, watched("late", STOPPED, notification("dead", 4, 2)), "twice"),
+    ("relapse not notified", alerts_follow_health, watched("late", STOPPED, RECOVERED), "recovered, is out of date"),
+    ("end of a stop not notified", alerts_follow_health, watched("healthy", STOPPED), "unhealthy, is out of date"),
+    (
+        "digest never sent",
+        alerts_follow_health,
+        replace(watched("late", pending=("unhealthy",)), end_s=500.0),
+        "still pending",
+    ),
+    (
+        "overdue run not notified",
+        every_notification_arrives,
+        history(replace_run(LATER, due_ms=EPOCH_MS), notify=Notify(url=URL, on=("late",), overdue_s=5)),
+        "missing overdue",
+    ),
     ("dead run not notified", every_notification_arrives, history(DEAD), "missing dead"),
     (
         "notification rejected by the receiver",
@@ -173,6 +208,8 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("stop notified", alerts_follow_health, watched("late", STOPPED, STOPPED)),
+    ("recovery waits for a digest", alerts_follow_health, watched("healthy", STOPPED, pending=("recovered",))),
     ("dead run notified", every_notification_arrives, history(DEAD, sent=(notification("dead"),))),
     (
         "notified on the second try",

@@ -14,7 +14,7 @@ import pytest
 from aiohttp import web
 
 from chaos.history.events import TargetCallEnd
-from chaos.history.notifications import MESSAGE_ID, parse_notification
+from chaos.history.notifications import MESSAGE_ID, parse_notifications
 from chaos.live.sink import RECEIVERS, Line, Record, Sink, read_record
 from chaos.workload.jobs import call_duration_s
 
@@ -125,7 +125,7 @@ async def test_notifications_are_recorded_and_only_first_deliveries_fail(tmp_pat
     received = [line.notified for line in read_record(tmp_path / "record") if line.notified]
     rejected = [one for one in received if not one.accepted]
     assert 0 < len(rejected) < len([first for first, _ in statuses if first == 500])
-    notification = parse_notification(
+    [notification] = parse_notifications(
         1.0, "n1", url + received[0].path, received[0].body.encode(), received[0].message_id, accepted=True
     )
     assert (

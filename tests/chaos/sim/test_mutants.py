@@ -65,3 +65,16 @@ def test_absent_tagged_node_catches_ticks_that_ignore_the_misfire_policy() -> No
     mutant = MUTANTS["absent-node-never-misfires"]
     mutant = replace(mutant, campaign=replace(mutant.campaign, steps=2, faults=("absent-tagged",)))
     assert "missed_ticks_follow_policy" in hunt(mutant, seeds=3).checkers
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "checker"),
+    [
+        ("waiting-job-stays-healthy", "stopped_jobs_are_reported"),
+        ("failing-job-stays-healthy", "stopped_jobs_are_reported"),
+        ("stop-not-notified", "alerts_follow_health"),
+    ],
+)
+def test_silent_stop_is_caught(name: str, checker: str) -> None:
+    assert checker in hunt(MUTANTS[name], seeds=20).checkers

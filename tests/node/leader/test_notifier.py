@@ -11,68 +11,21 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random
 
-import msgspec
 import pytest
 
 from node.alerts.message import Message
 from node.alerts.sender import AlertSender
-from node.archive.peers import ArchivePeers
-from node.base.config import NodeConfig
 from node.base.isolation import error_counts
 from node.base.keyring import Keyring, KeyStore
-from node.leader.delivery import Delivery
-from node.leader.log_tails import LogTails
-from node.leader.notifier import ALERTS_MAX, DELIVERIES_MAX, RECEIVER_MAX, Notifier
+from node.leader.notifier import ALERTS_MAX, DELIVERIES_MAX, RECEIVER_MAX
 from node.service.secrets import SecretRequest
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
-from statemachine.model.records import Notification
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 from tests.support.node.leader import URL, create_dead_runs, open_session
+from tests.support.node.notifier import Receiver, loop_of, outbox, run_step
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
-
-
-class Receiver:
-    """A fake sender that records messages and returns `error`. It blocks while `open` is clear."""
-
-    def __init__(self) -> None:
-        self.messages: list[tuple[str, dict[str, object], Mapping[str, str]]] = []
-        self.raw: list[tuple[str, bytes]] = []
-        self.error: str | None = None
-        self.open = asyncio.Event()
-        self.open.set()
-        self.received = asyncio.Event()
-
-    async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
-        self.messages.append((url, msgspec.json.decode(body), headers))
-        self.raw.append((url, body))
-        self.received.set()
-        await self.open.wait()
-        return self.error
-
-    def ids(self) -> list[str]:
-        return [headers["webhook-id"] for _, _, headers in self.messages]
-
-
-def loop_of(
-    idle: LiveNode, receiver: Receiver, config: NodeConfig = CONFIG, alerts: AlertSender | None = None
-) -> Notifier:
-    tails = LogTails(config.node, idle.node.runtime._logs, ArchivePeers(None, config.keys, idle.reader))
-    delivery = Delivery(
-        config=config,
-        reader=idle.reader,
-        clock=idle.clock,
-        sender=receiver,
-        alerts=alerts or AlertSender(),
-        tails=tails,
-    )
-    return Notifier(config=config, log=idle.log, reader=idle.reader, clock=idle.clock, delivery=delivery)
-
-
-async def run_step(loop: Notifier) -> None:
-    loop.step()
-    await loop._tasks.wait_idle()
 
 
 async def test_notification_is_signed_on_every_try(idle: LiveNode) -> None:
@@ -99,11 +52,6 @@ async def test_notification_is_unsigned_without_a_signing_secret(idle: LiveNode)
     create_dead_runs(idle, "A")
     await run_step(loop_of(idle, receiver))
     assert "webhook-signature" not in receiver.messages[0][2]
-
-
-def outbox(idle: LiveNode) -> list[Notification]:
-    with idle.read_view() as view:
-        return list(view.notifications_until(2**47 - 1))
 
 
 async def test_dead_run_is_notified_once_and_leaves_the_outbox(idle: LiveNode) -> None:
@@ -343,13 +291,13 @@ class StuckAlerts(AlertSender):
 
 async def test_stuck_destinations_delay_neither_other_destinations_nor_other_teams(idle: LiveNode) -> None:
     idle.log.apply([open_session("n1", now_ms=idle.clock.wall_ms())])
-    create_dead_runs(idle, *"ABCDEF", url="", to=tuple(f"slack://a/b/{number}" for number in range(10)), team="hostile")
-    create_dead_runs(idle, *"GHIJKL", to=("slack://a/b/stuck", "ops@example.com"))
+    create_dead_runs(idle, *"ABCDE", url="", to=tuple(f"slack://a/b/{number}" for number in range(10)), team="hostile")
+    create_dead_runs(idle, *"GHIJK", to=("slack://a/b/stuck", "ops@example.com"))
     receiver, alerts = Receiver(), StuckAlerts()
     loop = loop_of(idle, receiver, alerts=alerts)
     running = asyncio.create_task(loop.run())
     await idle.wait_until(
-        lambda: (len(receiver.messages), alerts.started.count(("t", "ops@example.com"))) == (6, 6) or None
+        lambda: (len(receiver.messages), alerts.started.count(("t", "ops@example.com"))) == (5, 5) or None
     )
     assert [team for team, _ in alerts.started].count("hostile") == ALERTS_MAX // 2
     running.cancel()

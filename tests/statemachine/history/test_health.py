@@ -5,76 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from chaos.fuzz import invariants
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import ERROR_LENGTH_MAX
-from statemachine.model.records import AttemptOutcome, JobError, RunState
+from statemachine.model.records import AttemptOutcome, JobError, RunKind
 from statemachine.protocol import commands as c
 from statemachine.store.keys import node_run_id, run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, skipped, tick
-from tests.support.statemachine.runs import finish, open_node, set_team
+from tests.support.statemachine.driver import NOW_MS, Driver, skipped
+from tests.support.statemachine.runs import open_node, set_team
+from tests.support.statemachine.timeline import Timeline
 
 FAILED = AttemptOutcome.FAILED
-PERIOD_MS = 30_000
-
-
-class Timeline:
-    """Job A, which is due every 30 seconds, on a cluster whose time passes on request."""
-
-    def __init__(self, driver: Driver) -> None:
-        self.driver = driver
-        self.now_ms = self.due_ms = NOW_MS
-        self.nodes = ["n1"]
-        self._renewal = 0
-
-    def create(self, **fields: Any) -> None:
-        assert self.driver.put(first_due_ms=NOW_MS, labels={"env": "prod"}, **fields).code == "ok"
-
-    def wait(self, seconds: int) -> None:
-        for step_s in [2] * (seconds // 2) or [0]:
-            self.now_ms += step_s * 1000
-            self._renewal += 1
-            for node in self.nodes:
-                renewal = c.RenewSession(now_ms=self.now_ms, node=node, incarnation=1, renewal=self._renewal)
-                self.driver.apply(renewal, node=node)
-
-    def tick(self, **fields: Any) -> str:
-        """Wait for the next tick, fire and release it, and return its run id."""
-        self.wait(max(self.due_ms - self.now_ms, 0) // 1000)
-        run_id = run_id_of("A", self.due_ms)
-        reply = self.driver.apply(fire(tick(self.due_ms, self.due_ms + PERIOD_MS, **fields), now_ms=self.now_ms)).reply
-        assert reply.codes == ("ok",)
-        self.due_ms += PERIOD_MS
-        if self.driver.run(run_id).state is RunState.SCHEDULED:
-            self.send(c.Release, run_id=run_id, token=0)
-        return run_id
-
-    def send(self, kind: Any, **fields: Any) -> None:
-        assert self.driver.apply(kind(now_ms=self.now_ms, **fields)).reply.code == "ok"
-
-    def finish(self, run_id: str, outcome: AttemptOutcome = AttemptOutcome.SUCCEEDED, **fields: Any) -> None:
-        run = self.driver.run(run_id)
-        times = {"now_ms": self.now_ms, "started_ms": run.claimed_ms, "finished_ms": self.now_ms}
-        report = replace(finish(run_id, outcome, run.token), retry_at_ms=self.now_ms, **times, **fields)
-        assert self.driver.apply(report).reply.code == "ok"
-
-    def status(self) -> tuple[str, JobError | None]:
-        self.wait(0)
-        invariants.check(self.driver)
-        with self.driver.read_view() as view:
-            [job] = view.jobs()
-            health = view.job_health(job)
-            return health, view.last_error("A", health, view.job_stats("A"))
-
-    def health(self) -> str:
-        return self.status()[0]
-
-    def cause(self) -> tuple[str, str, str]:
-        health, error = self.status()
-        assert error is not None
-        return health, error.reason, error.run_id
 
 
 @pytest.fixture
@@ -157,41 +98,44 @@ def test_a_quota_makes_a_job_late_after_the_teams_threshold(line: Timeline) -> N
 
 @pytest.mark.parametrize("policy", ["skip", "queue_one", "queue_all"])
 def test_a_hung_run_makes_its_job_late_and_a_routine_overlap_does_not(line: Timeline, policy: str) -> None:
-    line.create(overlap_policy=policy)
-    usual = line.tick()
+    line.create(overlap_policy=policy, timeout_s=3600)
+    usual = line.start(line.tick())
     line.wait(50)
     line.finish(usual)
     line.wait(10)
-    hung = line.tick()
+    hung = line.start(line.tick())
     for _ in range(4):  # The last of these is 90 seconds after its start.
         line.tick()
         assert line.health() == "healthy"
     line.tick()
     assert line.cause() == ("late", "overlap", hung)
-    line.send(c.Start, run_id=hung, token=1, started_ms=line.now_ms)
     line.finish(hung)
     assert line.status() == ("healthy", None)
 
 
 def test_the_usual_duration_is_known_after_its_run_is_gone(line: Timeline) -> None:
-    line.create(overlap_policy="skip")
-    usual = line.tick()
+    line.create(overlap_policy="skip", timeout_s=3600)
+    line.period_ms = 90_000
+    usual = line.start(line.tick())
     line.wait(90)
     line.finish(usual)
-    hung = line.tick()
+    line.period_ms = 120_000
+    hung = line.start(line.tick())
+    line.period_ms = 62_000
     line.wait(120)
     line.send(c.PruneRuns, items=(c.PruneItem(job_id="A", version=1, run_ids=(usual,)),))
     assert usual.encode() not in line.driver.table("runs")
     line.tick()
     assert line.health() == "healthy"
-    line.wait(62)
     line.tick()
     assert line.cause() == ("late", "overlap", hung)
 
 
 def test_a_first_run_that_hangs_makes_its_job_late(line: Timeline) -> None:
     line.create(overlap_policy="skip")
-    hung, *_ = (line.tick() for _ in range(3))
+    hung = line.start(line.tick())
+    for _ in range(2):
+        line.tick()
     assert line.cause() == ("late", "overlap", hung)
 
 
@@ -220,23 +164,36 @@ def test_a_run_that_is_replaced_makes_its_job_late(line: Timeline) -> None:
     assert line.cause() == ("late", "replaced", first)
 
 
-@pytest.mark.parametrize("fields", [{"run_on": {"gpu": "a100"}}, {"overlap_policy": "skip"}])
-def test_a_backfill_does_not_make_its_job_late(line: Timeline, fields: dict[str, Any]) -> None:
-    line.create(**fields)
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"run_on": {"gpu": "a100"}}, None),
+        ({"run_on": {"gpu": "a100"}, "overlap_policy": "skip"}, "waiting"),
+        ({"overlap_policy": "skip"}, "overlap"),
+    ],
+)
+def test_a_backfill_makes_its_job_late_only_if_it_is_stuck_and_blocks_ticks(
+    line: Timeline, fields: dict[str, Any], reason: str | None
+) -> None:
+    line.create(first_due_ms=NOW_MS + 90_000, timeout_s=3600, **fields)
     line.send(c.StartBackfill, backfill_id="b", job_id="A", from_ms=0, to_ms=3000)
     step = {"node": "n1", "epoch": 1, "job_version": 1, "expected_ms": 0, "due_ms": (0, 1000, 2000)}
     line.send(c.StepBackfill, backfill_id="b", **step)
+    if "run_on" not in fields:
+        line.start(run_id_of("A", 0, RunKind.BACKFILL, "b"))
     line.wait(90)
-    if "overlap_policy" in fields:
-        assert line.driver.run(line.tick()).state is RunState.SKIPPED
     assert line.health() == "new"
+    line.due_ms = line.now_ms
+    line.tick()
+    health, error = line.status()
+    assert (health, error and error.reason) == ("late" if reason else "new", reason)
 
 
 def test_one_node_decides_the_health_of_an_all_nodes_job(line: Timeline) -> None:
     open_node(line.driver, "n2")
     line.nodes.append("n2")
     line.create(all_nodes=True, overlap_policy="skip", max_retries=0)
-    hung = node_run_id(parent := line.tick(), "n2")
+    hung = line.start(node_run_id(parent := line.tick(), "n2"))
     line.finish(node_run_id(parent, "n1"))
     for _ in range(3):
         line.finish(node_run_id(line.tick(), "n1"))

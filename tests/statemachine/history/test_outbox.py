@@ -140,7 +140,7 @@ def test_a_full_outbox_is_reported_to_the_job(owned: Driver, monkeypatch: pytest
 
 def test_a_failing_destination_leaves_room_for_the_others(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(notifications, "OUTBOX_TEAM_MAX", 4)
-    owned.put("A", max_retries=0, notify=Notify(to=TO[::-1]))
+    owned.put("A", max_retries=0, notify=Notify(to=TO[::-1], on=("dead",)))
     for number in range(1, 7):
         owned.apply(run_now("A", f"x{number}"))
         owned.apply(finish(manual("A", f"x{number}"), FAILED))

@@ -164,6 +164,16 @@ MUTANTS: dict[str, Mutant] = {
     "dead-run-not-notified": Mutant(
         "statemachine.history.notifications:_end_events", "consecutive_failures >=", "consecutive_failures >"
     ),
+    # Health and alerts
+    "waiting-job-stays-healthy": Mutant("statemachine.history.lateness:_check", "_mark_job(ctx, job, run)", "pass"),
+    "failing-job-stays-healthy": Mutant(
+        "statemachine.model.health:health_of", "if stats.failed_attempts:", "if False:"
+    ),
+    "stop-not-notified": Mutant("statemachine.history.alerts:_check_job", "live_job is not None:", "False:"),
+    "stop-notified-repeatedly": Mutant(
+        "statemachine.history.notifications:events_of", "stats.told_failing and has_default_events(notify)", "False"
+    ),
+    "overdue-not-notified": Mutant("statemachine.store.job_health:watch_overdue", "ctx.notify_of(job)", "None"),
     # Dispatch
     "quota-off-by-one": Mutant(
         "statemachine.dispatch.dispatcher:_Team.is_full", "held >= self.quota or", "held > self.quota or"

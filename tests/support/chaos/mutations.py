@@ -29,6 +29,7 @@ from chaos.history.events import (
     SessionEnded,
 )
 from chaos.history.queries import requested_definitions
+from statemachine.model.health import follows_health
 from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState
 
 T = TypeVar("T")
@@ -387,7 +388,7 @@ def lose_a_notification(history: History, rng: random.Random) -> History:
 
 def _notifies_every_event(history: History, job_id: str) -> bool:
     notify = history.states[0].jobs[job_id].notify
-    return notify is not None and notify.threshold == 1 and notify.silence_s == 0.0
+    return notify is not None and not follows_health(notify) and notify.threshold == 1 and notify.silence_s == 0.0
 
 
 def notify_the_wrong_receiver(history: History, rng: random.Random) -> History:

@@ -44,7 +44,13 @@ async def run_step(loop: LeaderLoop) -> None:
 
 
 def create_dead_runs(
-    idle: LiveNode, *job_ids: str, url: str = URL, secret: str | None = None, team: str = "t", to: tuple[str, ...] = ()
+    idle: LiveNode,
+    *job_ids: str,
+    url: str = URL,
+    secret: str | None = None,
+    team: str = "t",
+    to: tuple[str, ...] = (),
+    follows_health: bool = False,
 ) -> None:
     """Create jobs whose only run fails permanently, then renew the session so that the runs are rolled up."""
     with idle.read_view() as view:
@@ -52,7 +58,7 @@ def create_dead_runs(
     now_ms, renewal = idle.clock.wall_ms(), 0 if session is None else session.renewal
     session_fields = {"http": "", "raft": "", "slots": 1000, "ahead": 0, "version": "0", "tzdata": "t"}
     moves = tuple(c.BucketMove(bucket=bucket_of(job_id), expected_epoch=0, node="n1") for job_id in job_ids)
-    notify = Notify(on=("dead",), url=url, to=to, signing_secret=secret)
+    notify = Notify(on=("dead", "recovered") if follows_health else ("dead",), url=url, to=to, signing_secret=secret)
     commands: list[c.Command] = [c.AssignBuckets(now_ms=now_ms, moves=moves)]
     if session is None:
         commands.insert(0, c.OpenSession(now_ms=now_ms, node="n1", incarnation=1, **session_fields))  # type: ignore[arg-type]

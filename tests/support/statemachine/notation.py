@@ -111,7 +111,8 @@ def _put_job(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
     digest = str(fields.pop("body", "")).encode()
     if "notify" in fields:
         to = fields.pop("notify_to", ())
-        fields["notify"] = Notify(on=fields["notify"], to=to, url="" if to else "http://u")
+        times = {name: float(fields.pop(name)) for name in ("late_s", "overdue_s") if name in fields}
+        fields["notify"] = Notify(on=fields["notify"], to=to, url="" if to else "http://u", **times)
     if "source" in fields:
         fields["source"] = JobSource(name=fields["source"], keys=("k",))
     target = _target(fields.pop("target", "noop"))

@@ -105,8 +105,16 @@ def test_raft_check_does_not_pass_while_a_server_is_missing() -> None:
     assert next(CHECKS["raft"](Facts(server_errors={"n2: 503": "Read its log."}))).result == "skipped"
 
 
+def test_notifications_check_names_a_job_whose_destination_fails() -> None:
+    failing = [{"team": "billing", "job_name": "report", "error": "HTTP 404"}]
+    notes = [next(CHECKS["notifications"](Facts(failing_destinations=found))) for found in (failing, [], None)]
+    assert [note.result for note in notes] == ["warning", "ok", "skipped"]
+    assert "billing/report" in notes[0].detail and "HTTP 404" in notes[0].detail
+
+
 def test_every_check_has_a_failing_case() -> None:
-    assert {check for check, result, _, _ in CASES if result != "ok"} == set(CHECKS) - {"jobs"}  # see test_command.py
+    elsewhere = {"jobs", "notifications"}  # in test_command.py, and above
+    assert {check for check, result, _, _ in CASES if result != "ok"} == set(CHECKS) - elsewhere
 
 
 def test_wrong_next_ticks_are_an_error() -> None:

@@ -130,6 +130,7 @@ async def test_notify_settings_are_returned_with_defaults(api: TestClient) -> No
         "threshold": 2,
         "silence_s": 0.0,
         "late_s": 60.0,
+        "overdue_s": None,
         "to": [],
         "signing_secret": None,
     }

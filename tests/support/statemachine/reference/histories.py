@@ -50,7 +50,7 @@ TARGETS = (NoopTarget(), HttpTarget(url="http://a/"), HttpTarget(url="http://a/x
 NOTIFIES = (
     None,
     Notify(on=("dead", "failed", "recovered", "late", "skipped"), url="http://a", late_s=2),
-    Notify(on=("dead", "recovered"), url="http://a", threshold=2, silence_s=3),
+    Notify(on=("dead", "recovered", "late"), url="http://a", threshold=2, silence_s=3),
     Notify(on=("failed", "skipped"), url="http://a", threshold=3, silence_s=1),
 )
 

@@ -1,0 +1,139 @@
+"""The checker for silent failures: a job that stops doing its work is reported.
+
+Only the receiver's records, in true time, and the clients' requests decide whether a job has stopped. Only the
+observer's reads of the public API decide whether that was reported. The log and the final states are not used.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from chaos.history.events import HealthReport, History, Operation, Violation
+from chaos.history.queries import acknowledged, is_recorded
+from chaos.history.tick_oracle import period_ms_of, ticks_of
+from statemachine.model.job_spec import JobRequest
+
+LATE_DEFAULT_S, LATE_MIN_S = 60.0, 10.0
+"""The documented time for which a run may wait before its job is late, and the least that covers a failover."""
+REPORT_S = 8.0
+"""Time from a stop being known to its health being read: the maintenance step, replication and a poll."""
+CLOCK_SKEW_S = 12.0
+"""Maximum difference between the cluster's time and true time. It shifts the ticks of a job, but not an interval."""
+WORKED = ("succeeded", "accepted")
+STOPPED = ("failing", "late", "quarantined")
+RESTARTS = ("update", "pause", "resume", "cancel")
+"""Requests that drop a job's waiting runs on purpose. Its next tick starts the count again."""
+
+
+class Stop(NamedTuple):
+    """A read of a job's health after the job had owed work for longer than its policy allows."""
+
+    job_id: str
+    since_s: float
+    report: HealthReport
+    is_silent: bool
+    """True if neither this read nor any other within the allowed time before it reported the job."""
+
+
+def stopped_jobs_are_reported(history: History) -> Iterator[Violation]:
+    """Check that health or a cluster-wide finding reports each job that stops for longer than its policy allows."""
+    for stop in {stop.job_id: stop for stop in stops_of(history) if stop.is_silent}.values():
+        message = (
+            f"job {stop.job_id} did no work from {stop.since_s:.1f} s on, but at {stop.report.at_s:.1f} s it was "
+            f"{stop.report.health[stop.job_id]} and the cluster had no finding that explains it"
+        )
+        yield Violation("no-silent-stops", message)
+
+
+def stops_of(history: History) -> Iterator[Stop]:
+    """Yield the stops of each recorded job. Jobs with calendars are omitted, because any day may be excluded."""
+    for create in acknowledged(history, "create"):
+        definition = create.definition
+        if create.subject and definition and is_recorded(history, definition) and not definition.exclude_calendars:
+            yield from _Job(history, create, create.subject, definition).stops()
+
+
+class _Job:
+    """The ticks of one job, the work that the receiver saw, and the clients' changes. Updates keep the ticks."""
+
+    def __init__(self, history: History, create: Operation, job_id: str, definition: JobRequest) -> None:
+        self._history, self._id, self._definition = history, job_id, definition
+        calls = [call for call in history.calls if call.job_id == job_id]
+        run_ids = {call.run_id for call in calls}
+        worked = [end for end in history.call_ends if end.run_id in run_ids and end.outcome in WORKED]
+        self._calls_s = sorted(call.at_s for call in calls)
+        self._changes = [
+            op
+            for op in history.operations
+            if op.kind in (*RESTARTS, "delete") and op.result != "fail" and job_id in (op.subject or "")
+        ]
+        self._starts_s = sorted([create.ended_s, *(end.at_s for end in worked)])
+        schedule = definition.schedule
+        self._expressions = [schedule] if isinstance(schedule, str) else schedule or []
+        # A tick that a client cancelled is not owed, and neither is one that ran early under a wrong clock.
+        settled = {end.run_id for end in worked} | {op.subject for op in self._changes}
+        ticks_ms = [at_ms for at_ms in self._ticks_ms(create) if f"{at_ms:012x}-{job_id}" not in settled]
+        self._ticks_s = [(at_ms - history.epoch_ms) / 1000 for at_ms in ticks_ms]
+        self._until_s = min((op.invoked_s for op in self._changes if op.kind == "delete"), default=history.end_s)
+        if definition.max_runs is not None:
+            # After a change, a run may have counted towards the limit without reaching the receiver.
+            firsts_s = sorted(min(call.at_s for call in calls if call.run_id == run_id) for run_id in run_ids)
+            ends_s = [*firsts_s[definition.max_runs - 1 :], *(op.invoked_s for op in self._changes)]
+            self._until_s = min([self._until_s, *ends_s])
+
+    def _ticks_ms(self, create: Operation) -> Sequence[int]:
+        history, definition = self._history, self._definition
+        if definition.run_at is not None:
+            return [_unix_ms(definition.run_at)]
+        from_ms, until_ms = history.wall_ms(create.ended_s), history.wall_ms(history.end_s)
+        from_ms = max(from_ms, _unix_ms(definition.starts_at)) if definition.starts_at else from_ms
+        until_ms = min(until_ms, _unix_ms(definition.ends_at)) if definition.ends_at else until_ms
+        return sorted(ticks_of(self._expressions, definition.tz or "UTC", from_ms, until_ms))
+
+    def stops(self) -> Iterator[Stop]:
+        reported_s = float("-inf")
+        for report in self._history.health_reports:
+            if report.at_s >= self._until_s:
+                return
+            is_reported = self._is_reported(report)
+            owed_s = self._owed_since_s(report.at_s)
+            if owed_s is not None and self._is_too_long(owed_s, report.at_s):
+                is_silent = not is_reported and self._is_too_long(max(owed_s, reported_s), report.at_s)
+                if is_reported or self._id in report.health:  # Otherwise, it has completed and deleted itself.
+                    yield Stop(self._id, owed_s, report, is_silent)
+            reported_s = report.at_s if is_reported else reported_s
+
+    def _is_reported(self, report: HealthReport) -> bool:
+        health = report.health.get(self._id)
+        was_paused = any(op.kind == "pause" and op.invoked_s <= report.at_s + REPORT_S for op in self._changes)
+        return report.finding is not None or health in STOPPED or (health == "paused" and was_paused)
+
+    def _owed_since_s(self, at_s: float) -> float | None:
+        """Return the time of the first tick after the job's last work or change before `at_s`, or None."""
+        starts_s = self._starts_s[: bisect_right(self._starts_s, at_s)]
+        changes_s = [op.ended_s for op in self._changes if op.invoked_s <= at_s]
+        if not starts_s:
+            return None
+        first = bisect_right(self._ticks_s, max([starts_s[-1], *changes_s]))
+        if self._definition.run_at is None and (
+            self._definition.overlap_policy != "allow" or self._definition.max_concurrent
+        ):
+            first += 1  # The policy may skip a tick while the result of the last run is on its way.
+        return self._ticks_s[first] if first < len(self._ticks_s) else None
+
+    def _is_too_long(self, since_s: float, at_s: float) -> bool:
+        """Return whether the policy allows less time: a run may wait, and an attempt that began may time out."""
+        definition = self._definition
+        allowed_s = max(LATE_DEFAULT_S if definition.notify is None else definition.notify.late_s, LATE_MIN_S)
+        allowed_s += definition.jitter_s + REPORT_S + (0 if period_ms_of(self._expressions) else CLOCK_SKEW_S)
+        attempt_s = definition.timeout_s + definition.lease_s
+        if any(since_s - attempt_s <= call_s <= at_s for call_s in self._calls_s):
+            allowed_s += attempt_s
+        return at_s - since_s > allowed_s
+
+
+def _unix_ms(text: str) -> int:
+    return round(datetime.fromisoformat(text).timestamp() * 1000)

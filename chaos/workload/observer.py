@@ -1,0 +1,55 @@
+"""A client that records what an operator would see: each job's health, and the findings that concern every job."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from chaos.history.events import HealthReport
+from chaos.workload.requests import Call, NodeUnreachable, Send
+from node.interface.errors import HoraeError
+from node.interface.paging import LIST_LIMIT_MAX
+
+POLL_EVERY_S = 2.0
+TIMEOUT_S = 3.0
+
+
+class Observer:
+    """A reader of the public API. It runs to the end of the test, because a job may stop after the faults heal."""
+
+    def __init__(self, nodes: tuple[str, ...], send: Send, now: Callable[[], float]) -> None:
+        self.reports: list[HealthReport] = []
+        self._nodes = nodes
+        self._send = send
+        self._now = now
+
+    async def run(self) -> None:
+        """Poll until cancelled."""
+        while True:
+            await asyncio.sleep(POLL_EVERY_S)
+            if (report := await self._poll()) is not None:
+                self.reports.append(report)
+
+    async def _poll(self) -> HealthReport | None:
+        """Ask every node for its status, as `horae doctor` does, and the most advanced one for the jobs."""
+        at_s = self._now()
+        call: Call = lambda scheduler: scheduler.cluster.status(consistency="local")  # noqa: E731
+        answers = await asyncio.gather(*(self._ask(node, call) for node in self._nodes))
+        usable = {node: status for node, status in zip(self._nodes, answers, strict=True) if status and status.quorum}
+        if not usable:
+            return HealthReport(at_s=at_s, finding="quorum")
+        node = max(usable, key=lambda name: usable[name].applied_index)
+        if usable[node].pause is not None:
+            return HealthReport(at_s=at_s, finding="pause")
+        page = await self._ask(node, lambda scheduler: scheduler.jobs.list(limit=LIST_LIMIT_MAX, consistency="local"))
+        if page is None:
+            return None
+        return HealthReport(at_s=at_s, health={view.job.job_id: view.health for view in page.items})
+
+    async def _ask(self, node: str, call: Call) -> Any:
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                return await self._send(node, call)
+        except (TimeoutError, NodeUnreachable, HoraeError):
+            return None

@@ -1,0 +1,109 @@
+"""Make a job late if its work is stuck outside the ready queue, which lateness.py scans.
+
+A tick or an unfinished run is always in `due`, `timers`, `parked`, `claims` or that queue, so the two scans together
+find every stop, whatever its cause. They only report it: repair/ intervenes, much later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import islice, takewhile
+
+from statemachine.model.health import LOST_TICK_DETAILS, UNFIRED, UNREPORTED
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, LATE_ROWS_MAX, STALL_MIN_MS, STALL_ROWS_MAX
+from statemachine.model.records import Job, JobError, RunState
+from statemachine.protocol.codec import decode_job
+from statemachine.runs.lifecycle import RUN_ID_AT
+from statemachine.runs.overlap import note_parked, parked_keys_of_job
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.interruptions import last_resume_ms, read_outages
+from statemachine.store.job_health import late_after_ms, mark_late, read_error
+from statemachine.store.keys import U64, archive_key, job_id_of, run_id_of, split_due_key
+from statemachine.store.tables import STALLS_KEY
+
+_NO_END = b"\xff"
+
+
+def scan_stalls(ctx: ApplyContext) -> None:
+    """Continue the scan of each table."""
+    if ctx.version < 5 or ctx.scheduling.pause is not None:
+        return
+    scan = _Scan(ctx)
+    overdue = U64.pack(max(ctx.now_ms - STALL_MIN_MS, 0))
+    scan.rows("due", overdue, LATE_ROWS_MAX, scan.check_tick)
+    scan.rows("timers", overdue, LATE_ROWS_MAX, scan.check_timer)
+    scan.rows("parked", _NO_END, STALL_ROWS_MAX, scan.check_parked)
+    scan.rows("claims", _NO_END, STALL_ROWS_MAX, scan.check_claim)
+
+
+class _Scan:
+    """One step of the scan. Each check gets a live job, a run id and the key of the row."""
+
+    def __init__(self, ctx: ApplyContext) -> None:
+        self._ctx = ctx
+
+    def rows(self, table: str, end: bytes, limit: int, check: Callable[[Job, str, bytes], None]) -> None:
+        """Check the next `limit` rows before the key `end`, and store where to continue."""
+        ctx, name = self._ctx, STALLS_KEY + table.encode()
+        start = ctx.transaction.get(name, db=ctx.tables.meta)
+        rows = ctx.transaction.rows(b"", start or b"", db=getattr(ctx.tables, table))
+        keys = list(islice(takewhile(end.__gt__, (key for key, _ in rows)), limit + 1))
+        run_id_at = RUN_ID_AT.get(table, _tick_id)
+        for key in ctx.each(keys[:limit], run_id_at):
+            run_id = run_id_at(key)
+            if not ctx.is_quarantined(run_id) and (job := ctx.job(job_id_of(run_id))) is not None:
+                check(job, run_id, key)
+        if len(keys) > limit:
+            ctx.transaction.put(name, keys[limit], db=ctx.tables.meta)
+        elif start:
+            ctx.transaction.delete(name, db=ctx.tables.meta)
+
+    def check_tick(self, job: Job, run_id: str, key: bytes) -> None:
+        # Catch-up waits for the job's parked runs, and an update or a resume may go back to an old tick.
+        if not any(parked_keys_of_job(self._ctx, job.job_id)):
+            self._check_unfired(job, run_id, max(split_due_key(key)[0], job.updated_ms))
+
+    def check_timer(self, job: Job, run_id: str, key: bytes) -> None:
+        run = self._ctx.run(run_id)
+        self._check_unfired(job, run_id, max(split_due_key(key)[0], 0 if run is None else run.created_ms))
+
+    def check_parked(self, job: Job, run_id: str, _key: bytes) -> None:
+        if (run := self._ctx.run(run_id)) is not None:
+            note_parked(self._ctx, job, run)
+
+    def check_claim(self, job: Job, run_id: str, _key: bytes) -> None:
+        ctx, run = self._ctx, self._ctx.run(run_id)
+        if run is None or run.claimed_ms is None:
+            return
+        since_ms, missing = max(run.claimed_ms, run.release_ms, run.started_ms or 0), "start"
+        if run.state is RunState.RUNNING:
+            archived = archive_key(job.job_id, run.job_version)
+            definition = ctx.transaction.read(archived, ctx.tables.job_archive, decode_job) or job
+            since_ms, missing = since_ms + round((definition.timeout_s + definition.kill_grace_s) * 1000), "result"
+        if self._is_late(job, since_ms):
+            detail = f"node {run.node} should have reported the {missing} of this run by now"
+            mark_late(ctx, job, JobError(run_id=run_id, at_ms=ctx.now_ms, reason=UNREPORTED, detail=detail))
+
+    def _check_unfired(self, job: Job, run_id: str, since_ms: int) -> None:
+        ctx = self._ctx
+        if self._is_late(job, since_ms):
+            known = read_error(ctx.transaction, ctx.tables.late_jobs, job.job_id)
+            cause = JobError(run_id=run_id, at_ms=ctx.now_ms, reason=UNFIRED, detail=LOST_TICK_DETAILS[UNFIRED])
+            mark_late(ctx, job, known or cause)
+
+    def _is_late(self, job: Job, since_ms: int) -> bool:
+        """Return whether the job has waited too long. After a pause or an outage, the nodes get that time again."""
+        ctx = self._ctx
+        limit_ms = ctx.now_ms - max(late_after_ms(ctx, job), STALL_MIN_MS)
+        if since_ms > limit_ms:
+            return False
+        # A cluster whose work is stuck is idle, which can look like a short outage.
+        outages = [(item.since_ms, item.until_ms or 0) for item in read_outages(ctx.transaction, ctx.tables)]
+        outages_ms = [until_ms for from_ms, until_ms in outages if until_ms - from_ms > CLOCK_SKEW_MAX_MS]
+        ends_ms = [last_resume_ms(ctx.transaction, ctx.tables), *outages_ms]
+        return not any(limit_ms < end_ms <= ctx.now_ms for end_ms in ends_ms)
+
+
+def _tick_id(key: bytes) -> str:
+    due_ms, _, job_id = split_due_key(key)
+    return run_id_of(job_id, due_ms)

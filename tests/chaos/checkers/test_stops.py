@@ -1,0 +1,66 @@
+"""Tests of the checker for silent stops."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from chaos.checkers.stops import stopped_jobs_are_reported
+from chaos.checkers.verdict import Checker
+from chaos.history.events import HealthReport, History
+from statemachine.model.job_spec import Notify
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
+from tests.support.chaos.histories import GOOD, JOB, create, operation
+
+SILENT = f"job {JOB} did no work from"
+CHECKER = stopped_jobs_are_reported
+
+
+def history(*requests: str, at: dict[int, Any] | None = None, health: str = "healthy", **fields: Any) -> History:
+    """Return a history whose job last worked at 8 s. `at` changes the reads at some times, and `fields` the job."""
+    reports = [HealthReport(at_s=at_s, health={JOB: health}) for at_s in range(2, 95, 2)]
+    created = create(**{"notify": Notify(url="http://u", late_s=2), "timeout_s": 4, "lease_s": 10} | fields)
+    return replace(
+        GOOD,
+        operations=[created, *(operation(kind, JOB) for kind in requests)],
+        health_reports=[replace(report, **(at or {}).get(int(report.at_s), {})) for report in reports],
+    )
+
+
+def during(from_s: int, until_s: int, **changes: Any) -> dict[int, Any]:
+    return dict.fromkeys(range(from_s, until_s), changes)
+
+
+INVALID: list[InvalidCase] = [
+    ("healthy", CHECKER, history(), SILENT),
+    ("new", CHECKER, history(health="new"), SILENT),
+    ("default threshold", CHECKER, history(notify=None), SILENT),
+    ("paused by nobody", CHECKER, history(health="paused"), SILENT),
+    ("another job is late", CHECKER, history(at=during(0, 95, health={JOB: "healthy", "job2": "late"})), SILENT),
+    ("reported too late", CHECKER, history(at=during(50, 95, health={JOB: "late"})), SILENT),
+    ("reported only at first", CHECKER, history(at=during(10, 40, health={JOB: "late"})), SILENT),
+    ("quorum was lost only at first", CHECKER, history(at=during(10, 40, finding="quorum")), SILENT),
+    ("one-off never ran", CHECKER, history(schedule=None, run_at="2001-09-09T01:47:00+00:00"), SILENT),
+]
+VALID: list[ValidCase] = [
+    ("late in time", CHECKER, history(at=during(30, 95, health={JOB: "late"}))),
+    ("failing", CHECKER, history(health="failing")),
+    ("no quorum", CHECKER, history(at=during(12, 95, finding="quorum", health={}))),
+    ("paused by a client", CHECKER, history("pause", health="paused")),
+    ("deleted", CHECKER, history("delete")),
+    ("within its threshold", CHECKER, history(notify=Notify(url="http://u", late_s=90))),
+    ("no tick is due", CHECKER, history(schedule="@daily")),
+    ("finished", CHECKER, history(max_runs=4)),
+]
+
+
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
+
+
+@pytest.mark.parametrize(("checker", "history"), params(VALID))
+def test_valid_history_passes(checker: Checker, history: History) -> None:
+    assert list(checker(history)) == []
