@@ -51,7 +51,11 @@ class Driver:
 
     def turn(self) -> None:
         """Wait for input or the next deadline, then run one tick in the order that `RaftNode` requires."""
-        self._read_input()
+        step_at_s = self._node.next_deadline()
+        while self._read_input(step_at_s) and self._clock() < step_at_s and self._server.finished is None:
+            if (messages := self._node.skip_step()) is None:
+                break
+            self._send(messages)
         ready = self._node.step()
         self._send(ready.immediate)
         self._node.commit(self._standby)
@@ -64,25 +68,25 @@ class Driver:
 
     def _turn_during_commit(self) -> bool:
         """Serve the peers and the node process without the disk. Return False once the node process has left."""
-        self._read_input()
+        self._read_input(self._node.next_deadline())
         ready = self._node.step_during_commit()
         self._send(ready.immediate)
         self._deliver(ready)
         return self._server.finished is None
 
-    def _read_input(self) -> None:
-        for key, mask in self._selector.select(self._wait_s()):
+    def _read_input(self, until_s: float) -> bool:
+        """Wait for input and pass it on. Return False if there was none."""
+        deadline_s = min(until_s, self._peers.next_turn_s(), self._server.next_turn_s())
+        events = self._selector.select(max(0.0, deadline_s - self._clock()))
+        for key, mask in events:
             key.data(mask)
         self._peers.turn()
         self._server.turn()
+        return bool(events)
 
     def _deliver(self, ready: Ready) -> None:
         ready = self._disk_monitor.completed(ready)
         self._server.deliver(replace(ready, status=replace(ready.status, peer_errors=self._peers.errors())))
-
-    def _wait_s(self) -> float:
-        deadline_s = min(self._node.next_deadline(), self._peers.next_turn_s(), self._server.next_turn_s())
-        return max(0.0, deadline_s - self._clock())
 
     def _send(self, messages: Sequence[Outgoing]) -> None:
         """Send and flush, so that immediate messages travel while this node writes to disk."""

@@ -88,10 +88,13 @@ class CallGuard:
         self._context = context
         self._close = close
         self.is_closed = False
+        self.has_input = True
+        """True if a call may have left work for a step."""
 
     def __enter__(self) -> None:
         if self.is_closed:
             raise LogFatalError("the log is closed or has failed")
+        self.has_input = True
         self._context.__enter__()
 
     def __exit__(
@@ -273,9 +276,11 @@ class RaftNode:
 
         Raises MessageRejected for an invalid message; the caller must then close the connection.
         """
+        had_input = self._call_guard.has_input
         with self._call_guard:
             if not self._connections.is_open(peer, connection):
                 return
+            self._call_guard.has_input = had_input or not self._is_passive(peer, message)
             guards.check_message(message, self._config)
             if self._commit_started_at is None:
                 self._handle_deferred()
@@ -328,6 +333,17 @@ class RaftNode:
             self._core.change_member(node, address)
 
     # Tick.
+
+    def skip_step(self) -> Sequence[Outgoing] | None:
+        """Return the messages to send instead of running a step, or None if the input since the last one needs a step.
+
+        Most of an idle node's input needs none, and a step costs more than handling it.
+        """
+        if self._call_guard.has_input:
+            return None
+        self.leases.step()
+        immediate, self._outbox.immediate = self._outbox.immediate, []
+        return immediate
 
     def step(self) -> Ready:
         """Run elections, replication and apply. Must be followed by `commit()`."""
@@ -392,6 +408,7 @@ class RaftNode:
         if self._is_status_stale:
             self._status = self._current_status()
         self._durable_status = self._status
+        self._call_guard.has_input = self._is_status_stale
 
     def refreshed(self, ready: Ready) -> Ready:
         """Return a committed step's Ready with the current status, if steps during the commit have outdated its own."""
@@ -514,6 +531,14 @@ class RaftNode:
             self._outbox.put(origin, ReadIndexResponse(round_number, read_index))
 
     # Message handlers.
+
+    def _is_passive(self, peer: str, message: Message) -> bool:
+        """Return True for a message that leaves no work for a step: a lease's, or the response to a plain heartbeat."""
+        if isinstance(message, AppendResponse):
+            is_current = message.success and message.term == self._core.current_term
+            has_all = message.next_index - 1 == self._core.match_index.get(peer) == self._journal.last_index
+            return is_current and has_all and self._status.quorum and not self._leader_reads.wanted_seq()
+        return isinstance(message, LeasePoll | LeaseVotes)
 
     def _needs_disk(self, message: Message) -> bool:
         if isinstance(message, AppendResponse):

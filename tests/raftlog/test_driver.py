@@ -59,6 +59,9 @@ class Script:
         self.call("step")
         return Ready(**self.out, results=[], read_states=[], events=[], status=STATUS, status_changed=False)
 
+    def skip_step(self) -> None:
+        return None
+
     def commit(self, waiting: object) -> None:
         self.call("commit")
 

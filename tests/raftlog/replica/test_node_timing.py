@@ -183,3 +183,23 @@ def test_idle_leader_halves_its_heartbeat_rate_until_it_appends(tmp_path: Path) 
     bench.settle()
     assert heartbeat_interval_s() == pytest.approx(0.1, abs=0.01)
     bench.close()
+
+
+@pytest.mark.parametrize("request_kind", ["heartbeat", "read", "proposal"])
+def test_only_the_response_to_a_plain_heartbeat_needs_no_step(tmp_path: Path, request_kind: str) -> None:
+    bench = Bench(tmp_path, 3)
+    bench.connect_all()
+    leader = bench.elect("n1")
+    bench.run(2.0)
+    bench.now += 0.25
+    if request_kind == "read":
+        leader.request_read_index(1)
+    elif request_kind == "proposal":
+        bench.propose("n1", 1)
+    bench.step("n1")
+    bench.deliver("n1", "n2")
+    assert bench.nodes["n2"].skip_step() is None
+    bench.step("n2")
+    assert bench.deliver("n2", "n1")
+    assert leader.skip_step() == ([] if request_kind == "heartbeat" else None)
+    bench.close()
