@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -19,7 +20,7 @@ RESULT_COLORS = {"created": "green", "updated": "yellow", "pruned": "red"}
 COUNT_LABELS = {"refused": "rejected", "not_tried": "not attempted"}
 """Labels for the summary line, by JSON key. An unlisted key is shown as it is."""
 OMITTED_IF_ZERO = ("completed", "not_tried")
-COMPLETED = "it has run and was deleted; to run it again, give it another name"
+COMPLETED = "it finished and was deleted; to run it again, give it another name"
 
 
 @click.command()
@@ -90,15 +91,22 @@ def apply(
     pruned: list[ApplyResult] = []
     try:
         call(server, applier.run)
+        if prune and not has_errors():
+            _reject_mistyped_renames(server, applier, elsewhere, selector)
         if prune and not dry_run and not has_errors():
             applier = new_pass(dry_run=False)
             call(server, applier.run)
         if prune and not has_errors():
-            jobs = _jobs_to_prune(server, applier, elsewhere, selector)
+            jobs, notes = _jobs_to_prune(server, applier, elsewhere, selector)
+            for note in notes:
+                click.echo(sanitize(note), err=True)
             pruned = _prune(server, jobs, is_dry_run=dry_run, is_confirmed=yes)
         elif prune:
             changed = " or changed" if applier.dry_run else ""
             click.echo(f"Nothing was pruned{changed}, because of the errors below.", err=True)
+        for owner, count in applier.other_owners.items():
+            note = f"{count} of the jobs still belong to {owner}, whose --prune deletes them once they leave it."
+            click.echo(f"{sanitize(note)} To move them to these files, pass --source or --prune.", err=True)
     finally:  # The results are also reported after a connection failure.
         outcomes = [applier.results[number] for number in sorted(applier.results)] + pruned
         if applier.dry_run and not dry_run:
@@ -137,12 +145,33 @@ def _jobs_in_subfolders(files: Sequence[str], team: str | None, errors: list[str
     return {key(document.body, team) for document in documents for key in (job_key, former_key)}
 
 
+def _reject_mistyped_renames(
+    server: str, applier: Applier, elsewhere: set[tuple[str, str] | None], labels: Sequence[str]
+) -> None:
+    """Reject each new job whose `renamed_from` matches no job, if the job that it means may be about to be pruned."""
+    from node.interface.errors import FieldError
+
+    unmatched = {
+        number: former
+        for number, item in applier.results.items()
+        if item.result == "created" and (former := applier.documents[number].body.get("renamed_from"))
+    }
+    jobs = _jobs_to_prune(server, applier, elsewhere, labels)[0] if unmatched else []
+    for number, former in unmatched.items():
+        item = applier.results[number]
+        if doomed := next((job["name"] for job in jobs if job["team"] == item.team), None):
+            message = f"there is no job {former}, and {doomed} would be pruned; correct the name, or remove this field"
+            errors = [FieldError(path="renamed_from", message=message)]
+            applier.results[number] = replace(item, result="refused", changes=(), errors=errors)
+
+
 def _jobs_to_prune(
     server: str, applier: Applier, elsewhere: set[tuple[str, str] | None], labels: Sequence[str]
-) -> list[Json]:
-    """Return the jobs to delete, and say which others the user may have expected among them."""
+) -> tuple[list[Json], list[str]]:
+    """Return the jobs to delete, and notes on the others that the user may have expected among them."""
     from horae.cli.apply.diff import job_key
     from horae.cli.apply.execute import former_key, missing_jobs
+    from horae.cli.apply.file_set import is_original
     from horae.cli.support.manifests import ManifestError
     from node.interface.jobs import has_labels
 
@@ -158,8 +187,14 @@ def _jobs_to_prune(
     teams = {team} if team else {key[0] for key in defined if key}
     notes = [
         f"The files have no job of team {other} any more. To prune that team's jobs, pass --team {other}."
-        for other in sorted({job["team"] for job in jobs} - teams)
+        for other in sorted({job["team"] for job in jobs if is_original(job)} - teams)
         if team is None
+    ]
+    jobs = [job for job in jobs if job["team"] in teams]
+    notes += [
+        f"{job['team']}/{job['name']} is not pruned, because it was copied or renamed outside these files."
+        for job in jobs
+        if not is_original(job)
     ]
     for former, count in applier.former_sources.items():
         origin = "had no source" if former is None else f"came from {former}"
@@ -168,9 +203,7 @@ def _jobs_to_prune(
             "files before that are not pruned; delete them with `horae job delete`."
             + ("" if former is None else " To apply the same files from several places, pass --source.")
         )
-    for note in notes:
-        click.echo(sanitize(note), err=True)
-    return [job for job in jobs if job["team"] in teams]
+    return list(filter(is_original, jobs)), notes
 
 
 def _prune(server: str, jobs: Sequence[Json], *, is_dry_run: bool, is_confirmed: bool) -> list[ApplyResult]:

@@ -21,7 +21,7 @@ from horae.cli.apply.diff import (
 )
 from horae.cli.apply.file_set import ANONYMOUS, FileSet, is_from_files
 from horae.cli.support.api import for_each
-from horae.cli.support.manifests import Document
+from horae.cli.support.manifests import STANDARD_INPUT, Document
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, progress
 from httpapi.client.client import Client, NoQuorum, Refused
 from node.base.clock import SystemClock
@@ -70,6 +70,8 @@ class Applier:
     """The results so far, by the index of their document."""
     former_sources: Counter[str | None] = field(default_factory=Counter)
     """The number of adopted jobs by the name of their former source."""
+    other_owners: Counter[str] = field(default_factory=Counter)
+    """The number of jobs that remain with another set of files, by a description of their file."""
     _new_jobs: Counter[str] = field(default_factory=Counter)
 
     async def run(self, client: Client) -> None:
@@ -120,6 +122,8 @@ class Applier:
             source, former = desired.definition["source"], current and (current["source"] or {}).get("name")
             if current is not None and is_from_files(source) and source["name"] != former:
                 self.former_sources[former or None] += 1
+            if current is not None and source is None and (owner := _other_owner(given, current)):
+                self.other_owners[owner] += 1
             return ApplyResult(
                 document=document,
                 team=team,
@@ -142,14 +146,18 @@ class Applier:
         if current is not None:
             after = await update_job(client, desired, current)
             return "unchanged" if after["version"] == current["version"] else "updated", desired, after
+        desired, is_completed = await _with_former_progress(client, desired)
         remaining = await validate_new_job(client, desired, self._new_jobs if self.dry_run else None)
         if remaining is None:
             return "completed", desired, {}
-        return "created", remaining, {} if self.dry_run else await create_job(client, remaining)
+        # A job that completed under its former name is created without a tick. The cluster then remembers the new name
+        # too, so that removing `renamed_from` does not repeat the work.
+        after = {} if self.dry_run else await create_job(client, remaining)
+        return "completed" if is_completed else "created", remaining, after
 
     def _with_source(self, desired: DesiredJob, file: str, current: Json | None) -> DesiredJob:
         """Return the manifest with the source that its job should have. Raises Invalid."""
-        given, own = desired.definition["source"], self.files.source_of(file)
+        given, own = desired.definition["source"], self.files.source_of(file, *desired.key)
         stored = None if current is None else current["source"]
         if given and not is_from_files(given):  # An import wrote the manifest.
             if current is not None and given["name"] != (stored or {}).get("name"):
@@ -179,6 +187,14 @@ class Applier:
 def former_key(body: Any, team: str | None) -> tuple[str, str] | None:
     """Return the (team, name) that a document's `renamed_from` identifies, or None."""
     return job_key(body | {"name": body.get("renamed_from")}, team) if isinstance(body, dict) else None
+
+
+def _other_owner(given: DesiredJob, current: Json) -> str | None:
+    """Describe the file whose --prune can delete a job, unless the manifest names it itself, as an export does."""
+    source = current["source"]
+    if not is_from_files(source) or source["keys"][0] == STANDARD_INPUT or given.definition["source"]:
+        return None
+    return f"{source['keys'][0]} in {source['name']}"
 
 
 async def _find(client: Client, desired: DesiredJob) -> Json | None:
@@ -211,16 +227,27 @@ async def validate_job(client: Client, desired: DesiredJob, current: Json | None
     return {}
 
 
+async def _with_former_progress(client: Client, desired: DesiredJob) -> tuple[DesiredJob, bool]:
+    """Return a new job with the work that was done under its former name, and whether that was all of its work."""
+    if not desired.renamed_from:
+        return desired, False
+    former = replace(desired, request=desired.request | {"name": desired.renamed_from, "finished": True})
+    try:
+        found = await validate_job(client, former, None)
+    except NoQuorum:
+        raise
+    except Refused:  # An error that also applies to the new name is reported for that.
+        return desired, False
+    done = {"runs_used": found.get("runs_used"), "finished": bool(found.get("completed_at"))}
+    request = desired.request | {name: value for name, value in done.items() if value}
+    return replace(desired, request=request), bool(done["finished"])
+
+
 async def validate_new_job(client: Client, desired: DesiredJob, planned: Counter[str] | None) -> DesiredJob | None:
     """Return a new job without the work that a deleted job of its name has done, or None if no work is left.
 
     In a dry run, `planned` counts the new jobs of each team. Raises Invalid or Refused.
     """
-    if desired.renamed_from:  # The job may have completed under its former name.
-        former = replace(desired, request=desired.request | {"name": desired.renamed_from}, renamed_from=None)
-        if (remaining := await validate_new_job(client, former, None)) is None:
-            return None
-        desired = replace(desired, request=remaining.request | {"name": desired.key[1]})
     try:
         found = await validate_job(client, desired, None)
     except Refused as rejected:

@@ -1,7 +1,8 @@
 """The files that `job apply` reads, and the jobs that belong to them.
 
 A job's `source` names its set of files, as in `files:github.com/acme/shop`, and its first key is its file's path in
-that set. Neither depends on where a repository is checked out.
+that set. Neither depends on where a repository is checked out. The second key is the job's `team/name` in that file,
+because a copy of a job has the same `source`.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import os
 import re
 import socket
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,11 @@ _REMOTE = re.compile(r"(?:\w[\w+.-]*://)?(?:.*@)?(?P<host>[^:/]+)(?::\d+/|:/?|/)
 def is_from_files(source: Any) -> bool:
     """Return whether a job's or manifest's `source` was set by `job apply`."""
     return isinstance(source, dict) and str(source.get("name")).startswith(PREFIX)
+
+
+def is_original(job: Mapping[str, Any]) -> bool:
+    """Return whether a job has the team and name that its file gave it, unlike a copy."""
+    return list(job["source"]["keys"][1:]) == [f"{job['team']}/{job['name']}"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,14 +61,18 @@ class FileSet:
         """The source names of the files."""
         return sorted({place.name for place in self._places})
 
-    def source_of(self, file: str) -> dict[str, Any]:
-        """Return the `source` of the jobs in one of the files."""
+    def source_of(self, file: str, team: str, name: str) -> dict[str, Any]:
+        """Return the `source` of a job in one of the files."""
+        set_name, path = self._locate(file)
+        return {"name": set_name, "keys": [path, f"{team}/{name}"], "digests": {}}
+
+    def _locate(self, file: str) -> tuple[str, str]:
+        """Return the source name of a file, and its path in that set."""
         path = Path(file_path(file) or STANDARD_INPUT)
         for place in self._places:
             if path.is_relative_to(place.path):
-                key = os.fsencode(path.relative_to(place.root)).decode(errors="replace")
-                return {"name": place.name, "keys": [key], "digests": {}}
-        return {"name": PREFIX + (self._name or STANDARD_INPUT), "keys": [STANDARD_INPUT], "digests": {}}
+                return place.name, os.fsencode(path.relative_to(place.root)).decode(errors="replace")
+        return PREFIX + (self._name or STANDARD_INPUT), STANDARD_INPUT
 
     def owned(self, sources: Sequence[dict[str, Any]]) -> list[bool]:
         """Return, for each source, whether its file was read or has left a directory that was. Raises ManifestError."""
@@ -82,13 +92,13 @@ class FileSet:
         """Return whether `file` is in the set of a job's `source`. A copy elsewhere on this host is not."""
         folders = [place.path if place.path.is_dir() else place.path.parent for place in self._places]
         is_near = any(Path("/", source["keys"][0]).is_relative_to(folder) for folder in folders)
-        return source["name"] == self.source_of(file)["name"] and (is_near or source["name"] != _host_source())
+        return source["name"] == self._locate(file)[0] and (is_near or source["name"] != _host_source())
 
     def is_part_of(self, source: dict[str, Any], file: str) -> bool:
         """Return whether a job's `source` shows that `file` is in a subfolder of a set that was named before."""
-        own, [key, *_] = self.source_of(file), source["keys"]
-        is_deeper = key.endswith(f"/{own['keys'][0]}") and str(file_path(file)).endswith(f"/{key}")
-        return source["name"] == own["name"] and is_deeper
+        (name, path), key = self._locate(file), source["keys"][0]
+        is_deeper = key.endswith(f"/{path}") and str(file_path(file)).endswith(f"/{key}")
+        return source["name"] == name and is_deeper
 
 
 def is_pipe(file: str) -> bool:

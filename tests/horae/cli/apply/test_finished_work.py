@@ -93,11 +93,25 @@ def test_a_job_that_deleted_itself_is_not_created_again(horae: Horae, server: Se
     apply(horae, manifest)
     run_ticks(server, 1, is_last="max_runs" not in fields)
     assert (apply(horae, manifest), apply(horae, manifest, "--diff"), server.backend.jobs()) == (*["completed"] * 2, [])
-    assert apply(horae, manifest | {"name": "renamed", "renamed_from": "beat"}) == "completed"
     later = rfc3339(NOW_MS + 3_600_000)
     more = {name: 3 if name == "max_runs" else later for name, value in fields.items() if value}
     assert apply(horae, manifest | more) == "created"
     assert shown_job(horae, "beat")["runs_used"] == ("max_runs" in fields)
+
+
+@pytest.mark.parametrize("fields", [{"max_runs": 1}, ONE_OFF, ENDING], ids=["max_runs", "run_at", "ends_at"])
+@pytest.mark.parametrize("first_name", ["beat", "renamed"])
+def test_a_renamed_job_stays_completed_with_and_without_renamed_from(
+    horae: Horae, server: Server, fields: Any, first_name: str
+) -> None:
+    manifest = JOB | fields | {"after_completion": "delete", "name": "renamed"}
+    apply(horae, manifest | {"name": first_name})
+    run_ticks(server, 1, is_last="max_runs" not in fields)
+    server.backend.set_time(NOW_MS + 3_600_000)
+    assert apply(horae, manifest | {"renamed_from": "beat"}) == "completed"
+    for _ in range(3):
+        server.backend.set_time(server.backend.clock.now_ms + 1000)
+    assert (apply(horae, manifest), server.backend.jobs()) == ("completed", [])
 
 
 def test_an_ephemeral_dkron_job_is_not_imported_again(horae: Horae, server: Server) -> None:

@@ -201,3 +201,41 @@ def test_a_renamed_job_keeps_its_id_and_pause(horae: Horae, server: Server, jobs
     assert (names(server), job["job_id"], job["pause_reason"]) == ("a b d renamed", job_id, "broken")
     create(horae, "--name", "c")
     assert "both c and renamed exist" in prune(horae, jobs, exit_code=1).stderr
+
+
+def test_a_mistyped_former_name_does_not_prune_the_job(horae: Horae, server: Server, jobs: Path) -> None:
+    write(jobs / "new.yaml", "new", renamed_from="never-applied")
+    prune(horae, jobs)
+    write(jobs / "two.yaml", "renamed", renamed_from="cc")
+    for flags in ((), ("--diff",)):
+        assert "there is no job cc, and c would be pruned" in prune(horae, jobs, *flags, exit_code=1).stderr
+    assert names(server) == "a b c d new"
+
+
+@pytest.mark.parametrize("command", ["apply", "create"])
+def test_a_copy_of_a_job_is_not_pruned(horae: Horae, server: Server, jobs: Path, command: str) -> None:
+    [job] = json.loads(horae("job", "export", "c", "-o", "json").stdout)["items"]
+    horae("job", command, "-f", "-", input=json.dumps(job | {"name": "copy"}))
+    (jobs / "two.yaml").unlink()
+    assert "default/copy is not pruned" in prune(horae, jobs).stderr
+    assert names(server) == "a b copy d"
+
+
+def test_a_job_that_was_renamed_by_its_file_can_be_pruned(horae: Horae, server: Server, jobs: Path) -> None:
+    write(jobs / "two.yaml", "renamed", renamed_from="c")
+    horae("job", "apply", "-f", str(jobs))
+    (jobs / "two.yaml").unlink()
+    prune(horae, jobs)
+    assert names(server) == "a b d"
+
+
+def test_applying_a_job_of_other_files_warns_of_their_prune(horae: Horae, server: Server, jobs: Path) -> None:
+    assert not horae("job", "apply", "-f", str(jobs)).stderr
+    assert not horae("job", "apply", "-f", "-", input=horae("job", "export", "c").stdout).stderr
+    other = jobs.parent / "other"
+    other.mkdir()
+    (jobs / "two.yaml").rename(other / "two.yaml")
+    assert "jobs/two.yaml in files:" in horae("job", "apply", "-f", str(other)).stderr
+    prune(horae, other)
+    prune(horae, jobs)
+    assert names(server) == "a b c d"
