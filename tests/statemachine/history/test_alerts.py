@@ -47,7 +47,7 @@ def succeed(line: Timeline) -> None:
 
 
 def no_node(line: Timeline) -> Callable[[], None]:
-    line.create(run_on=GPU)
+    line.create(run_on=GPU, misfire_grace_s=3600)
     runs = [line.tick() for _ in range(5)]
 
     def repair() -> None:
