@@ -79,10 +79,11 @@ def test_callbacks_queued_in_a_pause_do_not_run_after_a_disk_error_exit(tmp_path
         node = cluster.nodes["n1"]
         assert node.raft is not None
         node.raft.slow_s = 1.0
-        cluster.loop.run_until(6.5)  # The current step is now waiting to commit.
+        while not node.raft.disk.has_writes():  # An idle cluster writes only every few seconds.
+            cluster.loop.run_until(cluster.loop.now_s + 0.1)
         node.machine.disk_fault = ERRORS
         node.pause("log", 5.0)
-        cluster.loop.run_until(12.0)
+        cluster.loop.run_until(cluster.loop.now_s + 5.5)
         assert cluster.world.event_counts["disk error"] > 0
         assert cluster.world.event_counts["crash"] > 0
         assert broken == []
