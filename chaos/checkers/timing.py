@@ -10,7 +10,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from math import inf
 
-from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionEnded, SessionOpened, Violation
+from chaos.history.events import (
+    Claimed,
+    Defined,
+    Finished,
+    Fired,
+    History,
+    SessionEnded,
+    SessionOpened,
+    Violation,
+)
 from chaos.history.queries import (
     accepted_claims,
     claims_of,
@@ -52,8 +61,8 @@ def no_early_misfires(history: History) -> Iterator[Violation]:
 def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
     """Check the ticks that start after waiting, well beyond their grace period, while no matching node had a session.
 
-    With `skip` there are none, with `run_once` one per absence, and with `catch_up` they are catch-up runs. Only the
-    first version of a job is checked, because a change schedules its waiting ticks again.
+    With `skip` there are none, with `run_once` one per absence, and with `catch_up` they are catch-up runs. A tick
+    starts to wait anew if a change to its job creates its run again.
     """
     state, graces_s = latest_state(history), _graces_s(history)
     jobs = {job.job_id: job for job in jobs_with_constant(history, "misfire_policy", "run_on", "jitter_s")}
@@ -72,7 +81,7 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
                 incarnations[entry.node] = entry.incarnation
             case Fired(at_s=float(at_s)):
                 fired_s |= {(entry.job_id, due_ms): at_s for due_ms in entry.runs_ms}
-            case Claimed(job_version=1) if entry.job_id in jobs and entry.run_id not in redriven:
+            case Claimed() if entry.job_id in jobs and entry.run_id not in redriven:
                 job, run = jobs[entry.job_id], state.runs.get(entry.run_id)
                 if run is None or run.kind is not RunKind.SCHEDULED:
                     continue
@@ -80,10 +89,13 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
                 periods = [absences.get(node, (0.0, inf)) for node in nodes or [entry.node]]
                 since_s, until_s = max(period[0] for period in periods), min(period[1] for period in periods)
                 release_s = (run.due_ms - history.epoch_ms) / 1000 + job.jitter_s
-                ready_s = max(release_s, fired_s.get((job.job_id, run.due_ms), inf))
+                created_s = (run.created_ms - history.epoch_ms) / 1000
+                ready_s = max(release_s, fired_s.get((job.job_id, run.due_ms), inf), created_s)
                 may_have_begun = entry.run_id in claimed and ready_s <= since_s + BOUND_MS / 1000
                 claimed.add(entry.run_id)
-                late_s = until_s - max(since_s, ready_s) - graces_s[job.job_id].get(1, inf)
+                versions = graces_s[job.job_id]
+                grace_s = versions[max(version for version in versions if version <= entry.job_version)]
+                late_s = until_s - max(since_s, ready_s) - grace_s
                 if late_s <= BOUND_MS / 1000 or may_have_begun or run.catch_up:
                     continue
                 started[job.job_id, since_s].add(run.run_id)

@@ -119,7 +119,8 @@ def apply_misfire_policy(ctx: ApplyContext, job: Job, run: Run) -> bool:
     if job.misfire_policy != "catch_up" or run.catch_up or run.parked or not can_catch_up(ctx, job, run):
         return False
     deactivate(ctx, run)
-    apply_overlap_policy(ctx, change(ctx, run, Transition.REARM, catch_up=True, exclusive=False))
+    # A promotion has moved the release time, by which parked runs are ordered.
+    apply_overlap_policy(ctx, change(ctx, run, Transition.REARM, catch_up=True, exclusive=False, release_ms=run.due_ms))
     return True
 
 

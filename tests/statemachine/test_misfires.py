@@ -87,6 +87,7 @@ class Cluster:
         self.renew("n1")
         while self.claims:
             self.finish()
+            self.renew("n1")  # A run that was promoted during dispatch is claimed by the next apply.
         invariants.check(self.driver)
         return self.started
 
@@ -177,6 +178,16 @@ def test_tick_that_is_released_after_an_outage_catches_up_first(driver: Driver) 
     releases = (c.Release(now_ms=cluster.now_ms, run_id=run_id_of("A", due_ms), token=0) for due_ms in dues_ms)
     cluster.claims += [claim for _, claim in driver.apply(*releases).sent(RunClaimed)]
     assert cluster.drain() == [[1], [9]]
+
+
+def test_promoted_tick_catches_up_before_the_parked_ones(driver: Driver) -> None:
+    cluster = Cluster(driver, misfire_policy="catch_up", overlap_policy="queue_all")
+    cluster.wait(4)
+    cluster.renew("n2", draining=True)
+    cluster.finish()
+    cluster.wait(6, fires=False)
+    cluster.renew("n2")
+    assert cluster.drain() == one_by_one(2, 4)
 
 
 def test_attempt_that_a_crash_interrupted_is_redelivered(driver: Driver) -> None:

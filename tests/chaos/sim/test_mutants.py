@@ -63,7 +63,7 @@ def test_lease_workload_catches_mutant(name: str, checker: str) -> None:
 @pytest.mark.long
 def test_absent_tagged_node_catches_ticks_that_ignore_the_misfire_policy() -> None:
     mutant = MUTANTS["absent-node-never-misfires"]
-    mutant = replace(mutant, campaign=replace(mutant.campaign, steps=2, faults=("absent-tagged",)))
+    mutant = replace(mutant, campaign=replace(mutant.campaign, steps=4, faults=("absent-tagged",)))
     assert "missed_ticks_follow_policy" in hunt(mutant, seeds=3).checkers
 
 

@@ -1321,7 +1321,8 @@ class Model:
         elif run.catch_up or run.parked or self.is_overtaken(job, run):
             return False
         else:
-            self.apply_overlap_policy(self.set(run, state=RunState.SCHEDULED, catch_up=True, exclusive=False))
+            run = self.set(run, state=RunState.SCHEDULED, catch_up=True, exclusive=False, release_ms=run.due_ms)
+            self.apply_overlap_policy(run)
         return True
 
     def replace(self, run: Run, job: Job, early: Run | None) -> None:
