@@ -175,7 +175,9 @@ class RaftNode:
         )
         self._commit_started_at: float | None = None
         """Set from a step until its commit has finished."""
-        self._has_transaction = self._is_status_stale = False
+        self._has_transaction = False
+        self._has_stepped_during_commit = False
+        """True if the last step's status is outdated, and input from during its commit may need another step."""
         try:
             self._core = self._open_store(random)
             self._founding = Founding(identity, self._meta, self._on_founded)
@@ -350,7 +352,7 @@ class RaftNode:
         with self._call_guard:
             if self._commit_started_at is not None:
                 raise LogFatalError("step() was called before the previous step was committed")
-            self._commit_started_at = self._clock()
+            self._commit_started_at, self._has_stepped_during_commit = self._clock(), False
             self._handle_deferred()
             self._announce_cluster()
             self._founding.log_waiting(self._clock())
@@ -381,7 +383,7 @@ class RaftNode:
             held, self._outbox.held = self._outbox.held, []
             ready = self._take_ready(self._with_live_fields(self._durable_status), self._core.durable_applied_index)
             self._outbox.held = held
-            self._is_status_stale = True
+            self._has_stepped_during_commit = True
             return ready
 
     def commit(self, waiting: AbstractContextManager[None] | None = None) -> None:
@@ -405,15 +407,14 @@ class RaftNode:
             has_caught_up=self._core.has_caught_up() and not self._needs_incarnation,
             has_applied_members=not self._journal.membership.changes_after(self._core.last_applied),
         )
-        if self._is_status_stale:
+        if self._has_stepped_during_commit:
             self._status = self._current_status()
         self._durable_status = self._status
-        self._call_guard.has_input = self._is_status_stale
+        self._call_guard.has_input = self._has_stepped_during_commit
 
     def refreshed(self, ready: Ready) -> Ready:
         """Return a committed step's Ready with the current status, if steps during the commit have outdated its own."""
-        is_stale, self._is_status_stale = self._is_status_stale, False
-        return replace(ready, status=self._status, status_changed=True) if is_stale else ready
+        return replace(ready, status=self._status, status_changed=True) if self._has_stepped_during_commit else ready
 
     def next_deadline(self) -> float:
         """Return the time, on `clock`, by which the next step must run. It is now if work remains."""
@@ -421,8 +422,9 @@ class RaftNode:
         if self._commit_started_at is not None:
             heartbeat = self._core.heartbeat_deadline + TIMER_SLACK_S if self._core.is_leader() else inf
             return max(now, min(now + self._config.heartbeat_s, heartbeat))
+        has_input = self._has_stepped_during_commit or self._deferred.messages or self._outbox.held
         has_proposals = self._leader_proposals.waits and not self._core.is_transferring()
-        if has_proposals or self._core.has_backlog() or self._deferred.messages or self._outbox.held:
+        if has_proposals or self._core.has_backlog() or has_input:
             return now
         routed = inf
         if self._route() is not None:

@@ -203,3 +203,45 @@ def test_only_the_response_to_a_plain_heartbeat_needs_no_step(tmp_path: Path, re
     assert bench.deliver("n2", "n1")
     assert leader.skip_step() == ([] if request_kind == "heartbeat" else None)
     bench.close()
+
+
+def test_acknowledgement_during_a_slow_commit_is_acted_on_when_it_ends(bench: Bench) -> None:
+    leader = bench.elect("n1")
+    bench.propose("n1", 1)
+    ready = leader.step()
+    for peer, message in ready.immediate:
+        bench.inject("n1", peer, message)
+    bench.step("n2")
+    assert bench.deliver("n2", "n1")
+    leader.step_during_commit()
+    leader.commit()
+    leader.refreshed(ready)
+    assert leader.next_deadline() <= bench.now
+    assert bench.step("n1").results
+    assert leader.next_deadline() > bench.now
+
+
+def test_read_confirmed_during_a_slow_commit_completes_when_it_ends(bench: Bench) -> None:
+    bench.elect("n1")
+    follower = bench.nodes["n2"]
+    bench.propose("n1", 1)
+    for name in ("n1", "n2", "n1"):
+        for source in bench.members:
+            bench.deliver(source, name)
+        bench.step(name)
+    follower.request_read_index(1)
+    bench.step("n2")
+    bench.deliver("n2", "n1")
+    bench.step("n1")
+    bench.deliver("n1", "n3")
+    bench.step("n3")
+    bench.deliver("n3", "n1")
+    bench.step("n1")
+    bench.deliver("n1", "n2", len(bench.links["n1", "n2"]) - 1)
+    ready = follower.step()  # It applies the entry.
+    assert [message.kind for message in bench.deliver("n1", "n2")] == ["barrier_result"]
+    assert not follower.step_during_commit().read_states
+    follower.commit()
+    follower.refreshed(ready)
+    assert follower.next_deadline() <= bench.now
+    assert bench.step("n2").read_states
