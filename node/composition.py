@@ -178,7 +178,7 @@ def compose(
             shared,
             archive=archive,
             skews=skews,
-            applied_indexes=runtime.heartbeats.applied_indexes,
+            heartbeats=runtime.heartbeats,
             set_draining=runtime.set_draining,
             drain_worker=runtime.gateway.drain,
             not_ready=runtime.not_ready,

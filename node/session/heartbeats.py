@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 
 import msgspec
@@ -14,6 +15,8 @@ from statemachine.model.timekeeping import ClockReading
 
 STALLED_TTLS = 2
 """Session TTLs for which a replica may apply nothing while others are ahead. A commit on a slow disk takes seconds."""
+HEARD_KEPT_S = 60.0
+"""Time for which a node's last heartbeat is remembered. By then its session has ended, which the state records."""
 
 logger = logging.getLogger(__name__)
 
@@ -41,6 +44,8 @@ class Heartbeats:
         self._clock = clock
         self.applied_indexes: dict[str, int] = {}
         """Each member's applied index in its last heartbeat."""
+        self._heard_s: OrderedDict[str, float] = OrderedDict()
+        """The time of each member's and worker's last heartbeat, oldest first."""
         self._behind: tuple[int, float] | None = None
         """This replica's applied index while another is ahead, and the time since which it has not moved."""
         self._was_stalled = False
@@ -49,9 +54,23 @@ class Heartbeats:
         def on_notes(_: int, notes: Sequence[bytes]) -> None:
             for heartbeat in map(_decode, notes):
                 self.applied_indexes[heartbeat.sender] = heartbeat.applied_index
+                self._hear(heartbeat.nodes)
                 listener(heartbeat)
 
         self._log.subscribe(NOTES, on_notes)
+
+    def _hear(self, nodes: Sequence[str]) -> None:
+        now_s = self._clock.boottime()
+        for node in nodes:
+            self._heard_s[node] = now_s
+            self._heard_s.move_to_end(node)
+        while next(iter(self._heard_s.values()), now_s) < now_s - HEARD_KEPT_S:
+            self._heard_s.popitem(last=False)
+
+    def heard_ms(self, node: str) -> int | None:
+        """Return the cluster time of the node's last heartbeat, or None if there was no recent one."""
+        heard_s = self._heard_s.get(node)
+        return None if heard_s is None else self._clock.wall_ms() - round((self._clock.boottime() - heard_s) * 1000)
 
     def is_stalled(self, applied_index: int) -> bool:
         """Return whether this replica has stopped applying. It then sees no claims, and so must renew no session."""

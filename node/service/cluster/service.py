@@ -29,6 +29,7 @@ from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
 from node.session.alarms import current_alarms
 from node.session.clock_skew import ClockSkews
+from node.session.heartbeats import Heartbeats
 from node.session.quorum_probe import QUORUM_LOST_S
 from raftlog.base.errors import LogError, MembershipChangeRejected
 from raftlog.base.interface import Lane, LogStatus
@@ -56,7 +57,7 @@ class Cluster(BaseService):
         deps: Dependencies,
         *,
         skews: ClockSkews,
-        applied_indexes: Mapping[str, int],
+        heartbeats: Heartbeats,
         archive: Archive,
         set_draining: Callable[[bool, float | None], None],
         drain_worker: Callable[[str, bool, float | None], bool],
@@ -67,7 +68,7 @@ class Cluster(BaseService):
         self._node = deps.identity.node
         self._log = deps.log
         self._skews = skews
-        self._applied_indexes = applied_indexes
+        self._heartbeats = heartbeats
         self._archive = archive
         self._set_draining = set_draining
         self._drain_worker = drain_worker
@@ -127,8 +128,12 @@ class Cluster(BaseService):
     async def workers(self, *, prefix: str = "", **page: Unpack[PageOptions]) -> Page[WorkerSession]:
         """List the stateless workers by node id, including those that have stopped recently."""
         return await self._reads.page(
-            "workers", lambda view, after: view.workers(after or "", prefix), attrgetter("node"), page
+            "workers", lambda view, after: map(self._seen, view.workers(after or "", prefix)), attrgetter("node"), page
         )
+
+    def _seen(self, worker: WorkerSession) -> WorkerSession:
+        """Return the session with the time of its last heartbeat, because an idle worker logs no renewals."""
+        return replace(worker, renewed_ms=max(worker.renewed_ms, self._heartbeats.heard_ms(worker.node) or 0))
 
     def _stale_s(self, probed_s: float, view: ReadView) -> float | None:
         """Return the age of the data. Until the node first reaches a quorum, use the time of the last command."""
@@ -367,7 +372,7 @@ class Cluster(BaseService):
                 kind_slots=session.kind_slots,
                 tags=session.tags,
                 keys=None if session.keys is None else NodeKeysResponse(**asdict(session.keys)),
-                applied_index=max(session.applied_index, self._applied_indexes.get(node, 0)) or None,
+                applied_index=max(session.applied_index, self._heartbeats.applied_indexes.get(node, 0)) or None,
                 draining=_is_draining(session),
                 disk_low=node in status.low_disks,
                 slow_commit_s=status.slow_disks.get(node),

@@ -175,3 +175,12 @@ async def test_a_heartbeat_needs_the_current_session_and_its_token(member: Membe
     channel, idle = await open_idle_worker(member)
     assert await ask(channel, renew(2, incarnation=2, **idle)) == ["unknown_session"]
     assert await ask(intruder, renew(1, **idle)) == ["unknown_session"]
+
+
+async def test_an_idle_worker_is_listed_with_the_time_of_its_last_heartbeat(member: Member) -> None:
+    channel, idle = await open_idle_worker(member)
+    [opened] = (await member.api.cluster.workers()).items
+    assert await ask(channel, renew(2, **idle)) == ["ok"]
+    [renewed] = (await member.api.cluster.workers()).items
+    assert logged_renewal(member) == 0
+    assert opened.renewed_ms < renewed.renewed_ms <= member.live.clock.wall_ms()
