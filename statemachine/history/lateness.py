@@ -130,7 +130,9 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
         move_lane(ctx, moved, lane_of(ctx, replace(job, priority=run.priority)))
         return
     run = recorder.record(key, run)
-    if apply_misfire_policy(ctx, job, run):
+    # Under `skip`, the node run of a node that stays down ends as dead instead, which may take a few seconds longer.
+    ends_dead = run.kind is RunKind.NODE and job.misfire_policy == "skip" and not ctx.session(str(run.node)).live
+    if not ends_dead and apply_misfire_policy(ctx, job, run):
         return
     _mark_job(ctx, job, run)
     notify = ctx.notify_of(job)

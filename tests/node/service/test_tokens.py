@@ -16,9 +16,10 @@ from node.interface.access import CALLER, Caller
 from node.interface.errors import Conflict, Invalid, NotFound, Unauthorized
 from node.service import tokens
 from node.service.tokens import TokenRequest
+from raftlog.base.interface import NOTES
 from statemachine.model.records import ANONYMOUS
 from statemachine.protocol.codec import encode_command
-from tests.support.node.fixtures import CONFIG, LiveNode, open_node
+from tests.support.node.fixtures import CONFIG, WAIT_S, LiveNode, open_node
 from tests.support.statemachine.driver import open_session
 
 
@@ -121,16 +122,13 @@ async def live(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 
 async def test_a_node_logs_once_that_tokens_are_required(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
-    def renewals() -> int:
-        with live.read_view() as state:
-            session = state.session("n1")
-        return 0 if session is None else session.renewal
-
     caplog.set_level(logging.INFO)
-    await live.wait_until(lambda: renewals() or None)
+    renewals = asyncio.Queue[None]()
+    live.log.subscribe(NOTES, lambda *_: renewals.put_nowait(None))
+    await asyncio.wait_for(renewals.get(), WAIT_S)
     assert "requires tokens" not in caplog.text
     session = open_session("n2", 1, now_ms=live.clock.wall_ms(), slots=0, ahead=0)
     live.log.apply([encode_command(msgspec.structs.replace(session, requires_tokens=True))])
-    before = renewals()
-    await live.wait_until(lambda: renewals() >= before + 3 or None)
+    for _ in range(renewals.qsize() + 3):
+        await asyncio.wait_for(renewals.get(), WAIT_S)
     assert caplog.text.count("the cluster requires tokens") == 1

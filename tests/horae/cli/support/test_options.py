@@ -30,7 +30,7 @@ def test_every_option_in_seconds_or_days_takes_a_duration() -> None:
         for option in command.get_params(click.Context(command))
         if isinstance(option, click.Option) and not option.hidden and re.search("integer|float", option.type.name)
     ]
-    takes_time = re.compile(r"(?<!per)_s$|days|^timeout|duration|interval|\bseconds\b", re.IGNORECASE)
+    takes_time = re.compile(r"(?<!per)_s$|days|^timeout(?!_scale)|duration|interval|\bseconds\b", re.IGNORECASE)
     assert [
         (path, item.name) for path, item in options if any(map(takes_time.search, (item.name, item.help or "")))
     ] == []

@@ -47,7 +47,10 @@ async def test_bootstrap_token_from_a_jumped_clock_is_valid_only_during_the_alar
     assert (await backend.service.tokens.authenticate(token)).role == "admin"
 
 
-async def test_accepted_jump_expires_nothing(backend: Backend, api: TestClient) -> None:
+async def test_accepted_jump_expires_nothing(
+    backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("statemachine.history.retention.TIME_DOUBTED_MS", 0)  # It would keep the runs for hours anyway.
     await archive_runs(backend)
     await finish_runs(backend, 3, keep_days=0.01)
     created = await (await api.post("/v1/jobs", json=JOB, headers={"Idempotency-Key": "k"})).json()

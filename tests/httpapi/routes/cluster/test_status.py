@@ -16,7 +16,7 @@ async def test_cluster_response_has_the_documented_fields(backend: Backend, api:
         *("cluster_id", "node", "leader", "term", "applied_index"),
         *("quorum", "stale_s", "requires_tokens", "disk_free_bytes", "cluster_version"),
         *("tzdata", "pause", "keys", "alarms", "unreachable", "database"),
-        *("archive", "backups", "workers", "nodes", "clock_jump"),
+        *("archive", "backups", "workers", "nodes", "clock_jump", "tzdata_after_restart"),
     ]
     assert list(body["nodes"][0]) == [
         *("node", "http", "raft", "role", "live"),
