@@ -115,7 +115,10 @@ def wrong_next_tick(evidence: Evidence) -> Iterator[Finding]:
             code="wrong_next_tick",
             severity="warning",
             message=f"The check at {instant(late.at_ms)} found that {late.detail}.",
-            remedy="Install the same tzdata on every node. If the schedule cannot be evaluated, update the job.",
+            remedy=(
+                "Install the same tzdata on every node. If the schedule cannot be evaluated, update the job. "
+                "If its ticks already ran, check the clocks, and use `horae job run` meanwhile."
+            ),
             commands=["horae doctor"],
         )
 

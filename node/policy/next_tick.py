@@ -19,6 +19,7 @@ from node.policy.plans import make_plan
 from node.policy.resume_point import skipped_range
 from statemachine.jobs.reschedule import was_deleted_early
 from statemachine.model.health import LOST_TICK_DETAILS, WRONG_NEXT_TICK
+from statemachine.model.job_spec import LATE_DEFAULT_S
 from statemachine.model.limits import DETAIL_LENGTH_MAX, MISDATED_AFTER_MS, REDATED_RUNS_MAX
 from statemachine.model.records import Job, Run, RunState, SkipReason
 from statemachine.protocol.commands import JobTimes, RescheduleItem
@@ -33,6 +34,7 @@ RECORDS_BACK_MAX = 1_000
 """Past ticks read per job, in search of the last one that was recorded at the right time."""
 MIXED_RULES = "the members have different time zone data, so it is not corrected"
 ALREADY_PASSED = "that time had passed when the time zone rules changed, so the run takes place at the stored time"
+RAN_EARLY = "already ran before the cluster's time stepped back, so the job waits for its first tick that has not run"
 _expressions = attrgetter("expressions", "tz", "dst_gap", "dst_fold")
 
 
@@ -80,7 +82,7 @@ class _Check:
 
     def item(self, *, may_move: bool) -> RescheduleItem:
         if self._is_plainly_right():
-            return self._item(action="keep")
+            return self._keep()
         runs = {run.run_id: run for run in (*self._found, *(record.run for record in self._records if record.run))}
         misdated = sorted((run for run in runs.values() if is_misdated(run, self._now_ms)), key=attrgetter("run_id"))
         passed = [run for run in misdated if is_unused_tick(run) and self._is_before_stored(run.due_ms)]
@@ -90,7 +92,7 @@ class _Check:
         return replace(self._compare(may_move=may_move), run_ids=run_ids)
 
     def _is_plainly_right(self) -> bool:
-        """Return whether the stored tick is the first one from now on, which takes no further read."""
+        """Return whether the stored tick is the first one from now on, which needs no records."""
         stored_ms, job = self._stored_ms, self._job
         if self._found or self._is_job_misdated or self._times or stored_ms != self._ticks.next(self._until_ms):
             return False
@@ -142,6 +144,23 @@ class _Check:
 
     # After a wrong time
 
+    def _keep(self) -> RescheduleItem:
+        """Keep the stored tick, but report a job that stands still because its coming ticks have already run."""
+        if self._job.paused_ms is None and self._stored_ms is not None:
+            ran_ms = self._tick_that_ran(self._now_ms + round(LATE_DEFAULT_S * 1000))
+            if ran_ms is not None and (first_ms := self._tick_that_ran(self._now_ms)) is not None:
+                return self._item(action="report", detail=f"the ticks from {instant_text(first_ms)} on {RAN_EARLY}")
+        return self._item(action="keep")
+
+    def _tick_that_ran(self, after_ms: int) -> int | None:
+        """Return the first tick after a time that has not passed yet, if that tick has run."""
+        record = next(self._view.tick_index().records_after(self._job.job_id, after_ms), None)
+        if record is None or record.due_ms != self._ticks.next(after_ms):
+            return None
+        run = record.run
+        has_run = run is None or (not is_unused_tick(run) and last_stamp_ms(run) >= record.due_ms)
+        return record.due_ms if has_run else None
+
     def _is_open(self, record: TickRecord) -> bool:
         """Return whether a new job version has to fire the record's tick again."""
         run = record.run
@@ -177,7 +196,7 @@ class _Check:
     def _compare(self, *, may_move: bool) -> RescheduleItem:
         stored_ms, next_ms = self._stored_ms, self._expected_ms()
         if next_ms == stored_ms and self._times is None:
-            return self._item(action="keep")
+            return self._keep()
         pending = [record.due_ms for record in self._records if self._is_open(record)]
         if any(self._ticks.counterpart(due_ms) != due_ms for due_ms in pending):
             return self._item(action="keep")  # A run under the old rules is about to start. The next check follows it.

@@ -137,6 +137,24 @@ def test_ticks_run_once_when_the_wrong_time_comes_for_real(cluster: Cluster) -> 
     assert ticks == Counter(range(early[0] - 6000, early[-1] + 12_001, 2000))
 
 
+@pytest.mark.parametrize("is_caught_up", [True, False])
+def test_job_whose_coming_ticks_already_ran_is_late_until_it_continues(cluster: Cluster, is_caught_up: bool) -> None:
+    # With a long grace period, the ticks run at once and a later one is stored. Catching up is rewound instead.
+    fields = {"misfire_policy": "catch_up"} if is_caught_up else {"misfire_grace_s": 600}
+    jobs = [cluster.create(f"j{every}", schedule=f"@every {every}s", backoff_base_s=0, **fields) for every in (8, 150)]
+    skipping = cluster.create("skipping", schedule="@every 4s", backoff_base_s=0, misfire_grace_s=3)
+    go_ahead_and_return(cluster, 300)
+    cluster.run(tick_check.REST_S + 2)
+    assert [cluster.health(job_id) == "late" for job_id in (*jobs, skipping)] == [True, True, False]
+    explanation, _ = cluster.wait_for(cluster.service.explanations.explain(jobs[0]))
+    assert [one.code for one in explanation.findings if "already ran" in one.message] == ["wrong_next_tick"]
+    assert cluster.wait_for(cluster.service.cluster.unrunnable_jobs()).wrong_next_ticks == 2
+    last_ms = max(cluster.ticks(jobs[0]))
+    cluster.wait_until(last_ms + 8000)
+    assert max(cluster.ticks(jobs[0])) > last_ms
+    assert "late" not in [cluster.health(job_id) for job_id in jobs]
+
+
 def test_jobs_that_a_wrong_time_finished_run_at_their_real_time(cluster: Cluster) -> None:
     once = {"run_at": instant_text(at(30)), "misfire_policy": "skip"}
     skipped, deleted = cluster.create("skipped", **once), cluster.create("deleted", after_completion="delete", **once)
