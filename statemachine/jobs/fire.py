@@ -30,6 +30,7 @@ from statemachine.runs.early_release import may_release_early
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, create, is_held, reason_code
 from statemachine.runs.max_runs import fire_within_limit
+from statemachine.runs.misdated import is_unused_tick
 from statemachine.runs.overlap import parked_keys_of_job
 from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
@@ -148,7 +149,8 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> No
     run_id = run_id_of(job.job_id, tick.due_ms)
     run = scheduled_run(ctx, job, run_id, tick.due_ms, tick.release_ms, catch_up=tick.catch_up)
     before = ctx.run(run_id)
-    watch_overdue(ctx, job, run_id, tick.due_ms)
+    if before is None or is_unused_tick(before):  # A tick comes again after a step back of the time.
+        watch_overdue(ctx, job, run_id, tick.due_ms)
     if before is None:
         if (tick.due_ms < ctx.now_ms or _may_be_rewound(ctx, job)) and is_archived_tick(ctx, job.job_id, tick.due_ms):
             return

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from statemachine.history.retention import needed_from_ms
+from statemachine.model.job_spec import Notify
 from statemachine.model.limits import FIRE_AHEAD_MAX_MS, TIME_DOUBTED_MS
 from statemachine.model.records import TickCheck
 from statemachine.protocol.commands import Reschedule
@@ -37,6 +38,20 @@ def test_archived_tick_does_not_run_again_at_its_real_time(owned: Driver) -> Non
     assert apply(owned, WRONG_MS - 5000, f"set_clock epoch=2 step_ms={HOUR_MS}", fire).reply.codes == ("ok",)
     with owned.read_view() as view:
         assert view.run(run_id_of("A", WRONG_MS)) is None
+
+
+def test_tick_that_already_ran_is_not_overdue_at_its_real_time(owned: Driver) -> None:
+    owned.put("A", first_due_ms=NOW_MS + 9000, overlap_policy="allow", notify=Notify(url="http://u", overdue_s=60))
+    due_ms = NOW_MS + 9000
+    fire = f"fire n1 A@{due_ms}:{due_ms}>none"
+    apply(owned, NOW_MS, "set_clock")
+    apply(owned, WRONG_MS, f"set_clock step_ms={HOUR_MS}", fire, f"finish A@{due_ms} token=1 outcome=succeeded")
+    apply(owned, WRONG_MS, "set_clock epoch=1")
+    assert len(owned.table("outbox")) == 1
+    apply(owned, NOW_MS, f"set_clock epoch=1 step_ms={-HOUR_MS}", f"reschedule A rewind next_ms={due_ms}")
+    assert apply(owned, due_ms, f"{fire} version=2").reply.codes == ("ok",)
+    apply(owned, due_ms + 61_000, "set_clock epoch=2")
+    assert len(owned.table("outbox")) == 1
 
 
 def test_ticks_that_a_step_back_would_bring_again_are_kept_for_a_while(owned: Driver) -> None:
