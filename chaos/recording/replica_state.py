@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 
 from chaos.history.events import HOSTILE_TEAM, FinalState
 from chaos.recording.archived import archived_runs, missing_files
@@ -18,7 +18,7 @@ from statemachine.store.job_health import INDEXED_HEALTHS
 JOBS_MAX = 10_000
 RUNS_PER_PAGE = 1000
 
-Answers = dict[str, tuple[Sequence[str], Sequence[str]]]
+Answers = dict[str, tuple[list[str], list[str]]]
 
 
 def final_state(node: str, view: ReadView, job_ids: Iterable[str], folders: Mapping[str, ArchiveFolder]) -> FinalState:
@@ -57,7 +57,7 @@ def _job_answers(view: ReadView) -> Answers:
     for team in (None, *sorted({job.team for job in all_jobs})):
         jobs = [job for job in all_jobs if team in (None, job.team)]
         counts = Counter(healths[job.job_id] for job in jobs)
-        answers[f"counts of {team}"] = str(index.health_counts(team)), str({one: counts[one] for one in HEALTHS})
+        answers[f"counts of {team}"] = [str(index.health_counts(team))], [str({one: counts[one] for one in HEALTHS})]
         for health in INDEXED_HEALTHS:
             found = [job_id for job_id, matches in index.matching(team, healths=[health]) if matches]
             answers[f"{health} jobs of {team}"] = found, [job.job_id for job in jobs if healths[job.job_id] == health]
@@ -71,7 +71,7 @@ def _dead_list_answers(view: ReadView, jobs: Iterable[Job], dead: Iterable[Run])
     """Count each job's listed runs."""
     listed = Counter(run.job_id for run in dead if view.dead_list.is_listed(run))
     return {
-        f"dead runs of {job.job_id}": (str(view.dead_list.count(job.team, job.job_id)), str(listed[job.job_id]))
+        f"dead runs of {job.job_id}": ([str(view.dead_list.count(job.team, job.job_id))], [str(listed[job.job_id])])
         for job in jobs
     }
 
