@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from contextlib import suppress
 from functools import cache
+from pathlib import Path
 
 import pytest
 
@@ -12,6 +13,7 @@ from chaos.checkers.verdict import check_history, find_violations, has_passed
 from chaos.history.events import (
     History,
 )
+from chaos.history.file import read_history, write_history
 from chaos.sim.campaign import Campaign, run_seed
 from node.base.clock import SystemClock
 from statemachine.model.records import FINAL_STATES, RunState
@@ -19,7 +21,8 @@ from tests.support.chaos.mutations import MUTATIONS, Mutation, NothingToMutate, 
 
 PICKS = 3
 """Number of random choices that each mutation is tried with."""
-SEED, STEPS = 12, 8
+SEED, STEPS = 26, 8
+"""A seed whose faults last long enough for a stopped job to be reported."""
 
 
 @pytest.fixture(scope="module")
@@ -74,3 +77,9 @@ def test_simulated_fault_records_its_node_and_duration(recorded: History) -> Non
         if fault.kind == "pause":
             assert fault.until_s == pytest.approx(fault.at_s + float(words[-1].removesuffix("s")))
     assert any(fault.node for fault in recorded.faults)
+
+
+@pytest.mark.slow
+def test_simulated_history_can_be_read_from_its_file(recorded: History, tmp_path: Path) -> None:
+    write_history(tmp_path / "history", recorded)
+    assert [state.runs for state in read_history(tmp_path / "history").states] == [one.runs for one in recorded.states]
