@@ -73,7 +73,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clock on {{ $labels.instance }} is off by {{ $value }} s"
-          description: Horae follows the median of the nodes' clocks. Fix time synchronization on this machine.
+          description: It differs from the median of the nodes' clocks. Fix time synchronization on this machine.
       - alert: HoraeClockJump
         expr: max(abs(horae_clock_jump_seconds{job="horae"})) > 0
         labels: {severity: critical}

@@ -109,8 +109,8 @@ execution_options = combined(
     target_options,
     setting(
         "--callback-url",
-        help="API URL that asynchronous targets use to report results. [default: the member's --public-url, or its "
-        "--advertise-http]",
+        help="API URL that asynchronous targets use to report results. [default: --public-url, or else the advertised "
+        "address of every member]",
     ),
     setting("--slots", type=click.IntRange(1, NODE_SLOTS_MAX), help="Maximum concurrent attempts on this node."),
     setting(
