@@ -30,7 +30,7 @@ class MemberClock:
         self._offset_ms = add_sample(self._samples_ms, member_ms - self._boot_ms())
         ahead_ms = self._clock.wall_ms() - self._boot_ms() - self._offset_ms
         if self._is_trusted and abs(ahead_ms) > TRUSTED_MS:
-            logger.error("this worker's clock is %+.1f s off the cluster's; using that until fixed", ahead_ms / 1000)
+            logger.error("this worker's clock is %+.1f s off the cluster's; using the cluster's", ahead_ms / 1000)
         self._is_trusted = abs(ahead_ms) <= TRUSTED_MS
 
     def wall_ms(self) -> int:

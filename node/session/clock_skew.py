@@ -222,7 +222,7 @@ class ClockSkews:
             logger.warning("clock skew resolved: using this node's own clock again")
         else:
             logger.error(
-                "clock skew detected: this node's clock is %.1f s %s the cluster's time; using that until fixed",
+                "clock skew detected: this node's clock is %.1f s %s the cluster's time; using the cluster's",
                 abs(ahead_ms) / 1000,
                 "ahead of" if ahead_ms > 0 else "behind",
             )

@@ -131,6 +131,8 @@ def _cluster(view: Json) -> str:
     view = {**view, "pause": view["pause"] and describe_pause(view["pause"])}
     if jump := view.pop("clock_jump", None):
         view["clock_jump"] = describe_jump(jump)
+    if installed := view.pop("tzdata_after_restart", None):
+        view["tzdata"] += f" ({installed} after a restart)"
     view["workers"] = describe_workers(view["workers"])
     if view["database"] is not None:
         view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}
