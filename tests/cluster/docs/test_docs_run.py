@@ -13,7 +13,7 @@ from tests.support.cluster.docs_shell import BLOCKS, run
 from tests.support.cluster.sink import Sink
 from tests.support.paths import ROOT
 
-COMMANDS = re.compile(r"^(horae|curl) ", re.MULTILINE)
+COMMANDS = re.compile(r"^ *(horae|curl) ", re.MULTILINE)
 ELSEWHERE = {
     "docs/api.md": "tests/cluster/docs/test_api_docs.py",
     "docs/tutorial.md": "tests/browser/test_tutorial.py",
