@@ -23,6 +23,7 @@ ELSEWHERE = {
     "docs/migrate-from-kubernetes.md": "tests/horae/cli/imports/test_migration_docs.py",
     "docs/migrate-from-crontab.md": "tests/horae/cli/imports/test_migration_docs.py",
     "docs/members.md": "tests/cluster/operations/test_members.py",
+    "docs/clocks.md": "tests/cluster/failures/test_clock_jump.py",
     "docs/managing-jobs.md": "tests/horae/cli/job/",
     "docs/schedules.md": "tests/node/cron/test_docs.py",
     "docs/chaos.md": "tests/chaos/: the commands take minutes",
