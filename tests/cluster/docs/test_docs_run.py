@@ -79,7 +79,7 @@ def script_of(page: str, folder: Path) -> str:
         ("job logs JOB", "job logs talks"),
         ("BACKFILL_ID", "$(horae backfill list report -o yaml | awk '$2 == \"backfill_id:\" {print $3}')"),
         ("nightly-report … ", "nightly-report --schedule @daily --tz UTC --noop "),
-        ("--team billing --prune", "--team billing --prune --yes"),  # Skip the confirmation prompt.
+        ("jobs/ --prune\n", "jobs/ --prune --yes\n"),  # Skip the confirmation prompt.
         ("horae secret set", "printf 'example value' | horae secret set"),
         ("/var/lib/horae", str(folder)),
         ("export HORAE_URL=", "shown_url="),
