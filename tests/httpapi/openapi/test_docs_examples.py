@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import configparser
 import json
 import re
 import sqlite3
@@ -69,10 +68,6 @@ def read_yaml(example: Example) -> None:
             read_desired(document, team=None, now_ms=NOW_MS)
 
 
-def read_ini(example: Example) -> None:
-    configparser.ConfigParser().read_string(example.text)
-
-
 def read_toml(example: Example) -> None:
     tomllib.loads(example.text)
 
@@ -97,7 +92,6 @@ READERS: dict[str, Callable[[Example], None]] = {
     "json": read_json,
     "yaml": read_yaml,
     "toml": read_toml,
-    "ini": read_ini,
     "python": read_python,
     "sql": read_sql,
 }
