@@ -139,6 +139,16 @@ class _Check:
             tick_ms = self._ticks.next(tick_ms)
         return tick_ms
 
+    @cached_property
+    def _settled_until_ms(self) -> int:
+        """The time up to which a tick without a record ran before a step back, and was then pruned or archived."""
+        timekeeping = self._view.timekeeping()
+        until_ms = 0 if timekeeping is None or self._job.created_ms > self._now_ms else timekeeping.repeated_until_ms
+        if until_ms <= self._now_ms:
+            return 0
+        opens_ms = [record.due_ms for record in self._records if self._is_open(record)]
+        return min([until_ms, *(at_ms - 1 for at_ms in (self._stored_ms, *opens_ms) if at_ms is not None)])
+
     def _is_used_up(self) -> bool:
         return self._view.tick_index().is_used_up(self._job)
 
@@ -155,8 +165,9 @@ class _Check:
     def _tick_that_ran(self, after_ms: int) -> int | None:
         """Return the first tick after a time that has not passed yet, if that tick has run."""
         record = next(self._view.tick_index().records_after(self._job.job_id, after_ms), None)
-        if record is None or record.due_ms != self._ticks.next(after_ms):
-            return None
+        tick_ms = self._ticks.next(after_ms)
+        if record is None or record.due_ms != tick_ms:
+            return tick_ms if tick_ms is not None and tick_ms <= self._settled_until_ms else None
         run = record.run
         has_run = run is None or (not is_unused_tick(run) and last_stamp_ms(run) >= record.due_ms)
         return record.due_ms if has_run else None
@@ -179,7 +190,8 @@ class _Check:
         last = self._past[-1] if self._past else None
         if last in settled and (last.run is None or not is_future(last_stamp_ms(last.run), self._now_ms)):
             after_ms = max(after_ms, self._end_ms(last))
-        next_ms = self._first_after(after_ms, settled)
+        ran_until_ms = min([self._settled_until_ms, *(run.due_ms - 1 for run in passed)])
+        next_ms = self._first_after(max(after_ms, ran_until_ms), settled)
         if self._stored_ms is not None and self._stored_ms <= self._until_ms:
             next_ms = self._stored_ms if next_ms is None else min(next_ms, self._stored_ms)
         if self._is_used_up() and all(run.state is RunState.SKIPPED for run in passed):
@@ -229,7 +241,7 @@ class _Check:
         last_ms = 0 if last is None else self._end_ms(last)
         is_replaced = last is not None and last.due_ms < last_ms == stored_ms and not (last.run and last.run.until_ms)
         is_tick = stored_ms is not None and self._ticks.next(stored_ms - 1) == stored_ms and not is_replaced
-        after_ms = max(last_ms, job.ticks_after_ms, min(job.updated_ms, self._until_ms))
+        after_ms = max(last_ms, job.ticks_after_ms, min(job.updated_ms, self._until_ms), self._settled_until_ms)
         if not self._has_every_record(last):
             after_ms = max(after_ms, self._until_ms if stored_ms is None else self._missed_from_ms(stored_ms))
         next_ms = self._first_after(after_ms, self._records)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from statemachine.cluster.pause import limit_skipped_ticks
 from statemachine.cluster.sessions import run_maintenance
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, TIME_MS_MAX
-from statemachine.model.timekeeping import Timekeeping, gaps_before, with_gap
+from statemachine.model.timekeeping import Timekeeping, gaps_before, passed_until_ms, with_gap
 from statemachine.protocol.commands import AcceptClock, PlainReply, SetClock
 from statemachine.protocol.events import ClockSet
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
@@ -41,6 +41,9 @@ def accept_clock(ctx: ApplyContext, _: AcceptClock) -> PlainReply:
 
 def _move(ctx: ApplyContext, timekeeping: Timekeeping, now_ms: int, step_ms: int) -> None:
     from_ms, gaps = ctx.clock_ms or now_ms, gaps_before(timekeeping.gaps, now_ms)
+    if step_ms < 0:
+        until_ms = passed_until_ms(timekeeping.gaps, now_ms, max(now_ms - step_ms, timekeeping.repeated_until_ms))
+        timekeeping = replace(timekeeping, repeated_until_ms=until_ms)
     timekeeping = replace(
         timekeeping, gaps=with_gap(gaps, from_ms, now_ms) if now_ms - from_ms > CLOCK_SKEW_MAX_MS else gaps
     )

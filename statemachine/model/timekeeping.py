@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from statemachine.model.cluster_version import since
-from statemachine.model.limits import CLOCK_GAPS_MAX, TIME_MS_MAX
+from statemachine.model.limits import CLOCK_GAPS_MAX, PRUNE_AFTER_MS, TIME_MS_MAX
 from statemachine.model.records import Record
 
 StepMs = Annotated[int, Meta(ge=-TIME_MS_MAX, le=TIME_MS_MAX)]
@@ -52,6 +52,8 @@ class Timekeeping(Record, frozen=True, kw_only=True):
     jump: ClockJump | None = None
     gaps: Gaps = ()
     """The periods that the clock skipped, in an outage or a step. They do not count towards any age."""
+    repeated_until_ms: int = 0
+    """The end of the period that the cluster passes through for the second time, because of a step back."""
 
 
 def with_gap(gaps: Gaps, from_ms: int, until_ms: int) -> Gaps:
@@ -66,6 +68,12 @@ def with_gap(gaps: Gaps, from_ms: int, until_ms: int) -> Gaps:
 def gaps_before(gaps: Gaps, now_ms: int) -> Gaps:
     """Return the parts of the gaps that are in the past at `now_ms`."""
     return tuple((from_ms, min(until_ms, now_ms)) for from_ms, until_ms in gaps if from_ms < now_ms)
+
+
+def passed_until_ms(gaps: Gaps, from_ms: int, until_ms: int) -> int:
+    """Return how far after `from_ms` the cluster ran before its first long gap, and at most `until_ms`."""
+    skipped = (start_ms for start_ms, end_ms in gaps if end_ms > from_ms and end_ms - start_ms > PRUNE_AFTER_MS)
+    return min(next(skipped, until_ms), until_ms)
 
 
 def age_cutoff_ms(gaps: Gaps, now_ms: int, age_ms: int) -> int:

@@ -137,6 +137,17 @@ def test_ticks_run_once_when_the_wrong_time_comes_for_real(cluster: Cluster) -> 
     assert ticks == Counter(range(early[0] - 6000, early[-1] + 12_001, 2000))
 
 
+def test_pruned_ticks_do_not_run_again_when_clocks_that_were_always_fast_are_corrected(cluster: Cluster) -> None:
+    jobs = [cluster.create(f"j{every}", schedule=f"@every {every}s", keep_runs=1) for every in (4, 30)]
+    cluster.run(158)
+    assert cluster.read(lambda view: view.runs_of_job(jobs[1], limit=200).items[-1].due_ms) > at(30)
+    cluster.set_clocks(-140)
+    created = cluster.create("new", schedule="@every 2s")
+    cluster.run(tick_check.REST_S + 15)
+    assert [cluster.health(job_id) for job_id in (*jobs, created)] == ["late", "late", "healthy"]
+    assert [max(Counter(cluster.ticks(job_id)).values()) for job_id in jobs] == [1, 1]
+
+
 @pytest.mark.parametrize("is_caught_up", [True, False])
 def test_job_whose_coming_ticks_already_ran_is_late_until_it_continues(cluster: Cluster, is_caught_up: bool) -> None:
     # With a long grace period, the ticks run at once and a later one is stored. Catching up is rewound instead.
