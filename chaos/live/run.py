@@ -211,7 +211,7 @@ class LiveRun:
 
     def _job_ids(self) -> set[str]:
         operations = [operation for client in self._clients for operation in client.operations]
-        return {one.subject for one in operations if one.kind == "create" and one.subject}
+        return {one.subject for one in operations if one.kind in ("create", "delete") and one.subject}
 
     async def _stop(self) -> list[FinalState]:
         """Stop all nodes and return the state on their disks."""

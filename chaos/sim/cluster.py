@@ -281,9 +281,9 @@ class SimulatedCluster:
         return [f"{count} internal errors in {component}" for component, count in errors.items()]
 
     def _job_ids(self) -> set[str]:
-        """Return the IDs of all jobs whose creation was acknowledged, including deleted jobs."""
+        """Return the IDs of all jobs that a client created or deleted. A list may reveal an unacknowledged create."""
         operations = (operation for client in self.clients for operation in client.operations)
-        return {operation.subject for operation in operations if operation.kind == "create" and operation.subject}
+        return {one.subject for one in operations if one.kind in ("create", "delete") and one.subject}
 
     def _history(self, healed_s: float) -> History:
         job_ids = self._job_ids()
