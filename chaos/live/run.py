@@ -99,13 +99,15 @@ class LiveRun:
             work = await self._start_hostile_workload(session) if self._plan.hostile else self._start_workload(session)
             observer = Observer(tuple(cluster.nodes), self._sender(session), cluster.now)
             self._health_reports, observing = observer.reports, asyncio.create_task(observer.run())
-            await nemeses.run(cluster.now() + self._plan.duration_s)
-            if cluster.transfers:
-                self._progress(f"{cluster.now():7.1f} s  completed {cluster.transfers} leadership transfers")
-            await self._heal()
-            await self._settle(work)
-            if not observing.cancel():
-                cluster.failed(observing.exception())
+            try:
+                await nemeses.run(cluster.now() + self._plan.duration_s)
+                if cluster.transfers:
+                    self._progress(f"{cluster.now():7.1f} s  completed {cluster.transfers} leadership transfers")
+                await self._heal()
+                await self._settle(work)
+            finally:
+                if not observing.cancel():
+                    cluster.failed(observing.exception())
             states = await self._stop()
         self._progress("replaying and checking")
         history = self._history(nemeses, states)
