@@ -73,7 +73,8 @@ async def test_the_result_and_the_whole_log_survive_a_lost_connection(member: Me
     agent, _ = await member.start_worker()
     member.target.output = (b"0123456789" * size)[:size]
     run = await member.start_run()
-    await anext(await follow(member, run.run_id))
+    await eventually(lambda: member.live.logs.is_live(run.run_id, 1))
+    await anext(member.api.logs.follow(run.run_id, attempt=1))
     member.channels[0].peer.is_muted = True
     member.target.done.set()
     await eventually(lambda: not agent.worker.attempts)
@@ -83,11 +84,6 @@ async def test_the_result_and_the_whole_log_survive_a_lost_connection(member: Me
     assert log.output.startswith(b"0123456789") and log.output.endswith(b"789 end")
     assert log.cut_bytes == max(size + 4 - HEAD_BYTES_MAX - TAIL_BYTES_MAX, 0)
     assert (finished.attempt, len(member.target.assignments), agent.worker.session) == (1, 1, 1)
-
-
-async def follow(member: Member, run_id: str) -> AsyncIterator[object]:
-    await eventually(lambda: any(b"output" in frame for frame in member.channels[0].peer.received))
-    return member.api.logs.follow(run_id, attempt=1)
 
 
 async def test_shutdown_ends_the_session_and_requeues_the_run(member: Member) -> None:

@@ -72,6 +72,7 @@ class LiveNode:
     log: DirectLog
     reader: StateReader
     clock: ShiftedClock
+    logs: RunLogs
 
     @property
     def service(self) -> Scheduler:
@@ -162,7 +163,8 @@ async def open_node(
         raft_addresses={config.node: config.raft},
         tzdata="t",
     )
-    yield LiveNode(node=compose(config, around, identity, version="0"), log=log, reader=reader, clock=clock)
+    node = compose(config, around, identity, version="0")
+    yield LiveNode(node=node, log=log, reader=reader, clock=clock, logs=around.logs)
     for executor in (*executors.values(), sender):
         await executor.close()
     environment.close()
