@@ -33,6 +33,7 @@ from node.session.heartbeats import Heartbeats
 from node.session.quorum_probe import QUORUM_LOST_S
 from raftlog.base.errors import LogError, MembershipChangeRejected
 from raftlog.base.interface import Lane, LogStatus
+from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.model.records import (
     DISCONNECTED,
     Session,
@@ -382,11 +383,16 @@ class Cluster(BaseService):
                 digest_index=checks[node].report.index if node in checks else None,
                 scrubbed_at=rfc3339_or_none(checks[node].report.scrubbed_ms) if node in checks else None,
                 version=session.version,
-                cluster_version_min=session.version_min if session.incarnation else None,
+                cluster_version_min=_version_min(session) if session.incarnation else None,
                 cluster_version_max=session.version_max if session.incarnation else None,
             )
             for node, session in sorted(sessions.items())
         ]
+
+
+def _version_min(session: Session) -> int:
+    """Return the oldest cluster version that a node supports. A founder's session has the first version instead."""
+    return VERSION_MIN if session.version_min == session.version_max == VERSION_MAX else session.version_min
 
 
 def _check_learner(node: str, raft: str, session: Session | None) -> None:
