@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from node.base.clock import SystemClock
+from node.base.tasks import until_next
 from node.session.alarms import alarm_of, record_alarm, unrecorded_alarms
 from raftlog.base.interface import Damage, LogStatus, Role
 from raftlog.ipc.client import LogClient
@@ -135,7 +136,7 @@ async def record_alarms(log: LogClient, reader: StateReader, data_dir: Path) -> 
                 for alarm in alarms:
                     logger.error("corruption alarm: node %s is rebuilding its database: %s", alarm.node, alarm.reason)
                     await record_alarm(log, clock, alarm)
-            await asyncio.sleep(ALARM_CHECK_EVERY_S)
+            await asyncio.sleep(until_next(ALARM_CHECK_EVERY_S))
 
 
 async def _make_room(status: LogStatus, data_dir: Path) -> None:

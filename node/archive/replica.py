@@ -12,6 +12,7 @@ from node.archive.manifest import read_manifest
 from node.archive.store import ArchiveStore, s3_key
 from node.base.clock import Clock
 from node.base.config import ArchiveSettings
+from node.base.tasks import until_next
 from node.interface.cluster import ArchiveStatus
 from node.interface.errors import Unavailable
 from raftlog.base.interface import Log, Role
@@ -54,7 +55,7 @@ class Replica:
         await asyncio.to_thread(self._store.folder.clear_incoming)
         seen, due_s = 0, 0.0
         while True:
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(until_next(POLL_S))
             with self._reader.read_view() as view:
                 sequence = view.history_status().sequence
             if sequence != seen or (sequence and self._clock.monotonic() >= due_s):

@@ -7,6 +7,16 @@ from collections.abc import Coroutine
 from typing import Any, TypeVar
 
 T = TypeVar("T")
+TIMER_ERROR_S = 0.002
+"""How early a timer may fire: the event loop rounds to milliseconds."""
+
+
+def until_next(period_s: float) -> float:
+    """Return the seconds until the event loop's time is next a multiple of `period_s`.
+
+    Loops that poll sleep this long, so that they wake the process together. Waking up costs more than an idle step.
+    """
+    return period_s + TIMER_ERROR_S - (asyncio.get_running_loop().time() + TIMER_ERROR_S) % period_s
 
 
 class Tasks:

@@ -11,6 +11,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
 from node.base.isolation import contain
+from node.base.tasks import until_next
 from node.base.worker_protocol import (
     PROTOCOL_VERSION,
     Channel,
@@ -241,7 +242,7 @@ class Gateway:
         """Check the connections until cancelled."""
         while True:
             self._check()
-            await asyncio.sleep(CHECK_EVERY_S)
+            await asyncio.sleep(until_next(CHECK_EVERY_S))
 
     def _check(self) -> None:
         connections = list(self._connections.values())

@@ -43,7 +43,7 @@ ActionKey = tuple[str, str, int]
 """Identity of a proposal: (action, node, incarnation). At most one proposal per key is in flight."""
 ACTION_RETRY_S = 2.0
 """Time after which an action without a result is proposed again."""
-BALANCE_CHECK_EVERY_S = 2.0
+BALANCE_CHECK_EVERY_S = 10.0
 """Interval for rechecking balanced buckets, in case a move event was lost. Reading all buckets on every step would be
 most of an idle leader's CPU time.
 """

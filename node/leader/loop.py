@@ -9,7 +9,7 @@ from itertools import filterfalse
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.proposals import commit
-from node.base.tasks import Tasks, Wakeup
+from node.base.tasks import Tasks, Wakeup, until_next
 from node.leader.coordinator import Action, Coordinator, LeaderCommand
 from node.leader.repair import Repairer
 from raftlog.base.errors import LogError
@@ -81,7 +81,7 @@ class LeaderLoop:
     async def run(self) -> None:
         while True:
             self.step()
-            await self._wakeup.sleep(self._config.coordinator_every_s)
+            await self._wakeup.sleep(until_next(self._config.coordinator_every_s))
 
     def step(self) -> None:
         status = self._log.status

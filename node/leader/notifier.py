@@ -19,7 +19,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
 from node.base.proposals import commit
-from node.base.tasks import Tasks
+from node.base.tasks import Tasks, until_next
 from node.leader.delivery import Delivery, digest_id, message_id
 from node.leader.digests import DIGEST_MAX, Channel, Pacer, channel_of
 from raftlog.base.errors import LogError
@@ -82,7 +82,7 @@ class Notifier:
         try:
             while True:
                 self.step()
-                await asyncio.sleep(DELIVER_EVERY_S)
+                await asyncio.sleep(until_next(DELIVER_EVERY_S))
         finally:
             self._tasks.cancel()
 

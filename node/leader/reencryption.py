@@ -16,6 +16,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import DecryptionError, SecretCipher
 from node.base.proposals import commit
+from node.base.tasks import until_next
 from node.session.key_check import newer_reports
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Log, Role
@@ -50,7 +51,7 @@ class ReencryptionLoop:
     async def run(self) -> None:
         has_more = False
         while True:
-            await asyncio.sleep(STEP_PAUSE_S if has_more else IDLE_S)
+            await asyncio.sleep(STEP_PAUSE_S if has_more else until_next(IDLE_S))
             has_more = await self.step()
 
     async def step(self) -> bool:

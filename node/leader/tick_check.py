@@ -17,6 +17,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
 from node.base.proposals import commit
+from node.base.tasks import until_next
 from node.base.ulid import encode_ulid
 from node.cron.schedule import RULE_SHIFT_MAX_MS, instant_text
 from node.policy.next_tick import check_next_tick
@@ -193,7 +194,7 @@ class TickCheckLoop:
     async def run(self) -> None:
         while True:
             sleep_s = await self.step()
-            await asyncio.sleep(sleep_s)
+            await asyncio.sleep(until_next(sleep_s) if sleep_s == STEP_EVERY_S else sleep_s)
 
     async def step(self) -> float:
         """Run one step. Return the seconds until the next."""

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from node.base.clock import Clock, rfc3339
 from node.base.config import NodeConfig
 from node.base.proposals import commit
-from node.base.tasks import Wakeup
+from node.base.tasks import Wakeup, until_next
 from node.session.clock_skew import CLOCK_EVERY_MS, NEAR_MS, TRUSTED_MS, ClockSkews
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
@@ -159,7 +159,7 @@ class TimekeeperLoop:
             except LogError as error:
                 logger.warning("failed to advance the cluster clock: %s", error)
             is_waiting = self._timekeeper.is_waiting
-            await self._wakeup.sleep(WAITING_STEP_EVERY_S if is_waiting else STEP_EVERY_S)
+            await self._wakeup.sleep(WAITING_STEP_EVERY_S if is_waiting else until_next(STEP_EVERY_S))
 
     async def _step(self) -> None:
         self.on_clock_set()  # Events are only hints.

@@ -9,7 +9,7 @@ from itertools import chain
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.proposals import commit
-from node.base.tasks import Tasks, Wakeup
+from node.base.tasks import Tasks, Wakeup, until_next
 from node.scheduling.backfill_steps import BackfillSteps
 from node.scheduling.deadline_watch import DeadlineWatch
 from node.scheduling.ticker import BucketsReassigned, FireResult, ReleaseResult, Ticker, TickerEvent, TickerStep
@@ -84,7 +84,7 @@ class TickLoop:
             self._tasks.spawn(self._enforce_deadline(deadline))
         for backfill in backfills:
             self._tasks.spawn(self._step_backfill(backfill))
-        return self._sleep_s(step, IDLE_STEP_EVERY_S if is_idle else self._config.step_every_s)
+        return self._sleep_s(step, until_next(IDLE_STEP_EVERY_S) if is_idle else self._config.step_every_s)
 
     def _is_idle(self, view: ReadView) -> bool:
         until_ms = self._clock.wall_ms() + round(self._config.cluster.look_ahead_max_s * 1000)

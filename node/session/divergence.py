@@ -11,6 +11,7 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 
+from node.base.tasks import until_next
 from statemachine.model.records import ReplicaCheck
 from statemachine.reader import StateReader
 from statemachine.store.errors import CorruptState
@@ -46,7 +47,7 @@ async def watch_replica(reader: StateReader, node: str, members: Callable[[], Co
                     *(peer, check.report.index),
                 )
         logged = mismatches.keys()
-        await asyncio.sleep(CHECK_EVERY_S)
+        await asyncio.sleep(until_next(CHECK_EVERY_S))
 
 
 def check_majority(mismatches: Mapping[str, ReplicaCheck], members: Collection[str]) -> None:

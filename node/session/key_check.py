@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable
 
 from node.base.keyring import KeyStore
+from node.base.tasks import until_next
 from statemachine.model.records import KeyReport
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
@@ -49,7 +50,7 @@ class KeyCheck:
         """Log each new problem once. A replica that is not current may show keys that are long gone."""
         logged = None
         while True:
-            await asyncio.sleep(CHECK_EVERY_S)
+            await asyncio.sleep(until_next(CHECK_EVERY_S))
             if not is_current():
                 continue
             problem = self.outdated() or self._missing()

@@ -123,7 +123,7 @@ def test_buckets_moved_by_another_node_are_rebalanced(cluster: Cluster, notified
     cluster.owners[1] = BucketOwner(node="n1", epoch=2)
     if notified:
         coordinator.buckets_moved()
-    moved_s, move = watch(coordinator, cluster, from_s=STEP_S, until_s=3, renewing=all_nodes)[0]
+    moved_s, move = watch(coordinator, cluster, from_s=STEP_S, until_s=11, renewing=all_nodes)[0]
     assert isinstance(move.command, AssignBuckets)
     assert moved_s == (STEP_S if notified else BALANCE_CHECK_EVERY_S)
 
