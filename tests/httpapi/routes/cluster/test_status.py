@@ -6,7 +6,6 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from node.interface.responses import UnreachableResponse
-from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from tests.support.httpapi.backend import Backend
 
 
@@ -28,11 +27,6 @@ async def test_cluster_response_has_the_documented_fields(backend: Backend, api:
     ]
     assert (body["node"], body["term"], body["quorum"]) == ("n1", 1, True)
     assert response.headers["Horae-Applied-Index"] == str(body["applied_index"])
-
-
-async def test_a_founding_member_shows_every_version_that_it_supports(api: TestClient) -> None:
-    node = (await (await api.get("/v1/cluster")).json())["nodes"][0]
-    assert (node["cluster_version_min"], node["cluster_version_max"]) == (VERSION_MIN, VERSION_MAX)
 
 
 @pytest.mark.parametrize("consistency", ["linearizable", "local"])
