@@ -12,7 +12,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from statemachine.model.limits import LAST_HEARD_MAX_MS, LATER_TICKS_SCAN_MAX, TIME_MS_MAX
-from statemachine.model.records import Job, Run, RunKind, RunState, Session, SkipReason
+from statemachine.model.records import AttemptOutcome, Job, Run, RunKind, RunState, Session, SkipReason
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_outages
@@ -151,7 +151,7 @@ def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
         # A time in the future was recorded before the cluster clock was set back.
         from_ms, to_ms = since_ms if since_ms <= ctx.now_ms else 0, ctx.now_ms if until_ms is None else until_ms
         # An attempt that was due while its node was still alive has probably begun, so it is redelivered.
-        may_have_begun = bool(run.attempts) and ready_ms <= from_ms
+        may_have_begun = ready_ms <= from_ms and any(one.outcome is AttemptOutcome.LOST for one in run.attempts)
         if max(from_ms, ready_ms) + grace_ms < to_ms <= ctx.now_ms and not may_have_begun:
             return True
     return False

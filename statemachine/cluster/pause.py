@@ -46,10 +46,12 @@ def resume_cluster(ctx: ApplyContext, command: ResumeCluster) -> Reply:
     return PlainReply()
 
 
-def limit_skipped_ticks(ctx: ApplyContext, now_ms: int) -> None:
-    """Keep a resume with `skip_missed` from skipping the future, after the cluster's time has stepped back."""
+def rewind_pause(ctx: ApplyContext, now_ms: int) -> None:
+    """Keep a pause, or a resume with `skip_missed`, out of the future after the cluster's time has stepped back."""
     if ctx.scheduling.skip_until_ms > now_ms:
         _put(ctx, replace(ctx.scheduling, skip_until_ms=now_ms))
+    if (pause := ctx.scheduling.pause) is not None and pause.since_ms > now_ms:
+        _put(ctx, replace(ctx.scheduling, pause=replace(pause, since_ms=now_ms)))
 
 
 def pause_restored(transaction: Transaction, tables: Tables, reason: str) -> None:

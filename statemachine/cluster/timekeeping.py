@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.cluster.pause import limit_skipped_ticks
+from statemachine.cluster.pause import rewind_pause
 from statemachine.cluster.sessions import run_maintenance
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, TIME_MS_MAX
 from statemachine.model.timekeeping import Timekeeping, gaps_before, passed_until_ms, with_gap
 from statemachine.protocol.commands import AcceptClock, PlainReply, SetClock
 from statemachine.protocol.events import ClockSet
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
+from statemachine.store.interruptions import cut_interruptions
 
 
 def set_clock(ctx: ApplyContext, command: SetClock) -> PlainReply:
@@ -49,7 +50,8 @@ def _move(ctx: ApplyContext, timekeeping: Timekeeping, now_ms: int, step_ms: int
     )
     if step_ms:
         timekeeping = replace(timekeeping, epoch=timekeeping.epoch + 1, step_ms=step_ms)
-        limit_skipped_ticks(ctx, now_ms)
+        rewind_pause(ctx, now_ms)
+        cut_interruptions(ctx.transaction, ctx.tables, now_ms)
     if timekeeping != ctx.timekeeping:
         ctx.emit(EVERY_NODE, ClockSet(step_ms=step_ms))
     ctx.set_clock(now_ms, timekeeping)

@@ -19,6 +19,7 @@ from statemachine.model.job_spec import Notify
 from statemachine.model.limits import ALERT_CHECKS_MAX, ALERT_RETRY_MS, SETTLE_FACTOR
 from statemachine.model.records import FINAL_STATES, Incident, Job, JobError, JobStats, RollupEntry, RunState
 from statemachine.protocol.codec import decoder_of, encode
+from statemachine.runs.misdated import is_future
 from statemachine.store.apply_context import ApplyContext, read_scheduling
 from statemachine.store.checksums import Transaction
 from statemachine.store.errors import best_effort
@@ -68,7 +69,7 @@ def _check_run(ctx: ApplyContext, run_id: str) -> None:
         return
     if run.state in FINAL_STATES and (run.state is RunState.SKIPPED or (run.finished_ms or 0) <= deadline_ms):
         return
-    stats = read_stats(ctx.transaction, ctx.tables, job.job_id)
+    stats = _read_stats(ctx, job.job_id)
     if ctx.now_ms < _silent_until_ms(notify, stats, "overdue"):
         return
     detail = f"the run was unfinished {notify.overdue_s:g} s after its due time"
@@ -87,7 +88,7 @@ def _check_job(ctx: ApplyContext, job_id: str) -> None:
     notify = None if job is None else ctx.notify_of(job)
     after = _NO_INCIDENT
     if job is not None and notify is not None and follows_health(notify):
-        stats = read_stats(transaction, tables, job_id)
+        stats = _read_stats(ctx, job_id)
         if stats.told_failing:
             after = _check_recovery(ctx, job, notify, stats, before)
         elif live_job is not None:
@@ -216,6 +217,13 @@ def _entry(ctx: ApplyContext, cause: JobError) -> RollupEntry:
         detail=cause.detail,
         attempt=0 if run is None else run.attempt,
     )
+
+
+def _read_stats(ctx: ApplyContext, job_id: str) -> JobStats:
+    """Return the job's statistics, without the times of notifications from before the clock was set back."""
+    stats = read_stats(ctx.transaction, ctx.tables, job_id)
+    told_ms = {event: at_ms for event, at_ms in stats.told_ms.items() if not is_future(at_ms, ctx.now_ms)}
+    return replace(stats, told_ms=told_ms)
 
 
 def _store_stats(ctx: ApplyContext, job: Job, stats: JobStats) -> None:

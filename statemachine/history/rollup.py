@@ -21,6 +21,7 @@ from statemachine.model.job_spec import Notify, NotifyEvent
 from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX, STALL_MIN_MS
 from statemachine.model.records import Attempt, Job, JobError, JobStats, Notification, RollupEntry, Run, RunState
 from statemachine.protocol.codec import encode
+from statemachine.runs.misdated import is_future
 from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.interruptions import read_cluster_pauses
@@ -116,7 +117,7 @@ def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry:
     watched = is_watched(ctx, job)
     for event in list(events_of(notify, stats, entry, ctx.now_ms, wrote_output=wrote_output, is_watched=watched)):
         stats = queue_event(ctx, job, notify, event, stats, entry)
-    if entry.kind == "ended":
+    if entry.kind == "ended" and entry.state is not RunState.SKIPPED:  # A skipped tick may have been re-armed since.
         key = overdue_key(notify, entry.run_id, due_ms_of(entry.run_id))
         if key is not None and entry.at_ms <= U64.unpack_from(key)[0]:
             ctx.transaction.delete(key, db=ctx.tables.alert_timers)
@@ -291,7 +292,8 @@ def _is_expected_loss(ctx: ApplyContext, job: Job, entry: RollupEntry) -> bool:
         return is_backfill_id(entry.run_id)
     due_ms = due_ms_of(entry.run_id)
     pauses = [(item.since_ms, item.until_ms or 0) for item in read_cluster_pauses(ctx.transaction, ctx.tables)]
-    pauses += [(item.since_ms, item.until_ms or 0) for item in job.interruptions if item.kind == "job_paused"]
+    own = (item for item in job.interruptions if item.kind == "job_paused")
+    pauses += [(item.since_ms, item.until_ms or 0) for item in own if not is_future(item.until_ms, ctx.now_ms)]
     if ctx.scheduling.pause is not None:
         pauses.append((ctx.scheduling.pause.since_ms, due_ms))
     # A tick that was due just before the pause may not have started either.

@@ -78,7 +78,7 @@ def lateness_after(late: JobError | None, entry: RollupEntry, *, is_expected: bo
     `is_expected` is true if the loss of this run would not be a fault.
     """
     if late is not None and late.reason not in LOST_TICK_DETAILS:
-        if entry.run_id != late.run_id or entry.kind == "waiting":
+        if entry.run_id != late.run_id or entry.kind in ("waiting", "spent"):
             return late
         late = None
     if entry.kind == "ended" and entry.state is RunState.SUCCEEDED and entry.reason is None:

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Literal
 
+from msgspec.structs import replace
+
 from statemachine.model.limits import (
     INTERRUPTION_REASON_LENGTH_MAX,
     INTERRUPTIONS_KEPT_MAX,
@@ -51,6 +53,16 @@ def note_clock_step(transaction: Transaction, tables: Tables, from_ms: int, to_m
     if to_ms - from_ms >= OUTAGE_MIN_MS:
         outages = (*read_outages(transaction, tables), Interruption(kind="outage", since_ms=from_ms, until_ms=to_ms))
         transaction.put(OUTAGES_KEY, encode(outages[-OUTAGES_KEPT_MAX:]), db=tables.meta)
+
+
+def cut_interruptions(transaction: Transaction, tables: Tables, now_ms: int) -> None:
+    """Remove the parts of the cluster's pauses and outages that a step back of the clock has put in the future."""
+    for key in (INTERRUPTIONS_KEY, OUTAGES_KEY):
+        stored = transaction.read(key, tables.meta, _decode) or ()
+        past = (item for item in stored if item.since_ms < now_ms)
+        kept = tuple(replace(item, until_ms=min(item.until_ms or 0, now_ms)) for item in past)
+        if kept != stored:
+            transaction.put(key, encode(kept), db=tables.meta)
 
 
 def read_outages(transaction: Transaction, tables: Tables) -> tuple[Interruption, ...]:

@@ -200,6 +200,32 @@ def test_attempt_that_a_crash_interrupted_is_redelivered(driver: Driver) -> None
     assert cluster.drain() == [[1]]
 
 
+def test_rerouted_tick_has_not_begun_and_is_missed(driver: Driver) -> None:
+    cluster = Cluster(driver)
+    cluster.wait(1)
+    cluster.open("n3", slots=1)
+    cluster.apply(c.SuspectSession(now_ms=cluster.now_ms, node="n3", incarnation=1, renewal=0))
+    claim, times = cluster.claims.pop(), dict.fromkeys(("now_ms", "started_ms", "finished_ms"), cluster.now_ms)
+    cluster.apply(c.FinishUnsent(run_id=claim.run_id, token=claim.token, outcome=AttemptOutcome.FAILED, **times))
+    cluster.expire("n2")
+    cluster.expire("n3")
+    cluster.wait(10, fires=False)
+    cluster.open("n3")
+    assert cluster.drain() == []
+    assert [attempt.outcome for run in cluster.runs(RunState.SKIPPED) for attempt in run.attempts] == ["unreachable"]
+
+
+def test_undone_clock_step_is_not_an_outage_when_its_time_comes(driver: Driver) -> None:
+    cluster = Cluster(driver)
+    cluster.open(slots=1)
+    cluster.apply(c.SetClock(now_ms=NOW_MS))
+    cluster.apply(c.SetClock(now_ms=NOW_MS + 20 * SECOND, step_ms=20 * SECOND))
+    cluster.apply(c.SetClock(now_ms=NOW_MS, epoch=1, step_ms=-20 * SECOND))
+    cluster.wait(2)
+    cluster.wait(20, fires=False)
+    assert cluster.drain() == [[1], [2]]
+
+
 def test_retries_and_manual_runs_are_not_missed(driver: Driver) -> None:
     cluster = Cluster(driver, max_retries=1)
     cluster.wait(1)

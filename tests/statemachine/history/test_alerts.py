@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from statemachine.dead.causes import dead_run_of
 from statemachine.history import notifications
+from statemachine.model.history_files import DAY_MS
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptOutcome, Notification
 from statemachine.protocol import commands as c
 from statemachine.recovery.quarantine import quarantine_job, unschedule
-from tests.support.statemachine.driver import NOW_MS, Driver, skipped
+from statemachine.store.keys import run_id_of
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, skipped, tick
 from tests.support.statemachine.runs import manual, open_node, set_team
 from tests.support.statemachine.timeline import Timeline
 
@@ -446,3 +450,80 @@ def test_a_due_alert_needs_maintenance_unless_the_cluster_is_paused(line: Timeli
     assert (has_maintenance(9_999), has_maintenance(10_000)) == (False, True)
     line.send(c.PauseCluster)
     assert not has_maintenance(10_000)
+
+
+def test_overdue_covers_a_tick_that_a_resume_has_rearmed(line: Timeline) -> None:
+    due_ms = NOW_MS + 2000
+    line.create(first_due_ms=due_ms, notify=replace(DEFAULT, overdue_s=10))
+    line.driver.apply(fire(tick(due_ms, due_ms + DAY_MS)))
+    line.send(c.PauseJob, job_id="A")
+    line.send(c.Withdraw, run_id=run_id_of("A", due_ms), token=1, reason="paused")
+    assert line.driver.run(run_id_of("A", due_ms)).state == "skipped"
+    line.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=due_ms)
+    line.driver.apply(fire(tick(due_ms, due_ms + DAY_MS, version=3)))  # before the skip is rolled up
+    line.wait(14)
+    assert sent(line) == ["overdue"]
+
+
+def test_a_completion_check_does_not_hide_a_wrong_next_tick(line: Timeline) -> None:
+    line.create(max_retries=0)
+    line.finish(dead := line.tick(), FAILED)
+    succeed(line)
+    line.send(c.Reschedule, items=(c.RescheduleItem(job_id="A", version=1, action="report"),))
+    line.send(c.DismissRun, run=dead_run_of(line.driver.run(dead)), sequence=0)
+    assert line.cause()[:2] == ("late", "wrong_next_tick")
+
+
+@contextmanager
+def a_day_ahead(line: Timeline) -> Iterator[None]:
+    """Step the cluster's time forward, and back again."""
+    line.send(c.SetClock)
+    line.now_ms += DAY_MS
+    line.send(c.SetClock, step_ms=DAY_MS)
+    yield
+    line.now_ms -= DAY_MS
+    line.send(c.SetClock, epoch=1, step_ms=-DAY_MS)
+
+
+def run_by_hand(line: Timeline, nonce: str, outcome: AttemptOutcome = AttemptOutcome.SUCCEEDED) -> None:
+    line.send(c.RunNow, job_id="A", nonce=nonce)
+    line.finish(manual("A", nonce, line.now_ms), outcome)
+    line.wait(2)
+
+
+def test_an_alert_at_a_wrong_time_does_not_silence_or_date_later_ones(line: Timeline) -> None:
+    line.create(first_due_ms=None, max_retries=0, notify=replace(QUICK, on=("unhealthy", "recovered"), silence_s=100))
+    with a_day_ahead(line):
+        run_by_hand(line, "a", FAILED)
+        run_by_hand(line, "b")
+    run_by_hand(line, "c", FAILED)
+    run_by_hand(line, "d")
+    assert sent(line) == ["unhealthy", "recovered"] * 2
+    assert all(item.at_ms <= line.now_ms for item in outbox(line)[2:])
+
+
+@pytest.mark.parametrize("paused", ["job", "cluster"])
+def test_a_resume_at_a_wrong_time_does_not_excuse_later_losses(line: Timeline, paused: str) -> None:
+    line.due_ms += 4000
+    line.create(notify=QUICK, first_due_ms=line.due_ms)
+    if paused == "job":
+        line.send(c.PauseJob, job_id="A")
+    else:
+        line.send(c.PauseCluster)
+    with a_day_ahead(line):
+        if paused == "job":
+            line.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=line.due_ms)
+        else:
+            line.send(c.ResumeCluster)
+    line.tick(runs=(), skips=(skipped(line.due_ms, line.due_ms, 1),), version=3 if paused == "job" else 1)
+    assert [(item.event, item.reason) for item in outbox(line)] == [("unhealthy", "misfire")]
+
+
+def test_a_pause_that_began_at_a_wrong_time_excuses_the_ticks_that_it_missed(line: Timeline) -> None:
+    line.create(notify=QUICK)
+    with a_day_ahead(line):
+        line.send(c.PauseCluster)
+    line.wait(20)
+    line.send(c.ResumeCluster)
+    line.tick(runs=(), skips=(skipped(line.due_ms, line.due_ms, 1),))
+    assert (line.health(), sent(line)) == ("new", [])
