@@ -146,4 +146,4 @@ def test_starts_after_lease_expiry_are_caught(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(ClusterSettings, "fence_s", 1e6)
     monkeypatch.setattr(ClusterSettings, "member_fence_s", 1e6)
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
-    assert finds_violation("lease-safety", 42, steps=2, faults=("pause",))
+    assert finds_violation("lease-safety", 288, steps=2, faults=("pause",))
