@@ -38,6 +38,7 @@ from statemachine.repair.defects import subject_of
 from statemachine.runs.lifecycle import RUN_ID_AT
 
 VERSION_CHECK_EVERY_S = 1.0
+FOLLOWER_EVERY_S = 1.0
 UPGRADE_WAIT_S = 15 * 60
 """Time for which workers of an older release delay a new cluster version. After that, they are disconnected."""
 
@@ -81,7 +82,8 @@ class LeaderLoop:
     async def run(self) -> None:
         while True:
             self.step()
-            await self._wakeup.sleep(until_next(self._config.coordinator_every_s))
+            is_leader = self._log.status.role is Role.LEADER  # An election wakes a follower's loop.
+            await self._wakeup.sleep(until_next(self._config.coordinator_every_s if is_leader else FOLLOWER_EVERY_S))
 
     def step(self) -> None:
         status = self._log.status
