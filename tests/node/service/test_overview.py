@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from datetime import UTC, datetime
+from hashlib import sha256
 from typing import Any
 
 import pytest
@@ -16,6 +17,7 @@ from node.service.search import forecast
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
+from tests.support.statemachine.driver import NOW_MS, put_job, scratch_driver
 
 MINUTE_MS = 60_000
 
@@ -109,14 +111,17 @@ async def test_a_minute_is_counted_even_if_none_of_its_jobs_is_examined(
     assert (found.runs[100], found.runs[700], sum(found.runs), found.jobs_examined) == (3, 7, 10, 1)
 
 
-async def test_a_burst_is_estimated_from_a_part_of_its_rows(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    await make_many(idle, "burst", await daily_in(idle, 100), 200)
-    await make(idle, "after", await daily_in(idle, 101))
-    for name, value in (("SAMPLE_JOBS", 10), ("EXACT_ROWS", 0), ("SAMPLE_BUCKETS", 600)):
-        monkeypatch.setattr(forecast, name, value)
-    found = await forecast_of(idle)
-    assert 140 < found.runs[100] < 260  # Six standard deviations.
-    assert found.runs[101] == 1
+def test_a_burst_is_estimated_from_a_part_of_its_rows(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(forecast, "EXACT_ROWS", 0)
+    monkeypatch.setattr(forecast, "SAMPLE_BUCKETS", 256)
+    burst = [put_job(sha256(b"%d" % number).hexdigest()[:20], first_due_ms=NOW_MS + 1000) for number in range(500)]
+    with scratch_driver() as driver:
+        driver.apply(*burst, put_job("after", first_due_ms=NOW_MS + 2000))
+        with driver.read_view() as view:
+            *sampled, (last, weight) = forecast._due_rows(view, NOW_MS + 2000)
+    assert len(sampled) < 200
+    assert sum(weight for _, weight in sampled) == pytest.approx(500, rel=0.2)
+    assert (last.job_id, weight) == ("after", 1)
 
 
 async def test_an_expensive_forecast_is_reused_for_a_while(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -72,6 +72,8 @@ def test_redrive_does_not_wait_for_a_tick_that_ran_early(owned: Driver) -> None:
     run_at_the_wrong_time(owned, "failed")
     apply(owned, NOW_MS, f"redrive A@{WRONG_MS}")
     assert owned.run(run_id_of("A", WRONG_MS)).release_ms == NOW_MS
+    with owned.read_view() as view:
+        assert view.current_retries_min(run_id_of("A", WRONG_MS)) == 1
 
 
 def test_quarantined_job_is_not_rescheduled(owned: Driver) -> None:
@@ -99,3 +101,26 @@ def test_running_attempt_keeps_its_claim_and_the_length_of_its_timeout(owned: Dr
     outcome = apply(owned, NOW_MS, f"set_clock epoch=1 step_ms={-HOUR_MS}", f"reschedule A keep A@{WRONG_MS}-mx")
     run = owned.run(run_id_of("A", WRONG_MS) + "-mx")
     assert (run.state, run.started_ms, run.end_by_ms, outcome.events) == ("running", NOW_MS, NOW_MS + 600_000, [])
+
+
+def test_job_that_was_deleted_at_a_wrong_time_is_restored_without_a_run_limit(owned: Driver) -> None:
+    due_ms = NOW_MS + 600_000
+    apply(owned, NOW_MS, "set_clock", f"put_job A first_due_ms={due_ms} after_completion=delete")
+    fire = f"fire n1 A@{due_ms}:{due_ms}-{due_ms}*1!misfire>none"
+    apply(owned, WRONG_MS, f"set_clock step_ms={HOUR_MS}", fire, "set_clock epoch=1")
+    assert not owned.table("jobs")
+    apply(owned, NOW_MS, f"set_clock epoch=1 step_ms={-HOUR_MS}", f"reschedule A rewind next_ms={due_ms}")
+    with owned.read_view() as view:
+        assert (view.next_run_ms("A"), view.runs_used(view.job("A"))) == (due_ms, 0)
+
+
+def test_job_is_deleted_although_its_redriven_run_is_archived(owned: Driver) -> None:
+    apply(owned, NOW_MS, "set_clock", f"put_job A first_due_ms={NOW_MS} after_completion=delete max_retries=0")
+    apply(owned, NOW_MS, f"fire n1 A@{NOW_MS}:{NOW_MS}>{NOW_MS + 1000}", f"finish A@{NOW_MS} token=1 outcome=failed")
+    apply(owned, NOW_MS, f"redrive A@{NOW_MS}", f"finish A@{NOW_MS} token=2 outcome=succeeded")
+    apply(owned, NOW_MS + 1000, "set_clock")
+    drop(owned, "runs", run_id_of("A", NOW_MS))  # as the archiver does
+    apply(
+        owned, NOW_MS + 9000, f"fire n1 A@{NOW_MS + 1000}:{NOW_MS + 1000}-{NOW_MS + 1000}*1!misfire>none", "set_clock"
+    )
+    assert not owned.table("jobs")
