@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 TIMER_ERROR_S = 0.002
-"""How early a timer may fire: the event loop rounds to milliseconds."""
+"""The time by which a timer may fire early, because the event loop rounds to milliseconds."""
 
 
 def until_next(period_s: float) -> float:

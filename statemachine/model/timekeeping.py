@@ -35,7 +35,7 @@ class ClockJump(Record, frozen=True, kw_only=True):
     """A jump of most members' wall clocks that the cluster has not followed. Times are cluster time."""
 
     offset_ms: StepMs
-    """How far the wall clocks are ahead of the cluster time. Negative if they are behind."""
+    """The lead of the wall clocks over the cluster time. Negative if they are behind."""
     since_ms: Annotated[int, Meta(ge=0, le=TIME_MS_MAX)]
     accept_ms: Annotated[int, Meta(ge=0, le=TIME_MS_MAX)]
     """The time at which the leader accepts the jump, if it lasts."""
