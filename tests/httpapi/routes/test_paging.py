@@ -63,9 +63,9 @@ async def jobs(backend: Backend) -> Filled:
 
 async def runs(backend: Backend) -> Filled:
     """Give three jobs the same four ticks. The first three runs of each finish, and the last stays queued."""
-    fields: Json = {"max_retries": 0, "labels": {"env": "prod"}}
-    job_ids = [await backend.create_job(name=name, team="red", **fields) for name in "ab"]
-    job_ids.append(await backend.create_job(team="blue", max_retries=0))
+    fields: Json = {"max_retries": 0, "misfire_grace_s": 3600}  # Archiving skips ahead, which looks like an outage.
+    job_ids = [await backend.create_job(name=name, team="red", labels={"env": "prod"}, **fields) for name in "ab"]
+    job_ids.append(await backend.create_job(team="blue", **fields))
     finished = []
     for details in (("HTTP 503", None, "exit code 1"), ("HTTP 503", "HTTP 404", None), ("HTTP 500", None, "HTTP 404")):
         for job_id, detail in zip(job_ids, details, strict=True):
