@@ -1,4 +1,4 @@
-"""Which sessions accept heartbeats, and when a renewal has work to do."""
+"""The queries that decide whether a renewal is a heartbeat or a log entry."""
 
 from __future__ import annotations
 
