@@ -22,6 +22,7 @@ SMALL_LOG = {"log_keep_bytes": 256 * 1024, "snapshot_chunk_bytes": 4 * 1024}
 COMMAND_BYTES = 100
 COMMANDS = 20_000
 """About a megabyte of state, which is hundreds of chunks."""
+FILL_PART = 2_000
 WRITERS = 20
 COMMIT_MS_MAX = 1_000.0
 """The p99 commit latency allowed on a busy machine. On an idle one it is about 100 ms."""
@@ -60,9 +61,10 @@ class Load:
 
 
 async def fill(client: LogClient) -> None:
-    await asyncio.gather(
-        *(client.propose((b"%d " % number).ljust(COMMAND_BYTES), timeout_s=60) for number in range(COMMANDS))
-    )
+    """Propose the commands in parts. All at once can block this event loop until the leader takes it for hung."""
+    for first in range(0, COMMANDS, FILL_PART):
+        commands = ((b"%d " % number).ljust(COMMAND_BYTES) for number in range(first, first + FILL_PART))
+        await asyncio.gather(*(client.propose(command, timeout_s=60) for command in commands))
 
 
 async def left_behind(cluster: LogCluster) -> tuple[str, str]:
