@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Protocol, runtime_checkable
@@ -148,18 +148,11 @@ class PreparingExecutor(Executor, Protocol):
         """Return a value for `Assignment.prepared`, about the size of the inputs. Does no I/O and never raises."""
         ...
 
+    def warm_up(self, team: str, prepared: Sequence[object]) -> None:
+        """Get ready for attempts of `team` that start in about two seconds. Never blocks or raises.
 
-@runtime_checkable
-class DirectExecutor(PreparingExecutor, Protocol):
-    """An executor that can run some prepared attempts without a task, which costs as much as a short call itself."""
-
-    def start(
-        self, assignment: Assignment, output: OutputSink, team: str, on_done: Callable[[Outcome | None], None]
-    ) -> asyncio.Future[None] | None:
-        """Start an attempt, or return None if it needs `run`. The caller limits the number of concurrent attempts.
-
-        Cancelling the future kills the attempt. Its first callback passes the outcome to `on_done`, or None if the
-        attempt was killed.
+        `prepared` has the results of `prepare` for the first of them, in start order, and for no more attempts than the
+        team can run at once. Some of the attempts may never start.
         """
         ...
 

@@ -7,7 +7,7 @@ with a new attempt number. The response body is streamed to the run log.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from typing import Any
@@ -18,8 +18,8 @@ from executor.base.text import one_line
 from executor.http.auth.aws import AwsIdentities
 from executor.http.auth.credential import Credential
 from executor.http.auth.oauth2 import TokenCache
-from executor.http.client import HttpClient, Pool
-from executor.http.connection import ConnectFailed, Connection, Response
+from executor.http.client import HttpClient
+from executor.http.connection import ConnectFailed, Response
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRejected, redirected
@@ -27,11 +27,7 @@ from executor.http.request import ACCEPTED, HttpCall, PreparedCall, build_call, 
 from executor.http.resolver import Resolver
 
 CONNECTIONS_MAX = 512
-"""Concurrent HTTP attempts per node, below the usual limit of 1,024 file descriptors. Time spent waiting for a
-connection slot does not count towards an attempt's timeout.
-"""
-TIMER_AFTER_S = 0.1
-"""Longest time that a directly started attempt runs before it gets its own timer. Most never need one."""
+"""Default limit on concurrent attempts, below the usual limit of 1,024 file descriptors."""
 
 
 class HttpExecutor:
@@ -43,15 +39,13 @@ class HttpExecutor:
         resolver: Resolver | None = None,
         rules: EgressRules | None = None,
         aws_identity_teams: Collection[str] = (),
+        connections_max: int = CONNECTIONS_MAX,
     ) -> None:
         self._rules = rules or EgressRules()
-        self._client = HttpClient(self._rules, resolver, CONNECTIONS_MAX)
+        self._client = HttpClient(self._rules, resolver, connections_max)
         self._tokens = TokenCache(self._client)
         self._aws = AwsIdentities(aws_identity_teams)
-        self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
-        self._untimed: dict[_Attempt, None] = {}
-        self._timers: dict[_Attempt, asyncio.TimerHandle] = {}
-        self._is_timing_scheduled = False
+        self._slots = asyncio.Semaphore(connections_max)
 
     def prepare(self, target: Mapping[str, Any], args: bytes) -> PreparedCall | None:
         if _needs_credential(target):
@@ -60,6 +54,9 @@ class HttpExecutor:
             return build_call(target, args).prepare()
         except (ValueError, KeyError):
             return None
+
+    def warm_up(self, team: str, prepared: Sequence[object]) -> None:
+        """Do nothing: connections are opened on demand."""
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         try:
@@ -94,60 +91,6 @@ class HttpExecutor:
             return await self._tokens.token(target["oauth2"], call)
         return await self._aws.signer(target["aws"])
 
-    def start(
-        self, assignment: Assignment, output: OutputSink, team: str, on_done: Callable[[Outcome | None], None]
-    ) -> asyncio.Future[None] | None:
-        """Start an attempt that needs only one request on a pooled connection (see `DirectExecutor`)."""
-        prepared, client = assignment.prepared, self._client
-        if not isinstance(prepared, PreparedCall) or prepared.follow_redirects:
-            return None
-        if assignment.is_last_attempt or assignment.timeout_s < TIMER_AFTER_S:
-            return None
-        pool = team, prepared.endpoint
-        request = prepared.encode(assignment, assignment.started_ms / 1000, keep_alive=True)
-        if (connection := client.take_idle(pool)) is None:
-            return None
-        attempt = _Attempt(assignment, output, client.loop)
-        done = attempt.future = client.send_on(connection, request, attempt.response)
-        done.add_done_callback(partial(self._on_response, attempt, pool, connection, on_done))
-        self._untimed[attempt] = None
-        if not self._is_timing_scheduled:
-            self._is_timing_scheduled = True
-            client.loop.call_later(TIMER_AFTER_S, self._start_timeouts)
-        return done
-
-    def _start_timeouts(self) -> None:
-        now_s, self._is_timing_scheduled = self._client.loop.time(), False
-        for attempt in self._untimed:
-            self._timers[attempt] = self._start_timeout(attempt.deadline_s - now_s, attempt.expire)
-        self._untimed.clear()
-
-    def _on_response(
-        self,
-        attempt: _Attempt,
-        pool: Pool,
-        connection: Connection,
-        on_done: Callable[[Outcome | None], None],
-        done: asyncio.Future[None],
-    ) -> None:
-        if attempt in self._untimed:
-            del self._untimed[attempt]
-        else:
-            self._timers.pop(attempt).cancel()
-        if done.cancelled():
-            self._client.discard(pool, connection, None)
-            on_done(attempt.timed_out() if attempt.is_expired else None)
-            return
-        try:
-            done.result()
-            outcome = attempt.completed()
-        except Exception as error:
-            self._client.discard(pool, connection, error)
-            outcome = attempt.interrupted(error)
-        else:
-            self._client.release(pool, connection)
-        on_done(outcome)
-
     def _start_timeout(self, timeout_s: float, expire: Callable[[], None]) -> asyncio.TimerHandle:
         """Start an attempt's timer. `asyncio.timeout` would cost a tenth of a short attempt."""
         return self._client.loop.call_later(timeout_s, expire)
@@ -169,7 +112,7 @@ class _Attempt:
         self._prepared = prepared if isinstance(prepared, PreparedCall) else self.full_call().prepare()
         self._started_s = loop.time()
         self.future: asyncio.Future[Any] | None = None
-        """The task or response future that is cancelled when the attempt times out."""
+        """The task that is cancelled when the attempt times out."""
         self.is_expired = False
         self._redirects = 0
         self._status: int | None = None
@@ -202,10 +145,6 @@ class _Attempt:
         unix_s = assignment.started_ms / 1000 + client.loop.time() - self._started_s
         request = prepared.encode(assignment, unix_s, keep_alive=reuse)
         return client.send(prepared.endpoint, request, self.response, reuse=reuse)
-
-    @property
-    def deadline_s(self) -> float:
-        return self._started_s + self._assignment.timeout_s
 
     def expire(self) -> None:
         self.is_expired = self.future is not None and self.future.cancel()

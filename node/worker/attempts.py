@@ -1,6 +1,6 @@
 """Run the attempts of due claims on this node and report their outcomes.
 
-An attempt gets a slot, or waits in the backlog. It also gets a task, unless its executor can start it directly.
+An attempt gets a slot and a task, or waits in the backlog.
 
 An attempt that this node kills is lost, and its run is redelivered. An attempt stopped on request is reported as
 cancelled. An attempt that finished is always reported under its own fencing token,
@@ -25,7 +25,6 @@ from msgspec.structs import replace
 
 from executor.base.interface import (
     Assignment,
-    DirectExecutor,
     DurableExecutor,
     Executor,
     Outcome,
@@ -127,7 +126,6 @@ class Attempts:
             kind: executor for kind, executor in executors.items() if isinstance(executor, DurableExecutor)
         }
         self._remote = {kind: executor for kind, executor in executors.items() if isinstance(executor, RemoteExecutor)}
-        self._direct = {kind: executor for kind, executor in executors.items() if isinstance(executor, DirectExecutor)}
         self._sink = sink
         self._logs = logs
         self._may_start = may_start
@@ -348,12 +346,6 @@ class Attempts:
             log.open()
         span = self._start_span(attempt, started_ms)
         assignment = attempt.assignment(started_ms, None if span is None else span.traceparent)
-        if denial is None and assignment.prepared is not None and attempt.kind in self._direct:
-            on_done = partial(self._guarded, self._on_done, attempt)
-            call = self._direct[attempt.kind].start(assignment, log, attempt.team, on_done)
-            if call is not None:
-                self._add_running(Running(attempt, call, started_ms, log, span))
-                return
         self._follow(attempt, self._outcome(attempt, denial, assignment, log), log, started_ms, span)
 
     def _denial(self, attempt: ClaimedAttempt) -> str | None:

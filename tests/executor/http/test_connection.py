@@ -147,10 +147,11 @@ async def test_an_idle_connection_is_dropped_if_the_server_sends_or_closes(
         assert await run(http, assignment(url, method="GET")) == SUCCEEDED
 
 
-@pytest.mark.parametrize("limit", ["executor.http.client.KEEPALIVE_S", "executor.http.executor.CONNECTIONS_MAX"])
+@pytest.mark.parametrize("limit", ["time", "number"])
 async def test_idle_connections_are_limited_in_time_and_number(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
-    monkeypatch.setattr(limit, 0.01 if "KEEPALIVE" in limit else 1)
-    http, is_closed = HttpExecutor(), asyncio.Event()
+    if limit == "time":
+        monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 0.01)
+    http, is_closed = HttpExecutor(connections_max=1 if limit == "number" else 8), asyncio.Event()
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(OK)

@@ -8,7 +8,6 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-import executor.http.executor
 from executor.base.interface import Outcome, OutcomeKind
 from executor.base.pacing import CURRENT_TEAM
 from executor.http.executor import HttpExecutor
@@ -96,11 +95,8 @@ async def test_slow_body_times_out_and_keeps_partial_output(http: HttpExecutor, 
     assert output.data == b"half"
 
 
-async def test_waiting_for_a_slot_does_not_count_towards_the_timeout(
-    monkeypatch: pytest.MonkeyPatch, timeouts: HttpTimeouts
-) -> None:
-    monkeypatch.setattr(executor.http.executor, "CONNECTIONS_MAX", 1)
-    http = HttpExecutor()
+async def test_waiting_for_a_slot_does_not_count_towards_the_timeout(timeouts: HttpTimeouts) -> None:
+    http = HttpExecutor(connections_max=1)
 
     async def handler(request: web.Request) -> web.StreamResponse:
         if request.path == "/stuck":

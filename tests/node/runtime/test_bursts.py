@@ -53,6 +53,7 @@ def cluster(
 
     monkeypatch.setattr(Target, "run", succeed)
     monkeypatch.setattr(Target, "prepare", prepare, raising=False)
+    monkeypatch.setattr(Target, "warm_up", lambda *_: None, raising=False)
     monkeypatch.setattr(worker, "BURST_CLAIMS_MIN", 2)
     monkeypatch.setitem(REGISTRY, "http", REGISTRY["http"]._replace(slots_max=1))
     with closing(MemoryCluster(tmp_path)) as started:
