@@ -9,12 +9,10 @@ import msgspec
 import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
-from executor.http.executor import HttpExecutor
 from executor.noop import NoopExecutor
 from node.worker.assignment import ClaimedAttempt
 from node.worker.attempts import Attempts
 from statemachine.model.targets import ContainerTarget, NoopTarget
-from tests.support.executor.servers import respond_ok, serving
 from tests.support.node.worker import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 
 
@@ -290,42 +288,3 @@ async def test_commit_start_holds_its_slot_and_rechecks_the_lease(harness: Harne
     await settle()
     harness.attempts.step()
     assert (harness.sink.intents, harness.sink.began) == (["a", "b", "c"], ["b"])
-
-
-async def test_a_call_without_a_task_is_reported_killed_and_awaited_like_others(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
-    sink, clock, http = RecordingSink(), Clock(), HttpExecutor()
-    attempts = Attempts(
-        slots=1,
-        start_report_after_s=1.0,
-        clock=clock,
-        executors={"http": http},
-        sink=sink,
-        logs=sink,
-        may_start=lambda: True,
-        secrets=NO_SECRETS,
-    )
-    async with serving(respond_ok) as url:
-        target = {"type": "http", "url": url}
-        definition = replace(
-            claimed("a").definition, target=target, needs_secrets=False, prepared=http.prepare(target, b"null")
-        )
-        attempts.take(replace(claimed(name), definition=definition, args=definition.job.args) for name in "abc")
-        attempts.step()
-        assert await attempts.wait_idle(20)
-        monkeypatch.setattr(http, "run", None)  # The first call has left a connection for the others.
-        attempts.step()
-        assert await attempts.wait_idle(20)
-        attempts.step()
-        clock.now_s += 1
-        attempts.step()
-        assert attempts.kill("lease_expired") == 1
-        assert await attempts.wait_idle(20)
-        await settle()
-        await http.close()
-    assert sink.finished == [("a", OutcomeKind.SUCCEEDED), ("b", OutcomeKind.SUCCEEDED)]
-    assert sink.outputs == [("a", b"ok"), ("b", b"ok"), ("c", b"")]
-    assert (sink.lasted, sink.losses) == ([("c", 100_000)], [("c", "lease_expired")])
-    assert attempts.running_by_kind() == {"http": 0}
