@@ -145,14 +145,18 @@ class PreparingExecutor(Executor, Protocol):
     """An executor that can do part of its work once per job, before the job is due."""
 
     def prepare(self, target: Mapping[str, Any], args: bytes) -> object:
-        """Return a value for `Assignment.prepared`, about the size of the inputs. Does no I/O and never raises."""
+        """Return a value for `Assignment.prepared`, about the size of the inputs. Does no I/O and never raises.
+
+        `target` has its secrets filled in, so the value must not show them in its repr.
+        """
         ...
 
-    def warm_up(self, team: str, prepared: Sequence[object]) -> None:
-        """Get ready for attempts of `team` that start in about two seconds. Never blocks or raises.
+    def warm_up(self, team: str, prepared: Sequence[object], in_s: float) -> None:
+        """Get ready for attempts of `team` that start in `in_s` seconds. Never blocks or raises.
 
         `prepared` has the results of `prepare` for the first of them, in start order, and for no more attempts than the
-        team can run at once. Some of the attempts may never start.
+        team can run at once. Some of the attempts may never start. The call is repeated with the whole list if further
+        attempts join them.
         """
         ...
 

@@ -9,14 +9,15 @@ from __future__ import annotations
 import base64
 import html
 import json
-from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from io import BytesIO
 from itertools import chain, groupby, islice, zip_longest
 from os.path import commonprefix
-from typing import AnyStr
+from typing import AnyStr, ClassVar
 from urllib.parse import quote
+from weakref import WeakValueDictionary
 
 from yarl import URL
 
@@ -40,9 +41,75 @@ UNPACED_VALUES_MAX, UNPACED_CHARS_MAX = 4, 1024
 """Up to this many secrets, of this total length, are cheap enough to mask without waiting for the CPU budget."""
 
 
+class SecretValue:
+    """A secret value and its encodings. They are computed once, and shared for as long as anything refers to them."""
+
+    _known: ClassVar[WeakValueDictionary[str, SecretValue]] = WeakValueDictionary()
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+    @classmethod
+    def of(cls, text: str) -> SecretValue:
+        return cls._known.get(text) or cls._known.setdefault(text, cls(text))
+
+    @cached_property
+    def encodings(self) -> list[str]:
+        return list(_encodings(self.text)) if len(self.text) >= CHARS_MIN else []
+
+    @cached_property
+    def patterns(self) -> set[tuple[bytes, bytes]]:
+        return _patterns(self.encodings)
+
+
+class Masks:
+    """The texts to mask for some secret values. They are computed on first use, and shared like a `SecretValue`."""
+
+    _known: ClassVar[WeakValueDictionary[tuple[str, ...], Masks]] = WeakValueDictionary()
+
+    def __init__(self, values: tuple[str, ...]) -> None:
+        self.values = values
+        self.is_expensive = not _are_cheap(values)
+        self._secrets = [SecretValue.of(value) for value in values]
+
+    @classmethod
+    def of(cls, values: Iterable[str]) -> Masks:
+        key = tuple(values)
+        return cls._known.get(key) or cls._known.setdefault(key, cls(key))
+
+    def texts(self) -> list[str]:
+        """Return the secret values, followed by their encodings (such as base64), all of which must be masked."""
+        encoded = zip_longest(*(secret.encodings for secret in self._secrets), fillvalue="")
+        return [form for form in dict.fromkeys(chain(*encoded, self._lines())) if len(form) >= CHARS_MIN]
+
+    def _lines(self) -> Iterator[str]:
+        lines = (line.strip() for value in self.values for line in value.split("\n", LINES_MAX))
+        return islice((line for line in lines if len(line) >= PART_CHARS), LINES_MAX)
+
+    @cached_property
+    def patterns(self) -> list[tuple[bytes, bytes]]:
+        """Each of `texts` as bytes, with its first ANCHOR_BYTES, in sorted order."""
+        return sorted(
+            set[tuple[bytes, bytes]]().union(*(one.patterns for one in self._secrets), _patterns(self._lines()))
+        )
+
+    @cached_property
+    def anchors(self) -> list[bytes]:
+        return [anchor for _, anchor in self.patterns]
+
+    @cached_property
+    def first_bytes(self) -> frozenset[int]:
+        return frozenset(anchor[0] for anchor in self.anchors)
+
+
+def _patterns(texts: Iterable[str]) -> set[tuple[bytes, bytes]]:
+    forms = (text.encode() for text in texts if len(text) >= CHARS_MIN)
+    return {(form, form[:ANCHOR_BYTES]) for form in forms}
+
+
 def masked(text: str, values: Sequence[str]) -> str:
     """Mask the secret `values` in a one-line error, and fragments of them, since the error may be truncated."""
-    forms = _forms(values)
+    forms = Masks.of(values).texts()
     searched = "\0".join(forms)[:PART_SEARCH_CHARS]
     spans = [
         (at, at + PART_CHARS) for at in range(len(text) - PART_CHARS + 1) if text[at : at + PART_CHARS] in searched
@@ -79,10 +146,11 @@ def _are_cheap(values: Sequence[str]) -> bool:
 class MaskedOutput:
     """An OutputSink that masks secret values, even those split across writes. Call `close` after the last write."""
 
-    def __init__(self, output: OutputSink | BytesIO, values: Sequence[str]) -> None:
+    def __init__(self, output: OutputSink | BytesIO, values: Sequence[str] | Masks) -> None:
         self._output = output
-        self.values = values
-        self.is_expensive: bool = not _are_cheap(values) or (isinstance(output, MaskedOutput) and output.is_expensive)
+        self._masks = values if isinstance(values, Masks) else Masks.of(values)
+        self.values = self._masks.values
+        self.is_expensive: bool = self._masks.is_expensive or (isinstance(output, MaskedOutput) and output.is_expensive)
         self._held = b""
         """Output that is not written yet, because it may be the start of a secret."""
         self._held_masked = 0
@@ -91,17 +159,18 @@ class MaskedOutput:
         """Bytes matched so far, for each encoding of a secret that may continue in the next write."""
         self._ends_with_mask = False
 
-    @cached_property
-    def _forms(self) -> list[bytes]:
-        return sorted(form.encode() for form in _forms(self.values))
-
     def write(self, data: bytes) -> None:
         if not data:
             return
         text = self._held + data
+        until = self._undecided_from(text)
+        if until == len(data) == len(text) and not self._matching and not self._has_anchor(text):
+            self._ends_with_mask = False
+            self._output.write(data)
+            return
         matching, self._matching = self._matching, {}
         spans = [(0, self._follow(text, len(self._held), form, matched)) for form, matched in matching.items()]
-        self._emit(text, spans, self._undecided_from(text))
+        self._emit(text, spans, until)
 
     def skip(self, size: int) -> None:
         self.close()
@@ -114,15 +183,19 @@ class MaskedOutput:
             self._emit(self._held, [(0, len(self._held))] if len(self._held) >= PART_CHARS else [], len(self._held))
 
     def _undecided_from(self, text: bytes) -> int:
+        patterns, first_bytes = self._masks.patterns, self._masks.first_bytes
         for start in range(max(len(text) - ANCHOR_BYTES + 1, 0), len(text)):
-            place = bisect_right(self._forms, text[start:])
-            if place < len(self._forms) and self._forms[place].startswith(text[start:]):
-                return start
+            if text[start] in first_bytes:
+                place = bisect_left(patterns, (text[start:] + b"\0",))  # the first one that is greater
+                if place < len(patterns) and patterns[place][0].startswith(text[start:]):
+                    return start
         return len(text)
 
+    def _has_anchor(self, text: bytes) -> bool:
+        return len(text) >= CHARS_MIN and max(map(text.find, self._masks.anchors), default=-1) >= 0
+
     def _matches(self, text: bytes, before: int) -> Iterator[tuple[int, int]]:
-        for form in self._forms:
-            anchor = form[:ANCHOR_BYTES]
+        for form, anchor in self._masks.patterns:
             start = text.find(anchor)
             while 0 <= start < before:
                 end = self._follow(text, start, form, 0)
@@ -155,14 +228,6 @@ class MaskedOutput:
 
 def _prefix_length(first: AnyStr, second: AnyStr) -> int:
     return len(commonprefix([first, second]))  # noqa: RUF071  (not paths)
-
-
-def _forms(values: Sequence[str]) -> list[str]:
-    """Return the secret values, followed by their encodings (such as base64), all of which must be masked."""
-    encoded = zip_longest(*(_encodings(value) for value in values if len(value) >= CHARS_MIN), fillvalue="")
-    lines = (line.strip() for value in values for line in value.split("\n", LINES_MAX))
-    long_lines = islice((line for line in lines if len(line) >= PART_CHARS), LINES_MAX)
-    return [form for form in dict.fromkeys(chain(*encoded, long_lines)) if len(form) >= CHARS_MIN]
 
 
 def _encodings(value: str) -> Iterator[str]:

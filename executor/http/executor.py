@@ -55,7 +55,7 @@ class HttpExecutor:
         except (ValueError, KeyError):
             return None
 
-    def warm_up(self, team: str, prepared: Sequence[object]) -> None:
+    def warm_up(self, team: str, prepared: Sequence[object], in_s: float) -> None:
         """Do nothing: connections are opened on demand."""
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:

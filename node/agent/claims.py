@@ -4,19 +4,37 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from typing import Generic, TypeVar
 
+from executor.base.masking import SecretValue
 from node.base.worker_protocol import Assigned, Update
 from node.worker.assignment import with_other_members
-from node.worker.target_secrets import ResolvedTarget, SecretMissing, resolve_target
+from node.worker.target_secrets import SecretMissing
 from statemachine.model.cluster_version import VERSION_FIRST
 from statemachine.model.records import Backfill, ClusterPause, Job, Run, Scheduling, Session, Team
 
 _RUNNING, _PAUSED = Scheduling(), Scheduling(pause=ClusterPause(since_ms=0))
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class _Shared(Generic[K, V]):
+    """Values that are kept only while a claim refers to them. The latest claim has the current value."""
+
+    def __init__(self) -> None:
+        self._entries: dict[K, tuple[V, int]] = {}
+
+    def get(self, key: K) -> V | None:
+        return entry[0] if (entry := self._entries.get(key)) else None
+
+    def count(self, key: K, value: V, change: int) -> None:
+        known, claims = self._entries.pop(key, (value, 0))
+        if claims + change:
+            self._entries[key] = value if change > 0 else known, claims + change
 
 
 class Claims:
-    """The claims of one worker. Implements WorkerSource, WorkerView, SecretResolver and Callbacks."""
+    """The claims of one worker. Implements WorkerSource, WorkerView, SecretSource and Callbacks."""
 
     def __init__(self) -> None:
         self._api_url, self._is_shared_url = "", False
@@ -31,9 +49,9 @@ class Claims:
         self._by_job: dict[str, dict[str, Assigned]] = {}
         """Claims by job ID and run ID, the most recently received last."""
         self._unconfirmed: set[str] = set()
-        self._teams: dict[str, Team] = {}
-        self._backfills: dict[str, Backfill] = {}
-        self._secrets: dict[tuple[str, str], str | SecretMissing] = {}
+        self._teams: _Shared[str, Team] = _Shared()
+        self._backfills: _Shared[str, Backfill] = _Shared()
+        self._secrets: _Shared[tuple[str, str], SecretValue | SecretMissing] = _Shared()
 
     def on_connected(self, api_url: str, *, is_shared: bool = False) -> None:
         """Expect all claims again. Those that do not arrive have ended."""
@@ -53,31 +71,28 @@ class Claims:
             self._unconfirmed = set()
         for run_id in (*removed, *assigned):
             self._remove(run_id)
-        if removed and (self._secrets or self._backfills or not self._claims):
-            self._teams, self._backfills, self._secrets = {}, {}, {}  # Keep no secret longer than its claims.
-            for claim in self._claims.values():
-                self._share(claim)
         for run_id, claim in assigned.items():
             self._claims[run_id] = self._by_job.setdefault(claim.job.job_id, {})[run_id] = claim
-            self._share(claim)
+            self._share(claim, 1)
         return removed
 
     def _remove(self, run_id: str) -> None:
         if (claim := self._claims.pop(run_id, None)) is not None:
+            self._share(claim, -1)
             del self._by_job[claim.job.job_id][run_id]
             if not self._by_job[claim.job.job_id]:
                 del self._by_job[claim.job.job_id]
 
-    def _share(self, claim: Assigned) -> None:
-        """Record what the claim has in common with others. The latest claim has the current values."""
+    def _share(self, claim: Assigned, change: int) -> None:
+        """Add (+1) or remove (-1) what the claim has in common with others."""
         team = claim.job.team
-        self._teams[team] = Team(team=team, weight=claim.weight)
+        self._teams.count(team, Team(team=team, weight=claim.weight), change)
         if claim.backfill is not None:
-            self._backfills[claim.backfill.backfill_id] = claim.backfill
+            self._backfills.count(claim.backfill.backfill_id, claim.backfill, change)
         for name, value in claim.secrets.items():
-            self._secrets[team, name] = value
+            self._secrets.count((team, name), SecretValue.of(value), change)
         for name, error in claim.secret_errors.items():
-            self._secrets[team, name] = SecretMissing(error)
+            self._secrets.count((team, name), SecretMissing(error), change)
 
     def _latest(self, job_id: str, version: int | None) -> Assigned | None:
         claims = reversed(self._by_job.get(job_id, {}).values())
@@ -148,11 +163,8 @@ class Claims:
         claim = self._claims.get(run_id)
         return claim.completion_token if claim is not None and claim.run.token == fence_token else None
 
-    def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
-        def value_of(name: str) -> str:
-            value = self._secrets.get((team, name), SecretMissing(f"this worker has not received the secret {name}"))
-            if isinstance(value, SecretMissing):
-                raise SecretMissing(str(value))
-            return value
-
-        return resolve_target(target, value_of)
+    def secret_value(self, team: str, name: str) -> SecretValue:
+        value = self._secrets.get((team, name)) or SecretMissing(f"this worker has not received the secret {name}")
+        if isinstance(value, SecretMissing):
+            raise SecretMissing(str(value))
+        return value

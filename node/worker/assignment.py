@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any, Protocol
 
 import msgspec
 
 from executor.base.interface import Assignment, Executor, PreparingExecutor, Remote
-from executor.base.secret_refs import needs_expansion
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.config import NodeConfig
 from node.cron.schedule import InvalidSchedule, compile_schedule
 from node.policy.plans import spec_of
+from node.worker.target_secrets import ResolvedTarget, SecretMissing, StepSecrets
 from node.worker.timers import ClaimKey
 from node.worker.view import WorkerView
 from statemachine.model.job_spec import has_concurrency_limit
@@ -26,14 +27,20 @@ from statemachine.store.keys import parse_run_id, run_id_of
 
 TIMEOUT_S_MIN = 0.001
 """Timeout of an attempt whose run deadline has already passed."""
-DEFINITIONS_KEPT_MAX = 50_000
-DEFINITION_BYTES_MAX = 48 * 1024 * 1024
-"""Size of all cached definitions: the encoded job, counted twice if the executor has prepared it."""
-PREBUILT_BYTES_MAX = DEFINITION_BYTES_MAX // DEFINITIONS_KEPT_MAX
-"""Size of a definition up to which attempts are built ahead of time. They keep it in memory even if it is evicted."""
+DEFINITION_BYTES_MAX = 128 * 1024 * 1024
+"""Memory of the cached definitions: about 45,000 plain callbacks."""
+DEFINITION_OVERHEAD_BYTES = 2_400
+"""Memory of the Python objects of a definition and an attempt, without their texts."""
+SECRET_OVERHEAD_BYTES = 400
+DEFINITION_KEPT_MS = 90_000
+"""Time for which an unused definition, and so its secrets, stays in memory. Enough for a job that runs every minute."""
+EXPIRED_MAX = 4_096
+"""Definitions that are dropped at once: about 10 ms of work."""
+
+_pack = msgspec.msgpack.encode
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(kw_only=True, slots=True)
 class Definition:
     """One version of a job, with its target converted to builtin types."""
 
@@ -41,9 +48,14 @@ class Definition:
     target: Mapping[str, Any] = field(repr=False)
     needs_secrets: bool = True
     """False if the target is known to have no secret references."""
-    prepared: object = None
-    """The executor's work for the job's own args (`PreparingExecutor`). Never contains a team's secret."""
+    resolved: ResolvedTarget | None = None
+    """The target with the secrets as they were when it was read. Check that they are current before using it."""
+    prepared: object = field(default=None, repr=False)
+    """The executor's work for the job's own args and for `resolved`, if any (`PreparingExecutor`)."""
     size_bytes: int = 0
+    """Estimated memory."""
+    used_ms: int = 0
+    """The release time of its latest claim."""
 
     @property
     def kind(self) -> str:
@@ -159,43 +171,26 @@ class AttemptBuilder:
     """Builder of attempts from claims. Caches job definitions and evicts the least recently used first."""
 
     def __init__(
-        self, callbacks: Callbacks, *, executors: Mapping[str, Executor] | None = None, drift_fraction: float = 0.0
+        self,
+        callbacks: Callbacks,
+        secrets: StepSecrets,
+        *,
+        executors: Mapping[str, Executor] | None = None,
+        drift_fraction: float = 0.0,
     ) -> None:
         self._preparing = {kind: one for kind, one in (executors or {}).items() if isinstance(one, PreparingExecutor)}
         self._drift_fraction = drift_fraction
         self._callbacks = callbacks
+        self._secrets = secrets
         self._definitions: OrderedDict[tuple[str, int], Definition] = OrderedDict()
         self._cached_bytes = 0
-        self._prebuilt: dict[str, ClaimedAttempt] = {}
-        self._sample_token: str | None = None
-
-    def prefetch(self, view: WorkerView, claim: RunClaimed) -> None:
-        """Do the work of `build` ahead of time. A claim and its job version never change, so this decides nothing."""
-        attempt = self.build(view, claim)
-        if attempt is None or attempt.args is not attempt.definition.job.args:
-            return
-        if attempt.definition.size_bytes <= PREBUILT_BYTES_MAX and len(self._prebuilt) < DEFINITIONS_KEPT_MAX:
-            self._prebuilt[claim.run_id] = attempt
-
-    def check_signing_key(self) -> None:
-        """Drop the prefetched attempts if the key of their completion tokens has been replaced."""
-        sample = self._callbacks.completion_token("", 0)
-        if sample != self._sample_token:
-            self._sample_token = sample
-            self._prebuilt.clear()
-
-    def keep_prefetched(self, is_held: Callable[[ClaimKey], bool]) -> None:
-        """Drop the prefetched attempts whose claims have ended without starting."""
-        self._prebuilt = {run_id: attempt for run_id, attempt in self._prebuilt.items() if is_held(attempt.key)}
 
     def build(self, view: WorkerView, claim: RunClaimed) -> ClaimedAttempt | None:
         """Return the attempt for a claim, or None if its job version is no longer stored."""
-        attempt = self._prebuilt.pop(claim.run_id, None)
-        if attempt is not None and attempt.claim is claim:
-            return attempt
         definition = self._definition(view, claim.job_id, claim.job_version)
         if definition is None:
             return None
+        definition.used_ms = claim.release_ms
         if definition.job.target.survives_restart and not claim.commit_start:  # The run's target type has changed.
             claim = msgspec.structs.replace(claim, commit_start=True)
         args = _args_override(view, claim) or definition.job.args
@@ -218,23 +213,44 @@ class AttemptBuilder:
         """Return a completion token for HTTP targets, the only type that can complete asynchronously."""
         return self._callbacks.completion_token(claim.run_id, claim.token) if definition.kind == "http" else None
 
+    def expire(self, now_ms: int) -> None:
+        """Drop some of the definitions that have not been used for DEFINITION_KEPT_MS."""
+        for key, definition in list(islice(self._definitions.items(), EXPIRED_MAX)):
+            if definition.used_ms <= now_ms - DEFINITION_KEPT_MS:
+                self._cached_bytes -= self._definitions.pop(key).size_bytes
+
     def _definition(self, view: WorkerView, job_id: str, version: int) -> Definition | None:
         cached = self._definitions.get((job_id, version))
-        if cached is not None:
+        if cached is not None and self._is_current(cached):
             self._definitions.move_to_end((job_id, version))
             return cached
-        job = view.job_version(job_id, version)
+        job = view.job_version(job_id, version) if cached is None else cached.job
         if job is None:
             return None
-        target = msgspec.to_builtins(job.target)
-        needs_secrets, executor = needs_expansion(target), self._preparing.get(target["type"])
-        prepared = None if needs_secrets or executor is None else executor.prepare(target, job.args)
-        size = len(encode(job)) * (1 if prepared is None else 2)
-        definition = Definition(job=job, target=target, needs_secrets=needs_secrets, prepared=prepared, size_bytes=size)
-        self._definitions[job_id, version] = definition
-        self._cached_bytes += size
-        while len(self._definitions) > DEFINITIONS_KEPT_MAX or self._cached_bytes > DEFINITION_BYTES_MAX:
+        definition = self._definitions[job_id, version] = self._define(job)
+        self._cached_bytes += definition.size_bytes - (0 if cached is None else cached.size_bytes)
+        while self._cached_bytes > DEFINITION_BYTES_MAX:
             self._cached_bytes -= self._definitions.popitem(last=False)[1].size_bytes
+        return definition
+
+    def _is_current(self, definition: Definition) -> bool:
+        if definition.resolved is None:
+            return not definition.needs_secrets
+        return self._secrets.is_current(definition.job.team, definition.resolved)
+
+    def _define(self, job: Job) -> Definition:
+        target = msgspec.to_builtins(job.target)
+        size_bytes = DEFINITION_OVERHEAD_BYTES + 2 * len(encode(job))
+        definition = Definition(job=job, target=target, needs_secrets=b"${" in _pack(target), size_bytes=size_bytes)
+        if definition.needs_secrets:
+            try:
+                definition.resolved = self._secrets.resolve(job.team, target)
+            except (SecretMissing, ValueError):  # The attempt reports it, unless it is corrected by then.
+                return definition
+            target = definition.resolved.target
+            definition.size_bytes += 3 * len(_pack(target)) + SECRET_OVERHEAD_BYTES * len(definition.resolved.names)
+        if (executor := self._preparing.get(definition.kind)) is not None:
+            definition.prepared = executor.prepare(target, job.args)
         return definition
 
 

@@ -33,6 +33,7 @@ from executor.base.interface import (
     Remote,
     RemoteExecutor,
 )
+from executor.base.masking import MaskedOutput
 from executor.base.pacing import CURRENT_TEAM
 from executor.registry import describe_missing
 from node.base.clock import Clock
@@ -41,7 +42,7 @@ from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog, Slots
 from node.worker.buffered_log import AttemptLogs, BufferedLog
 from node.worker.outcomes import INTERNAL_ERROR
-from node.worker.target_secrets import SecretMissing, SecretResolver
+from node.worker.target_secrets import SecretMissing, SecretSource, StepSecrets
 from node.worker.timers import ClaimKey
 from statemachine.access.grants import GrantKey, grant_key
 from statemachine.model.limits import LOSSES_MAX
@@ -55,6 +56,13 @@ if TYPE_CHECKING:
 ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
 """Runs that have lost this many attempts run one at a time on a node. If one of them is crashing its nodes, only that
 run then reaches LOSSES_MAX and becomes dead.
+"""
+STARTS_PER_STEP_MAX = 256
+"""Starts after which the event loop gets a turn, so that more slots do not make it block for longer."""
+CROWD_MIN = 256
+CROWD_REPORT_DELAY_S = 4.0
+"""Further delay of start reports while more than CROWD_MIN attempts have not sent theirs. In a burst, most calls that
+exceed `start_report_after_s` only wait for a connection or the CPU, and thousands of reports would delay them further.
 """
 
 
@@ -113,11 +121,11 @@ class Attempts:
         sink: AttemptSink,
         logs: AttemptLogs,
         may_start: Callable[[], bool],
-        secrets: SecretResolver,
+        secrets: SecretSource,
         missing_grant: Callable[[Job], str | None] = lambda job: None,
         tracer: AttemptTracer | None = None,
     ) -> None:
-        self._slots = Slots(slots, kind_slots or {})
+        self.slots = Slots(slots, kind_slots or {})
         self._start_report_after_s = start_report_after_s
         self._clock = clock
         self._executors = executors
@@ -130,16 +138,16 @@ class Attempts:
         self._logs = logs
         self._may_start = may_start
         self._tracer = tracer
-        self._secrets = secrets
+        self.secrets = StepSecrets(secrets)
         self._missing_grant = missing_grant
         self._denials: dict[GrantKey, str | None] = {}
         """Results of `missing_grant` by team, target type and namespace, during one step."""
-        self._backlog = Backlog(self._slots)
+        self._backlog = Backlog(self.slots)
         self._running: dict[ClaimKey, Running] = {}
         self._pending: dict[ClaimKey, ClaimedAttempt] = {}
         self._granted: deque[ClaimKey] = deque()
         self._isolated: ClaimKey | None = None
-        self._awaiting_isolation = Backlog(self._slots)
+        self._awaiting_isolation = Backlog(self.slots)
         self._stopping: set[ClaimKey] = set()
         self._killed: dict[ClaimKey, AbandonCause] = {}
         self._unreported: OrderedDict[ClaimKey, float] = OrderedDict()
@@ -165,7 +173,7 @@ class Attempts:
         return self._backlog.teams_with(count)
 
     def running_by_kind(self) -> dict[str, int]:
-        return dict.fromkeys(self._executors, 0) | self._slots.used_by_kind
+        return dict.fromkeys(self._executors, 0) | self.slots.used_by_kind
 
     def take(self, attempts: Iterable[ClaimedAttempt]) -> None:
         """Queue attempts that are due."""
@@ -191,18 +199,22 @@ class Attempts:
             self._note_deadline(attempt)
         return late
 
-    def step(self) -> None:
-        """Start as many attempts as the slots and the lease allow, and report the starts of long-running ones."""
+    def step(self) -> bool:
+        """Start the attempts that the slots and the lease allow, and report the starts of long-running ones.
+
+        Return True if another step could start more.
+        """
         self._denials.clear()
+        self.secrets.clear()
         self._start_granted()
         if not self._is_isolating() and (suspect := self._awaiting_isolation.pop()) is not None:
             self._backlog.push(suspect)
-        while self._backlog and self._may_start():
-            attempt = self._backlog.pop()
-            if attempt is None:
-                break
+        left = STARTS_PER_STEP_MAX
+        while left and self._backlog and self._may_start() and (attempt := self._backlog.pop()) is not None:
             self._admit(attempt)
+            left -= 1
         self._report_starts()
+        return not left
 
     def _admit(self, attempt: ClaimedAttempt) -> None:
         if attempt.claim.losses >= ISOLATE_AFTER_LOSSES:
@@ -215,7 +227,7 @@ class Attempts:
                 handle = self._remote[attempt.kind].new_handle(attempt.definition.target, attempt.definition.job.name)
                 attempt.remote = Remote(handle=handle)
             self._pending[attempt.key] = attempt
-            self._slots.count(attempt, 1)
+            self.slots.count(attempt, 1)
             self._sink.commit_start(attempt)
         else:
             self._guarded(self._start, attempt)
@@ -231,7 +243,7 @@ class Attempts:
         """Remove a pending attempt and free its slot. Return None if it was already removed."""
         attempt = self._pending.pop(key, None)
         if attempt is not None:
-            self._slots.count(attempt, -1)
+            self.slots.count(attempt, -1)
         return attempt
 
     def _start_granted(self) -> None:
@@ -242,7 +254,9 @@ class Attempts:
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""
-        return next(iter(self._unreported.values()), None)
+        if not self._unreported:
+            return None
+        return next(iter(self._unreported.values())) + (len(self._unreported) > CROWD_MIN) * CROWD_REPORT_DELAY_S
 
     def remove_waiting(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the matching attempts that have not started."""
@@ -373,7 +387,7 @@ class Attempts:
     def _add_running(self, running: Running) -> None:
         key = running.attempt.key
         self._running[key] = running
-        self._slots.count(running.attempt, 1)
+        self.slots.count(running.attempt, 1)
         self._unreported[key] = self._clock.monotonic() + self._start_report_after_s
 
     def _start_span(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan | None:
@@ -391,7 +405,7 @@ class Attempts:
         """Free an attempt's slot. Also return whether it was stopped, and why it was killed."""
         key = attempt.key
         running, was_stopped = self._running.pop(key), key in self._stopping
-        self._slots.count(attempt, -1)
+        self.slots.count(attempt, -1)
         self._unreported.pop(key, None)
         self._stopping.discard(key)
         return running, was_stopped, self._killed.pop(key, None)
@@ -437,16 +451,22 @@ class Attempts:
         return await self._executors[attempt.kind].run(assignment, output)
 
     async def _run_with_secrets(self, attempt: ClaimedAttempt, assignment: Assignment, output: OutputSink) -> Outcome:
-        try:
-            resolved = self._secrets.resolve(attempt.team, attempt.definition.target)
-        except (SecretMissing, ValueError) as error:
-            return Outcome.failure(str(error))
-        executor, assignment = self._executors[attempt.kind], replace(assignment, target=resolved.target)
-        if self.is_durable(attempt):  # It masks its own output, because the secrets may change before an attach.
+        executor, resolved, prepared = self._executors[attempt.kind], attempt.definition.resolved, assignment.prepared
+        if resolved is None or not self.secrets.is_current(attempt.team, resolved):
+            try:
+                resolved, prepared = self.secrets.resolve(attempt.team, attempt.definition.target), None
+            except (SecretMissing, ValueError) as error:
+                return Outcome.failure(str(error))
+        assignment = replace(assignment, target=resolved.target, prepared=prepared)
+        if attempt.kind in self._durable:  # It masks its own output, because the secrets may change before an attach.
             outcome = await executor.run(replace(assignment, secret_values=resolved.values), output)
-            return await resolved.mask_outcome(outcome)
-        with resolved.masking(output) as sink:
-            return await resolved.mask_outcome(await executor.run(assignment, sink))
+        else:
+            masked = MaskedOutput(output, resolved.masks)
+            try:
+                outcome = await executor.run(assignment, masked)
+            finally:
+                masked.close()
+        return outcome if outcome.detail is None else await resolved.mask_outcome(outcome)
 
     def _report_starts(self) -> None:
         now_s = self._clock.monotonic()

@@ -12,8 +12,8 @@ from itertools import count
 
 from executor.registry import REGISTRY
 from node.worker.assignment import ClaimedAttempt
-from node.worker.start_queue import Rank, StartQueue, rank_of
-from statemachine.model.fair_share import admits
+from node.worker.timers import Rank, StartQueue, rank_of
+from statemachine.model.fair_share import admits, headroom
 
 
 class Slots:
@@ -43,6 +43,11 @@ class Slots:
                 held[key] = count
             else:
                 del held[key]
+
+    def team_max(self, kind: str) -> int:
+        """Return the slots that one team can occupy with this kind."""
+        limit = min(self._limits.get(kind, self._total), self._total)
+        return limit - headroom(limit)
 
     def has_free(self, kind: str) -> bool:
         """Return whether a slot for this kind is free, reserved or not."""

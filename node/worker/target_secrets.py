@@ -1,18 +1,20 @@
 """Resolve secret references in targets and notification receivers, using the secrets of the job's team.
 
-Secrets are decrypted on the executing node when the attempt starts. A local read is sufficient, because a claim is
-applied after every write that was acknowledged before it.
+Secrets are decrypted on the executing node, and read again when the attempt starts. A local read is sufficient, because
+a claim is applied after every write that was acknowledged before it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Protocol
+from weakref import WeakValueDictionary
 
-from executor.base.interface import Outcome, OutputSink
-from executor.base.masking import MaskedOutput, masked_paced
+from executor.base.interface import Outcome
+from executor.base.masking import Masks, SecretValue, masked_paced
 from executor.base.secret_refs import expand, needs_expansion
 from node.base.encryption import DecryptionError, MissingKey, SecretCipher
 from statemachine.model.records import Secret
@@ -29,7 +31,13 @@ class ResolvedTarget:
     """A target with its secret references resolved, and the values to mask in its output."""
 
     target: Mapping[str, Any] = field(repr=False)
-    values: tuple[str, ...] = field(default=(), repr=False)
+    names: tuple[str, ...] = ()
+    masks: Masks
+    """Its `values` are those of the secrets in `names`."""
+
+    @property
+    def values(self) -> tuple[str, ...]:
+        return self.masks.values
 
     async def mask_outcome(self, outcome: Outcome) -> Outcome:
         """Return the outcome with secret values masked in its detail."""
@@ -37,36 +45,62 @@ class ResolvedTarget:
             return outcome
         return replace(outcome, detail=await self.mask(outcome.detail))
 
-    @contextmanager
-    def masking(self, output: OutputSink) -> Iterator[OutputSink]:
-        """Yield a sink that masks the values before they reach `output`."""
-        if not self.values:
-            yield output
-            return
-        with closing(MaskedOutput(output, self.values)) as sink:
-            yield sink
-
     async def mask(self, text: str) -> str:
         """Return `text` with secret values masked."""
         return await masked_paced(text, self.values)
 
 
-class SecretResolver(Protocol):
-    def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
-        """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
+class SecretSource(Protocol):
+    def secret_value(self, team: str, name: str) -> SecretValue:
+        """Return the current value of a team's secret. Raises SecretMissing."""
         ...
 
 
-def resolve_target(target: Mapping[str, Any], value_of: Callable[[str], str]) -> ResolvedTarget:
+def resolve_target(target: Mapping[str, Any], value_of: Callable[[str], SecretValue]) -> ResolvedTarget:
     """Substitute secrets into a target. Raises what `value_of` raises, or ValueError if the result is invalid."""
-    values: dict[str, str] = {}
+    values: dict[str, SecretValue] = {}
 
     def cached(name: str) -> str:
         if name not in values:
             values[name] = value_of(name)
-        return values[name]
+        return values[name].text
 
-    return ResolvedTarget(target=expand(target, cached), values=tuple(values.values()))
+    expanded = expand(target, cached)
+    return ResolvedTarget(target=expanded, names=tuple(values), masks=Masks.of(one.text for one in values.values()))
+
+
+class StepSecrets:
+    """Resolver that reads each secret once between two calls of `clear`, which is once for many attempts."""
+
+    def __init__(self, source: SecretSource) -> None:
+        self._source = source
+        self._values: dict[tuple[str, str], SecretValue] = {}
+        self._texts: dict[tuple[str, tuple[str, ...]], tuple[str, ...]] = {}
+
+    def clear(self) -> None:
+        self._values.clear()
+        self._texts.clear()
+
+    def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
+        """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
+        return resolve_target(target, partial(self._value, team))
+
+    def is_current(self, team: str, resolved: ResolvedTarget) -> bool:
+        """Return whether `resolve` would give the same result again."""
+        texts = self._texts.get((team, resolved.names))
+        if texts is None:
+            try:
+                texts = self._texts[team, resolved.names] = tuple(
+                    self._value(team, name).text for name in resolved.names
+                )
+            except SecretMissing:
+                return False
+        return texts == resolved.masks.values
+
+    def _value(self, team: str, name: str) -> SecretValue:
+        if (team, name) not in self._values:
+            self._values[team, name] = self._source.secret_value(team, name)
+        return self._values[team, name]
 
 
 class TargetSecrets:
@@ -75,11 +109,17 @@ class TargetSecrets:
     def __init__(self, reader: StateReader, cipher: SecretCipher) -> None:
         self._reader = reader
         self._cipher = cipher
+        self._decrypted: WeakValueDictionary[Secret, SecretValue] = WeakValueDictionary()
+        """The values that are still in use."""
+
+    def secret_value(self, team: str, name: str) -> SecretValue:
+        with self._reader.read_view() as view:
+            return self._decrypt(view.secret(team, name), team, name)
 
     def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
         """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
         if not needs_expansion(target):
-            return ResolvedTarget(target=target)
+            return ResolvedTarget(target=target, masks=Masks.of(()))
         with self._reader.read_view() as view:
             return resolve_target(target, lambda name: self._decrypt(view.secret(team, name), team, name))
 
@@ -90,7 +130,7 @@ class TargetSecrets:
 
         def value_of(name: str) -> str:
             try:
-                values[name] = self._decrypt(view.secret(team, name), team, name)
+                values[name] = self._decrypt(view.secret(team, name), team, name).text
             except SecretMissing as error:
                 errors[name] = str(error)
             return values.get(name, "")
@@ -104,11 +144,13 @@ class TargetSecrets:
         with self._reader.read_view() as view:
             return tuple(self.referenced(view, team, target)[0].values())
 
-    def _decrypt(self, secret: Secret | None, team: str, name: str) -> str:
+    def _decrypt(self, secret: Secret | None, team: str, name: str) -> SecretValue:
         if secret is None:
             raise SecretMissing(f"team {team} has no secret {name}; run `horae secret set {name} --team {team}`")
+        if (known := self._decrypted.get(secret)) is not None:
+            return known
         try:
-            return self._cipher.decrypt(secret)
+            return self._decrypted.setdefault(secret, SecretValue.of(self._cipher.decrypt(secret)))
         except DecryptionError:
             raise SecretMissing(f"secret {name} of team {team} is corrupt; run `horae secret set` again") from None
         except MissingKey:

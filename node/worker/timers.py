@@ -10,18 +10,20 @@ finished claim is remembered until a read no longer shows it. Otherwise it would
 from __future__ import annotations
 
 import heapq
-from collections import OrderedDict
-from collections.abc import Callable, Sequence, Set
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator, Sequence, Set
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from node.worker.start_queue import Rank, StartQueue, rank_of
 from statemachine.protocol.events import RunClaimed
 
 DUE_MAX = 512
 """Claims returned per step, so that results are reported while the rest of a burst starts."""
+
+T = TypeVar("T")
+Rank = tuple[int, int, int, bool]
 
 
 class ClaimKey(NamedTuple):
@@ -95,8 +97,7 @@ class Reconciled:
 TimerEvent = Claimed | Finished | Superseded | Stopped | SessionLost | ShuttingDown | Paused | Reconciled
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Due:
+class Due(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a step: claims to start, in order, and unstarted claims to withdraw.
 
     `superseded` and `stopped` claims will not run. `returned` claims are requeued because of a shutdown or a pause.
@@ -108,6 +109,52 @@ class Due:
     returned: Sequence[RunClaimed] = ()
     adopted: Sequence[RunClaimed] = ()
     """Claims that an earlier session has started. They must not start again."""
+
+
+def rank_of(claim: RunClaimed, arrived_due: bool) -> Rank:
+    """Return a claim's place in the order of starts: by priority, release time and tick.
+
+    Among equals, a claim that was due when it arrived goes first, because further runs wait for its session slot.
+    """
+    return -claim.priority, claim.release_ms, claim.due_ms, not arrived_due
+
+
+class StartQueue(Generic[T]):
+    """Items in order of rank, and of arrival within a rank. A heap would compare all the equal ranks of a burst."""
+
+    __slots__ = ("_groups", "_heap", "size")
+
+    def __init__(self) -> None:
+        self._groups: dict[Rank, deque[T]] = {}
+        self._heap: list[tuple[Rank, deque[T]]] = []
+        self.size = 0
+
+    def __iter__(self) -> Iterator[tuple[Rank, T]]:
+        """Yield all items in order."""
+        return ((rank, item) for rank, group in sorted(self._heap) for item in group)
+
+    def push(self, rank: Rank, item: T) -> None:
+        group = self._groups.get(rank)
+        if group is None:
+            group = self._groups[rank] = deque()
+            heapq.heappush(self._heap, (rank, group))
+        group.append(item)
+        self.size += 1
+
+    @property
+    def first_rank(self) -> Rank:
+        return self._heap[0][0]
+
+    def first(self) -> T:
+        return self._heap[0][1][0]
+
+    def pop(self) -> T:
+        rank, group = self._heap[0]
+        if len(group) == 1:
+            heapq.heappop(self._heap)
+            del self._groups[rank]
+        self.size -= 1
+        return group.popleft()
 
 
 class _Held(msgspec.Struct, gc=False):
@@ -157,6 +204,15 @@ class ReleaseTimers:
             return self._due_ms
         return self._release_times[0] if self._release_times else None
 
+    def count(self, release_ms: int, team: str) -> int:
+        """Count a team's claims for a future release time, including those that were dropped."""
+        queue = self._future.get(release_ms, {}).get(team)
+        return 0 if queue is None else queue.size
+
+    def upcoming(self, release_ms: int, team: str) -> Iterator[RunClaimed]:
+        """Yield a team's claims for a future release time, in start order."""
+        return (held.claim for _, held in self._future.get(release_ms, {}).get(team, ()) if not held.started)
+
     def teams_due(self, count: int) -> set[str]:
         """Return the teams with at least `count` due claims that `step` has not returned yet."""
         return {team for team, queue in self._due.items() if queue.size >= count}
@@ -166,16 +222,18 @@ class ReleaseTimers:
         self._now_ms = now_ms
         versions: dict[str, int] = {}
         stopped: list[RunClaimed] = []
+        is_paused = False
         for event in events:
             if isinstance(event, Superseded):
                 versions[event.job_id] = max(versions.get(event.job_id, 0), event.version)
             elif isinstance(event, Stopped):
                 stopped += self._withhold_one(event.key)
+            elif isinstance(event, Paused):
+                is_paused = True
             else:
                 self._handle(event)
         superseded = self._withhold(lambda claim: claim.job_version < versions.get(claim.job_id, 0)) if versions else ()
-        returns_all = self._shutting_down or Paused() in events
-        returned = self._withhold(lambda claim: True) if returns_all else ()
+        returned = self._withhold(lambda claim: True) if self._shutting_down or is_paused else ()
         start, adopted, self._adopted = self._pop_due(now_ms), tuple(self._adopted), []
         return Due(start=start, superseded=superseded, stopped=stopped, returned=returned, adopted=adopted)
 

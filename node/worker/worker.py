@@ -7,9 +7,7 @@ without running them.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
@@ -33,14 +31,15 @@ from node.session.lease import (
 )
 from node.session.lease_client import BaseSessionClient
 from node.telemetry.metrics import AttemptMetrics
-from node.worker.assignment import DEFINITIONS_KEPT_MAX, AttemptBuilder, Callbacks, ClaimedAttempt
+from node.worker.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
 from node.worker.attempts import Attempts
 from node.worker.buffered_log import AttemptLogs, BufferedLog
 from node.worker.leases import AttemptLeases
 from node.worker.outcomes import Success, internal_error_report, report_of
+from node.worker.prefetch import Prefetcher
 from node.worker.reconciliation import Reconciliation
 from node.worker.reporter import BURST_HOLD_S, Report, Reporter
-from node.worker.target_secrets import SecretResolver
+from node.worker.target_secrets import SecretSource
 from node.worker.timers import (
     Claimed,
     ClaimKey,
@@ -80,8 +79,6 @@ SIGKILL_WAIT_S = 3.0
 """Time allowed at shutdown for commands and containers to exit after SIGKILL."""
 FLUSH_REPORTS_S = 1.0
 """Time for which pending reports delay a new session. Longer than the reporter's retry interval."""
-PREFETCH_SLICE_MAX = 128
-"""Claims whose jobs are prefetched per step: a few milliseconds of work."""
 BURST_CLAIMS_MIN = 256
 """A team with this many due claims that have not started is in a burst, and its routine results are held back."""
 PROMPT_MS = 250
@@ -105,7 +102,7 @@ class Worker:
         random: Callable[[], float],
         metrics: AttemptMetrics,
         session_client: BaseSessionClient,
-        secrets: SecretResolver,
+        secrets: SecretSource,
         callbacks: Callbacks,
         tracer: AttemptTracer | None = None,
     ) -> None:
@@ -118,8 +115,6 @@ class Worker:
         self._keeper = SessionKeeper(config.cluster, is_member=bool(config.raft))
         self._timers = ReleaseTimers()
         self._callbacks = callbacks
-        self._builder = AttemptBuilder(callbacks, executors=executors, drift_fraction=config.cluster.drift_fraction)
-        self._to_prefetch: deque[RunClaimed] = deque()
         self._in_burst: set[str] = set()
         self._on_held_response = self._on_response
         """Bound once, so that held results add no objects for the garbage collector to traverse."""
@@ -137,6 +132,17 @@ class Worker:
             secrets=secrets,
             missing_grant=self._missing_grant,
             tracer=tracer,
+        )
+        self._builder = AttemptBuilder(
+            callbacks, self.attempts.secrets, executors=executors, drift_fraction=config.cluster.drift_fraction
+        )
+        self._prefetcher = Prefetcher(
+            self._builder,
+            callbacks=callbacks,
+            timers=self._timers,
+            slots=self.attempts.slots,
+            executors=executors,
+            claims_max=config.ahead,
         )
         self._session_events: list[SessionEvent] = []
         self._timer_events: list[TimerEvent] = []
@@ -160,7 +166,8 @@ class Worker:
 
     def on_claimed(self, index: int, claims: Sequence[RunClaimed]) -> None:
         self._timer_events.extend(Claimed(index=index, claim=claim) for claim in claims)
-        self._to_prefetch.extend(claims[: DEFINITIONS_KEPT_MAX - len(self._to_prefetch)])
+        now_ms = self._clock.wall_ms()
+        self._prefetcher.waiting.extend(claim for claim in claims if claim.release_ms > now_ms)
         self._wakeup.wake()
 
     def on_superseded(self, job_id: str, version: int) -> None:
@@ -212,7 +219,8 @@ class Worker:
     def _on_reconciled(self, event: Reconciled) -> None:
         with self._source.read_view() as view:
             self.leases.drop_unclaimed(view)
-        self._builder.keep_prefetched(self._timers.contains)
+        self._prefetcher.drop_ended()
+        self._builder.expire(self._clock.wall_ms())
         self._timer_events.append(event)
         self._timer_events.extend(Stopped(key=key) for key in event.stopped)
         self._wakeup.wake()
@@ -244,11 +252,11 @@ class Worker:
         self._withdraw(due.returned, None)
         self._take(due.start)
         self._withdraw([attempt.claim for attempt in self.attempts.remove_late()], SkipReason.DEADLINE)
-        self.attempts.step()
+        has_more = self.attempts.step()
         self._in_burst = self._teams_in_burst()
         self._reporter.release(self._clock.monotonic(), self._in_burst)
         self._prefetch()
-        return self._sleep_s(now_s)
+        return 0.0 if has_more else self._sleep_s(now_s)
 
     def _teams_in_burst(self) -> set[str]:
         if self._keeper.shutting_down or not self._may_start_and_report():
@@ -257,16 +265,13 @@ class Worker:
 
     def _prefetch(self) -> None:
         """Read and prepare the jobs of some claims that are not due yet. Starts during a burst are more urgent."""
-        if not self._to_prefetch or self._in_burst:
-            return
-        now_ms = self._clock.wall_ms()
-        self._builder.check_signing_key()
-        with self._source.read_view() as view:
-            for _ in range(min(len(self._to_prefetch), PREFETCH_SLICE_MAX)):
-                claim = self._to_prefetch.popleft()
-                if claim.release_ms > now_ms:
-                    with contextlib.suppress(Exception):  # The error recurs when the claim is due, and is reported.
-                        self._builder.prefetch(view, claim)
+        prefetcher = self._prefetcher
+        if prefetcher.waiting and not self._in_burst:
+            with self._source.read_view() as view:
+                prefetcher.prefetch(view, self._clock.wall_ms())
+        if prefetcher.warm_up_ms is not None and prefetcher.warm_up_ms <= (now_ms := self._clock.wall_ms()):
+            with self._source.read_view() as view:
+                prefetcher.warm_up(view, now_ms)
 
     def _missing_grant(self, job: Job) -> str | None:
         with self._source.read_view() as view:
@@ -380,7 +385,7 @@ class Worker:
         attempts: list[ClaimedAttempt] = []
         lost: list[RunClaimed] = []
         weights: dict[str, int] = {}
-        self._builder.check_signing_key()
+        self._prefetcher.check_signing_key()
         with self._source.read_view() as view:
             if view.scheduling().pause is not None:  # the event is only a hint
                 self._withdraw(claims, None)
@@ -388,7 +393,7 @@ class Worker:
             api_urls = self._callbacks.api_urls(view)
             for claim in claims:
                 try:
-                    attempt = self._builder.build(view, claim)
+                    attempt = self._prefetcher.build(view, claim)
                     if claim.team not in weights:
                         weights[claim.team] = 1 if (team := view.team(claim.team)) is None else team.weight
                 except Exception as error:
@@ -431,7 +436,9 @@ class Worker:
             waits.append((release_ms - self._clock.wall_ms()) / 1000)
         times_s = self.attempts.next_report_s(), self._reporter.next_release_s()
         waits += [at_s - self._clock.monotonic() for at_s in times_s if at_s is not None]
-        if self._to_prefetch and not self._in_burst:
+        if self._prefetcher.warm_up_ms is not None:
+            waits.append((self._prefetcher.warm_up_ms - self._clock.wall_ms()) / 1000)
+        if self._prefetcher.waiting and not self._in_burst:
             waits.append(0.0)
         return max(min(waits), 0.0)
 

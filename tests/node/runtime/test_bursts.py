@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
@@ -11,10 +12,13 @@ from typing import Any
 import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, PreparingExecutor
+from executor.base.masking import SecretValue
 from executor.registry import REGISTRY
 from node.base.clock import rfc3339
-from node.worker import worker
+from node.service.secrets import SecretRequest
+from node.worker import assignment, prefetch, worker
 from node.worker.assignment import MemberCallbacks
+from node.worker.backlog import Slots
 from node.worker.reporter import BURST_HOLD_S
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import RunState
@@ -36,15 +40,24 @@ def prepared_s() -> list[float]:
 
 
 @pytest.fixture
+def warm_ups() -> list[tuple[str, list[Any], float]]:
+    return []
+
+
+@pytest.fixture
 def cluster(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, assignments: list[Assignment], prepared_s: list[float]
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    assignments: list[Assignment],
+    prepared_s: list[float],
+    warm_ups: list[Any],
 ) -> Iterator[MemoryCluster]:
     """A cluster whose nodes run one call at a time, and on which two waiting calls are a burst. Every call succeeds."""
     run = Target.run
 
-    async def succeed(target: Target, assignment: Assignment, output: OutputSink) -> Outcome:
-        assignments.append(assignment)
-        await run(target, assignment, output)
+    async def succeed(target: Target, one: Assignment, output: OutputSink) -> Outcome:
+        assignments.append(one)
+        await run(target, one, output)
         return Outcome(kind=OutcomeKind.SUCCEEDED)
 
     def prepare(_: Target, target: dict[str, Any], args: bytes) -> object:
@@ -53,7 +66,7 @@ def cluster(
 
     monkeypatch.setattr(Target, "run", succeed)
     monkeypatch.setattr(Target, "prepare", prepare, raising=False)
-    monkeypatch.setattr(Target, "warm_up", lambda *_: None, raising=False)
+    monkeypatch.setattr(Target, "warm_up", lambda _, *arguments: warm_ups.append(arguments), raising=False)
     monkeypatch.setattr(worker, "BURST_CLAIMS_MIN", 2)
     monkeypatch.setitem(REGISTRY, "http", REGISTRY["http"]._replace(slots_max=1))
     with closing(MemoryCluster(tmp_path)) as started:
@@ -144,8 +157,79 @@ def test_a_request_is_prepared_before_it_is_due_and_only_for_the_jobs_own_args(
     assert [(one.args, one.prepared) for one in assignments] == [(b"1", ("http://target/200", b"1")), (b"2", None)]
 
 
-def test_a_target_with_a_secret_is_not_prepared(cluster: MemoryCluster, prepared_s: list[float]) -> None:
-    [job_id] = create(cluster, 1, url="http://target/${secret:a}/200")
-    run_until(cluster, DUE_S + 0.5)
+def set_secret(cluster: MemoryCluster, value: str) -> None:
+    assert cluster.call(lambda service: service.secrets.put("a", SecretRequest(value=value)))
+
+
+def test_a_large_job_with_a_secret_is_prepared_before_it_is_due(
+    cluster: MemoryCluster, assignments: list[Assignment], prepared_s: list[float]
+) -> None:
+    set_secret(cluster, "here")  # what the target writes
+    [job_id] = create(cluster, 1, url="http://target/${secret:a}/200", args="x" * 5000)
+    run_until(cluster, DUE_S + 1)
+    assert len(prepared_s) == 1 and prepared_s[0] < DUE_S - 1
+    assert [(one.target["url"], one.prepared[0]) for one in assignments] == [("http://target/here/200",) * 2]
     [run] = cluster.read(lambda view: view.runs_of_job(job_id).items)
-    assert (prepared_s, len(run.attempts)) == ([], 1)
+    assert run.attempts[0].log_bytes == len("***")
+
+
+@pytest.mark.parametrize(("before", "after"), [("first", "second"), (None, "second"), ("first", None)])
+def test_a_secret_that_changes_after_preparation_takes_effect(
+    cluster: MemoryCluster, assignments: list[Assignment], before: str | None, after: str | None
+) -> None:
+    if before is not None:
+        set_secret(cluster, before)
+    [job_id] = create(cluster, 1, url="http://target/${secret:a}/200", max_retries=0)
+    run_until(cluster, DUE_S - 0.5)
+    if after is None:
+        cluster.call(lambda service: service.secrets.delete("a"))
+    else:
+        set_secret(cluster, after)
+    run_until(cluster, DUE_S + 1)
+    [run] = cluster.read(lambda view: view.runs_of_job(job_id).items)
+    expected = [] if after is None else [("http://target/second/200", None)]
+    assert [(one.target["url"], one.prepared) for one in assignments] == expected
+    assert run.state is (RunState.DEAD if after is None else RunState.SUCCEEDED)
+
+
+def test_a_secret_leaves_memory_after_its_last_use(cluster: MemoryCluster) -> None:
+    set_secret(cluster, "short-lived")
+    create(cluster, 1, url="http://target/${secret:a}/200")
+    run_until(cluster, DUE_S + 1)
+    value = weakref.ref(SecretValue.of("short-lived"))
+    assert value() is not None
+    cluster.run(assignment.DEFINITION_KEPT_MS / 1000 + 6)
+    assert value() is None
+
+
+def test_claims_beyond_the_memory_limit_are_built_when_they_are_due(
+    cluster: MemoryCluster, prepared_s: list[float], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(prefetch, "PREFETCHED_BYTES_MAX", 1)
+    create(cluster, 30)
+    run_until(cluster, DUE_S + 5)
+    assert (sum(at_s < DUE_S - 1 for at_s in prepared_s), len(prepared_s), succeeded(cluster)) == (3, 30, 30)
+
+
+@pytest.mark.parametrize(("count", "fields"), [(7, {}), (60, {"delivery": "at_most_once"})])
+def test_single_ticks_and_committed_starts_get_no_warm_up(
+    cluster: MemoryCluster, warm_ups: list[Any], monkeypatch: pytest.MonkeyPatch, count: int, fields: dict[str, Any]
+) -> None:
+    monkeypatch.setattr(Slots, "team_max", lambda *_: 10)
+    create(cluster, count, **fields)
+    run_until(cluster, DUE_S + 0.5)
+    assert cluster.attempts and not warm_ups
+
+
+def test_the_executor_learns_of_the_first_attempts_of_a_burst(
+    cluster: MemoryCluster, warm_ups: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Slots, "team_max", lambda *_: 10)
+    create(cluster, 60)
+    urgent = JobRequest(name="urgent", run_at=RUN_AT, priority=9, target=HttpTarget(url="http://urgent/200"))
+    run_until(cluster, DUE_S - 3)
+    assert [(team, len(prepared), round(in_s, 1)) for team, prepared, in_s in warm_ups] == [("default", 10, 4.5)] * 3
+    cluster.call(lambda service: service.jobs.create(urgent))
+    run_until(cluster, DUE_S + 1)
+    [(_, prepared, _)] = warm_ups[3:]
+    assert [url for url, _ in prepared] == ["http://urgent/200"] + ["http://target/200"] * 9

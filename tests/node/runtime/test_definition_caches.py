@@ -10,9 +10,11 @@ from msgspec.structs import replace
 from node.base.config import NodeConfig
 from node.policy.plans import PlanCache
 from node.worker import assignment
+from node.worker.target_secrets import StepSecrets
 from statemachine.dispatch.dispatcher import claim_event
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
+from tests.support.node.worker import NO_SECRETS
 
 ARGS_BYTES = 60_000
 
@@ -24,7 +26,9 @@ async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.Monke
     for job_id in job_ids:
         await idle.service.jobs.run_now(job_id)
     works, plans = (
-        assignment.AttemptBuilder(assignment.MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple)),
+        assignment.AttemptBuilder(
+            assignment.MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple), StepSecrets(NO_SECRETS)
+        ),
         PlanCache(),
     )
     tracemalloc.start()

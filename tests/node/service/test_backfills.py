@@ -11,10 +11,12 @@ from node.base.config import NodeConfig
 from node.interface.errors import Conflict, Invalid
 from node.service.calendars import CalendarRequest
 from node.worker.assignment import AttemptBuilder, MemberCallbacks
+from node.worker.target_secrets import StepSecrets
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.records import Backfill, RunKind, RunState
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
+from tests.support.node.worker import NO_SECRETS
 
 HOUR_MS = 3_600_000
 
@@ -40,9 +42,9 @@ async def test_each_tick_of_the_range_gets_one_run(live: LiveNode) -> None:
     assert sorted(run.due_ms for run in runs) == list(range(from_ms, to_ms, 60_000))
     assert {(run.state, run.args) for run in runs} == {(RunState.SUCCEEDED, None)}, "args are not copied into runs"
     with live.read_view() as state:
-        work = AttemptBuilder(MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple)).build(
-            state, claim_event(replace(runs[0], session=1))
-        )
+        work = AttemptBuilder(
+            MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple), StepSecrets(NO_SECRETS)
+        ).build(state, claim_event(replace(runs[0], session=1)))
     assert work is not None and work.args == b'{"b":2}'
     with pytest.raises(Conflict):
         await live.service.backfills.cancel(started.backfill.backfill_id)

@@ -288,3 +288,26 @@ async def test_commit_start_holds_its_slot_and_rechecks_the_lease(harness: Harne
     await settle()
     harness.attempts.step()
     assert (harness.sink.intents, harness.sink.began) == (["a", "b", "c"], ["b"])
+
+
+async def test_a_crowd_starts_over_several_steps_and_reports_its_starts_later() -> None:
+    sink, clock = RecordingSink(), Clock()
+    attempts = Attempts(
+        slots=1000,
+        start_report_after_s=1.0,
+        clock=clock,
+        executors={"http": GatedExecutor()},
+        sink=sink,
+        logs=sink,
+        may_start=lambda: True,
+        secrets=NO_SECRETS,
+    )
+    attempts.take(claimed(f"r{number}") for number in range(300))
+    assert (attempts.step(), len(attempts)) == (True, 256)
+    assert (attempts.step(), len(attempts)) == (False, 300)
+    for now_s, reports in ((104.9, 0), (105.0, 300)):
+        clock.now_s = now_s
+        attempts.step()
+        assert len(sink.lasted) == reports
+    attempts.kill("node_shutdown")
+    await settle()

@@ -1,0 +1,129 @@
+"""Build attempts before they are due, and tell the executors about coming bursts.
+
+Prefetching decides nothing: a claim that was left out is built when it is due, which only takes longer.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from collections.abc import Iterable, Mapping
+from itertools import islice
+
+from executor.base.interface import Executor, PreparingExecutor
+from node.base.isolation import contain
+from node.worker.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
+from node.worker.backlog import Slots
+from node.worker.timers import ReleaseTimers
+from node.worker.view import WorkerView
+from statemachine.protocol.events import RunClaimed
+
+PREFETCHED_BYTES_MAX = 256 * 1024 * 1024
+"""Memory of the prefetched attempts: about 90,000 plain callbacks, or 40,000 with secrets and 1 KB of args."""
+SLICE_MAX = 128
+"""Claims that are prefetched per step: a few milliseconds of work."""
+WARM_UP_MS = 4_500
+"""Time before their release at which an executor learns of attempts. Opening hundreds of connections takes seconds."""
+WARM_UP_CLAIMS_MIN = 8
+"""Claims of one team and release time that are worth a warm-up."""
+WARM_UP_EVERY_MS = 250
+"""Minimum time between warm-ups, which are repeated while further claims arrive."""
+
+
+class Prefetcher:
+    """The attempts that were built ahead of time, and the claims that wait for that."""
+
+    def __init__(
+        self,
+        builder: AttemptBuilder,
+        *,
+        callbacks: Callbacks,
+        timers: ReleaseTimers,
+        slots: Slots,
+        executors: Mapping[str, Executor],
+        claims_max: int,
+    ) -> None:
+        self._builder = builder
+        self._callbacks = callbacks
+        self._timers = timers
+        self._slots = slots
+        self._executors = {kind: one for kind, one in executors.items() if isinstance(one, PreparingExecutor)}
+        self.waiting: deque[RunClaimed] = deque(maxlen=claims_max)
+        self._attempts: dict[str, ClaimedAttempt] = {}
+        self._size_bytes = 0
+        self._sample_token: str | None = None
+        self._bursts: dict[int, dict[str, None]] = {}
+        """The teams that have new attempts since their last warm-up, by release time."""
+        self.warm_up_ms: int | None = None
+        """The wall time at which `warm_up` is next needed."""
+        self._warmed_up_ms = 0
+
+    def check_signing_key(self) -> None:
+        """Drop the prefetched attempts if the key of their completion tokens has been replaced."""
+        sample = self._callbacks.completion_token("", 0)
+        if sample != self._sample_token:
+            self._sample_token = sample
+            self._keep(())
+
+    def prefetch(self, view: WorkerView, now_ms: int) -> None:
+        """Build the attempts of up to SLICE_MAX waiting claims."""
+        self.check_signing_key()
+        for _ in range(min(len(self.waiting), SLICE_MAX)):
+            claim = self.waiting.popleft()
+            if claim.release_ms > now_ms and self._size_bytes < PREFETCHED_BYTES_MAX:
+                with contextlib.suppress(Exception):  # The error recurs when the claim is due, and is reported.
+                    self._add(self.build(view, claim))
+        self._plan_warm_up()
+
+    def _add(self, attempt: ClaimedAttempt | None) -> None:
+        if attempt is None or attempt.args is not attempt.definition.job.args:
+            return
+        claim = attempt.claim
+        self._attempts[claim.run_id] = attempt
+        self._size_bytes += attempt.definition.size_bytes
+        if attempt.kind in self._executors and self._timers.count(claim.release_ms, claim.team) >= WARM_UP_CLAIMS_MIN:
+            self._bursts.setdefault(claim.release_ms, {})[claim.team] = None
+
+    def build(self, view: WorkerView, claim: RunClaimed) -> ClaimedAttempt | None:
+        """Like `AttemptBuilder.build`, but remove and return the prefetched attempt if there is one."""
+        attempt = self._attempts.pop(claim.run_id, None)
+        if attempt is not None:
+            self._size_bytes -= attempt.definition.size_bytes
+            if attempt.claim is claim:
+                return attempt
+        return self._builder.build(view, claim)
+
+    def drop_ended(self) -> None:
+        """Drop the prefetched attempts whose claims have ended without starting."""
+        self._keep(attempt for attempt in self._attempts.values() if self._timers.contains(attempt.key))
+
+    def _keep(self, attempts: Iterable[ClaimedAttempt]) -> None:
+        self._attempts = {attempt.claim.run_id: attempt for attempt in attempts}
+        self._size_bytes = sum(attempt.definition.size_bytes for attempt in self._attempts.values())
+
+    def warm_up(self, view: WorkerView, now_ms: int) -> None:
+        """Tell the executors about the bursts that are released within WARM_UP_MS."""
+        for release_ms in [at_ms for at_ms in self._bursts if at_ms <= now_ms + WARM_UP_MS]:
+            for team in self._bursts.pop(release_ms):
+                try:
+                    self._warm_up(view, team, release_ms, (release_ms - now_ms) / 1000)
+                except Exception as error:
+                    contain("attempt", f"the warm-up of team {team}", error)
+        self._warmed_up_ms = now_ms
+        self._plan_warm_up()
+
+    def _plan_warm_up(self) -> None:
+        if not self._bursts:
+            self.warm_up_ms = None
+            return
+        first_ms = min(self._bursts)
+        self.warm_up_ms = min(max(first_ms - WARM_UP_MS, self._warmed_up_ms + WARM_UP_EVERY_MS), first_ms)
+
+    def _warm_up(self, view: WorkerView, team: str, release_ms: int, in_s: float) -> None:
+        for kind, executor in self._executors.items():
+            claims = islice(self._timers.upcoming(release_ms, team), self._slots.team_max(kind))
+            found = (self._attempts.get(claim.run_id) for claim in claims if not claim.commit_start)
+            definitions = [one.definition for one in found if one is not None and one.kind == kind]
+            prepared = [one.prepared for one in definitions if one.prepared is not None]
+            if in_s > 0 and len(prepared) >= WARM_UP_CLAIMS_MIN and view.missing_grant(definitions[0].job) is None:
+                executor.warm_up(team, prepared, in_s)
