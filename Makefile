@@ -15,7 +15,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-kubernetes test-tools docs record-log \
+.PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-kubernetes test-tools docs record-log cost-budget \
 	chaos chaos-short chaos-short-sim chaos-short-live mutants fuzz dist wheel lock clean
 
 help:  ## List the targets
@@ -62,6 +62,9 @@ docs: $(DEV)  ## Regenerate the reference pages in docs/
 
 record-log: $(DEV)  ## Record the behaviour of a new cluster version (FORCE=1 replaces an unreleased one)
 	$(VENV)/bin/python -m tests.support.statemachine.recorded_log record $(if $(FORCE),--force)
+
+cost-budget: $(DEV)  ## Record the current cost of a create, a run and an idle minute as the budget that CI enforces
+	$(VENV)/bin/python -m tests.support.costs.budget --write
 
 chaos: test-tools  ## Inject faults into simulated clusters and a real one (about 20 minutes; see docs/chaos.md)
 	$(VENV)/bin/horae chaos sim --seeds 110

@@ -50,11 +50,11 @@ class Api:
         self._runner = web.AppRunner(build_app(scheduler, node=node, requests_per_s=0), access_log=None)
 
     async def request(self, method: str, path: str, body: Any, headers: Mapping[str, str]) -> Response:
-        """Send one request. `body` is encoded as JSON unless it is None."""
+        """Send one request. `body` is encoded as JSON unless it is None or bytes."""
         if self._runner.server is None:
             await self._runner.setup()
         assert self._runner.server is not None
-        content = "" if body is None else json.dumps(body)
+        content = "" if body is None else body.decode() if isinstance(body, bytes) else json.dumps(body)
         fields = {"Host": "localhost", "Content-Type": "application/json", "Content-Length": len(content), **headers}
         # With HTTP/1.0 the response is not chunked and ends when the connection closes.
         lines = [f"{method} {path} HTTP/1.0", *(f"{name}: {value}" for name, value in fields.items()), "", content]
@@ -64,7 +64,7 @@ class Api:
         await connection.closed.wait()
         handler.connection_lost(None)
         head, _, payload = connection.received.partition(b"\r\n\r\n")
-        return Response(int(head.split()[1]), json.loads(payload) if b"json" in head else payload)
+        return Response(int(head.split()[1]), json.loads(payload) if re.search(rb"[/+]json", head) else payload)
 
 
 class _Connection(asyncio.Transport):

@@ -96,10 +96,10 @@ class Connection:
 class Network:
     """All connections between the nodes, and the faults that currently affect them."""
 
-    def __init__(self, loop: VirtualLoop, plan: Plan, seed: int, trace_event: Callable[..., None]) -> None:
+    def __init__(self, loop: VirtualLoop, plan: Plan, rng: random.Random, trace_event: Callable[..., None]) -> None:
         self._loop = loop
         self._plan = plan
-        self._rng = random.Random(f"network {seed}")
+        self._rng = rng
         self._trace_event = trace_event
         self.endpoints: dict[str, Endpoint] = {}
         self.connections: dict[Link, Connection] = {}

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import replace
 from hashlib import blake2b
+from typing import Any
 
 from chaos.history.events import Outage
-from chaos.recording.recorder import TruthLog
+from chaos.recording.recorder import RecordingMachine, TruthLog
 from chaos.sim.environment.network import Network
 from chaos.sim.environment.targets import RecordingReceiver, RecordingTarget
 from chaos.sim.environment.virtual_loop import VirtualLoop
@@ -25,7 +27,7 @@ class World:
         self.plan = plan
         self.members = tuple(f"n{number}" for number in range(1, plan.nodes + 1))
         self.loop = VirtualLoop()  # type: ignore[abstract]  # no sockets, signals or child processes
-        self.network = Network(self.loop, plan, seed, self.trace_event)
+        self.network = Network(self.loop, plan, self.rng("network"), self.trace_event)
         self.truth = TruthLog(self.loop.time, lambda fact: self.trace_event("applied", fact))
         self.recorder = RecordingTarget(self.loop.time, self.trace_event)
         self.receiver = RecordingReceiver(self.loop.time, self.trace_event)
@@ -51,6 +53,10 @@ class World:
         self.event_counts[str(facts[0])] += 1
         self.outages.on_event(self.loop.time(), *facts)
         self._trace.update(repr((round(self.loop.time(), 9), facts)).encode())
+
+    def state_machine(self, node: str, environment: Any, charge: Callable[[], None]) -> Any:
+        """Return a node's state machine in an LMDB environment. It calls `charge` for each entry that it applies."""
+        return RecordingMachine(node, environment, self.truth, charge)
 
     def rng(self, purpose: str, *labels: object) -> random.Random:
         """Return a new random generator that depends only on the seed and the arguments."""

@@ -14,7 +14,6 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Any, NamedTuple, cast
 
-from chaos.recording.recorder import RecordingMachine
 from chaos.sim.environment.disk import SimulatedMachine
 from chaos.sim.environment.virtual_loop import Process, VirtualHandle, VirtualLoop
 from chaos.sim.environment.world import World
@@ -105,7 +104,7 @@ class RaftProcess:
                     log_keep_entries=plan.log_keep_entries, snapshot_chunk_bytes=plan.snapshot_chunk_bytes
                 ),
                 disk=self.disk,
-                applier=RecordingMachine(name, self.disk.environment, world.truth, self._charge),
+                applier=world.state_machine(name, self.disk.environment, self._charge),
                 clock=lambda: self._clock() + self._charged_s,
                 random=rng,
             )

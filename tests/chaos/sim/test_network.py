@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from chaos.sim.environment.network import Network
@@ -31,7 +33,7 @@ class Receiver:
 def test_queued_messages_arrive_in_order_when_a_bandwidth_limit_ends() -> None:
     loop = VirtualLoop()  # type: ignore[abstract]  # no sockets, signals or child processes
     plan = Plan.draw(1, nodes=3, steps=0, faults=("narrow",))
-    network = Network(loop, plan, 1, lambda *facts: None)
+    network = Network(loop, plan, random.Random("network 1"), lambda *facts: None)
     receiver = Receiver(loop)
     network.endpoints |= {"n1": Receiver(loop), "n2": receiver}
     network.up("n1")

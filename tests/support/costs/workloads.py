@@ -1,0 +1,166 @@
+"""The workloads of the cost budget: small versions of those of `horae bench`."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import multiprocessing
+import tempfile
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import msgspec
+
+import node.archive.parquet.files  # noqa: F401 - preloaded, see `metered`
+from chaos.sim.hosts.node import ARCHIVE
+from node.base.clock import rfc3339
+from node.base.config import ArchiveSettings
+from node.base.isolation import error_counts
+from node.cron.zones import load_all_zones
+from tests.support.costs.cluster import EPOCH_MS, Cluster
+from tests.support.costs.meter import Cost, metered
+
+Json = dict[str, Any]
+URL = "https://shop.example/callbacks"
+READY_S = 10
+"""Virtual time by which the cluster has a leader, sessions and buckets."""
+CONNECTIONS = 32
+NEXT_SUMMER = "0 0 1 7 *"
+
+
+def bulk_create(cluster: Cluster) -> Cost:
+    """Measure a cron job that is created in a batch."""
+    jobs = [_plain(number, schedule=f"{number % 60} {number % 24} 1 7 *") for number in range(1_500)]
+    with metered(cluster, len(jobs)) as cost:
+        _create_in_batches(cluster, jobs)
+    return cost
+
+
+def single_create(cluster: Cluster) -> Cost:
+    """Measure a cron job that is created by a request of its own."""
+    jobs = [_plain(number, schedule=NEXT_SUMMER) for number in range(10 * CONNECTIONS)]
+    with metered(cluster, len(jobs)) as cost:
+        _create_singly(cluster, jobs)
+    return cost
+
+
+def burst_run(cluster: Cluster) -> Cost:
+    """Measure a realistic job's run, from before it is fired until it is archived. All runs are due at once."""
+    for name in ("api", "sign"):
+        cluster.wait_for(cluster.request(0, "PUT", f"/v1/secrets/{name}", {"value": name * 8}))
+    jobs = [_realistic(number, schedule="0 2 * * *") for number in range(400)]
+    _create_in_batches(cluster, jobs)
+    with metered(cluster, len(jobs)) as cost:
+        cluster.run_until(52)
+    _assert_archived(cluster, len(jobs))
+    return cost
+
+
+def steady_run(cluster: Cluster) -> Cost:
+    """Measure a run among 200 per second that jitter spreads out, until its result is recorded."""
+    period = {"starts_at": _at(16), "ends_at": _at(17.5)}
+    jobs = [_plain(number, schedule="@every 1s", jitter_s=1, **period) for number in range(200)]
+    _create_in_batches(cluster, jobs)
+    with metered(cluster, 2 * len(jobs)) as cost:
+        cluster.run_until(21)
+    assert cluster.totals["attempts"] == 2 * len(jobs)
+    return cost
+
+
+def one_off(cluster: Cluster) -> Cost:
+    """Measure the life of a one-off job: it is created singly, runs, is deleted, and its run is archived."""
+    fields = {"after_completion": "delete"}
+    jobs = [
+        _plain(number, run_at=_at(READY_S + 3 + number / 1000), idempotency_key=f"key-{number}", **fields)
+        for number in range(10 * CONNECTIONS)
+    ]
+    with metered(cluster, len(jobs)) as cost:
+        _create_singly(cluster, jobs)
+        cluster.run_until(50)
+    assert cluster.nodes[0].read(lambda view: not list(view.jobs())), "the jobs were not deleted"
+    _assert_archived(cluster, len(jobs))
+    return cost
+
+
+def idle_minute(cluster: Cluster) -> Cost:
+    """Measure a minute in which no job is due."""
+    _create_in_batches(cluster, [_plain(number, schedule=NEXT_SUMMER) for number in range(50)])
+    cluster.run_until(15)
+    with metered(cluster, 1) as cost:
+        cluster.run_until(75)
+    return cost
+
+
+WORKLOADS: dict[str, Callable[[Cluster], Cost]] = {
+    workload.__name__.replace("_", "-"): workload
+    for workload in (burst_run, one_off, steady_run, idle_minute, bulk_create, single_create)
+}
+IDLE, WAITING = "idle-minute", ("burst-run", "one-off", "steady-run")
+"""The WAITING workloads include idle time. They archive runs as early as possible, to keep it short."""
+
+
+def measure(names: Collection[str]) -> dict[str, Cost]:
+    """Run each workload in a fork of this process, so that it does not find caches that another has filled."""
+    load_all_zones()
+    needed = [name for name in WORKLOADS if name in names or (name == IDLE and set(names) & set(WAITING))]
+    with multiprocessing.get_context("fork").Pool(2, maxtasksperchild=1) as forks:
+        costs = dict(zip(needed, forks.map(_measure, needed, chunksize=1), strict=True))
+    for name in costs.keys() & WAITING:
+        costs[name].subtract_idle(costs[IDLE])
+    return {name: costs[name] for name in names}
+
+
+def _measure(name: str) -> Cost:
+    gc.disable()  # A collection would call finalizers at an arbitrary time.
+    with tempfile.TemporaryDirectory() as root, contextlib.chdir(root):  # pathlib's calls depend on a path's length.
+        cluster = Cluster(Path(), ARCHIVE if name in WAITING else ArchiveSettings())
+        now_s = cluster.loop.time
+        with patch.multiple("time", monotonic=now_s, thread_time=now_s, time=lambda: EPOCH_MS / 1000 + now_s()):
+            cluster.run_until(READY_S - 1)
+            for turn in range(len(cluster.nodes)):  # The first request builds the node's application.
+                cluster.wait_for(cluster.request(turn, "GET", "/readyz"))
+            cluster.run_until(READY_S)
+            cost = WORKLOADS[name](cluster)
+    assert not error_counts.total(), error_counts
+    assert not cluster.totals["failures"]
+    return cost
+
+
+def _at(virtual_s: float) -> str:
+    return rfc3339(EPOCH_MS + round(virtual_s * 1000))
+
+
+def _plain(number: int, **fields: Any) -> Json:
+    return {"name": f"job-{number}", "tz": "UTC", "target": {"type": "http", "url": f"{URL}/{number}"}, **fields}
+
+
+def _realistic(number: int, **fields: Any) -> Json:
+    job = _plain(number, **fields)
+    job["target"] |= {"headers": {"Authorization": "Bearer ${secret:api}"}, "signing_secret": "${secret:sign}"}
+    return job | {"labels": {"app": "shop", "customer": str(number)}, "args": {"customer": number, "text": "x" * 1000}}
+
+
+def _create_in_batches(cluster: Cluster, jobs: Sequence[Json]) -> None:
+    async def create(turn: int) -> None:
+        share = jobs[turn :: len(cluster.nodes)]
+        body, headers = msgspec.json.Encoder().encode_lines(share), {"Content-Type": "application/x-ndjson"}
+        response = await cluster.request(turn, "POST", "/v1/jobs:batch", body, **headers)
+        assert response.body.count(b'"job_id"') == len(share), response.body[:500]
+
+    cluster.wait_for(*map(create, range(len(cluster.nodes))))
+
+
+def _create_singly(cluster: Cluster, jobs: Sequence[Json]) -> None:
+    async def create(turn: int) -> None:
+        for job in jobs[turn::CONNECTIONS]:
+            await cluster.request(turn, "POST", "/v1/jobs", msgspec.json.encode(job))
+
+    cluster.wait_for(*map(create, range(CONNECTIONS)))
+
+
+def _assert_archived(cluster: Cluster, runs: int) -> None:
+    assert cluster.totals["attempts"] == runs
+    archived = cluster.nodes[0].read(lambda view: sum(file.runs for file in view.history_files()))
+    assert archived == runs, f"{archived} of {runs} runs were archived"
