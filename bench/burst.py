@@ -6,18 +6,21 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 
-from bench.harness.api import Api
+from bench.harness.api import Api, Json
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
 from bench.harness.errors import BenchFailed
-from bench.harness.jobs import create_jobs, distant_schedule, final_runs, names
-from bench.harness.receiver import EXACTLY_ONCE, Deliveries
+from bench.harness.jobs import REALISTIC_SECRETS, create_jobs, distant_schedule, final_runs, names, realistic_fields
+from bench.harness.nginx import HOSTS
+from bench.harness.receiver import EXACTLY_ONCE, Deliveries, Receiver
 from bench.harness.stats import Round
 from bench.harness.targets import Target
 from node.launcher.cluster import LocalCluster
 
 RATE_TO_BARE = "callbacks per s / bare"
+RESPONSE_S, HOST_RESPONSE_S = 0.2, (0.01, 5.0)
 PROBE_JOBS_MAX = 2_000
 """Size of the trial batch that estimates how long it takes to create the jobs."""
 FINISH_TIMEOUT_S = 120.0
@@ -30,15 +33,29 @@ class Burst:
     """`jobs` daily jobs that all have the same tick, as at midnight."""
 
     jobs: int = 10_000
+    realistic: bool = False
+    """Use `realistic_fields`, HTTPS and a target that takes RESPONSE_S, instead of plain calls that return at once."""
+    many_hosts: bool = False
+    """Spread realistic jobs over HOSTS, whose response times are spaced logarithmically over HOST_RESPONSE_S."""
+    retries: bool = True
+    """If false, the jobs have `max_retries: 0`."""
     overlap_policy: str = "allow"
+    slots: int = 0
+    """The nodes' `--slots`, or 0 for the default."""
     cron: bool = True
     """Use a cron expression, and so wait for a whole minute. Otherwise use `@every`, which is quicker to try out."""
     speed_targets: Mapping[str, Target] | None = None
 
     @property
     def description(self) -> str:
-        policy = "" if self.overlap_policy == "allow" else f", overlap policy {self.overlap_policy}"
-        return f"{self.jobs:,} {'cron' if self.cron else 'interval'} callbacks due in one second{policy}"
+        variants = {
+            f", to {len(HOSTS)} hosts that take 10 ms to 5 s": self.realistic and self.many_hosts,
+            ", max_retries 0": not self.retries,
+            f", overlap policy {self.overlap_policy}": self.overlap_policy != "allow",
+            f", --slots {self.slots}": self.slots,
+        }
+        kind = f"{'realistic' if self.realistic else 'plain'} {'cron' if self.cron else 'interval'}"
+        return f"{self.jobs:,} {kind} callbacks due at once{''.join(text for text, used in variants.items() if used)}"
 
     @property
     def targets(self) -> Mapping[str, Target]:
@@ -47,21 +64,23 @@ class Burst:
     @property
     def margin_s(self) -> float:
         """Seconds from creating the last job to the tick. Real jobs exist long before nodes prepare their runs."""
-        return min(8 + self.jobs / 2_000, 60)
+        return min(10 + self.jobs / 1_500, 65)
 
     async def measure(self, env: Environment) -> Round:
-        async with env.cluster() as (cluster, api):
+        async with env.cluster(flags=["--slots", str(self.slots)] if self.slots else []) as (cluster, api):
             return await self.measure_on(env, cluster, api)
 
     async def measure_on(self, env: Environment, cluster: LocalCluster, api: Api, prefix: str = "burst") -> Round:
         """Run the burst on an existing cluster. Job names start with `prefix`."""
+        for name, value in REALISTIC_SECRETS.items() if self.realistic else ():
+            await api.call("PUT", f"/v1/secrets/{name}", json={"value": value})
         lead_s = await self._estimate_creation_s(env, api, prefix) + self.margin_s
         step_s = 60 if self.cron else 10
         due_s = math.ceil((env.clock.wall_ms() / 1000 + lead_s) / step_s) * step_s
         env.progress(f"the jobs are due in {due_s - env.clock.wall_ms() / 1000:.0f} s")
         await env.sleep_until(due_s - lead_s)
-        fields = {"schedule": self._schedule(due_s), "overlap_policy": self.overlap_policy}
-        job_ids = await create_jobs(api, names(prefix, self.jobs), target=env.receiver.target, **fields)
+        each = partial(self._fields, env.receiver)
+        job_ids = await create_jobs(api, names(prefix, self.jobs), each, schedule=self._schedule(due_s))
         if env.clock.wall_ms() / 1000 > due_s - 1:
             raise BenchFailed(f"creating {self.jobs:,} jobs took more than {lead_s:.0f} s; is the machine busy?")
         cpu = await CpuMeter.start(cluster, api)
@@ -72,6 +91,16 @@ class Burst:
         cpu_figures = cpu.figures(self.jobs)
         return {**burst_figures(await env.receiver.deliveries(job_ids, [due_s]), due_s, env.bare_per_s), **cpu_figures}
 
+    def _fields(self, receiver: Receiver, number: int) -> Json:
+        policies = {"overlap_policy": self.overlap_policy, **({} if self.retries else {"max_retries": 0})}
+        if not self.realistic:
+            return {"target": receiver.target(number), **policies}
+        host, delay_s = "localhost", RESPONSE_S
+        if self.many_hosts:
+            index, (fastest_s, slowest_s) = number % len(HOSTS), HOST_RESPONSE_S
+            host, delay_s = HOSTS[index], fastest_s * (slowest_s / fastest_s) ** (index / (len(HOSTS) - 1))
+        return {**realistic_fields(number, receiver.url(number, delay_s=delay_s, https_host=host)), **policies}
+
     def _schedule(self, due_s: int) -> str:
         if not self.cron:
             return f"@every {due_s // 10}s"  # intervals count from 1970, so the tenth tick is at due_s
@@ -80,8 +109,8 @@ class Burst:
 
     async def _estimate_creation_s(self, env: Environment, api: Api, prefix: str) -> float:
         count, started = min(self.jobs, PROBE_JOBS_MAX), env.clock.monotonic()
-        schedule = distant_schedule(env.clock)
-        await create_jobs(api, names(f"{prefix}-probe", count), target=env.receiver.target, schedule=schedule)
+        each = partial(self._fields, env.receiver)
+        await create_jobs(api, names(f"{prefix}-probe", count), each, schedule=distant_schedule(env.clock))
         return (env.clock.monotonic() - started) / count * self.jobs * 1.25
 
 

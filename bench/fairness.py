@@ -16,7 +16,6 @@ from bench.harness.api import Api, Json, spread
 from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import final_runs
-from bench.harness.slow_sink import slow_sink
 from bench.harness.stats import Round, percentile, start_delay_s, unix_s
 from bench.harness.targets import Target, at_most
 from node.base.clock import rfc3339
@@ -47,9 +46,9 @@ class Fairness:
         return f"one team with {self.jobs:,} callbacks of {self.hold_s:g} s due at once, another with 1 run/s"
 
     async def measure(self, env: Environment) -> Round:
-        async with slow_sink() as url, env.cluster() as (_, api):
-            clock = env.clock
-            single = await self._create(api, "single", "single", url=f"{url}/0", schedule="@every 1s")
+        async with env.cluster() as (_, api):
+            clock, url = env.clock, env.receiver.url
+            single = await self._create(api, "single", "single", url=url(), schedule="@every 1s")
             alone_ms = clock.wall_ms() + round(self.lead_s * 1000)
             await asyncio.sleep(self.lead_s + self.alone_s)
             due_ms = math.ceil(clock.wall_ms() / 1000 + self.lead_s + self.jobs / CREATES_PER_S) * 1000
@@ -59,7 +58,7 @@ class Fairness:
                     api,
                     f"crowd-{number}",
                     "crowd",
-                    url=f"{url}/{self.hold_time_s(number):.3f}",
+                    url=url(delay_s=self.hold_time_s(number)),
                     run_at=rfc3339(due_ms),
                 ),
             )

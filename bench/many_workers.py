@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-import resource
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -57,8 +56,6 @@ class Workers:
         }
 
     async def measure(self, env: Environment) -> Round:
-        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # The members and workers inherit it.
         async with env.cluster() as (cluster, api):
             token_file = env.directory / "worker.token"
             token_file.write_text(await _create_token(api))

@@ -11,11 +11,10 @@ from typing import ClassVar
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from bench.harness.api import Api
+from bench.harness.api import Api, Json
 from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, names
-from bench.harness.slow_sink import slow_sink
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import Target, at_most
 from node.base.clock import rfc3339
@@ -58,18 +57,18 @@ class Overload:
         return f"{self.rate:,} callbacks/s{target} offered for {self.seconds} s"
 
     async def measure(self, env: Environment) -> Round:
-        async with slow_sink() as url, env.cluster() as (cluster, api):
+        async with env.cluster() as (cluster, api):
             first_s = env.clock.wall_ms() // 1000 + START_AFTER_S + self.rate // CREATES_PER_S
             ticks_s = range(first_s, first_s + self.seconds)
-            schedule = {
+            schedule: Json = {
                 "schedule": "@every 1s",
                 "starts_at": rfc3339(first_s * 1000),
                 "ends_at": rfc3339(ticks_s.stop * 1000 - 500),
                 "misfire_grace_s": self.grace_s,
             }
-            target = {"type": "http", "url": f"{url}/{self.hold_s}"} if self.hold_s else env.receiver.target
+            target = env.receiver.target(delay_s=self.hold_s)
             await create_jobs(api, names("load", self.rate), target=target, **schedule)
-            other = await create_jobs(api, ["other"], team="other", target=env.receiver.target, **schedule)
+            other = await create_jobs(api, ["other"], team="other", target=env.receiver.target(), **schedule)
             if env.clock.wall_ms() >= first_s * 1000:
                 raise BenchFailed(f"creating {self.rate:,} jobs took longer than estimated")
             env.progress(f"offering {self.rate:,} callbacks/s for {self.seconds} s")

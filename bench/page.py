@@ -8,21 +8,16 @@ from html import escape
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.catalog import BENCHMARKS
+from bench.catalog import BENCHMARKS, MAIN
+from bench.harness.cpu import CPU_PER_JOB, CPU_PER_RUN
 from bench.harness.receiver import EXACTLY_ONCE
 from bench.report import NOT_MEASURED, format_limits, format_number, format_value
 from bench.results import BARE, Results, judge, load_results, median_of
-from bench.sustained import ARCHIVED
+from bench.sustained import ARCHIVED, RATE
 
 RESULTS = Path(__file__).with_name("results.json")
 BEGIN, END = "<!-- Generated from bench/results.json by `make docs`. -->\n", "<!-- End of the generated part. -->\n"
-RATE, CPU = "callbacks per s", "CPU per run (µs)"
-CALLBACK_BENCHMARKS = {
-    "burst": "one burst of 10,000",
-    "burst-skip": "one burst of 10,000",
-    "burst-100k": "one burst of 100,000",
-    "sustained": "continuous load",
-}
+CALLBACK_BENCHMARKS = ("realistic", "realistic-hosts", "burst", "burst-100k")
 WIDTH, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 820, 380, 240, 24
 BLUE, ORANGE = "#2b6cb0", "#c05621"
 
@@ -48,21 +43,27 @@ def performance_files(docs: Path) -> dict[str, Callable[[], str]]:
 
 def fill_page(page: str, results: Results) -> str:
     """Replace the generated part of the page."""
-    lines = ["| Benchmark | Figure | Result | Must | Aim |", "|---|---|---|---|---|"]
-    lines += [row for name in BENCHMARKS for row in _rows(results, name)]
-    generated = "\n".join(["", *lines, "", *_sources(results), ""])
+    lines = []
+    for heading, names in (("Main", MAIN), ("Other", [name for name in BENCHMARKS if name not in MAIN])):
+        lines += ["", f"### {heading} benchmarks", "", "| Benchmark | Figure | Result | Must | Aim |", "|---" * 5 + "|"]
+        lines += [row for name in names for row in _rows(results, name)]
+    generated = "\n".join([*lines, "", *_sources(results), ""])
     return page.partition(BEGIN)[0] + BEGIN + generated + END + page.partition(END)[2]
 
 
 def _rows(results: Results, name: str) -> Iterator[str]:
     benchmark, result = BENCHMARKS[name], results.get(name)
     title = f"`{name}`: {(result or benchmark).description}"
+    if _is_older(results, name):
+        title += f" (**older result**: {results[name].machine.get('horae')}, commit {results[name].commit})"
     if result is not None and result.error is not None:
         title += " (**did not finish**)"
     targets = dict(benchmark.targets)
     checks = [figure for figure in EXACTLY_ONCE if figure in targets and median_of(results, name, figure) is not None]
     is_clean = bool(checks) and not any(value for figure in checks for value in results[name].values(figure))
-    extras = [figure for figure in (RATE, CPU, BARE) if median_of(results, name, figure) is not None]
+    extras = [
+        figure for figure in (RATE, CPU_PER_RUN, CPU_PER_JOB, BARE) if median_of(results, name, figure) is not None
+    ]
     for figure in dict.fromkeys([*targets, *extras]):
         if figure in EXACTLY_ONCE and (is_clean or figure not in checks):
             continue
@@ -73,6 +74,15 @@ def _rows(results: Results, name: str) -> Iterator[str]:
         title = ""
     if is_clean:
         yield f"| {title} | {', '.join(checks)} | 0 | 0 met | |"
+
+
+def _is_older(results: Results, name: str) -> bool:
+    """Return whether a benchmark has a result that is not from the commit that was measured last."""
+    return name in results and results[name].commit != list(results.values())[-1].commit
+
+
+def _label(results: Results, name: str) -> str:
+    return f"{name} (older)" if _is_older(results, name) else name
 
 
 def _sources(results: Results) -> Iterator[str]:
@@ -100,7 +110,7 @@ def _target_bars(results: Results, name: str) -> Iterator[Bar]:
         verdict, value = judge(results, name, figure, target, target.must), median_of(results, name, figure)
         if (target.must == 0 or figure == ARCHIVED) and verdict.is_met is not False:
             continue
-        label = f"{name}: {figure}"
+        label = f"{_label(results, name)}: {figure}"
         if value is None or verdict.limit is None:
             yield Bar(label, None)
             continue
@@ -110,9 +120,9 @@ def _target_bars(results: Results, name: str) -> Iterator[Bar]:
 
 
 def callbacks_chart(results: Results) -> str:
-    bars = [Bar(f"{name} ({load})", median_of(results, name, RATE)) for name, load in CALLBACK_BENCHMARKS.items()]
+    bars = [Bar(_label(results, name), median_of(results, name, RATE)) for name in CALLBACK_BENCHMARKS]
     bare = Bar("bare client (one process, before burst)", median_of(results, "burst", BARE), "gray")
-    return _bar_chart("Callbacks per second from three nodes on one machine", [*bars, bare])
+    return _bar_chart("Callbacks per second in a burst, from three nodes on one machine", [*bars, bare])
 
 
 def cpu_chart(results: Results) -> str:

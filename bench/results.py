@@ -29,6 +29,10 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     """The values of each figure, one per round. JSON has no NaN, so an undefined value is None."""
     error: str | None = None
 
+    @property
+    def commit(self) -> str:
+        return self.machine.get("commit", "unknown")
+
     def values(self, figure: str) -> list[float]:
         return [value for value in self.figures.get(figure, ()) if value is not None and math.isfinite(value)]
 
@@ -46,7 +50,7 @@ class Verdict:
     """One limit of a target, compared with a result."""
 
     limit: float | None
-    """The limit after scaling, or None if the result that scales it is missing."""
+    """The limit after scaling, or None if the result that scales it is missing or from another commit."""
     is_met: bool | None
     """None if the figure was not measured or `limit` is None."""
 
@@ -63,7 +67,8 @@ def judge(results: Results, benchmark: str, figure: str, target: Target, stated:
     """
     factor: float | None = 1.0
     if target.relative_to is not None:
-        factor = median_of(results, target.relative_to, figure)
+        commits = {results[name].commit for name in (benchmark, target.relative_to) if name in results}
+        factor = median_of(results, target.relative_to, figure) if len(commits) == 1 else None
     elif target.scaled:
         factor = (bare := median_of(results, benchmark, BARE)) and target.speed_factor(bare)
     limit, value = None if factor is None else stated * factor, median_of(results, benchmark, figure)
@@ -91,4 +96,5 @@ def save_result(path: Path, name: str, result: Result) -> None:
     """Add a result to a file, replacing the benchmark's earlier one. A failure never replaces measured figures."""
     results = load_results(path)
     if result.figures or name not in results or not results[name].figures:
+        results.pop(name, None)  # The file is in the order of measurement.
         path.write_text(encode_results({**results, name: result}))

@@ -92,7 +92,7 @@ async def _run_round(
     benchmark: Benchmark, root: Path, clock: Clock, progress: Callable[[str], None], bare_requests: int
 ) -> Round:
     async with run_receiver(root / "nginx") as receiver:
-        bare_per_s = await measure_bare_rate(receiver.url, bare_requests)
+        bare_per_s = await measure_bare_rate(receiver.url(), bare_requests)
         progress(f"the bare client sends {bare_per_s:,.0f} requests/s")
         (directory := root / "data").mkdir()
         env = Environment(directory=directory, clock=clock, receiver=receiver, bare_per_s=bare_per_s, progress=progress)

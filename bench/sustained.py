@@ -1,18 +1,21 @@
-"""The sustained benchmarks: a steady load of recurring HTTP jobs. The failover benchmark uses the same load."""
+"""The sustained benchmarks: a steady load of recurring HTTP jobs. Other benchmarks use `start_load`."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
-from bench.harness.api import Api
+from bench.harness.api import Api, Json
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
+from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, names
 from bench.harness.receiver import EXACTLY_ONCE, Deliveries
-from bench.harness.stats import DELAY_P99, Round
-from bench.harness.targets import REFERENCE_BARE_PER_S, Target, at_least, at_most
+from bench.harness.stats import Round
+from bench.harness.targets import Target
 from node.base.clock import rfc3339
 
 RATE, ARCHIVED = "callbacks per s", "runs archived"
@@ -20,39 +23,58 @@ START_AFTER_S = 8
 """Seconds from creating the jobs to their first tick. It exceeds the 5 s by which nodes prepare runs."""
 WARM_UP_S = 5
 """Seconds of load before the measurement, in which connections open."""
+CREATES_PER_S = 2_000
+"""A low estimate of the creation rate, so that all jobs exist before their first tick."""
+TIMED_JOBS = 30
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Sustained:
-    """`rate` jobs that each run every second, without jitter, for `seconds` seconds."""
+    """`rate` callbacks per second for `seconds` seconds, plus one per second from each of TIMED_JOBS jobs."""
 
-    rate: int = 3_000
-    seconds: int = 240
-    """With default settings, archiving starts after 180 s. The last minute includes its cost."""
-    scale_rate: bool = False
-    """Multiply `rate` by the machine's speed, as the target is."""
+    rate: int = 1_000
+    seconds: int = 30
+    every_s: int = 10
+    """The jobs' interval. Above 1, jitter spreads their runs over it, and only the timed jobs have a start delay."""
+    speed_targets: Mapping[str, Target] | None = None
 
     @property
     def description(self) -> str:
-        scaled = ", scaled to the machine," if self.scale_rate else ""
-        return f"{self.rate:,} callbacks/s{scaled} for {self.seconds} s"
+        return f"{self.rate:,} callbacks/s for {self.seconds} s{', spread by jitter' if self.every_s > 1 else ''}"
 
     @property
     def targets(self) -> Mapping[str, Target]:
-        rate = at_least(3_000, 10_000, scaled=self.scale_rate)
-        return {RATE: rate, DELAY_P99: at_most(0.5), ARCHIVED: at_least(1), **EXACTLY_ONCE}
+        return {**(self.speed_targets or {}), **EXACTLY_ONCE}
 
     async def measure(self, env: Environment) -> Round:
-        rate = int(self.rate * env.bare_per_s / REFERENCE_BARE_PER_S) + 1 if self.scale_rate else self.rate
+        receiver, jobs, jitter_s = env.receiver, self.rate * self.every_s, self.every_s if self.every_s > 1 else 0
         async with env.cluster() as (cluster, api):
-            job_ids, ticks_s = await start_load(env, api, rate=rate, seconds=self.seconds)
+            ready_s = env.clock.wall_ms() / 1000 + jobs / CREATES_PER_S + 1 + START_AFTER_S
+            first_s = math.ceil(ready_s / self.every_s) * self.every_s
+            each_s = range(first_s, first_s + self.seconds)
+            ticks_s = each_s[:: self.every_s]
+            create = partial(
+                create_jobs,
+                api,
+                each=lambda number: {"target": receiver.target(number)},
+                starts_at=rfc3339(first_s * 1000),
+                ends_at=rfc3339(each_s.stop * 1000 - 500),
+            )
+            job_ids = await create(names("load", jobs), schedule=f"@every {self.every_s}s", jitter_s=jitter_s)
+            timed_ids = await create(names("timed", TIMED_JOBS), schedule="@every 1s")
+            if env.clock.wall_ms() / 1000 > first_s - 1:
+                raise BenchFailed(f"creating {jobs:,} jobs took longer than estimated; is the machine busy?")
+            await env.sleep_until(first_s - START_AFTER_S)
+            env.progress(f"measuring {self.description}")
             cpu = await CpuMeter.start(cluster, api)
-            await env.sleep_until(ticks_s.stop)
-            cpu_figures = cpu.figures(rate * self.seconds)
+            await env.sleep_until(each_s.stop + self.every_s + 3)
+            cpu_figures = cpu.figures(jobs * len(ticks_s) + TIMED_JOBS * self.seconds)
             archived = await api.gauge("horae_archive_runs", node="n1")
-            await env.receiver.wait_for(job_ids, ticks_s)
-        deliveries = await env.receiver.deliveries(job_ids, ticks_s)
-        return {**sustained_figures(deliveries, ticks_s), ARCHIVED: archived, **cpu_figures}
+            await receiver.wait_for(job_ids, ticks_s)
+        load = sustained_figures(await receiver.deliveries(job_ids, ticks_s), each_s)
+        timed = (await receiver.deliveries(timed_ids, each_s)).figures()
+        errors = {name: load[name] + timed[name] for name in EXACTLY_ONCE}
+        return {**load, **(timed if jitter_s else {}), **errors, ARCHIVED: archived, **cpu_figures}
 
 
 async def start_load(env: Environment, api: Api, *, rate: int, seconds: int, **more: Any) -> tuple[list[str], range]:
@@ -61,7 +83,7 @@ async def start_load(env: Environment, api: Api, *, rate: int, seconds: int, **m
     Returns just after the warm-up, with the job IDs and the next `seconds` ticks in Unix seconds.
     """
     first_s = env.clock.wall_ms() // 1000 + START_AFTER_S
-    fields = {"schedule": "@every 1s", "starts_at": rfc3339(first_s * 1000), "target": env.receiver.target}
+    fields: Json = {"schedule": "@every 1s", "starts_at": rfc3339(first_s * 1000), "target": env.receiver.target()}
     job_ids = await create_jobs(api, names("load", rate), **fields, **more)
     start_s = max(first_s, env.clock.wall_ms() // 1000 + 1) + WARM_UP_S
     await env.sleep_until(start_s - 0.1)

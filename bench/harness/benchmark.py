@@ -33,7 +33,11 @@ class Environment:
     async def cluster(self, name: str = "cluster", **options: Any) -> AsyncIterator[tuple[LocalCluster, Api]]:
         """Run a ready cluster and a client for it. Without `options`, it has three nodes with default settings."""
         self.progress("starting the cluster")
-        async with LocalCluster(self.directory / name, **options) as cluster, Api(cluster.urls) as api:
+        trust = {"SSL_CERT_FILE": str(self.receiver.trusted)}
+        async with (
+            LocalCluster(self.directory / name, environment=trust, **options) as cluster,
+            Api(cluster.urls) as api,
+        ):
             yield cluster, api
 
     async def sleep_until(self, unix_s: float) -> None:

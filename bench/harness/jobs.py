@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from bench.harness.api import Api, Json, spread
@@ -15,6 +15,8 @@ POLL_EVERY_S = 0.5
 PAGE = 500
 BATCH_JOBS = 5_000
 BATCHES_AT_ONCE = 3
+REALISTIC_SECRETS = {"api": "5f0c7d1e9a3b48c6b2d4e6f8a0c1e3b5", "sign": "c3a19e7b5d2f40861b3d5f7092e4c6a8"}
+"""The secrets that `realistic_fields` refers to."""
 
 
 def names(prefix: str, count: int) -> list[str]:
@@ -27,15 +29,33 @@ def distant_schedule(clock: Clock) -> str:
     return f"0 {(clock.wall_ms() // 3_600_000 + 12) % 24} * * *"
 
 
-async def create_jobs(api: Api, job_names: Sequence[str], **fields: Any) -> list[str]:
+def realistic_fields(number: int, url: str) -> Json:
+    """Return the fields of a job as users write it: a bearer token, a signature, two labels and 1 KB of `args`."""
+    secrets = {"headers": {"Authorization": "Bearer ${secret:api}"}, "signing_secret": "${secret:sign}"}
+    return {
+        "target": {"type": "http", "url": url, **secrets},
+        "labels": {"app": "shop", "customer": str(number)},
+        "args": {"customer": number, "text": "x" * 1_000},
+    }
+
+
+def yearly_schedule(number: int) -> str:
+    """Return one of 120 cron expressions that are due on 1 July."""
+    return f"{number % 60} {number % 24} 1 7 *"
+
+
+async def create_jobs(
+    api: Api, job_names: Sequence[str], each: Callable[[int], Json] = lambda _: {}, **fields: Any
+) -> list[str]:
     """Create one job per name through the batch API, and return the job IDs in order.
 
-    `fields` are the other job fields. Raises BenchFailed if a job is rejected.
+    `fields` are common to all jobs, and `each` returns those of the job at an index. Raises BenchFailed if a job is
+    rejected.
     """
 
     async def create(first: int) -> list[str]:
-        jobs = [{"name": name, "tz": "UTC", **fields} for name in job_names[first : first + BATCH_JOBS]]
-        results = await api.batch(jobs)
+        batch = enumerate(job_names[first : first + BATCH_JOBS], first)
+        results = await api.batch([{"name": name, "tz": "UTC", **fields, **each(number)} for number, name in batch])
         for result in results:
             if result["status"] >= 400:
                 raise BenchFailed(f"the cluster rejected a job: {result}")

@@ -29,15 +29,14 @@ def _processor() -> str:
 
 
 def commit_of_build() -> str:
-    """Return the Git commit of this source tree, with "-dirty" appended if it has local changes."""
-    found = subprocess.run(
-        ["git", "describe", "--always", "--dirty", "--exclude=*"],
-        cwd=Path(__file__).parent,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    return found.stdout.strip() or "unknown"
+    """Return the Git commit of this source tree, with "-dirty" appended if it has local changes other than results."""
+    changes = _git("status", "--porcelain", "--untracked-files=no", "--", ":/", ":/!bench/results.json")
+    return (_git("describe", "--always", "--exclude=*") or "unknown") + ("-dirty" if changes else "")
+
+
+def _git(*arguments: str) -> str:
+    found = subprocess.run(["git", *arguments], cwd=Path(__file__).parent, capture_output=True, text=True, check=False)
+    return found.stdout.strip()
 
 
 def _file_system(directory: Path) -> str:

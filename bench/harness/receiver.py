@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import shutil
-import subprocess
-import sys
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -14,30 +11,20 @@ from pathlib import Path
 
 from bench.harness.api import Json
 from bench.harness.errors import BenchFailed
+from bench.harness.nginx import ACCESS_LOG, DELAYS_MS, FLUSH_EVERY_S, TRUSTED, run_nginx
 from bench.harness.stats import Round, delay_figures, unix_s
 from bench.harness.targets import at_most
 from node.launcher.ports import PortBlock
-from node.launcher.process import death_signal
 
-FLUSH_EVERY_S = 0.2
 POLL_EVERY_S = 0.5
-START_TIMEOUT_S = 10.0
 IDLE_TIMEOUT_S = 20.0
 """Seconds without a new callback after which the remaining ones count as missing."""
-CONFIG = """
-daemon off; master_process off; pid nginx.pid; error_log error.log;
-events {{ worker_connections 16384; }}
-http {{
-    client_body_temp_path temp; proxy_temp_path temp; fastcgi_temp_path temp; uwsgi_temp_path temp; scgi_temp_path temp;
-    log_format arrivals '$msec $http_horae_due_at $http_horae_job_id $http_horae_run_id';
-    access_log access.log arrivals buffer=256k flush={flush_ms}ms;
-    keepalive_requests 1000000000;
-    server {{ listen 127.0.0.1:{port} backlog=4096; location / {{ return 200 ok; }} }}
-}}
-"""
 MISSING, DUPLICATED, REPEATED = "ticks missing", "ticks with two runs", "repeated requests"
 EXACTLY_ONCE = {MISSING: at_most(0), DUPLICATED: at_most(0), REPEATED: at_most(0)}
 """Targets for a cluster without faults. After a crash, at-least-once delivery may repeat the request of a run."""
+
+Ticks = Collection[int] | None
+"""The due times that some jobs share, in Unix seconds, or None if each job has one tick of its own."""
 
 _due_s = functools.lru_cache(maxsize=4096)(unix_s)
 
@@ -71,19 +58,32 @@ class Deliveries:
 class Receiver:
     """A running nginx that responds to every request with 200."""
 
-    def __init__(self, url: str, log: Path) -> None:
-        self.url = url
-        self._log = log
+    def __init__(self, directory: Path, http_port: int, https_port: int) -> None:
+        self.trusted = directory / TRUSTED
+        """The file of certificates that a client must trust."""
+        self._http_port = http_port
+        self._https_port = https_port
+        self._log = directory / ACCESS_LOG
 
-    @property
-    def target(self) -> Json:
-        """The `target` field of a job that calls this receiver."""
-        return {"type": "http", "url": self.url}
+    def url(self, path: object = "", *, delay_s: float = 0.0, https_host: str | None = None) -> str:
+        """Return a URL that responds after `delay_s`, to the nearest 10 ms. Raises BenchFailed if that is too long.
+
+        With `https_host`, which is `localhost` or one of HOSTS, the URL uses HTTPS.
+        """
+        origin = f"https://{https_host}:{self._https_port}" if https_host else f"http://127.0.0.1:{self._http_port}"
+        delay_ms = round(delay_s * 1000 / DELAYS_MS.step) * DELAYS_MS.step
+        if delay_ms > DELAYS_MS[-1]:
+            raise BenchFailed(f"the receiver delays a response by at most {DELAYS_MS[-1] / 1000:g} s, not {delay_s:g}")
+        return f"{origin}/{delay_ms}ms/{path}"
+
+    def target(self, path: object = "", *, delay_s: float = 0.0, https_host: str | None = None) -> Json:
+        """Return the `target` field of a job that calls `url`."""
+        return {"type": "http", "url": self.url(path, delay_s=delay_s, https_host=https_host)}
 
     async def wait_for(
-        self, job_ids: Collection[str], ticks_s: Collection[int], *, idle_timeout_s: float = IDLE_TIMEOUT_S
+        self, job_ids: Collection[str], ticks_s: Ticks, *, idle_timeout_s: float = IDLE_TIMEOUT_S
     ) -> None:
-        """Wait until every tick (Unix seconds) of every job has arrived, or no more of them arrive.
+        """Wait until every tick of every job has arrived, or no more of them arrive.
 
         Call it once the last tick is due. It reads only new lines, so that it takes little CPU from the cluster.
         """
@@ -92,12 +92,12 @@ class Receiver:
             before = len(seen)
             seen.update((job, due) for _, due, job, _ in _parse(lines, jobs, ticks_s))
             idle_s = idle_s + POLL_EVERY_S if len(seen) == before else 0.0
-            if len(seen) == len(jobs) * len(ticks_s) or idle_s > idle_timeout_s:
+            if len(seen) == _expected(jobs, ticks_s) or idle_s > idle_timeout_s:
                 return
             await asyncio.sleep(POLL_EVERY_S)
 
-    async def deliveries(self, job_ids: Collection[str], ticks_s: Collection[int]) -> Deliveries:
-        """Return what has arrived for the jobs' ticks, given in Unix seconds. Raises BenchFailed if nothing has."""
+    async def deliveries(self, job_ids: Collection[str], ticks_s: Ticks) -> Deliveries:
+        """Return what has arrived for the jobs' ticks. Raises BenchFailed if nothing has."""
         await asyncio.sleep(2 * FLUSH_EVERY_S)
         return match_deliveries(next(self._follow()), job_ids, ticks_s)
 
@@ -110,14 +110,14 @@ class Receiver:
                 yield lines
 
 
-def match_deliveries(lines: Iterable[str], job_ids: Collection[str], ticks_s: Collection[int]) -> Deliveries:
+def match_deliveries(lines: Iterable[str], job_ids: Collection[str], ticks_s: Ticks) -> Deliveries:
     """Match access log lines to the expected ticks. Raises BenchFailed if none matches."""
     first: dict[tuple[str, float], tuple[str, float]] = {}
     duplicated = repeated = 0
     for arrived, due_s, job_id, run_id in _parse(lines, set(job_ids), ticks_s):
         earlier = first.get((job_id, due_s))
         if earlier is None:
-            first[job_id, due_s] = run_id, float(arrived)
+            first[job_id, due_s] = run_id, arrived
         elif earlier[0] == run_id:
             repeated += 1
         else:
@@ -125,55 +125,28 @@ def match_deliveries(lines: Iterable[str], job_ids: Collection[str], ticks_s: Co
     if not first:
         raise BenchFailed("no callback reached the receiver")
     times_s = [(due_s, arrived_s) for (_, due_s), (_, arrived_s) in first.items()]
-    return Deliveries(expected=len(job_ids) * len(ticks_s), times_s=times_s, duplicated=duplicated, repeated=repeated)
+    return Deliveries(expected=_expected(job_ids, ticks_s), times_s=times_s, duplicated=duplicated, repeated=repeated)
 
 
-def _parse(lines: Iterable[str], jobs: set[str], ticks_s: Collection[int]) -> Iterator[tuple[str, float, str, str]]:
-    ticks = set(ticks_s)
+def _parse(lines: Iterable[str], jobs: set[str], ticks_s: Ticks) -> Iterator[tuple[float, float, str, str]]:
+    """Yield the arrival time, due time, job ID and run ID of the expected ticks. nginx logs when it has responded."""
+    ticks = None if ticks_s is None else set(ticks_s)
     for line in lines:
-        arrived, due, job_id, run_id = line.split(" ")
-        if job_id in jobs and (due_s := _due_s(due)) in ticks:
-            yield arrived, due_s, job_id, run_id
+        responded, took, due, job_id, run_id = line.split(" ")
+        if job_id in jobs and (ticks is None or _due_s(due) in ticks):
+            yield float(responded) - float(took), _due_s(due), job_id, run_id
 
 
-def find_nginx() -> str:
-    """Return the path of nginx. Raises BenchFailed if it is not installed."""
-    beside = str(Path(sys.executable).parent)
-    found = shutil.which("nginx") or shutil.which("nginx", path=beside)
-    if found is None:
-        raise BenchFailed(f"nginx is not on PATH or in {beside}; install it, and add its directory to PATH")
-    return found
+def _expected(job_ids: Collection[str], ticks_s: Ticks) -> int:
+    return len(job_ids) * (1 if ticks_s is None else len(ticks_s))
 
 
 @asynccontextmanager
 async def run_receiver(directory: Path) -> AsyncIterator[Receiver]:
-    """Run nginx on loopback, with its files in the new `directory`. Raises BenchFailed if it does not start."""
-    command = (find_nginx(), "-p", str(directory), "-c", "nginx.conf")
-    block = PortBlock(1)
-    [port] = block.ports
-    _write_config(directory, port)
-    with (directory / "error.log").open("a") as errors:
-        process = await asyncio.create_subprocess_exec(
-            *command, stdin=subprocess.DEVNULL, stderr=errors, preexec_fn=death_signal()
-        )
+    """Run the receiver, with its files in the new `directory`. Raises BenchFailed if it does not start."""
+    block = PortBlock(2)
     try:
-        await _wait_started(process, directory)
-        yield Receiver(f"http://127.0.0.1:{port}/", directory / "access.log")
+        async with run_nginx(directory, *block.ports):
+            yield Receiver(directory, *block.ports)
     finally:
-        if process.returncode is None:
-            process.kill()
-        await process.wait()
         block.release()
-
-
-def _write_config(directory: Path, port: int) -> None:
-    directory.mkdir(parents=True)
-    (directory / "nginx.conf").write_text(CONFIG.format(port=port, flush_ms=round(FLUSH_EVERY_S * 1000)))
-
-
-async def _wait_started(process: asyncio.subprocess.Process, directory: Path) -> None:
-    async with asyncio.timeout(START_TIMEOUT_S):
-        while not (directory / "nginx.pid").exists():  # nginx writes it once it listens
-            if process.returncode is not None:
-                raise BenchFailed(f"nginx did not start: {(directory / 'error.log').read_text().strip()}")
-            await asyncio.sleep(0.02)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from bench.harness.api import Api
+from bench.harness.api import Api, Json
 from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, distant_schedule, names
@@ -96,7 +96,7 @@ class HistoryPages:
         from bench.history.generate import generate_archive  # imports pyarrow
 
         async with env.cluster(size=1) as (cluster, api):
-            fields = {"schedule": distant_schedule(env.clock), "target": env.receiver.target}
+            fields: Json = {"schedule": distant_schedule(env.clock), "target": env.receiver.target()}
             jobs = {kind: await create_jobs(api, names(kind, JOBS_PER_PERIOD), **fields) for kind in PERIODS_S}
             await cluster.stop("n1")
             env.progress(f"generating {self.runs:,} runs")

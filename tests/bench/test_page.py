@@ -25,6 +25,15 @@ def test_page_shows_results_with_their_commit_and_marks_the_rest() -> None:
     assert NOT_MEASURED in next(line for line in page.splitlines() if line.startswith("| `burst`"))
 
 
+def test_result_of_an_earlier_commit_is_labelled() -> None:
+    newer = Result(description="new", parameters={}, machine={"commit": "def"}, date="", figures={DELAY_MAX: [1]})
+    results = {**failover(missing=0), "burst": newer}
+    [older] = [line for line in fill_page(BEGIN + END, results).splitlines() if "older" in line]
+    assert older.startswith("| `failover`")
+    assert "commit abc" in older
+    assert "failover (older)" in targets_chart(results)
+
+
 def test_a_missing_tick_in_any_round_misses_the_target() -> None:
     assert f"| {MISSING} | 0 (0 to 7) | ≤ 0 **missed** |" in fill_page(BEGIN + END, failover(missing=7))
 

@@ -37,6 +37,11 @@ def test_median_is_compared_with_the_limits(target: Target, expected: tuple[str,
     assert format_limits({"this": result(1, 9, 3), "other": result(2)}, "this", "x", target) == expected
 
 
+def test_results_of_different_commits_are_not_compared() -> None:
+    results = {"this": result(1), "other": result(2, commit="def")}
+    assert format_limits(results, "this", "x", at_most(1.5, relative_to="other")) == ("≤ 1.5 x other", "")
+
+
 def test_unmeasured_figure_has_no_verdict() -> None:
     assert format_limits({}, "this", "x", at_most(4, scaled=True)) == ("≤ 4", "")
     assert format_value(None, "x") == format_value(result(math.nan), "x") == NOT_MEASURED
@@ -50,6 +55,8 @@ def test_results_of_separate_invocations_are_merged(tmp_path: Path) -> None:
     save_result(path, "a", result(commit="third", error="failed"))
     found = {name: (item.machine["commit"], item.median("x")) for name, item in load_results(path).items()}
     assert found == {"a": ("first", 1), "b": ("second", 2)}
+    save_result(path, "a", result(3))
+    assert list(load_results(path)) == ["b", "a"]
 
 
 def test_another_file_is_not_overwritten(tmp_path: Path) -> None:

@@ -9,16 +9,18 @@ from pathlib import Path
 import click
 from rich.console import Console
 
-from bench.catalog import BENCHMARKS
+from bench.catalog import BENCHMARKS, GROUPS, HEADLINE
 from bench.harness.errors import BenchFailed
-from bench.harness.receiver import find_nginx
+from bench.harness.nginx import find_nginx
 from bench.report import result_table
 from bench.results import encode_results, load_results, save_result
 from bench.run import configure, parameters, run_benchmark
 
 
 @click.command()
-@click.argument("names", metavar="[BENCHMARK]...", nargs=-1, type=click.Choice(list(BENCHMARKS), case_sensitive=False))
+@click.argument(
+    "names", metavar="[BENCHMARK]...", nargs=-1, type=click.Choice([*BENCHMARKS, *GROUPS], case_sensitive=False)
+)
 @click.option("--list", "list_only", is_flag=True, help="List the benchmarks and their parameters, and exit.")
 @click.option(
     "--set", "settings", metavar="NAME=VALUE", multiple=True, help="Change a parameter of the selected benchmarks."
@@ -51,17 +53,19 @@ def bench(
 ) -> None:
     """Benchmark a temporary three-node cluster.
 
-    Runs the named benchmarks, or all of them, and compares the results with their targets. Callbacks are timed at
-    nginx, which must be installed. The exit code is 1 if a benchmark could not finish, but not if it missed a target.
+    Runs the named benchmarks and compares the results with their targets. The default is `realistic`, a burst of HTTPS
+    callbacks with secrets. `main` and `all` select several benchmarks. Callbacks are timed at nginx, which must be
+    installed. The exit code is 1 if a benchmark could not finish, but not if it missed a target.
 
     \b
     Examples:
       horae bench --list
-      horae bench burst failover --runs 3
+      horae bench main --runs 3
       horae bench sustained --set rate=2000 --set seconds=30 --save results.json
     """
     try:
-        selected = {name: BENCHMARKS[name] for name in names or BENCHMARKS}
+        names = names or ("all" if list_only else HEADLINE,)
+        selected = {member: BENCHMARKS[member] for name in names for member in GROUPS.get(name, [name])}
         benchmarks = configure(selected, dict(setting.partition("=")[::2] for setting in settings))
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--set") from error

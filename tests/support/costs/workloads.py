@@ -14,6 +14,7 @@ from unittest.mock import patch
 import msgspec
 
 import node.archive.parquet.files  # noqa: F401 - preloaded, see `metered`
+from bench.harness.jobs import REALISTIC_SECRETS, realistic_fields, yearly_schedule
 from chaos.sim.hosts.node import ARCHIVE
 from node.base.clock import rfc3339
 from node.base.config import ArchiveSettings
@@ -27,12 +28,11 @@ URL = "https://shop.example/callbacks"
 READY_S = 10
 """Virtual time by which the cluster has a leader, sessions and buckets."""
 CONNECTIONS = 32
-NEXT_SUMMER = "0 0 1 7 *"
 
 
 def bulk_create(cluster: Cluster) -> Cost:
     """Measure a cron job that is created in a batch."""
-    jobs = [_plain(number, schedule=f"{number % 60} {number % 24} 1 7 *") for number in range(1_500)]
+    jobs = [_plain(number, schedule=yearly_schedule(number)) for number in range(1_500)]
     with metered(cluster, len(jobs)) as cost:
         _create_in_batches(cluster, jobs)
     return cost
@@ -40,7 +40,7 @@ def bulk_create(cluster: Cluster) -> Cost:
 
 def single_create(cluster: Cluster) -> Cost:
     """Measure a cron job that is created by a request of its own."""
-    jobs = [_plain(number, schedule=NEXT_SUMMER) for number in range(10 * CONNECTIONS)]
+    jobs = [_plain(number, schedule=yearly_schedule(number)) for number in range(10 * CONNECTIONS)]
     with metered(cluster, len(jobs)) as cost:
         _create_singly(cluster, jobs)
     return cost
@@ -48,9 +48,11 @@ def single_create(cluster: Cluster) -> Cost:
 
 def burst_run(cluster: Cluster) -> Cost:
     """Measure a realistic job's run, from before it is fired until it is archived. All runs are due at once."""
-    for name in ("api", "sign"):
-        cluster.wait_for(cluster.request(0, "PUT", f"/v1/secrets/{name}", {"value": name * 8}))
-    jobs = [_realistic(number, schedule="0 2 * * *") for number in range(400)]
+    for name, value in REALISTIC_SECRETS.items():
+        cluster.wait_for(cluster.request(0, "PUT", f"/v1/secrets/{name}", {"value": value}))
+    jobs = [
+        _plain(number, schedule="0 2 * * *", **realistic_fields(number, f"{URL}/{number}")) for number in range(400)
+    ]
     _create_in_batches(cluster, jobs)
     with metered(cluster, len(jobs)) as cost:
         cluster.run_until(52)
@@ -86,7 +88,7 @@ def one_off(cluster: Cluster) -> Cost:
 
 def idle_minute(cluster: Cluster) -> Cost:
     """Measure a minute in which no job is due."""
-    _create_in_batches(cluster, [_plain(number, schedule=NEXT_SUMMER) for number in range(50)])
+    _create_in_batches(cluster, [_plain(number, schedule=yearly_schedule(number)) for number in range(50)])
     cluster.run_until(15)
     with metered(cluster, 1) as cost:
         cluster.run_until(75)
@@ -134,12 +136,6 @@ def _at(virtual_s: float) -> str:
 
 def _plain(number: int, **fields: Any) -> Json:
     return {"name": f"job-{number}", "tz": "UTC", "target": {"type": "http", "url": f"{URL}/{number}"}, **fields}
-
-
-def _realistic(number: int, **fields: Any) -> Json:
-    job = _plain(number, **fields)
-    job["target"] |= {"headers": {"Authorization": "Bearer ${secret:api}"}, "signing_secret": "${secret:sign}"}
-    return job | {"labels": {"app": "shop", "customer": str(number)}, "args": {"customer": number, "text": "x" * 1000}}
 
 
 def _create_in_batches(cluster: Cluster, jobs: Sequence[Json]) -> None:
