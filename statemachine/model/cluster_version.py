@@ -5,12 +5,13 @@ The cluster version selects what the state machine accepts, does and stores. See
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from functools import cache
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from typing import Any, NamedTuple, TypeVar, get_args
 
 import msgspec
 from msgspec import NODEFAULT, UNSET, Struct
+from msgspec.structs import astuple, replace
 
 VERSION_FIRST = 4
 """The version of everything that has no `since`."""
@@ -136,26 +137,33 @@ def _parts(annotation: Any) -> Iterator[Any]:
 
 def newest_feature(value: Struct) -> Feature:
     """Return the newest feature that a struct uses. A field that has its default value is not used."""
-    kind = type(value)
-    newest = Feature(version_of(kind)) if kind in _CLASS_MARKS else _NOTHING_NEW
-    for field in versioned_fields(kind):
-        if field.is_new and (content := getattr(value, field.name)) != field.default:
-            if not field.version and isinstance(content, str) and content not in field.values:
-                continue  # Every Finish has such a field, and the general case would triple the time to encode it.
-            for feature in (Feature(field.version), *_features_in(content, field.values)):
-                if feature.version > newest.version:
-                    newest = Feature(feature.version, f"{field.name}.{feature.path}".rstrip("."))
+    newest, fields = _new_parts(type(value))
+    for name, default, version, values in fields:
+        if (content := getattr(value, name)) is not default and content != default:
+            inner = _newest_in(content, values)
+            if version > newest.version or inner.version > newest.version:
+                path = f"{name}.{inner.path}" if inner.path and inner.version > version else name
+                newest = Feature(max(version, inner.version), path)
     return newest
 
 
-def _features_in(content: Any, values: Mapping[str, int]) -> Iterator[Feature]:
+@cache
+def _new_parts(kind: Any) -> tuple[Feature, list[tuple[str, Any, int, Mapping[str, int]]]]:
+    """Return the feature that a struct class itself is, and the fields that can hold a newer one."""
+    return Feature(version_of(kind)), [field[:4] for field in versioned_fields(kind) if field.is_new]
+
+
+def _newest_in(content: Any, values: Mapping[str, int]) -> Feature:
     if isinstance(content, Struct):
-        yield newest_feature(content)
-    elif isinstance(content, str):
-        yield Feature(values.get(content, VERSION_FIRST))
-    elif isinstance(content, tuple | list | dict):
+        return newest_feature(content)
+    if isinstance(content, str):
+        return Feature(values[content]) if content in values else _NOTHING_NEW
+    newest = _NOTHING_NEW
+    if isinstance(content, tuple | list | dict):
         for item in content.values() if isinstance(content, dict) else content:
-            yield from _features_in(item, values)
+            if (feature := _newest_in(item, values)).version > newest.version:
+                newest = feature
+    return newest
 
 
 def as_of_version(value: Any, version: int) -> Any:
@@ -163,25 +171,61 @@ def as_of_version(value: Any, version: int) -> Any:
 
     It omits the fields that are newer than `version`, and the `since` fields that have their default value.
     """
-    if isinstance(value, tuple | list):
-        return [as_of_version(item, version) for item in value]
-    if isinstance(value, dict):
-        return {key: as_of_version(item, version) for key, item in value.items()}
-    if not may_omit_fields(value.__class__):
-        return value
-    fields, config, changes = versioned_fields(value.__class__), value.__struct_config__, {}
-    for field in fields:
-        content = getattr(value, field.name)
-        if field.version > version or (field.version and content == field.default):
-            changes[field.name] = field.default if config.array_like else UNSET
-        elif content and content is not field.default:  # `omit_defaults` would write a converted default.
-            changes[field.name] = as_of_version(content, version)
-    value = msgspec.structs.replace(value, **changes)
-    if not config.array_like:
-        return value
-    items = list(msgspec.structs.astuple(value))
-    for field in reversed(fields):
-        if not field.version or items[-1] != field.default:
-            break
-        items.pop()
-    return items if config.tag is None else [config.tag, *items]
+    return _converter(value.__class__, version)(value)
+
+
+@cache
+def _converter(kind: Any, version: int) -> Callable[[Any], Any]:
+    """Return `as_of_version` for the values of one class."""
+    if issubclass(kind, tuple | list):
+        return partial(_convert_items, version=version)
+    if issubclass(kind, dict):
+        return lambda items: {key: as_of_version(item, version) for key, item in items.items()}
+    if not may_omit_fields(kind):
+        return lambda value: value
+    return (_array_converter if kind.__struct_config__.array_like else _map_converter)(kind, version)
+
+
+def _convert_items(items: Sequence[Any], version: int) -> list[Any]:
+    kinds = set(map(type, items))
+    if len(kinds) == 1:
+        return list(map(_converter(kinds.pop(), version), items))
+    return [as_of_version(item, version) for item in items]
+
+
+def _map_converter(kind: Any, version: int) -> Callable[[Struct], Struct]:
+    fields = versioned_fields(kind)
+    omitted = {field.name: UNSET for field in fields if field.version}
+    known = [field[:3] for field in fields if field.version <= version]
+
+    def convert(value: Struct) -> Struct:
+        changes = omitted.copy()
+        for name, default, is_optional in known:
+            # A default is left alone, because `omit_defaults` would write a converted one.
+            if (content := getattr(value, name)) is not default and not (is_optional and content == default):
+                changes[name] = _converter(content.__class__, version)(content) if content else content
+        return replace(value, **changes)
+
+    return convert
+
+
+def _array_converter(kind: Any, version: int) -> Callable[[Struct], list[Any]]:
+    head = [] if kind.__struct_config__.tag is None else [kind.__struct_config__.tag]
+    fields = [
+        (len(head) + kind.__struct_fields__.index(field.name), field.default, field.version)
+        for field in reversed(versioned_fields(kind))
+    ]
+
+    def convert(value: Struct) -> list[Any]:
+        items = [*head, *astuple(value)]
+        for position, default, since_version in fields:
+            content = items[position]
+            if since_version > version or (since_version and content == default):
+                items[position] = default
+                if position == len(items) - 1:
+                    items.pop()
+            elif content and content is not default:
+                items[position] = _converter(content.__class__, version)(content)
+        return items
+
+    return convert

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from functools import cache
-from operator import itemgetter
 from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
@@ -18,8 +17,7 @@ ErrorAt = tuple[str, str]
 
 _Check = Callable[[str, Any, list[ErrorAt]], None]
 """A function that appends the errors in the value at a path."""
-_Field = tuple[int, str, Any, _Check]
-"""The position, name, default and check of a field."""
+FieldReader = Callable[[Any], dict[str, Any]]
 
 _SCHEMA_KEYWORDS = {
     "ge": "minimum",
@@ -55,42 +53,51 @@ def field_doc(struct: type[msgspec.Struct], name: str) -> Any:
     return next(item for item in annotations if isinstance(item, msgspec.Meta))
 
 
+def non_default_reader(kind: type[msgspec.Struct], names: Container[str] | None = None) -> FieldReader:
+    """Return a function that gives the fields of a struct that differ from their defaults, in order, by name.
+
+    It reads only `names`, if given. Most of a job's fields have their default, and each new job is read several times.
+    So the function is generated, as in `dataclasses`: with one line per field, it is several times faster than a loop.
+    """
+    scope: dict[str, Any] = {}
+    lines = ["def read(struct):", "    found = {}"]
+    for field in msgspec.structs.fields(kind):
+        if names is None or field.name in names:
+            name, default = field.name, f"default_{field.name}"
+            scope[default] = field.default if field.default_factory is NODEFAULT else field.default_factory()
+            lines.append(f"    if struct.{name} is not {default} and struct.{name} != {default}:")
+            lines.append(f"        found[{name!r}] = struct.{name}")
+    exec("\n".join([*lines, "    return found"]), scope)  # noqa: S102  (only field names are inserted)
+    read: FieldReader = scope["read"]
+    return read
+
+
 def limit_errors(struct: msgspec.Struct, prefix: str = "") -> list[ErrorAt]:
     """Return an error for each value outside its declared limits, including values in nested structs."""
     errors: list[ErrorAt] = []
-    values = msgspec.structs.astuple(struct)
-    checks, required, optional_values, defaults = _checks(type(struct))
-    # Most fields have their default. Skipping them in C matters, because every replica checks every new job.
-    for position, name, default, check in required if optional_values(values) == defaults else checks:
-        if (value := values[position]) is not None and value != default:
-            check(prefix + name, value, errors)
+    checks, read = _checks(type(struct))
+    for name, value in read(struct).items():
+        if value is not None:
+            checks[name](prefix + name, value, errors)
     return errors
 
 
 @cache
-def _checks(kind: type[msgspec.Struct]) -> tuple[list[_Field], list[_Field], Callable[[Any], Any], Any]:
-    """Return the fields that have limits or hold a struct, and those of them without a default.
-
-    Also return a function that selects the others from all values, and its result if they have their defaults.
-    """
-    checks, defaults = [], []
-    for position, field in enumerate(msgspec.structs.fields(kind)):
-        defaults.append(field.default if field.default_factory is NODEFAULT else field.default_factory())
+def _checks(kind: type[msgspec.Struct]) -> tuple[dict[str, _Check], FieldReader]:
+    """Return the check of each field that has limits or holds a struct, and a reader of those fields."""
+    checks = {}
+    for field in msgspec.structs.fields(kind):
         if get_origin(field.type) is Annotated:
             inner, *annotations = get_args(field.type)
             meta = next((item for item in annotations if isinstance(item, msgspec.Meta)), msgspec.Meta())
-            if meta.extra:
+            if limits := meta.extra:
                 added = [value for item in annotations if isinstance(item, since) for value in item.values]
-                check = _range_check(**meta.extra) if "le" in meta.extra else _size_check(meta.extra, added)
-                checks.append((position, field.name, defaults[-1], check))
+                checks[field.name] = _range_check(**limits) if "le" in limits else _size_check(limits, added)
             elif get_origin(inner) is not tuple and any(
                 hasattr(member, "__struct_fields__") for member in get_args(inner) or (inner,)
             ):
-                checks.append((position, field.name, defaults[-1], _check_struct))
-    required = [field for field in checks if defaults[field[0]] is NODEFAULT]
-    optional = [field[0] for field in checks if field not in required]
-    select: Callable[[Any], Any] = itemgetter(*optional) if optional else len
-    return checks, required, select, select(tuple(defaults))
+                checks[field.name] = _check_struct
+    return checks, non_default_reader(kind, checks)
 
 
 def _check_struct(path: str, value: msgspec.Struct, errors: list[ErrorAt]) -> None:

@@ -5,7 +5,7 @@ A command that needs a cluster version above the first is prefixed with that ver
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
 from struct import Struct
 from typing import Any, TypeVar
@@ -73,6 +73,11 @@ def encode(value: Any) -> bytes:
     if may_omit_fields(value.__class__):
         value = as_of_version(value, APPLYING_VERSION.get())
     return _VERSION + _pack(value)
+
+
+def encode_all(values: Iterable[Any]) -> list[bytes]:
+    """Return `encode` of each value, at a lower cost per value."""
+    return [_VERSION + _pack(value) for value in as_of_version(list(values), APPLYING_VERSION.get())]
 
 
 def encode_run(run: Run) -> bytes:

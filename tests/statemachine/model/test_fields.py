@@ -6,7 +6,7 @@ from typing import Annotated, Any, get_args
 import msgspec
 import pytest
 
-from statemachine.model.fields import doc, limit_errors
+from statemachine.model.fields import doc, limit_errors, non_default_reader
 from statemachine.model.job_spec import Notify, NotifyEvent
 
 
@@ -48,3 +48,10 @@ def test_all_events_are_accepted_and_older_versions_keep_their_limit() -> None:
     assert limit_errors(Notify(on=events)) == []
     assert msgspec.json.schema(Notify)["$defs"]["Notify"]["properties"]["on"]["maxItems"] == len(events)
     assert limit_errors(Notify(on=("dead",) * 6)) == [("on", "has more than 5 entries")]
+
+
+def test_a_reader_returns_the_fields_that_differ_from_their_defaults() -> None:
+    value = Outer(count=0, text="".join("ab"), pairs={}, inner=Inner(), undocumented=2)
+    assert list(non_default_reader(Outer)(value).items()) == [("count", 0), ("inner", Inner()), ("undocumented", 2)]
+    assert non_default_reader(Outer, ("text", "inner"))(value) == {"inner": Inner()}
+    assert non_default_reader(Outer)(Outer()) == {}
