@@ -5,8 +5,9 @@ The log is bounded by age and size. Each new entry removes at most AUDIT_PRUNE_M
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from itertools import takewhile
+from itertools import islice
 from typing import NamedTuple
 
 from statemachine.access.grants import requires_tokens
@@ -33,7 +34,7 @@ from statemachine.protocol.codec import (
     decode_backfill,
     decode_calendar,
     decode_command,
-    encode,
+    encode_all,
 )
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, team_prefix
@@ -51,8 +52,8 @@ class _Subject(NamedTuple):
     version: int | None = None
 
 
-_Action = tuple[str, _Subject, int | None, c.Reply]
-"""One action to record: its verb, its subject as it was before, the subject's version afterwards, and the reply."""
+_Action = tuple[str, str | None, str | None, int | None, int | None, str]
+"""One action to record: its subject's `about`, name, team, version before and version after, and the reply's code."""
 
 
 def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
@@ -73,44 +74,46 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     reply = handle(ctx, inner)
     ctx.caller = None
     if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
-        _append(ctx, command, list(map(_create_action, inner.creates, reply.replies)))
+        _append(ctx, command, "put_job", list(map(_create_action, inner.creates, reply.replies)))
         _prune_own(ctx, command.caller_team, len(reply.replies))
         _prune(ctx, command.caller_team, AUDIT_PRUNE_MAX * len(reply.replies))
     else:
         verb = inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag)
-        _append(ctx, command, [(verb, before, _subject(ctx, inner).version, reply)])
+        about, version = _created_id(reply) or before.about[:NAME_LENGTH_MAX], _subject(ctx, inner).version
+        _append(ctx, command, verb, [(about, before.name, before.team, before.version, version, reply.code)])
         _prune(ctx, command.caller_team, AUDIT_PRUNE_MAX)
     return reply
 
 
 def _create_action(create: c.PutJob, reply: c.JobReply) -> _Action:
     job = create.job
-    return "put_job", _Subject(job.job_id, job.name, job.team), 1 if reply.code == "ok" else None, reply
+    about = reply.job_id or job.job_id[:NAME_LENGTH_MAX]
+    return about, job.name, job.team, None, 1 if reply.code == "ok" else None, reply.code
 
 
-def _append(ctx: ApplyContext, command: c.Audited, actions: Sequence[_Action]) -> None:
-    tables, now_ms, team = ctx.tables, ctx.now_ms, team_prefix(command.caller_team or "")
-    keys, entries = [], []
-    for number, (verb, subject, version_after, reply) in enumerate(actions, _next_number(ctx)):
-        entry = AuditEntry(
+def _append(ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[_Action]) -> None:
+    tables, now_ms, team, first = ctx.tables, ctx.now_ms, team_prefix(command.caller_team or ""), _next_number(ctx)
+    entries = [
+        AuditEntry(
             number=number,
             at_ms=now_ms,
             caller_id=command.caller_id,
             caller=command.caller,
             address=command.address,
             verb=verb,
+            about=about,
             # Rejected commands are logged too, and their names can be of any length.
-            about=_created_id(reply) or subject.about[:NAME_LENGTH_MAX],
-            name=subject.name and subject.name[:NAME_LENGTH_MAX],
-            team=subject.team and subject.team[:NAME_LENGTH_MAX],
-            version_before=subject.version,
-            version_after=version_after,
-            code=reply.code,
+            name=name and name[:NAME_LENGTH_MAX],
+            team=owner and owner[:NAME_LENGTH_MAX],
+            version_before=before,
+            version_after=after,
+            code=code,
             caller_team=command.caller_team,
         )
-        keys.append(U64.pack(number))
-        entries.append(encode(entry))
-    ctx.transaction.insert_all(keys, entries, db=tables.audit)
+        for number, (about, name, owner, before, after, code) in enumerate(actions, first)
+    ]
+    keys = list(map(U64.pack, range(first, first + len(actions))))
+    ctx.transaction.insert_all(keys, encode_all(entries), db=tables.audit)
     ctx.transaction.insert_all([team + key for key in keys], [b""] * len(keys), db=tables.audit_by_team)
     add_to_count(ctx.transaction, tables.audit_counts, command.caller_team, len(actions))
 
@@ -224,17 +227,12 @@ def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
     """Remove up to `limit` entries that exceed the team's share, without decoding them as `_prune` does."""
     held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
     used = ctx.transaction.count(ctx.tables.audit)
-    excess = len(
-        list(takewhile(lambda removed: not _is_within_share(team, held - removed, used - removed), range(limit)))
-    )
-    if not excess:
-        return
-    own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)
-    own.set_range(team_prefix(team or ""))
-    for _ in range(excess):
-        ctx.transaction.delete(own.key()[-U64.size :], db=ctx.tables.audit)
-        own.delete()
-    add_to_count(ctx.transaction, ctx.tables.audit_counts, team, -excess)
+    if excess := bisect_left(range(limit), True, key=lambda gone: _is_within_share(team, held - gone, used - gone)):
+        own = ctx.transaction.rows(team_prefix(team or ""), db=ctx.tables.audit_by_team)
+        keys = [key for key, _ in islice(own, excess)]
+        ctx.transaction.delete_all([key[-U64.size :] for key in keys], db=ctx.tables.audit)
+        ctx.transaction.delete_all(keys, db=ctx.tables.audit_by_team)
+        add_to_count(ctx.transaction, ctx.tables.audit_counts, team, -excess)
 
 
 def _is_within_share(team: str | None, held: int, used: int) -> bool:

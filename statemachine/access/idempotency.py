@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from functools import lru_cache
 
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_PRUNE_MAX
 from statemachine.model.records import IdempotencyEntry
-from statemachine.protocol.codec import decode_idempotency, encode
+from statemachine.protocol.codec import decode_idempotency, encode_all
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64, pair_key
@@ -31,7 +32,7 @@ def read_idempotency_entry(transaction: Transaction, tables: Tables, team: str, 
     return entry or transaction.read(pair_key(team, key), tables.idempotency, decode_idempotency)
 
 
-@lru_cache(maxsize=1)  # A key is looked up and then stored.
+@lru_cache(maxsize=256)  # The keys of a command are looked up and then stored.
 def _line_key(team: str, key: str) -> bytes | None:
     """Return the row key for KEY:LINE, as batches use it, or None for any other key.
 
@@ -42,28 +43,35 @@ def _line_key(team: str, key: str) -> bytes | None:
 
 
 def store_idempotency_entry(ctx: ApplyContext, team: str, key: str | None, entry: IdempotencyEntry) -> None:
-    """Store a key, unless it is None, and delete a few expired ones."""
-    if key is None:
-        return
-    _prune(ctx, entry.created_ms)
-    entry_key = _line_key(team, key) or pair_key(team, key)
-    before = ctx.transaction.get(entry_key, db=ctx.tables.idempotency)
-    if before is not None:
-        # The key has expired. Delete its time index row, or pruning that row would delete the new entry.
-        time_key = U64.pack(decode_idempotency(before).created_ms) + entry_key
-        ctx.transaction.delete(time_key, db=ctx.tables.idempotency_times)
-    ctx.transaction.put(entry_key, encode(entry), db=ctx.tables.idempotency)
-    ctx.transaction.put(U64.pack(entry.created_ms) + entry_key, b"", db=ctx.tables.idempotency_times)
+    """Store a key, unless it is None, like `store_idempotency_entries`."""
+    if key is not None:
+        store_idempotency_entries(ctx, {(team, key): entry})
 
 
-def _prune(ctx: ApplyContext, now_ms: int) -> None:
+def store_idempotency_entries(ctx: ApplyContext, entries: Mapping[tuple[str, str], IdempotencyEntry]) -> None:
+    """Store entries of the present time by (team, key), and delete a few expired ones for each.
+
+    `find_idempotency_entry` must have returned None for each key.
+    """
+    transaction, tables, cutoff_ms = ctx.transaction, ctx.tables, ctx.age_cutoff_ms(IDEMPOTENCY_KEPT_MS)
+    row_keys = [_line_key(team, key) or pair_key(team, key) for team, key in entries]
+    for row_key in row_keys:
+        if not _prune(ctx, cutoff_ms):
+            break
+        if (expired := transaction.read(row_key, tables.idempotency, decode_idempotency)) is not None:
+            # Pruning its time index row would delete the new entry.
+            transaction.delete(U64.pack(expired.created_ms) + row_key, db=tables.idempotency_times)
+    transaction.put_all(zip(row_keys, encode_all(entries.values()), strict=True), db=tables.idempotency)
+    now = U64.pack(ctx.now_ms)
+    transaction.put_all([(now + row_key, b"") for row_key in row_keys], db=tables.idempotency_times)
+
+
+def _prune(ctx: ApplyContext, cutoff_ms: int) -> bool:
+    """Delete up to IDEMPOTENCY_PRUNE_MAX expired keys. Return False if no expired key is left."""
+    cursor = ctx.transaction.cursor(db=ctx.tables.idempotency_times)
     for _ in range(IDEMPOTENCY_PRUNE_MAX):
-        cursor = ctx.transaction.cursor(db=ctx.tables.idempotency_times)
-        if not cursor.first():
-            return
-        time_key = cursor.key()
-        created_ms = U64.unpack_from(time_key)[0]
-        if created_ms > ctx.age_cutoff_ms(IDEMPOTENCY_KEPT_MS, now_ms):
-            return
+        if not cursor.first() or U64.unpack_from(time_key := cursor.key())[0] > cutoff_ms:
+            return False
         cursor.delete()
         ctx.transaction.delete(time_key[U64.size :], db=ctx.tables.idempotency)
+    return True

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from operator import attrgetter
 from typing import Any
 
 import msgspec
 
 from statemachine.access.grants import GrantKey, grant_key, missing_grant
+from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entries
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
 from statemachine.jobs.completed import runs_used_before_deletion
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key, unindex_job
 from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.validation import job_error
-from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
+from statemachine.jobs.versions import archive, repeated_reply, replay_idempotent, store_idempotency_key
 from statemachine.model.job_spec import has_concurrency_limit
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS
-from statemachine.model.records import PAUSE_FIELDS, Job
+from statemachine.model.records import PAUSE_FIELDS, IdempotencyEntry, Job
+from statemachine.protocol.codec import encode_all
 from statemachine.protocol.commands import CreateJobs, CreateJobsReply, DeleteJob, JobReply, PutJob
 from statemachine.protocol.events import JobDeleted, JobUpdated
 from statemachine.recovery.quarantine import clear_quarantine
@@ -45,27 +48,21 @@ SCANNED_AHEAD_MAX_MS = FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS
 def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
     """Create or replace a job."""
     if not command.expected_version:
-        return _create_all(ctx, (command,))[0]
-    return _malformed(command) or _early_reply(ctx, command, set()) or _replace(ctx, command)
+        return _NewJobs(ctx).create((command,))[0]
+    return (
+        _malformed(command)
+        or replay_idempotent(ctx, command.job.team, command)
+        or _rejection(ctx, command, set())
+        or _replace(ctx, command)
+    )
 
 
 def create_jobs(ctx: ApplyContext, command: CreateJobs) -> CreateJobsReply:
     """Create each job independently of the others."""
-    if any(create.expected_version for create in command.creates):
+    if any(map(attrgetter("expected_version"), command.creates)):
         return CreateJobsReply(code="malformed", detail="expected_version must be 0", replies=())
     ctx.items += len(command.creates)
-    return CreateJobsReply(replies=tuple(_create_all(ctx, command.creates)))
-
-
-def _create_all(ctx: ApplyContext, creates: Sequence[PutJob]) -> list[JobReply]:
-    checked = [(create, _malformed(create)) for create in creates]
-    new_jobs = NewJobs(ctx, [create.job for create, error in checked if error is None])
-    granted: set[GrantKey] = set()
-    replies = [
-        error or _early_reply(ctx, create, granted) or _create(ctx, create, new_jobs) for create, error in checked
-    ]
-    new_jobs.finish()
-    return replies
+    return CreateJobsReply(replies=tuple(_NewJobs(ctx).create(command.creates)))
 
 
 def _malformed(command: PutJob) -> JobReply | None:
@@ -75,11 +72,9 @@ def _malformed(command: PutJob) -> JobReply | None:
     return None if error is None else JobReply(code="malformed", detail=error)
 
 
-def _early_reply(ctx: ApplyContext, command: PutJob, granted: set[GrantKey]) -> JobReply | None:
-    """Return the reply to a repeated or rejected command, or None. `granted` caches the grants that were found."""
+def _rejection(ctx: ApplyContext, command: PutJob, granted: set[GrantKey]) -> JobReply | None:
+    """Return the reply that rejects a create and an update alike, or None. `granted` caches the grants found."""
     job = command.job
-    if command.idempotency_key is not None and (reply := replay_idempotent(ctx, job.team, command)):
-        return reply
     if (grant := grant_key(job)) not in granted:
         if denial := missing_grant(ctx.transaction, ctx.tables, job):
             return JobReply(code="target_not_granted", detail=denial)
@@ -159,49 +154,76 @@ def restore_job(ctx: ApplyContext, job: Job) -> bool:
     return True
 
 
-class NewJobs:
-    """The new jobs of one command. `candidates` are the valid jobs that it may add. Call `finish` at the end.
+class _NewJobs:
+    """The creates of one command. It visits each table once, instead of searching it again for every job."""
 
-    A batch visits each table once, in key order, instead of searching it again for every job.
-    """
-
-    def __init__(self, ctx: ApplyContext, candidates: Sequence[Job]) -> None:
+    def __init__(self, ctx: ApplyContext) -> None:
         self._ctx = ctx
-        self._added: list[Job] = []
-        self._added_names: set[tuple[str, str]] = set()
-        tables, ids = ctx.tables, [job.job_id.encode() for job in candidates]
-        self._suspect_ids = self._prefixes_in(tables.jobs, ids) | self._prefixes_in(tables.job_archive, ids)
+        self._granted: set[GrantKey] = set()
+        self._suspect_ids: set[bytes] = set()
         """The ids that may be in use. All others are certainly free."""
-        names = [team_name_key(job.team, job.name) for job in candidates]
-        self._may_have_taken_names = bool(self._prefixes_in(tables.team_names, names))
+        self._taken_names: set[bytes] = set()
+        """The keys of `team_names` that are in use."""
+        self._keys: dict[tuple[str, str], IdempotencyEntry] = {}
+        self._added: list[Job] = []
 
-    def is_id_taken(self, job_id: str) -> bool:
-        """Return whether a live or deleted job has this id."""
-        ctx = self._ctx
-        return job_id.encode() in self._suspect_ids and (
-            ctx.job(job_id) is not None or last_version(ctx.transaction, ctx.tables, job_id) is not None
-        )
-
-    def is_name_taken(self, job: Job) -> bool:
-        ctx = self._ctx
-        return (job.team, job.name) in self._added_names or (
-            self._may_have_taken_names and job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None
-        )
-
-    def add(self, job: Job) -> None:
-        self._ctx.put_job(job)
-        self._ctx.freed.discard(job.job_id)  # A new job has no parked runs to look for.
-        self._added.append(job)
-        self._added_names.add((job.team, job.name))
-        self._suspect_ids.add(job.job_id.encode())
-
-    def finish(self) -> None:
-        """Count, index and schedule the added jobs."""
+    def create(self, creates: Sequence[PutJob]) -> list[JobReply]:
+        """Return the reply to each create, as if they were applied one by one."""
+        errors = list(map(_malformed, creates))
+        valid = [create for create, error in zip(creates, errors, strict=True) if error is None]
+        ids = [create.job.job_id.encode() for create in valid]
+        names = [team_name_key(create.job.team, create.job.name) for create in valid]
+        tables = self._ctx.tables
+        self._suspect_ids = self._prefixes_in(tables.jobs, ids) | self._prefixes_in(tables.job_archive, ids)
+        self._taken_names = self._prefixes_in(tables.team_names, names)
+        results = map(self._create, valid, ids, names)
+        replies = [error or next(results) for error in errors]
         if self._added:
-            self._ctx.count("jobs", len(self._added))
-            index_jobs(self._ctx, self._added)
-            set_first_ticks(self._ctx, self._added)
-            self._notify_owners()
+            self._store()
+        return replies
+
+    def _create(self, command: PutJob, job_id: bytes, name: bytes) -> JobReply:
+        ctx, job, key = self._ctx, command.job, command.idempotency_key
+        if key is not None and (entry := self._keys.get((job.team, key)) or find_idempotency_entry(ctx, job.team, key)):
+            return repeated_reply(ctx, entry, command)
+        if rejection := _rejection(ctx, command, self._granted):
+            return rejection
+        if job_id in self._suspect_ids:
+            taken = ctx.job(job.job_id)
+            if taken is not None or last_version(ctx.transaction, ctx.tables, job.job_id) is not None:
+                version = None if taken is None else taken.version
+                return JobReply(code="version_conflict", job_id=job.job_id, version=version)
+        if name in self._taken_names:
+            return JobReply(code="name_taken")
+        use, team = ctx.usage[job.team], ctx.team_record(job.team)
+        if team is not None and team.max_jobs is not None and use.jobs >= team.max_jobs:
+            return JobReply(code="jobs_limit", detail=f"team {job.team} has reached its limit of {team.max_jobs} jobs")
+        use.jobs += 1
+        ctx.add_job(job)
+        self._added.append(job)
+        self._suspect_ids.add(job_id)
+        self._taken_names.add(name)
+        if command.runs_used and job.max_runs is not None:
+            start_budget(ctx, job, command.runs_used)
+        if job.first_due_ms is None and ctx.version >= 5:
+            maybe_request_completion_check(ctx, job)
+        if job.exclude_calendars:
+            add_calendar_refs(ctx, job)
+        if key is not None:
+            entry = IdempotencyEntry(digest=command.body_digest, job_id=job.job_id, created_ms=ctx.now_ms)
+            self._keys[job.team, key] = entry
+        return JobReply(job_id=job.job_id, version=job.version, next_ms=job.first_due_ms)
+
+    def _store(self) -> None:
+        """Store, count, index and schedule the added jobs."""
+        ctx, jobs = self._ctx, self._added
+        ctx.transaction.insert_all([job.job_id.encode() for job in jobs], encode_all(jobs), db=ctx.tables.jobs)
+        ctx.count("jobs", len(jobs))
+        index_jobs(ctx, jobs)
+        set_first_ticks(ctx, jobs)
+        if self._keys:
+            store_idempotency_entries(ctx, self._keys)
+        self._notify_owners()
 
     def _notify_owners(self) -> None:
         """Tell each bucket owner the earliest first tick of its new jobs. It scans for the others from there."""
@@ -214,27 +236,6 @@ class NewJobs:
 
     def _prefixes_in(self, table: Any, prefixes: Iterable[bytes]) -> set[bytes]:
         return prefixes_in(self._ctx.transaction.cursor(db=table), prefixes)
-
-
-def _create(ctx: ApplyContext, command: PutJob, new_jobs: NewJobs) -> JobReply:
-    job = command.job
-    if new_jobs.is_id_taken(job.job_id):
-        taken = ctx.job(job.job_id)
-        return JobReply(code="version_conflict", job_id=job.job_id, version=None if taken is None else taken.version)
-    if new_jobs.is_name_taken(job):
-        return JobReply(code="name_taken")
-    use, team = ctx.usage[job.team], ctx.team_record(job.team)
-    if team is not None and team.max_jobs is not None and use.jobs >= team.max_jobs:
-        return JobReply(code="jobs_limit", detail=f"team {job.team} has reached its limit of {team.max_jobs} jobs")
-    use.jobs += 1
-    new_jobs.add(job)
-    if command.runs_used and job.max_runs is not None:
-        start_budget(ctx, job, command.runs_used)
-    if job.first_due_ms is None and ctx.version >= 5:
-        maybe_request_completion_check(ctx, job)
-    add_calendar_refs(ctx, job)
-    store_idempotency_key(ctx, job, command)
-    return JobReply(job_id=job.job_id, version=job.version, next_ms=job.first_due_ms)
 
 
 def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:

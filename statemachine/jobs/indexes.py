@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import add
 
 import msgspec
 
@@ -28,7 +29,7 @@ decode_indexed_fields = decoder_of(IndexedFields)
 
 def team_name_key(team: str, name: str) -> bytes:
     """Return a key of `team_names`."""
-    return team_prefix(team) + name_key(name)
+    return team.encode() + SEPARATOR + name_key(name)
 
 
 def job_id_by_name(transaction: Transaction, tables: Tables, team: str, name: str) -> bytes | None:
@@ -40,12 +41,12 @@ def job_id_by_name(transaction: Transaction, tables: Tables, team: str, name: st
 def index_jobs(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
     """Index jobs that are in no index yet."""
     insert_all, tables, ids = ctx.transaction.insert_all, ctx.tables, [job.job_id.encode() for job in jobs]
-    insert_all([team_prefix(job.team) + job.job_id.encode() for job in jobs], [b""] * len(jobs), db=tables.team_jobs)
-    names = [(name_key(job.name), job.team.encode()) for job in jobs]
-    insert_all([team + SEPARATOR + name for name, team in names], ids, db=tables.team_names)
-    insert_all([name + team for name, team in names], ids, db=tables.names)
-    paused = [(job.job_id.encode(), b"") for job in jobs if job.paused_ms is not None]
-    ctx.transaction.put_all(paused, db=tables.paused_jobs)
+    teams, names = [job.team.encode() for job in jobs], [name_key(job.name) for job in jobs]
+    insert_all(list(map(SEPARATOR.join, zip(teams, ids, strict=True))), [b""] * len(jobs), db=tables.team_jobs)
+    insert_all(list(map(SEPARATOR.join, zip(teams, names, strict=True))), ids, db=tables.team_names)
+    insert_all(list(map(add, names, teams)), ids, db=tables.names)
+    if paused := [(job.job_id.encode(), b"") for job in jobs if job.paused_ms is not None]:
+        ctx.transaction.put_all(paused, db=tables.paused_jobs)
     for key in [key for job in jobs if job.source is not None for key in _source_keys(job)]:
         ctx.transaction.put(key, b"", db=tables.source_jobs)
     if label_keys := _label_keys(jobs):
@@ -67,14 +68,12 @@ def unindex_job(ctx: ApplyContext, job: Job) -> None:
 
 
 def _label_keys(jobs: Sequence[Job]) -> list[bytes]:
-    return sorted(
-        {
-            label_prefix(team, name, value) + job.job_id.encode()
-            for job in jobs
-            for name, value in job.labels.items()
-            for team in (None, job.team)
-        }
-    )
+    keys: set[bytes] = set()
+    for job in jobs:
+        for name, value in job.labels.items():
+            of_all = label_prefix(None, name, value) + job.job_id.encode()
+            keys.update((of_all, job.team.encode() + of_all))
+    return sorted(keys)
 
 
 def _source_keys(job: Job) -> list[bytes]:

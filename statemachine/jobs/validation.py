@@ -6,6 +6,7 @@ The API rejects more, with better messages. This module checks the declared limi
 from __future__ import annotations
 
 import re
+from operator import attrgetter
 
 from statemachine.model.fields import limit_errors
 from statemachine.model.limits import (
@@ -20,6 +21,8 @@ from statemachine.model.limits import (
 from statemachine.model.records import Job
 
 _JOB_ID = re.compile(JOB_ID_PATTERN, re.ASCII)
+_TIME_FIELDS = ("created_ms", "updated_ms", "starts_at_ms", "ends_at_ms", "first_due_ms", "run_at_ms")
+_times_of = attrgetter(*_TIME_FIELDS)
 
 
 def job_error(job: Job) -> str | None:
@@ -39,8 +42,9 @@ def _invalid_field(job: Job) -> str | None:
         return "name" if "\0" in job.name else "team"
     if calendars and len({name for name in calendars if name and "\0" not in name}) != len(calendars):
         return "exclude_calendars"
-    if len(expressions) > SCHEDULES_MAX or (expressions and max(map(len, expressions)) > EXPRESSION_LENGTH_MAX):
-        return "expressions"
+    for expression in expressions:
+        if len(expression) > EXPRESSION_LENGTH_MAX or len(expressions) > SCHEDULES_MAX:
+            return "expressions"
     if len(job.tz) > WORD_LENGTH_MAX:
         return "tz"
     if len(job.args) > ARGS_BYTES_MAX:
@@ -50,7 +54,7 @@ def _invalid_field(job: Job) -> str | None:
         return "deleted_ms" if job.quarantine is None else "quarantine"
     if job.paused_ms is not None or job.pause_reason is not None or job.paused_by is not None or job.interruptions:
         return "paused_ms"
-    for field in ("created_ms", "updated_ms", "starts_at_ms", "ends_at_ms", "first_due_ms", "run_at_ms"):
-        if not 0 <= (getattr(job, field) or 0) <= TIME_MS_MAX:
-            return field
+    for at_ms in _times_of(job):
+        if at_ms is not None and not 0 <= at_ms <= TIME_MS_MAX:
+            return _TIME_FIELDS[_times_of(job).index(at_ms)]
     return None

@@ -35,8 +35,11 @@ def archive(ctx: ApplyContext, job: Job) -> None:
 def replay_idempotent(ctx: ApplyContext, team: str, command: Repeatable) -> JobReply | None:
     """Return the reply to a reused idempotency key, describing the job as it is now. None if the key is new."""
     entry = find_idempotency_entry(ctx, team, command.idempotency_key)
-    if entry is None:
-        return None
+    return None if entry is None else repeated_reply(ctx, entry, command)
+
+
+def repeated_reply(ctx: ApplyContext, entry: IdempotencyEntry, command: Repeatable) -> JobReply:
+    """Return the reply to a command whose idempotency key has this entry."""
     if entry.digest != command.body_digest:
         return JobReply(code="idempotency_conflict", job_id=entry.job_id)
     job = ctx.job(entry.job_id)

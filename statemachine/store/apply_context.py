@@ -263,6 +263,10 @@ class ApplyContext:
             self.redefined.add(job.job_id)
         self._jobs[job.job_id] = job
 
+    def add_job(self, job: Job) -> None:
+        """Make a new job visible to `job`. The caller must store it before its command ends."""
+        self._jobs[job.job_id] = job
+
     def drop_job(self, job_id: str) -> None:
         self.transaction.delete(job_id.encode(), db=self.tables.jobs)
         self.freed.add(job_id)

@@ -285,6 +285,7 @@ def folded_name(name: str) -> bytes:
     return name.encode().lower()[:NAME_SORTED_BYTES_MAX]
 
 
+@lru_cache(maxsize=256)  # The names of a command are looked up and then stored.
 def name_key(name: str) -> bytes:
     """Return a key that sorts like `folded_name`, and that neither equals nor starts the key of another name."""
     folded = folded_name(name)
@@ -299,8 +300,8 @@ def health_prefix(team: str | None, health: str) -> bytes:
 @lru_cache(maxsize=1024)
 def label_prefix(team: str | None, name: str, value: str | None = None) -> bytes:
     """Return the prefix of a label in `label_jobs`, or of all values of a name. `team` is as in `health_prefix`."""
-    digests = (pair_prefix(text)[:LABEL_DIGEST_BYTES] for text in (name, value) if text is not None)
-    return team_prefix(team or "") + b"".join(digests)
+    prefix = team_prefix(team or "") + pair_prefix(name)[:LABEL_DIGEST_BYTES]
+    return prefix if value is None else prefix + pair_prefix(value)[:LABEL_DIGEST_BYTES]
 
 
 def prefixes_in(cursor: Any, prefixes: Iterable[bytes]) -> set[bytes]:
