@@ -23,7 +23,7 @@ from executor.grpc.executor import CALLS_MAX, GrpcExecutor
 from executor.grpc.validation import check_grpc
 from executor.http.egress import EgressRules
 from executor.http.executor import CONNECTIONS_MAX, HttpExecutor
-from executor.http.validation import check_http
+from executor.http.validation import check_http, without_plain_path
 from executor.kubernetes.validation import check_kubernetes
 from executor.noop import NoopExecutor
 from executor.process.allow_list import Allowed
@@ -33,6 +33,10 @@ from executor.supervisor.client import SupervisedExecutor
 from executor.supervisor.settings import Settings
 
 _PLACEHOLDER_KEY = "x" * 32
+VALID_TARGETS_MAX = 512
+VALID_TARGET_BYTES_MAX = 8 * 1024
+_valid_targets: set[tuple[bytes, bool]] = set()
+"""Recently accepted targets as JSON, each with its `allow_link_local`. Many jobs differ only in a URL's path."""
 
 
 class Registration(NamedTuple):
@@ -112,13 +116,23 @@ def check_target(target: Mapping[str, Any], *, allow_link_local: bool = False) -
     registration = REGISTRY.get(target.get("type", ""))
     if registration is None:
         return [("target.type", f"must be one of {', '.join(REGISTRY)}")]
-    if b"$" not in msgspec.json.encode(target):  # Most targets have no secret reference, and this is much faster.
+    if target["type"] == "http":
+        target = without_plain_path(target)
+    text = msgspec.json.encode(target)
+    if (key := (text, allow_link_local)) in _valid_targets:
+        return []
+    if b"$" not in text:  # Most targets have no secret reference, and this is much faster.
         errors = list(credential_errors(target))
     else:
         errors = list((dict(credential_errors(target)) | dict(reference_errors(target))).items())
         target = _as_expanded(target)
     paths = {path for path, _ in errors}
-    return errors + [error for error in registration.check(target, allow_link_local) if error[0] not in paths]
+    errors += [error for error in registration.check(target, allow_link_local) if error[0] not in paths]
+    if not errors and len(text) <= VALID_TARGET_BYTES_MAX:
+        if len(_valid_targets) >= VALID_TARGETS_MAX:
+            _valid_targets.clear()
+        _valid_targets.add(key)
+    return errors
 
 
 def _as_expanded(target: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
 from typing import Any
 
 from executor.base.secret_refs import FieldError
@@ -19,10 +18,16 @@ URL_CHARS_MAX = 2048
 HEADERS_MAX = 64
 HEADER_VALUE_CHARS_MAX = 4096
 BODY_BYTES_MAX = 64 * 1024
-_PLAIN_URL = re.compile(r"(https?://[\w.-]+(?::[0-9]+)?)(?:/[!-~]*)?", re.ASCII)
-"""A URL without credentials whose validity depends only on its origin, which many jobs share."""
+_PLAIN_URL = re.compile(r"(https?://[\w.-]+(?::[0-9]+)?)(?:/[!-#%-~]*)?", re.ASCII)
+"""A URL without credentials and secret references, whose validity depends only on its origin."""
 _USER_INFO = re.compile(r"\w+://[^/?#]*@")
-_origin_error = lru_cache(maxsize=1024)(url_error)
+
+
+def without_plain_path(target: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return an HTTP target without the path and query of its URL, if these cannot affect its validation."""
+    url = target.get("url")
+    plain = _PLAIN_URL.fullmatch(url) if isinstance(url, str) and len(url) <= URL_CHARS_MAX else None
+    return target if plain is None else {**target, "url": plain[1]}
 
 
 def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[FieldError]:
@@ -57,10 +62,6 @@ def _check_url(text: Any, headers: Mapping[str, str], allow_link_local: bool) ->
         return
     if len(text) > URL_CHARS_MAX:
         yield "target.url", f"is longer than {URL_CHARS_MAX} characters"
-        return
-    if (plain := _PLAIN_URL.fullmatch(text)) is not None:
-        error = _origin_error(plain[1], allow_link_local)
-        yield from () if error is None else [("target.url", error)]
         return
     error = url_error(text, allow_link_local)
     if error is not None:

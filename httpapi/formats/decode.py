@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from difflib import get_close_matches
 from functools import cache
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import inspect
@@ -55,7 +55,7 @@ def build(kind: type[T], value: Any) -> T:
         built = msgspec.convert(value, kind)
     except msgspec.ValidationError:
         built = None
-    if built is not None and _has_only_known_names(kind, value):
+    if built is not None and _has_only_known_names(_names_of(kind), value):
         return built
     fields = _fields(kind)
     errors = unknown_names(value, fields, "")
@@ -70,27 +70,33 @@ def build(kind: type[T], value: Any) -> T:
     return built
 
 
-def _has_only_known_names(kind: type[msgspec.Struct], value: dict[str, Any]) -> bool:
-    """Return whether a value that converts to `kind` is free of unknown fields, without building error messages."""
-    for name, members in _member_names(kind):
-        member = value.get(name)
-        if isinstance(member, dict):
-            known = members.get(None) or members.get(member.get("type"))
-            if known is None or not member.keys() <= known:
+class _Names(NamedTuple):
+    """The JSON names of a struct, and for each field that can hold a struct, the names of those structs by tag."""
+
+    known: set[str]
+    nested: list[tuple[str, dict[Any, _Names]]]
+
+
+def _has_only_known_names(names: _Names, value: dict[str, Any]) -> bool:
+    """Return whether a value that converts to a struct is free of unknown fields, without building error messages."""
+    for name, by_tag in names.nested:
+        if name in value and isinstance(member := value[name], dict):
+            inner = by_tag.get(None) or by_tag.get(member.get("type"))
+            if inner is None or not _has_only_known_names(inner, member):
                 return False
-            if dict in map(type, member.values()) and _member_errors(name, _fields(kind)[name][0].type, member):
-                return False
-    return value.keys() <= _fields(kind).keys()
+    return names.known.issuperset(value)
 
 
 @cache
-def _member_names(kind: type[msgspec.Struct]) -> list[tuple[str, dict[Any, set[str]]]]:
-    """Return each field that can hold a struct, with the JSON names in those structs by tag."""
-    return [
-        (name, {tag: _json_names(struct) for tag, struct in structs.items()})
-        for name, (field, _) in _fields(kind).items()
+def _names_of(kind: type[msgspec.Struct]) -> _Names:
+    info = inspect.type_info(kind)
+    assert isinstance(info, inspect.StructType)
+    nested = [
+        (field.encode_name, {tag: _names_of(struct.cls) for tag, struct in structs.items()})
+        for field in info.fields
         if (structs := _structs(field.type))
     ]
+    return _Names(_json_names(info), nested)
 
 
 def _json_names(struct: inspect.StructType) -> set[str]:

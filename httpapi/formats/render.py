@@ -68,7 +68,7 @@ def _ms_attribute(name: str) -> str | None:
 
 
 def job_created(created: JobCreated) -> Json:
-    return _fill(responses.JobCreatedResponse, created)
+    return {"job_id": created.job_id, "next_run_at": rfc3339_or_none(created.next_run_ms), "version": created.version}
 
 
 def job(view: JobView) -> Json:

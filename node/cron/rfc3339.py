@@ -81,18 +81,18 @@ def parse_run_at(text: str, tz: str, *, field: str = "run_at") -> int:
     found = _INSTANT.fullmatch(text) if len(text) <= INSTANT_CHARACTERS_MAX else None
     if found is None:
         raise _invalid_timestamp(text, field, "is not an RFC 3339 timestamp")
-    year, month, day, hour, minute, second, fraction, _, sign, offset_hours, offset_minutes = found.groups()
+    year, month, day, hour, minute, second, fraction, utc, sign, offset_hours, offset_minutes = found.groups()
     try:
         leap_s = 1 if second == "60" else 0
-        wall = datetime(int(year), int(month), int(day), int(hour), int(minute), int(second) - leap_s, tzinfo=UTC)
-        offset = timedelta(hours=_below(24, offset_hours), minutes=_below(60, offset_minutes))
+        wall = datetime(int(year), int(month), int(day), int(hour), int(minute), int(second) - leap_s, 0, UTC)
+        offset_s = _below(24, offset_hours) * 3600 + _below(60, offset_minutes) * 60
     except ValueError:
         raise _invalid_timestamp(text, field, "is not a valid date and time") from None
-    wall_s = (wall - _EPOCH) // timedelta(seconds=1) + leap_s
-    if found[8] is None and sign is None:
+    wall_s = int(wall.timestamp()) + leap_s
+    if utc is None and sign is None:
         at_s = instant_of(local_zone, wall_s)
     else:
-        at_s = wall_s - (-1 if sign == "-" else 1) * (offset // timedelta(seconds=1))
+        at_s = wall_s + offset_s if sign == "-" else wall_s - offset_s
     if not _FIRST_TEXT_S <= at_s <= LAST_TEXT_S:
         raise _invalid_timestamp(text, field, "is outside the years 1 to 9999 in UTC")
     if leap_s and (at_s % DAY_S or (_EPOCH + timedelta(seconds=at_s)).day != 1):

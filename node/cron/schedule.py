@@ -6,8 +6,8 @@ a command computes ticks, so nodes with different tz databases still apply ident
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from functools import lru_cache
+from collections.abc import Callable, Sequence
+from functools import lru_cache, partial
 from typing import get_args
 
 from msgspec import Struct
@@ -44,6 +44,7 @@ CLOCK_CHANGE_HORIZON_MS = 366 * 86_400_000
 """Look-ahead for clock changes in a preview: one leap year."""
 RULE_SHIFT_MAX_MS = 3 * 3_600_000
 """The most by which new time zone rules are assumed to move a tick."""
+_GAP_POLICIES, _FOLD_POLICIES = get_args(GapPolicy), get_args(FoldPolicy)
 
 
 class ScheduleSpec(Struct, frozen=True, kw_only=True):
@@ -69,9 +70,9 @@ class ScheduleSpec(Struct, frozen=True, kw_only=True):
 class Schedule:
     """A compiled schedule. It is effectively immutable, so jobs with equal specs share one instance."""
 
-    def __init__(self, spec: ScheduleSpec, ticks: UnionTicks | OnceTicks, description: str) -> None:
+    def __init__(self, spec: ScheduleSpec, ticks: UnionTicks | OnceTicks, describe: Callable[[], str]) -> None:
         self._ticks = ticks
-        self._description = description
+        self._describe = describe
         self._spec = spec
         self._after_ms = None if spec.starts_at_ms is None else spec.starts_at_ms - 1
         self._ends_ms = spec.ends_at_ms
@@ -131,7 +132,7 @@ class Schedule:
 
     def describe(self) -> str:
         """Return a description such as "at 02:00 on weekdays, Europe/Berlin"."""
-        parts = [self._description]
+        parts = [self._describe()]
         if self._spec.starts_at_ms is not None:
             parts.append(f"not before {instant_text(self._spec.starts_at_ms)}")
         if self._ends_ms is not None:
@@ -175,11 +176,11 @@ def _compile(spec: ScheduleSpec, job_id: str) -> Schedule:
     _check(spec)
     zone = known_zone(spec.tz)
     if spec.run_at_ms is not None:
-        return Schedule(spec, OnceTicks(spec.run_at_ms), describe_once(zone, spec.run_at_ms))
+        return Schedule(spec, OnceTicks(spec.run_at_ms), partial(describe_once, zone, spec.run_at_ms))
     resolve = hash_resolver(job_id)
     members = [canonical(e, resolve) if isinstance(e, Cron) else e for e in _parse_all(spec.expressions)]
-    ticks, description = _union(tuple(dict.fromkeys(members)), zone, spec.dst_gap, spec.dst_fold)
-    return Schedule(spec, ticks, description)
+    ticks, describe = _union(tuple(dict.fromkeys(members)), zone, spec.dst_gap, spec.dst_fold)
+    return Schedule(spec, ticks, describe)
 
 
 def _parse_all(expressions: tuple[str, ...]) -> list[Cron | Every]:
@@ -194,31 +195,32 @@ def _parse_all(expressions: tuple[str, ...]) -> list[Cron | Every]:
 @lru_cache(maxsize=SCHEDULE_CACHE_SIZE)
 def _union(
     members: tuple[CanonicalCron | Every, ...], zone: Zone, gap: GapPolicy, fold: FoldPolicy
-) -> tuple[UnionTicks, str]:
+) -> tuple[UnionTicks, Callable[[], str]]:
     patterns = [pattern_of(member) for member in members if isinstance(member, CanonicalCron)]
     periods = [member.period_s for member in members if isinstance(member, Every)]
     crons = [CronTicks(pattern, zone, gap=gap, fold=fold) for pattern in patterns]
     ticks = UnionTicks(zone, crons, [EveryTicks(period_s) for period_s in periods])
-    return ticks, describe_schedule(patterns, periods, zone.name, gap, fold)
+    return ticks, partial(describe_schedule, patterns, periods, zone.name, gap, fold)
 
 
 def _check(spec: ScheduleSpec) -> None:
     if bool(spec.expressions) == (spec.run_at_ms is not None):
         reason = "set either schedule or run_at" + (", not both" if spec.expressions else "")
         raise InvalidSchedule(field="schedule", reason=reason)
-    _check_choice("dst_gap", spec.dst_gap, get_args(GapPolicy))
-    _check_choice("dst_fold", spec.dst_fold, get_args(FoldPolicy))
+    _check_choice("dst_gap", spec.dst_gap, _GAP_POLICIES)
+    _check_choice("dst_fold", spec.dst_fold, _FOLD_POLICIES)
     for field, at_ms in (("run_at", spec.run_at_ms), ("starts_at", spec.starts_at_ms), ("ends_at", spec.ends_at_ms)):
-        _check_instant(field, at_ms)
+        if at_ms is not None:
+            _check_instant(field, at_ms)
     if spec.starts_at_ms is not None and spec.ends_at_ms is not None and spec.ends_at_ms < spec.starts_at_ms:
         suggestion = instant_text(spec.starts_at_ms)
         raise InvalidSchedule(field="ends_at", reason="must not be before starts_at", suggestion=suggestion)
 
 
-def _check_instant(field: str, at_ms: int | None) -> None:
+def _check_instant(field: str, at_ms: int) -> None:
     # Bounds may be as late as 9999-12-31T23:59:59Z. `run_at` may not, because it needs a local time in every zone.
     latest_ms = LAST_S * 1000 if field == "run_at" else LAST_TEXT_S * 1000 + 999
-    if at_ms is not None and not FIRST_S * 1000 <= at_ms <= latest_ms:
+    if not FIRST_S * 1000 <= at_ms <= latest_ms:
         raise InvalidSchedule(field=field, reason="must be within the years 1 to 9989", suggestion=EXAMPLE_INSTANT)
 
 

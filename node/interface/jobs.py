@@ -13,6 +13,7 @@ from node.interface.paging import Page
 from statemachine.model.health import Health
 from statemachine.model.records import Job, JobError, JobStats, NotificationFailure, Run
 from statemachine.model.targets import TargetType
+from statemachine.protocol.commands import PutJob
 
 ResumeFrom = Literal["now", "paused_at"]
 JobSort = Literal["name", "-name", "next_run_at"]
@@ -124,11 +125,10 @@ class NewJob(msgspec.Struct, frozen=True, kw_only=True):
     """A validated request to create a job."""
 
     team: str
-    job: Job | Invalid
-    """The job, or the reason why it is invalid. A repeated request can be invalid and still have a result."""
+    command: PutJob | Invalid
+    """The create, or the reason why it is invalid. A repeated request can be invalid and still have a result."""
     idempotency_key: str | None
     digest: bytes
-    runs_used: int = 0
 
 
 class JobValidated(msgspec.Struct, frozen=True, kw_only=True):

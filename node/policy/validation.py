@@ -8,8 +8,6 @@ from __future__ import annotations
 import re
 from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import compress
-from operator import attrgetter, itemgetter, ne
 from typing import Any, get_args
 
 import msgspec
@@ -29,7 +27,7 @@ from node.cron.schedule import (
 )
 from node.interface.errors import FieldError, Invalid
 from node.policy.plans import spec_of
-from statemachine.model.fields import ErrorAt, limit_errors
+from statemachine.model.fields import ErrorAt, limit_errors, non_default_reader
 from statemachine.model.job_spec import JobRequest, JobSpec, Notify
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
@@ -39,28 +37,19 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import Job, TimeField
-from statemachine.model.targets import NoopTarget
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
 DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
 """Default retries by delivery mode. `at_most_once` gets none, because a failed attempt may still have had an effect."""
 TZ_WITHOUT_WALL_TIMES = "UTC"
 """Time zone of a job whose times do not depend on one. Other jobs must set `tz`: a guess could fire at a wrong hour."""
-_ALWAYS_SET = {"name", "team", "target", "tz", "args", "max_retries", "priority", "misfire_policy"}
-_OPTIONAL = [name for name in JobSpec.__struct_fields__ if name not in _ALWAYS_SET]
-"""The fields that `admit` copies from the request only if they differ from their defaults."""
-_optional_values = itemgetter(*map(JobRequest.__struct_fields__.index, _OPTIONAL))
-_DEFAULTS = attrgetter(*_OPTIONAL)(JobSpec(name="", team="", target=NoopTarget()))
+_read_spec = non_default_reader(JobRequest, JobSpec.__struct_fields__)
 _TIME_FIELDS: tuple[TimeField, ...] = get_args(TimeField)
 WHOLE_MS_CHARACTERS = len("2026-01-01T00:00:00.000")
 _OFFSET = re.compile(r"([Zz]|[+-]\d\d:\d\d)\s*\Z", re.ASCII)
 
-
-class Times(msgspec.Struct, frozen=True, kw_only=True):
-    """A parsed schedule and its first tick."""
-
-    spec: ScheduleSpec
-    first_due_ms: int | None
+Times = tuple[ScheduleSpec, int | None]
+"""A parsed schedule and its first tick."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -90,12 +79,11 @@ def admit(
     request: JobRequest, *, job_id: str, now_ms: int, allow_link_local: bool = False, before: Before | None = None
 ) -> Job:
     """Return the job for a request or, with `before`, its next version. Raises Invalid with every field error."""
-    over_limit = dict(limit_errors(request))
-    errors = [
-        *_name_errors(request, over_limit),
-        *check_target(msgspec.to_builtins(request.target), allow_link_local=allow_link_local),
-        *notify_errors(request.notify, allow_link_local=allow_link_local),
-    ]
+    over_limit = limit_errors(request)
+    errors = _name_errors(request, dict(over_limit) if over_limit else ())
+    errors += check_target(msgspec.to_builtins(request.target), allow_link_local=allow_link_local)
+    if request.notify is not None:
+        errors += notify_errors(request.notify, allow_link_local=allow_link_local)
     if request.all_nodes and request.target.is_remote:
         kind = request.target.__struct_config__.tag
         errors.append(("all_nodes", f"cannot be used with a {kind} target, which runs on no Horae node; remove it"))
@@ -104,37 +92,29 @@ def admit(
     args = _encode_args(request.args, errors)
     times = _parse_times(request, job_id, now_ms, errors, before)
     if errors or over_limit or times is None:
-        raise Invalid(errors=field_errors(errors, over_limit.items()))
+        raise Invalid(errors=field_errors(errors, dict(over_limit).items()))
     since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
-    values = _optional_values(msgspec.structs.astuple(request))
-    # Passing all fields to Job, even those with its defaults, would cost as much as the whole validation.
-    fields = (
-        {} if values == _DEFAULTS else dict(compress(zip(_OPTIONAL, values, strict=True), map(ne, values, _DEFAULTS)))
-    )
-    fields.update(
-        name=request.name,
-        team=request.team,
-        target=request.target,
-        tz=times.spec.tz,
-        args=args,
-        max_retries=DEFAULT_RETRIES[request.delivery] if request.max_retries is None else request.max_retries,
-        priority=PRIORITIES[request.priority] if isinstance(request.priority, str) else request.priority,
-        misfire_policy=request.misfire_policy or ("skip" if request.run_at is None else "run_once"),
-    )
+    spec, first_due_ms = times
+    fields = _read_spec(request)
+    # These have another default in a request than in a job, or another form.
+    fields["team"], fields["tz"], fields["args"] = request.team, spec.tz, args
+    fields["max_retries"] = DEFAULT_RETRIES[request.delivery] if request.max_retries is None else request.max_retries
+    fields["priority"] = PRIORITIES[request.priority] if isinstance(request.priority, str) else request.priority
+    fields["misfire_policy"] = request.misfire_policy or ("skip" if request.run_at is None else "run_once")
     if before is not None and request.source is None:
         fields["source"] = before.job.source
     return Job(
         **fields,
         job_id=job_id,
-        expressions=times.spec.expressions,
-        run_at_ms=times.spec.run_at_ms,
-        starts_at_ms=times.spec.starts_at_ms,
-        ends_at_ms=times.spec.ends_at_ms,
+        expressions=spec.expressions,
+        run_at_ms=spec.run_at_ms,
+        starts_at_ms=spec.starts_at_ms,
+        ends_at_ms=spec.ends_at_ms,
         version=1 if before is None else before.job.version + 1,
         created_ms=now_ms if before is None else before.job.created_ms,
         updated_ms=now_ms,
-        first_due_ms=times.first_due_ms,
-        ticks_after_ms=since_ms if times.first_due_ms is None else min(since_ms, times.first_due_ms - 1),
+        first_due_ms=first_due_ms,
+        ticks_after_ms=since_ms if first_due_ms is None or first_due_ms > since_ms else first_due_ms - 1,
     )
 
 
@@ -222,19 +202,23 @@ def _encode_args(args: Any, errors: list[ErrorAt]) -> bytes:
 
 def _name_errors(request: JobRequest, over_limit: Container[str]) -> list[ErrorAt]:
     """Check the syntax of names and labels. Oversized collections are skipped, which bounds the work."""
-    errors = [
-        ("name", name_error(request.name, NAME_LENGTH_MAX)),
-        ("team", identifier_error(request.team, TEAM_LENGTH_MAX)),
-    ]
-    calendars = () if "exclude_calendars" in over_limit else request.exclude_calendars
-    if len(set(calendars)) < len(calendars):
-        errors.append(("exclude_calendars", "lists a calendar twice"))
-    for index, name in enumerate(calendars):
-        errors.append((f"exclude_calendars[{index}]", identifier_error(name, CALENDAR_NAME_LENGTH_MAX)))
+    errors = []
+    if error := name_error(request.name, NAME_LENGTH_MAX):
+        errors.append(("name", error))
+    if error := identifier_error(request.team, TEAM_LENGTH_MAX):
+        errors.append(("team", error))
+    if (calendars := request.exclude_calendars) and "exclude_calendars" not in over_limit:
+        if len(set(calendars)) < len(calendars):
+            errors.append(("exclude_calendars", "lists a calendar twice"))
+        for index, name in enumerate(calendars):
+            if error := identifier_error(name, CALENDAR_NAME_LENGTH_MAX):
+                errors.append((f"exclude_calendars[{index}]", error))
     for field, labels in (("labels", request.labels), ("run_on", request.run_on)):
         if labels and field not in over_limit:
-            errors += [(f"{field}.{name}", label_error(name, value)) for name, value in labels.items()]
-    return [(path, message) for path, message in errors if message is not None]
+            for name, value in labels.items():
+                if error := label_error(name, value):
+                    errors.append((f"{field}.{name}", error))
+    return errors
 
 
 def _replacement_errors(request: JobRequest, job: Job) -> Iterator[ErrorAt]:
@@ -255,18 +239,18 @@ def _parse_times(
         spec = _schedule_spec(request, _zone(request))
         schedule = compile_schedule(spec, job_id)
         if before is not None and has_same_ticks(spec, before.job):
-            return Times(spec=spec, first_due_ms=_continue_at_ms(request, schedule, job_id, now_ms, before))
+            return spec, _continue_at_ms(request, schedule, job_id, now_ms, before)
         if before is None and request.max_runs is not None and request.runs_used >= request.max_runs:
-            return Times(spec=spec, first_due_ms=None)
+            return spec, None
         if before is None and request.finished:
-            return Times(spec=spec, first_due_ms=schedule.next(now_ms))
+            return spec, schedule.next(now_ms)
         since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
         if before is not None and spec.run_at_ms is not None and spec.run_at_ms <= (before.settled_ms or -1):
             raise InvalidSchedule(
                 field="run_at",
                 reason=f"the run at {instant_text(spec.run_at_ms)} was already skipped; use a later time",
             )
-        return Times(spec=spec, first_due_ms=_first_due_ms(request, schedule, spec, now_ms, since_ms))
+        return spec, _first_due_ms(request, schedule, spec, now_ms, since_ms)
     except InvalidSchedule as error:
         errors.append(_error_at(error))
         if error.field == "tz":
@@ -294,14 +278,14 @@ def _schedule_spec(request: JobRequest, tz: str) -> ScheduleSpec:
         tz=tz,
         dst_gap=request.dst_gap,
         dst_fold=request.dst_fold,
-        starts_at_ms=_bound_ms("starts_at", request.starts_at, tz),
-        ends_at_ms=_bound_ms("ends_at", request.ends_at, tz),
+        starts_at_ms=None if request.starts_at is None else _bound_ms("starts_at", request.starts_at, tz),
+        ends_at_ms=None if request.ends_at is None else _bound_ms("ends_at", request.ends_at, tz),
     )
 
 
-def _bound_ms(field: str, text: str | None, tz: str) -> int | None:
-    at_ms = None if text is None else parse_run_at(text, tz, field=field)
-    if at_ms is not None and not 0 <= at_ms <= TIME_MS_MAX:
+def _bound_ms(field: str, text: str, tz: str) -> int:
+    at_ms = parse_run_at(text, tz, field=field)
+    if not 0 <= at_ms <= TIME_MS_MAX:
         raise InvalidSchedule(field=field, reason="is too far in the past or future; omit it for no limit")
     return at_ms
 
@@ -310,11 +294,13 @@ def _zone(request: JobRequest) -> str:
     """Return the job's time zone, or "" (which is rejected later) if one is required and missing."""
     if request.tz is not None:
         return request.tz
-    expressions = [request.schedule] if isinstance(request.schedule, str) else request.schedule or []
-    instants = [text for text in (request.run_at, request.starts_at, request.ends_at) if text is not None]
-    uses_wall_clock = not all(text.strip().lower().startswith("@every") for text in expressions)
-    is_naive = not all(_OFFSET.search(text) for text in instants)
-    return "" if uses_wall_clock or is_naive else TZ_WITHOUT_WALL_TIMES
+    for text in [request.schedule] if isinstance(request.schedule, str) else request.schedule or ():
+        if not text.strip().lower().startswith("@every"):
+            return ""
+    for instant in (request.run_at, request.starts_at, request.ends_at):
+        if instant is not None and not _OFFSET.search(instant):
+            return ""
+    return TZ_WITHOUT_WALL_TIMES
 
 
 def _since_ms(request: JobRequest, job_id: str, now_ms: int, before: Before) -> int:

@@ -183,19 +183,22 @@ class Jobs(BaseService):
     async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         """Create a job. Repeating the request with the same key returns the first job."""
         new = self.prepare(request, idempotency_key=idempotency_key)
-        reply = await self._create_groups.add(_command(new, new.job)) if isinstance(new.job, Job) else None
+        reply = await self._create_groups.add(new.command) if isinstance(new.command, PutJob) else None
         return await self._create(new, reply)
 
     def prepare(self, request: JobRequest, *, idempotency_key: str | None = None) -> NewJob:
         """Validate a request for `create_many`, and choose its job ID and first tick."""
         key, job_id, now_ms = idempotency_key or request.idempotency_key, self._deps.new_id(), self._clock.wall_ms()
-        job: Job | Invalid
+        digest = digest_of(request) if key else b""
+        command: PutJob | Invalid
         try:
             job = self._admit(request, job_id, now_ms)
+            command = PutJob(
+                now_ms=now_ms, job=job, idempotency_key=key, body_digest=digest, runs_used=request.runs_used
+            )
         except Invalid as error:
-            job = error.with_traceback(None)  # The frames would keep the request in memory.
-        digest = digest_of(request) if key else b""
-        return NewJob(team=request.team, job=job, idempotency_key=key, digest=digest, runs_used=request.runs_used)
+            command = error.with_traceback(None)  # The frames would keep the request in memory.
+        return NewJob(team=request.team, command=command, idempotency_key=key, digest=digest)
 
     async def validate(self, request: JobRequest, *, job_id: str | None = None) -> JobValidated:
         """Raise the error that creating a job, or replacing the job `job_id`, would raise. Change nothing."""
@@ -235,16 +238,21 @@ class Jobs(BaseService):
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
         """Create up to CREATED_JOBS_MAX jobs in one write. Return what `create` would return or raise for each."""
-        creates = {number: _command(new, new.job) for number, new in enumerate(jobs) if isinstance(new.job, Job)}
+        creates = {number: new.command for number, new in enumerate(jobs) if isinstance(new.command, PutJob)}
         replies: dict[int, AnyReply | HoraeError]
         try:
             replies = dict(zip(creates, await self._propose_together(tuple(creates.values())), strict=False))
         except HoraeError as error:
             replies = dict.fromkeys(creates, error)
-        outcomes = (self._outcome(new, replies.get(number)) for number, new in enumerate(jobs))
-        if len(replies) == len(jobs) and not any(create.job.exclude_calendars for create in creates.values()):
-            return [await outcome for outcome in outcomes]  # None of them waits, so tasks would only cost time.
-        return await asyncio.gather(*outcomes)
+        outcomes: dict[int, JobCreated | HoraeError] = {
+            number: _created(creates[number].job, reply)
+            for number, reply in replies.items()
+            if isinstance(reply, JobReply) and reply.code == "ok" and not creates[number].job.exclude_calendars
+        }
+        if others := [number for number in range(len(jobs)) if number not in outcomes]:  # These may have to wait.
+            found = await asyncio.gather(*(self._outcome(jobs[number], replies.get(number)) for number in others))
+            outcomes.update(zip(others, found, strict=True))
+        return [outcomes[number] for number in range(len(jobs))]
 
     async def _propose_together(self, creates: tuple[PutJob, ...]) -> Sequence[AnyReply]:
         """Return a reply for each create, or none if they were not applied and have to be proposed one by one."""
@@ -268,15 +276,15 @@ class Jobs(BaseService):
 
     async def _create(self, new: NewJob, reply: AnyReply | None = None) -> JobCreated:
         """Return the result of a create. Propose it first, unless it already has a `reply`."""
-        job, key = new.job, new.idempotency_key
-        if isinstance(job, Invalid):
+        command, key = new.command, new.idempotency_key
+        if isinstance(command, Invalid):
             # A retry can arrive after its run_at has passed. It must still get the original result.
             earlier = None if key is None else await self._created_earlier(new.team, key, new.digest)
             if earlier is None:
-                raise job
+                raise command
             return earlier
-        created = _created(job, reply or await self._proposer.propose(_command(new, job)))
-        if not job.exclude_calendars:
+        created = _created(command.job, reply or await self._proposer.propose(command))
+        if not command.job.exclude_calendars:
             return created
         # The tick in the reply may fall on an excluded day.
         view = await read_after_commit("The job was created", self._read_back(created.job_id))
@@ -480,11 +488,6 @@ def digest_of(request: JobRequest) -> bytes:
     return request_digest("create", job=replace(request, idempotency_key=None))
 
 
-def _command(new: NewJob, job: Job) -> PutJob:
-    key, digest = new.idempotency_key, new.digest
-    return PutJob(now_ms=job.created_ms, job=job, idempotency_key=key, body_digest=digest, runs_used=new.runs_used)
-
-
 def _is_complete(job: Job, completed: CompletedJob) -> bool:
     """Return whether a new job has no work besides what a deleted job of its name has done."""
     if job.run_at_ms is not None:
@@ -577,7 +580,8 @@ def _created(job: Job, reply: AnyReply) -> JobCreated:
     if reply.code == "jobs_limit":
         message = f"team {job.team} has reached its job limit (max_jobs). Delete a job or raise the limit"
         raise Conflict.of_field("team", message)
-    _check_reply(job.name, reply)
+    if reply.code != "ok":
+        _check_reply(job.name, reply)
     assert isinstance(reply, JobReply) and reply.job_id is not None
     return JobCreated(
         job_id=reply.job_id, version=reply.version or 1, next_run_ms=reply.next_ms, created=reply.code == "ok"

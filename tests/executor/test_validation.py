@@ -192,3 +192,19 @@ def test_valid_host_name_is_accepted(host: str) -> None:
 
 def test_image_name_cannot_traverse_the_docker_api() -> None:
     assert [path for path, _ in check_target({"type": "container", "image": "../containers/other"})] == ["target.image"]
+
+
+@pytest.mark.parametrize(
+    ("change", "path"),
+    [
+        ({"url": "http://169.254.169.254/a"}, "target.url"),
+        ({"url": "http://example.com/${secret:Bad}"}, "target.url"),
+        ({"url": "http://example.com/" + "a" * 2048}, "target.url"),
+        ({"headers": {"a b": "c"}}, "target.headers.a b"),
+    ],
+)
+def test_an_accepted_target_does_not_hide_the_errors_of_a_similar_one(change: dict[str, object], path: str) -> None:
+    for url in ("http://example.com/a", "http://169.254.169.254/a"):
+        assert check_target({"type": "http", "url": url}, allow_link_local="169" in url) == []
+    for _ in range(2):
+        assert [found for found, _ in check_target({"type": "http", "url": "http://example.com/a"} | change)] == [path]
