@@ -21,7 +21,7 @@ class OutcomeKind(StrEnum):
     ACCEPTED = "accepted"
     """The target accepted the attempt and will complete it later through the API."""
     LOST = "lost"
-    """The attempt was killed because its lease expired or its supervisor exited. This is not the target's failure."""
+    """The attempt's lease expired, its supervisor exited or its connection was stale. The target is not at fault."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -60,8 +60,8 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The bearer token for those reports."""
     traceparent: str | None = None
     """The attempt's W3C Trace Context header, if tracing is enabled."""
-    is_last_attempt: bool = False
-    """True if the run has no retries left."""
+    may_redeliver: bool = True
+    """True if the outcome `lost` makes the run start again. Only such an attempt can risk a pooled connection."""
     lease_s: float = 30.0
     """A DurableExecutor's attempt is dead this long after the latest time given to `renew`."""
     kill_grace_s: float = 10.0

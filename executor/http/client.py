@@ -6,38 +6,52 @@ It never resends a request, keeps no cookies, ignores the environment's proxy va
 from __future__ import annotations
 
 import asyncio
-import ssl
-from collections import OrderedDict
-from collections.abc import Callable
+import socket
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Coroutine, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import cached_property, partial
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 from executor.base.pacing import CURRENT_TEAM
-from executor.http.connection import Connection, ProxyConnection, RequestFailed, Response
+from executor.http.connection import Connection, ProxyConnection, RequestFailed, Response, TlsConnection
 from executor.http.dialer import Dialer, authority, connecting
 from executor.http.egress import EgressRules
 from executor.http.resolver import Resolver
-from executor.http.tls import TlsContexts
+from executor.http.tls import TlsContexts, TlsSessions, TlsStream
 from executor.http.urls import Endpoint
 
-EXPIRE_EVERY_S = 0.25
-"""Interval at which idle connections are closed if they are too old to reuse."""
+IDLE_S = 4.0
+"""Time for which an idle connection is reused. Apache, Node.js and Uvicorn close theirs after 5 s."""
+EXPIRE_EVERY_S = 0.5
+OPEN_EVERY_S = 0.001
+"""Shortest average interval between a team's new connections."""
+OPEN_AT_ONCE = 32
+OPENING_MAX = 32
+"""Connections that a team opens to one endpoint at a time, so that handshakes do not pile up in a busy server."""
+OPENING_COUNTS_S = 1.0
+"""Time after which a connection no longer counts as being opened, so that a dead server does not hold up its queue."""
+RECHECK_S = 0.005
+HANDSHAKE_SHARE = 0.5
+"""Fraction of the time that a team's thread may spend on TLS handshakes."""
+DELAY_MAX_S = 1.0
+"""Longest delay for one step of a handshake, so that a suspended process does not owe the whole pause."""
+WARM_UP_SHARE = 0.75
+"""Fraction of `connections_max` above which no connection is opened ahead of time."""
+HANDSHAKE_READ_BYTES = 32 * 1024
 
+T = TypeVar("T")
 Pool = tuple[str, Endpoint]
 """A team, and a server with its TLS settings. Another team's connections may be left broken or authenticated."""
-KEEPALIVE_S = 0.25
-"""Well below any server's idle timeout."""
-PROVEN_KEEPALIVE_S = 1.5
-"""The limit after a successful probe. It keeps connections open between the bursts of consecutive seconds."""
-PROBE_S = 3.0
-"""Time for which the server must keep an idle connection open."""
-PROBE_CONNECTIONS_MIN = 16
-"""Idle connections to a server at which it is probed. A probe would block a server that handles one at a time."""
-RESULT_KEPT_S = 600.0
-RESULTS_MAX = 1024
+Turn = asyncio.Future[Connection | None]
+"""A request's wait for a released connection. The result is None if the request may open one instead."""
 
 
 class HttpClient:
-    """A client with at most `connections_max` connections, provided that the caller sends no more requests at a time.
+    """A client with about `connections_max` connections, provided that the caller sends no more requests at a time.
 
     It can be created outside an event loop, but must be used in only one.
     """
@@ -45,13 +59,16 @@ class HttpClient:
     def __init__(self, rules: EgressRules, resolver: Resolver | None, connections_max: int) -> None:
         self._dialer = Dialer(rules, resolver)
         self._connections_max = connections_max
-        self._tls = TlsContexts()
+        self._contexts = TlsContexts()
+        self._sessions = TlsSessions()
+        self._pacers: WeakValueDictionary[str, ConnectionPacer] = WeakValueDictionary()
         self._idle: dict[Pool, list[Connection]] = {}
-        """Idle connections by pool, oldest first."""
-        self._count = 0
-        """Connections that are idle, in use or being opened. A probe is not counted."""
-        self._keepalive = KeepaliveLimits()
+        """Idle connections by pool, least recently used first."""
+        self._counts: Counter[Pool] = Counter()
+        """Connections that are idle, in use or being opened."""
+        self._total = 0
         self._expiry: asyncio.TimerHandle | None = None
+        self._warm_ups: set[asyncio.Task[None]] = set()
         self._unsent: list[tuple[Connection, bytes, Response, asyncio.Future[None]]] = []
 
     @cached_property
@@ -59,37 +76,54 @@ class HttpClient:
         """The event loop. Cached, because Python 3.11 makes a system call for each lookup."""
         return asyncio.get_running_loop()
 
-    async def send(self, endpoint: Endpoint, request: bytes, response: Response, *, reuse: bool) -> None:
+    async def send(
+        self,
+        endpoint: Endpoint,
+        encode: Callable[[], bytes],
+        response: Response,
+        *,
+        reuse: bool,
+        set_queued: Callable[[bool], None] = lambda is_queued: None,
+    ) -> None:
         """Send a request once and fill in `response`. Raises RequestFailed. Cancelling closes the connection.
 
-        Without `reuse`, the request gets a connection of its own.
+        Without `reuse`, the request gets a connection of its own. With it, the error may be StaleConnection.
+        `encode` is called when the connection is ready, and `set_queued` before and after a wait for the pacer.
         """
-        key = CURRENT_TEAM.get(), endpoint
-        connection = (self.take_idle(key) if reuse else None) or await self._open(endpoint)
+        pool = CURRENT_TEAM.get(), endpoint
+        connection = (self._take_idle(pool) if reuse else None) or await self._acquire(pool, reuse, set_queued)
         try:
-            await self.send_on(connection, request, response)
-        except BaseException as error:
-            self.discard(key, connection, error)
+            await self._send_on(connection, encode(), response)
+        except BaseException:
+            self._discard(pool, connection)
             raise
         if reuse:
-            self.release(key, connection)
+            self._release(pool, connection, self.loop.time())
         else:
-            self._discard(connection)
+            self._discard(pool, connection)
 
-    def take_idle(self, key: Pool) -> Connection | None:
-        """Return a pooled connection, if there is one. The caller must `release` or `discard` it."""
-        idle, now_s = self._idle.get(key), self.loop.time()
-        while idle:
-            connection = idle.pop()
-            if not idle:
-                del self._idle[key]
-            if connection.is_open and now_s - connection.idle_since_s < self._keepalive.limit_s(key, now_s):
-                return connection
-            self._discard(connection)
-        return None
+    def warm_up(self, team: str, endpoints: Iterable[Endpoint], in_s: float) -> None:
+        """Open a connection for each of these requests, as far as the pace allows before they start in `in_s` seconds.
 
-    def send_on(self, connection: Connection, request: bytes, response: Response) -> asyncio.Future[None]:
-        """Send a request. The future completes with `response`, or raises RequestFailed."""
+        Failures are ignored, because the requests report them.
+        """
+        if wanted := Counter(endpoints):
+            self._in_background(self._warm_up(team, wanted, self.loop.time() + in_s))
+
+    async def close(self) -> None:
+        """Close the idle connections. The caller cancels running requests first."""
+        for task in self._warm_ups:
+            task.cancel()
+        await asyncio.gather(*self._warm_ups, return_exceptions=True)
+        if self._expiry is not None:
+            self._expiry.cancel()
+            self._expiry = None
+        while self._idle:
+            self._discard_one_idle()
+        self._dialer.close()
+        await asyncio.sleep(0)  # transports release their sockets in the next iteration
+
+    def _send_on(self, connection: Connection, request: bytes, response: Response) -> asyncio.Future[None]:
         # The requests of one event loop iteration are written back to back. That is cheaper for both sides, which
         # otherwise wake each other for every request.
         if not self._unsent:
@@ -107,119 +141,246 @@ class HttpClient:
                 if not done.done():
                     done.set_exception(error)
 
-    def release(self, key: Pool, connection: Connection) -> None:
-        """Return a connection to its pool after a complete response."""
+    # The pool
+
+    def _take_idle(self, pool: Pool) -> Connection | None:
+        idle = self._idle.get(pool)
+        while idle:
+            connection = idle.pop()
+            if not idle:
+                del self._idle[pool]
+            if connection.is_open and self.loop.time() < connection.expires_s:
+                return connection
+            self._discard(pool, connection)
+        return None
+
+    async def _acquire(self, pool: Pool, reuse: bool, set_queued: Callable[[bool], None]) -> Connection:
+        """Wait until another request releases a connection or the pacer allows a new one, whichever is first."""
+        pacer = self._pacer(pool[0])
+        turn = pacer.request(pool[1], reuse=reuse)
+        if not turn.done():
+            set_queued(True)
+            try:
+                await turn
+            except asyncio.CancelledError:
+                pacer.end_turn(pool[1], turn)
+                if not turn.cancelled() and (released := turn.result()) is not None:
+                    self._release(pool, released, self.loop.time())
+                raise
+            set_queued(False)
+        if (connection := turn.result()) is not None:
+            return connection
+        self._count(pool, 1)
+        return await self._open(pool, pacer, turn)
+
+    def _release(self, pool: Pool, connection: Connection, idle_from_s: float) -> None:
+        """Give a connection to the next waiting request, or keep it until IDLE_S after `idle_from_s`."""
+        connection.mark_idle(idle_from_s + IDLE_S)
         if not connection.is_open:
-            self._discard(connection)
-            return
-        connection.idle_since_s = self.loop.time()
-        self._idle.setdefault(key, []).append(connection)
-        if self._expiry is None:
-            self._expiry = self.loop.call_later(EXPIRE_EVERY_S, self._expire)
-
-    def discard(self, key: Pool, connection: Connection, error: BaseException | None) -> None:
-        """Close a connection whose request has failed with `error` or was cancelled."""
-        self._discard(connection)
-        if isinstance(error, RequestFailed):
-            self._keepalive.forget(key)
-
-    async def close(self) -> None:
-        """Close the idle connections. The caller cancels running requests first."""
-        if self._expiry is not None:
-            self._expiry.cancel()
-            self._expiry = None
-        while self._idle:
-            self._discard_oldest(next(iter(self._idle)))
-        self._keepalive.close()
-        self._dialer.close()
-        await asyncio.sleep(0)  # transports release their sockets in the next iteration
+            self._discard(pool, connection)
+        elif (pacer := self._pacers.get(pool[0])) is None or not pacer.hand_over(pool[1], connection):
+            self._idle.setdefault(pool, []).append(connection)
+            if self._expiry is None:
+                self._expiry = self.loop.call_later(EXPIRE_EVERY_S, self._expire)
 
     def _expire(self) -> None:
-        loop, now_s = self.loop, self.loop.time()
-        for key, idle in list(self._idle.items()):
-            if self._keepalive.needs_probe(key, len(idle), now_s):
-                self._count -= 1
-                self._keepalive.probe(key, idle.pop(0))
-            while idle and now_s - idle[0].idle_since_s >= self._keepalive.limit_s(key, now_s):
-                self._discard_oldest(key)
-        self._expiry = loop.call_later(EXPIRE_EVERY_S, self._expire) if self._idle else None
+        now_s, pools, self._idle = self.loop.time(), self._idle, {}
+        for pool, idle in pools.items():
+            for connection in idle:
+                if connection.is_open and now_s < connection.expires_s:
+                    self._idle.setdefault(pool, []).append(connection)
+                else:
+                    self._discard(pool, connection)
+        self._expiry = self.loop.call_later(EXPIRE_EVERY_S, self._expire) if self._idle else None
 
-    def _discard_oldest(self, key: Pool) -> None:
-        self._discard(self._idle[key].pop(0))
-        if not self._idle[key]:
-            del self._idle[key]
+    def _discard_one_idle(self) -> None:
+        pool, idle = next(iter(self._idle.items()))
+        self._discard(pool, idle.pop(0))
+        if not idle:
+            del self._idle[pool]
 
-    def _discard(self, connection: Connection) -> None:
-        self._count -= 1
+    def _discard(self, pool: Pool, connection: Connection) -> None:
+        self._count(pool, -1)
         connection.close()
 
-    async def _open(self, endpoint: Endpoint) -> Connection:
-        if self._count >= self._connections_max and self._idle:
-            self._discard_oldest(next(iter(self._idle)))
-        self._count += 1
-        try:
-            return await self._connect(endpoint)
-        except BaseException:
-            self._count -= 1
-            raise
+    def _count(self, pool: Pool, change: int) -> None:
+        self._total += change
+        self._counts[pool] += change
+        if not self._counts[pool]:
+            del self._counts[pool]
 
-    async def _connect(self, endpoint: Endpoint) -> Connection:
+    # Opening connections
+
+    def _pacer(self, team: str) -> ConnectionPacer:
+        return self._pacers.get(team) or self._pacers.setdefault(team, ConnectionPacer(self.loop))
+
+    def _in_background(self, work: Coroutine[Any, Any, None]) -> None:
+        task = self.loop.create_task(work)
+        self._warm_ups.add(task)
+        task.add_done_callback(self._warm_ups.discard)
+
+    async def _warm_up(self, team: str, wanted: Counter[Endpoint], start_s: float) -> None:
+        """Keep opening the missing connections, because those of earlier requests may expire before `start_s`."""
+        CURRENT_TEAM.set(team)
+        pacer = self._pacer(team)
+
+        def is_missing(endpoint: Endpoint) -> bool:
+            has_room = self._total < WARM_UP_SHARE * self._connections_max
+            return has_room and self._counts[team, endpoint] < wanted[endpoint] and self.loop.time() < start_s
+
+        async def open_idle(endpoint: Endpoint, turn: Turn) -> None:
+            try:
+                self._release((team, endpoint), await self._open((team, endpoint), pacer, turn), start_s)
+            except Exception:
+                wanted[endpoint] = 0
+            if not self._counts[team, endpoint]:  # The server has closed it already.
+                wanted[endpoint] = 0
+
+        while self.loop.time() < start_s:
+            if not any(map(is_missing, wanted)):
+                await asyncio.sleep(EXPIRE_EVERY_S)
+            for endpoint in filter(is_missing, list(wanted)):
+                await (turn := pacer.request(endpoint, reuse=False))
+                if is_missing(endpoint):
+                    self._count((team, endpoint), 1)
+                    self._in_background(open_idle(endpoint, turn))
+                else:
+                    pacer.end_turn(endpoint, turn)
+
+    async def _open(self, pool: Pool, pacer: ConnectionPacer, turn: Turn) -> Connection:
+        """Open a connection that the caller has counted. Raises RequestFailed."""
+        while self._total > self._connections_max and self._idle:
+            self._discard_one_idle()
+        try:
+            return await (self._open_tls(pool, pacer) if pool[1].is_tls else self._open_plain(pool[1]))
+        except BaseException:
+            self._count(pool, -1)
+            raise
+        finally:
+            pacer.end_turn(pool[1], turn)
+
+    async def _open_plain(self, endpoint: Endpoint) -> Connection:
         host, port = endpoint.host, endpoint.port
         protocol: Callable[[], Connection] = Connection
-        tls, name = (await self._tls_context(endpoint), host.rstrip(".")) if endpoint.is_tls else (None, None)
-        if tls is None and (proxy := self._dialer.forwarding_proxy(host)) is not None:
+        if (proxy := self._dialer.forwarding_proxy(host)) is not None:
             protocol = partial(ProxyConnection, proxy, authority(host, port).removesuffix(":80"))
             connected = await self._dialer.connect_for_forwarding(proxy, host, port)
         else:
             connected = await self._dialer.connect(host, port)
         async with connecting(f"{host}:{port}"):
-            return (await self.loop.create_connection(protocol, sock=connected, ssl=tls, server_hostname=name))[1]
+            return (await self.loop.create_connection(protocol, sock=connected))[1]
 
-    async def _tls_context(self, endpoint: Endpoint) -> ssl.SSLContext:
+    async def _open_tls(self, pool: Pool, pacer: ConnectionPacer) -> Connection:
+        team, endpoint = pool
         try:
-            return await self._tls.get(CURRENT_TEAM.get(), endpoint.tls, endpoint.verify_tls)
+            context = await self._contexts.get(team, endpoint.tls, endpoint.verify_tls)
         except ValueError as error:
             raise RequestFailed(f"invalid target: {error}") from None
+        connected = await self._dialer.connect(endpoint.host, endpoint.port)
+        async with connecting(f"{endpoint.host}:{endpoint.port}"):
+            try:
+                stream = await pacer.compute(self._sessions.connector(pool, context, endpoint.host.rstrip(".")))
+                await self._shake_hands(connected, stream, pacer)
+            except BaseException:
+                connected.close()
+                raise
+            return (await self.loop.create_connection(partial(TlsConnection, stream), sock=connected))[1]
+
+    async def _shake_hands(self, connected: socket.socket, stream: TlsStream, pacer: ConnectionPacer) -> None:
+        is_complete = False
+        while True:
+            if outgoing := stream.take_outgoing():
+                await self.loop.sock_sendall(connected, outgoing)
+            if is_complete:
+                return
+            if not (received := await self.loop.sock_recv(connected, HANDSHAKE_READ_BYTES)):
+                raise ConnectionResetError
+            is_complete = await pacer.compute(partial(stream.continue_handshake, received))
 
 
-class KeepaliveLimits:
-    """How long an idle connection of each pool may be reused. One probe runs at a time.
+class ConnectionPacer:
+    """One team's requests that wait for a connection, and the thread that computes its TLS handshakes.
 
-    An attempt fails if the server closes a connection just as it is reused, and servers do not announce their idle
-    timeout. The limit is therefore very short, until a busy server has kept an idle connection much longer.
+    A handshake costs as much CPU time as 10 to 50 requests, on both sides. New connections are therefore spread out,
+    and most requests of a burst get a released one first. The pace follows the measured time of the handshakes, so a
+    server whose certificates are expensive to verify slows only this team. The thread exits with the last reference.
     """
 
-    def __init__(self) -> None:
-        self._results: OrderedDict[Pool, tuple[float, float]] = OrderedDict()
-        """The limit and the time at which it expires, by pool."""
-        self._probe: tuple[Connection, asyncio.TimerHandle] | None = None
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="handshake")
+        self._waiting: dict[tuple[Endpoint, bool], deque[Turn]] = {}
+        """Requests by endpoint and by whether they accept a used connection. The first entry is served next."""
+        self._opening: dict[Endpoint, dict[Turn, float]] = {}
+        """The times at which the turns to open a connection began, oldest first."""
+        self._next_s = float("-inf")
+        self._is_scheduled = False
 
-    def limit_s(self, pool: Pool, now_s: float) -> float:
-        result = self._results.get(pool)
-        return result[0] if result is not None and now_s < result[1] else KEEPALIVE_S
+    def request(self, endpoint: Endpoint, *, reuse: bool) -> Turn:
+        """Queue a request. If it may open a connection, the caller calls `end_turn` when that is done."""
+        turn = self._loop.create_future()
+        self._waiting.setdefault((endpoint, reuse), deque()).append(turn)
+        if not self._is_scheduled:
+            self._allow()
+        return turn
 
-    def needs_probe(self, pool: Pool, idle_count: int, now_s: float) -> bool:
-        is_known = pool in self._results and now_s < self._results[pool][1]
-        return self._probe is None and idle_count >= PROBE_CONNECTIONS_MIN and not is_known
+    def hand_over(self, endpoint: Endpoint, connection: Connection) -> bool:
+        """Give a connection to the request that has waited longest for it. Return False if none waits."""
+        turns = self._waiting.get((endpoint, True))
+        return turns is not None and _wake(turns, connection) is not None
 
-    def probe(self, pool: Pool, connection: Connection) -> None:
-        """Take over an idle connection, and close it after PROBE_S unless the server has."""
-        self._probe = connection, asyncio.get_running_loop().call_later(PROBE_S, self._end_probe, pool, connection)
+    def end_turn(self, endpoint: Endpoint, turn: Turn) -> None:
+        opening = self._opening.get(endpoint, {})
+        if opening.pop(turn, None) is not None and not opening:
+            del self._opening[endpoint]
 
-    def forget(self, pool: Pool) -> None:
-        """Return to the short limit, because a request failed and the server may have changed."""
-        self._results.pop(pool, None)
+    async def compute(self, step: Callable[[], T]) -> T:
+        """Run a step of a handshake in the team's thread, and delay the next connection by its duration."""
+        return await asyncio.wrap_future(self._thread.submit(self._timed, step), loop=self._loop)
 
-    def close(self) -> None:
-        if self._probe is not None:
-            (connection, timer), self._probe = self._probe, None
-            timer.cancel()
-            connection.close()
+    def _timed(self, step: Callable[[], T]) -> T:
+        started_s = time.monotonic()  # not CPU time, so that the pace also falls when the machine is busy
+        try:
+            return step()
+        finally:
+            with suppress(RuntimeError):  # The event loop is closed.
+                self._loop.call_soon_threadsafe(self._delay, (time.monotonic() - started_s) / HANDSHAKE_SHARE)
 
-    def _end_probe(self, pool: Pool, connection: Connection) -> None:
-        limit_s = PROVEN_KEEPALIVE_S if connection.is_open else KEEPALIVE_S
-        self.close()
-        self._results[pool] = limit_s, asyncio.get_running_loop().time() + RESULT_KEPT_S
-        self._results.move_to_end(pool)
-        if len(self._results) > RESULTS_MAX:
-            self._results.popitem(last=False)
+    def _delay(self, delay_s: float) -> None:
+        self._next_s += min(delay_s, DELAY_MAX_S)
+
+    def _allow(self) -> None:
+        """Let the endpoints take turns to open connections, as far as the pace allows."""
+        now_s, skipped = self._loop.time(), 0
+        self._next_s = max(self._next_s, now_s - OPEN_AT_ONCE * OPEN_EVERY_S)
+        while skipped < len(self._waiting) and self._next_s <= now_s:
+            key = next(iter(self._waiting))
+            turns = self._waiting.pop(key)
+            if self._is_busy(key[0], now_s):
+                skipped += 1
+            elif (turn := _wake(turns, None)) is not None:
+                self._opening.setdefault(key[0], {})[turn] = now_s
+                self._next_s += OPEN_EVERY_S
+            if turns:
+                self._waiting[key] = turns
+        self._is_scheduled = bool(self._waiting)
+        if self._is_scheduled:
+            self._loop.call_later(max(self._next_s - now_s, RECHECK_S), self._allow)
+
+    def _is_busy(self, endpoint: Endpoint, now_s: float) -> bool:
+        if len(opening := self._opening.get(endpoint, {})) < OPENING_MAX:
+            return False
+        oldest = next(iter(opening))
+        if now_s - opening[oldest] < OPENING_COUNTS_S:
+            return True
+        self.end_turn(endpoint, oldest)
+        return False
+
+
+def _wake(turns: deque[Turn], connection: Connection | None) -> Turn | None:
+    """Complete and return the first turn that was not cancelled."""
+    while turns:
+        if not (turn := turns.popleft()).cancelled():
+            turn.set_result(connection)
+            return turn
+    return None

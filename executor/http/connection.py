@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
+import time
 from collections.abc import Callable, Mapping
 from typing import cast
 
@@ -14,6 +14,7 @@ from executor.base.interface import OutputSink
 from executor.base.masking import MaskedOutput, is_expensive
 from executor.base.pacing import PacedStream
 from executor.http.proxy import Proxy
+from executor.http.tls import TlsStream
 
 HEAD_BYTES_MAX = 128 * 1024
 """Size limit for a response's headers plus any 1xx responses: enough for a 102 every 20 s for a day. It also limits
@@ -27,6 +28,8 @@ UNPACED_BYTES_MAX = 2048
 """Bytes of each response that are parsed outside the CPU budget, which would otherwise limit the rate of attempts."""
 UNPACED_READ_BYTES_MIN = 512
 """Each read counts as at least this many bytes, so that single bytes cannot cause thousands of unpaced reads."""
+STALE_WITHIN_S = 5.0
+"""A connection that breaks later than this after the request was not stale: the target failed during its work."""
 SWITCHING_PROTOCOLS = 101
 
 
@@ -36,6 +39,10 @@ class RequestFailed(Exception):
 
 class ConnectFailed(RequestFailed):
     """No connection could be opened, so no byte of the request was sent."""
+
+
+class StaleConnection(RequestFailed):
+    """A pooled connection was closed before any byte of a response. The target probably never read the request."""
 
 
 class Response:
@@ -82,7 +89,10 @@ class Connection(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.is_open = False
-        self.idle_since_s = 0.0
+        self.expires_s = 0.0
+        """The event loop time after which a pooled connection is not reused."""
+        self._is_pooled = False
+        self._sent_s = 0.0
         self._transport: asyncio.Transport
         self._headers: dict[bytes, bytes] = {}
         self.on_header = self._headers.__setitem__
@@ -91,7 +101,6 @@ class Connection(asyncio.Protocol):
         self._stream = PacedStream(self._parse, self._on_drained)
         self._is_paused = False
         self._is_lost = False
-        self._tls_alert: str | None = None
         self._done: asyncio.Future[None] | None = None
         """The result of the current request, or None while the connection is idle."""
         self._response: Response
@@ -116,13 +125,21 @@ class Connection(asyncio.Protocol):
         self._framing_bytes = self._body_bytes = 0
         self._unpaced_bytes = 0 if is_expensive(response.output) else UNPACED_BYTES_MAX
         self._done, early, self._early = done, self._early, None
+        self._sent_s = time.monotonic()
         if not self.is_open:
             self._on_closed()
             return
-        self._transport.write(request)
+        self._write(request)
         if early:
             self._transport.resume_reading()
-            self.data_received(early)
+            self._receive(early)
+
+    def mark_idle(self, expires_s: float) -> None:
+        """Prepare the connection for the pool. From now on, data that no request has asked for closes it."""
+        self.expires_s, self._is_pooled = expires_s, True
+        if self._early:
+            self.close()
+        self._early = None
 
     def close(self) -> None:
         """Close immediately. A TLS shutdown would let the server hold the socket."""
@@ -132,15 +149,18 @@ class Connection(asyncio.Protocol):
             self.is_open = False
             self._transport.abort()
 
+    def _write(self, request: bytes) -> None:
+        self._transport.write(request)
+
+    def _describe_close(self) -> str:
+        return "the connection was closed without a response"
+
     # Transport callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport, self.is_open = cast(asyncio.Transport, transport), True
-        if hasattr(transport, "set_read_buffer_limits"):
-            # A paused TLS transport reads ahead, and discards that data if the server closes. Make it pause the socket.
-            transport.set_read_buffer_limits(high=1, low=0)
 
-    def data_received(self, data: bytes) -> None:
+    def _receive(self, data: bytes) -> None:
         if self._early is not None:
             self._early += data
             self._transport.pause_reading()
@@ -157,14 +177,15 @@ class Connection(asyncio.Protocol):
             self._is_paused = True
             self._transport.pause_reading()
 
+    def data_received(self, data: bytes) -> None:
+        self._receive(data)
+
     def eof_received(self) -> None:
         self.is_open = False  # `connection_lost` follows in a later iteration of the event loop
         self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_open, self._is_lost = False, True
-        if isinstance(exc, ssl.SSLError):  # TLS 1.3 rejects a client certificate only after the handshake.
-            self._tls_alert = getattr(exc, "reason", None)
         if not self._stream.pending:  # otherwise the response may already be complete
             self._on_closed()
 
@@ -179,8 +200,8 @@ class Connection(asyncio.Protocol):
         if self._done is None:
             return
         if not self._response.status:
-            cause = f" ({self._tls_alert})" if self._tls_alert else ""
-            self._finish(RequestFailed(f"the connection was closed without a response{cause}"))
+            is_stale = self._is_pooled and not self._framing_bytes and time.monotonic() - self._sent_s < STALE_WITHIN_S
+            self._finish((StaleConnection if is_stale else RequestFailed)(self._describe_close()))
         elif self._response.ends_with_connection():
             self._finish()
         else:
@@ -276,6 +297,37 @@ class Connection(asyncio.Protocol):
     def on_message_complete(self) -> None:
         if self._response.status:
             self._is_complete, self._keeps_alive = True, self._parser.should_keep_alive()
+
+
+class TlsConnection(Connection):
+    """A connection whose TLS handshake is complete.
+
+    The event loop's TLS transport is not used, because it computes handshakes in the loop and cannot resume a session.
+    """
+
+    def __init__(self, tls: TlsStream) -> None:
+        super().__init__()
+        self._tls = tls
+
+    def send(self, request: bytes, response: Response, done: asyncio.Future[None]) -> None:
+        if self._early is not None and self.is_open:
+            self.data_received(b"")  # Records may have arrived with the end of the handshake.
+        super().send(request, response, done)
+
+    def data_received(self, data: bytes) -> None:
+        if plaintext := self._tls.decrypt(data):
+            self._receive(plaintext)
+        if self._tls.is_closed:
+            if not self._early:
+                self.eof_received()
+        elif self.is_open and (outgoing := self._tls.take_outgoing()):  # the reply to a key update or renegotiation
+            self._transport.write(outgoing)
+
+    def _write(self, request: bytes) -> None:
+        self._transport.write(self._tls.encrypt(request))
+
+    def _describe_close(self) -> str:
+        return super()._describe_close() + (f" ({self._tls.alert})" if self._tls.alert else "")
 
 
 class ProxyConnection(Connection):

@@ -19,7 +19,7 @@ from executor.http.auth.aws import AwsIdentities
 from executor.http.auth.credential import Credential
 from executor.http.auth.oauth2 import TokenCache
 from executor.http.client import HttpClient
-from executor.http.connection import ConnectFailed, Response
+from executor.http.connection import ConnectFailed, Response, StaleConnection
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRejected, redirected
@@ -48,27 +48,27 @@ class HttpExecutor:
         self._slots = asyncio.Semaphore(connections_max)
 
     def prepare(self, target: Mapping[str, Any], args: bytes) -> PreparedCall | None:
-        if _needs_credential(target):
-            return None
         try:
             return build_call(target, args).prepare()
         except (ValueError, KeyError):
             return None
 
     def warm_up(self, team: str, prepared: Sequence[object], in_s: float) -> None:
-        """Do nothing: connections are opened on demand."""
+        """Open connections for the HTTPS calls. A plain one is cheap, and could block a server with few threads."""
+        endpoints = (call.endpoint for call in prepared if isinstance(call, PreparedCall) and call.endpoint.is_tls)
+        self._client.warm_up(team, endpoints, in_s)
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         try:
-            attempt = _Attempt(assignment, output, self._client.loop)
+            attempt = _Attempt(assignment, output, self._client.loop, self._start_timeout)
         except (ValueError, KeyError) as error:
             return Outcome.failure(f"invalid target: {error}")
         async with self._slots:
-            task = attempt.future = asyncio.current_task(self._client.loop)
+            task = asyncio.current_task(self._client.loop)
             assert task is not None
-            timer = self._start_timeout(assignment.timeout_s, attempt.expire)
+            attempt.start(task)
             try:
-                if assignment.prepared is None and _needs_credential(assignment.target):
+                if _needs_credential(assignment.target):
                     attempt.use_credential(await self._credential(assignment.target, attempt.full_call()))
                 await attempt.send(self._client)
                 while attempt.is_redirected():
@@ -83,7 +83,7 @@ class HttpExecutor:
             else:
                 outcome = attempt.completed()
             finally:
-                timer.cancel()
+                attempt.timer.cancel()
         return outcome if attempt.credential is None else await attempt.mask(outcome)
 
     async def _credential(self, target: Mapping[str, Any], call: HttpCall) -> Credential:
@@ -102,7 +102,13 @@ class HttpExecutor:
 class _Attempt:
     """The current request of an attempt, and the part of its response that has arrived."""
 
-    def __init__(self, assignment: Assignment, output: OutputSink, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self,
+        assignment: Assignment,
+        output: OutputSink,
+        loop: asyncio.AbstractEventLoop,
+        start_timeout: Callable[[float, Callable[[], None]], asyncio.TimerHandle],
+    ) -> None:
         """Raises ValueError or KeyError if the target is invalid."""
         self._assignment = assignment
         self._output = output
@@ -110,14 +116,32 @@ class _Attempt:
         self.credential: Credential | None = None
         prepared = assignment.prepared
         self._prepared = prepared if isinstance(prepared, PreparedCall) else self.full_call().prepare()
+        self._loop = loop
         self._started_s = loop.time()
-        self.future: asyncio.Future[Any] | None = None
+        self._start_timeout = start_timeout
+        self.timer: asyncio.TimerHandle
+        self._left_s = assignment.timeout_s
+        self._deadline_s = 0.0
+        self._task: asyncio.Task[Any]
         """The task that is cancelled when the attempt times out."""
         self.is_expired = False
         self._redirects = 0
         self._status: int | None = None
         """The status of the last redirect."""
         self.response = Response(output)
+
+    def start(self, task: asyncio.Task[Any]) -> None:
+        self._task = task
+        self._set_queued(False)
+
+    def _set_queued(self, is_queued: bool) -> None:
+        """Stop the timer while the request waits for its turn, or a burst would time out calls that it never made."""
+        if is_queued:
+            self.timer.cancel()
+            self._left_s = self._deadline_s - self._loop.time()
+        else:
+            self._deadline_s = self._loop.time() + self._left_s
+            self.timer = self._start_timeout(self._left_s, self._expire)
 
     def full_call(self) -> HttpCall:
         if self._call is None:
@@ -137,17 +161,17 @@ class _Attempt:
         return replace(outcome, detail=outcome.detail and await masked_paced(outcome.detail, self._output.values))
 
     def send(self, client: HttpClient) -> Awaitable[None]:
-        prepared, assignment = self._prepared, self._assignment
+        prepared, reuse = self._prepared, self._assignment.may_redeliver
         skips_body = partial(_is_followed, prepared) if prepared.follow_redirects else None
         self.response = Response(self._output, skips_body)
-        # The last attempt uses a new connection, because the server may already have closed a pooled one.
-        reuse = not assignment.is_last_attempt
-        unix_s = assignment.started_ms / 1000 + client.loop.time() - self._started_s
-        request = prepared.encode(assignment, unix_s, keep_alive=reuse)
-        return client.send(prepared.endpoint, request, self.response, reuse=reuse)
+        return client.send(prepared.endpoint, self._encode, self.response, reuse=reuse, set_queued=self._set_queued)
 
-    def expire(self) -> None:
-        self.is_expired = self.future is not None and self.future.cancel()
+    def _encode(self) -> bytes:
+        unix_s = self._assignment.started_ms / 1000 + self._loop.time() - self._started_s
+        return self._prepared.encode(self._assignment, unix_s, keep_alive=self._assignment.may_redeliver)
+
+    def _expire(self) -> None:
+        self.is_expired = self._task.cancel()
 
     def is_redirected(self) -> bool:
         return self._prepared.follow_redirects and _is_followed(self._prepared, self.response)
@@ -174,6 +198,8 @@ class _Attempt:
         return self._outcome(OutcomeKind.ACCEPTED, None) if self._is_accepted() else _succeeded(status)
 
     def interrupted(self, error: Exception) -> Outcome:
+        if isinstance(error, StaleConnection):
+            return Outcome(kind=OutcomeKind.LOST, detail=describe_error(error))
         if self._is_accepted():  # losing the rest of the body must not cause a retry
             return self._outcome(OutcomeKind.ACCEPTED, None)
         return self._outcome(

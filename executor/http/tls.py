@@ -1,4 +1,4 @@
-"""A target's TLS settings: their validation, and the TLS contexts that are built from them."""
+"""TLS for targets: the validation of their settings, the contexts built from them, and resumable connections."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ import asyncio
 import ctypes
 import os
 import ssl
+import time
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from executor.base.secret_refs import FieldError, is_placeholder
@@ -18,7 +19,11 @@ from executor.base.secret_refs import FieldError, is_placeholder
 CONTEXTS_CACHED_MAX = 128
 """A context that trusts the system's certificates takes about 1 MB."""
 RSA_BITS_MAX = 4096
-"""Handshakes run in the event loop, which a larger key would block for too long."""
+"""A larger key would make every handshake take a large part of a second."""
+SESSIONS_CACHED_MAX = 1024
+SESSION_KEPT_S = 600.0
+"""Time after which a server's certificate is verified again. A resumed handshake does not include it."""
+RECORD_BYTES_MAX = 16 * 1024
 _MFD_CLOEXEC = 1
 _THREADS = ThreadPoolExecutor(2, thread_name_prefix="tls")
 """Separate from the event loop's threads, so that jobs cannot delay the node's file operations."""
@@ -77,6 +82,83 @@ class TlsContexts:
                 self._cached.popitem(last=False)
         self._cached.move_to_end(key)
         return await asyncio.shield(context)
+
+
+class TlsStream:
+    """The client's side of one TLS connection. It does no I/O, so its handshake can run in any thread.
+
+    The constructor starts the handshake. `on_session` gets the session of a full handshake once it can be resumed.
+    """
+
+    def __init__(
+        self,
+        context: ssl.SSLContext,
+        host: str,
+        session: ssl.SSLSession | None,
+        on_session: Callable[[ssl.SSLSession], None],
+    ) -> None:
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host, session=session)
+        self._on_session: Callable[[ssl.SSLSession], None] | None = on_session
+        self.is_closed = False
+        self.alert: str | None = None
+        """OpenSSL's name for the error that closed the stream."""
+        self.continue_handshake(b"")
+
+    def continue_handshake(self, received: bytes) -> bool:
+        """Process bytes from the server, and return whether the handshake is complete. Raises ssl.SSLError."""
+        self._incoming.write(received)
+        try:
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            return False
+        return True
+
+    def take_outgoing(self) -> bytes:
+        """Return the bytes to send to the server."""
+        return self._outgoing.read()
+
+    def encrypt(self, data: bytes) -> bytes:
+        """Return the bytes to send to the server. Raises ssl.SSLError."""
+        self._tls.write(data)
+        return self._outgoing.read()
+
+    def decrypt(self, received: bytes) -> bytes:
+        """Return the data of the complete records. An alert or an invalid record sets `is_closed`."""
+        self._incoming.write(received)
+        records = []
+        try:
+            while self._incoming.pending and not self.is_closed:
+                records.append(self._tls.read(RECORD_BYTES_MAX))
+                self.is_closed = not records[-1]
+        except ssl.SSLWantReadError:
+            pass
+        except ssl.SSLError as error:  # TLS 1.3 rejects a client certificate only after the handshake.
+            self.is_closed, self.alert = True, getattr(error, "reason", None)
+        if self._on_session is not None and received:  # A TLS 1.3 server sends its tickets before any response.
+            on_session, self._on_session = self._on_session, None
+            if not self._tls.session_reused and self.alert is None and (session := self._tls.session) is not None:
+                on_session(session)
+        return b"".join(records)
+
+
+class TlsSessions:
+    """The latest session of each of the most recently verified servers."""
+
+    def __init__(self) -> None:
+        self._cached: OrderedDict[Hashable, tuple[ssl.SSLContext, ssl.SSLSession, float]] = OrderedDict()
+
+    def connector(self, server: Hashable, context: ssl.SSLContext, host: str) -> Callable[[], TlsStream]:
+        """Return a function that starts a handshake. Connections with an equal `server` key share a session."""
+        cached = self._cached.get(server)
+        session = cached[1] if cached and cached[0] is context and time.monotonic() < cached[2] else None
+        return partial(TlsStream, context, host, session, partial(self._store, server, context))
+
+    def _store(self, server: Hashable, context: ssl.SSLContext, session: ssl.SSLSession) -> None:
+        self._cached[server] = context, session, time.monotonic() + SESSION_KEPT_S
+        self._cached.move_to_end(server)
+        if len(self._cached) > SESSIONS_CACHED_MAX:
+            self._cached.popitem(last=False)
 
 
 @cache

@@ -43,5 +43,5 @@ class WebhookSender:
     async def _post(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
         address, request = build_webhook(url, body, headers)
         response = Response(None, skips_body=lambda _: True)  # so that its size does not matter
-        await self._client.send(endpoint_of(address), request, response, reuse=False)
+        await self._client.send(endpoint_of(address), lambda: request, response, reuse=False)
         return None if 200 <= response.status < 300 else describe_status(response, lambda: address)

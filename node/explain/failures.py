@@ -119,7 +119,8 @@ def attempt_finding(evidence: Evidence, run: Run, attempt: Attempt) -> Finding:
 def _diagnose(evidence: Evidence, run: Run, attempt: Attempt) -> tuple[FindingCode, str | None, list[str]]:
     job = evidence.view.job_version(run.job_id, run.job_version) or evidence.job
     if attempt.outcome is AttemptOutcome.LOST:
-        return "node_lost", "Check whether the attempt did its work, because its result is unknown.", []
+        code: FindingCode = "connection_error" if str(attempt.detail).startswith("stale_connection") else "node_lost"
+        return code, "Check whether the attempt did its work, because its result is unknown.", []
     if attempt.outcome is AttemptOutcome.UNREACHABLE:
         return "target_unreachable", _EGRESS_REMEDY, []
     if attempt.outcome is AttemptOutcome.CANCELLED:

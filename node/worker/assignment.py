@@ -123,7 +123,7 @@ class ClaimedAttempt:
             api_urls=self.api_urls,
             completion_token=self.completion_token,
             traceparent=traceparent,
-            is_last_attempt=self.claim.attempt >= self.claim.attempts_max,
+            may_redeliver=not self.claim.commit_start,
             lease_s=job.lease_s * (1 - self.drift_fraction),
             kill_grace_s=job.kill_grace_s,
             prepared=self.definition.prepared if self.args is job.args else None,

@@ -429,6 +429,8 @@ class Attempts:
                 outcome = None
             elif outcome.kind is OutcomeKind.LOST:
                 outcome, cause = None, "job_missing"
+        elif outcome is not None and outcome.kind is OutcomeKind.LOST:
+            outcome, cause = None, "stale_connection"
         if was_stopped and outcome is None:
             outcome = Outcome(kind=OutcomeKind.CANCELLED, detail="stopped on request")
         if span is not None:

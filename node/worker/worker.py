@@ -482,6 +482,8 @@ class Worker:
     def lost(self, claim: RunClaimed, cause: AbandonCause) -> None:
         if cause == "session_replaced" and not self.leases.is_tracked(ClaimKey(claim.run_id, claim.token)):
             return  # The claim has no lease, so it ends with its session.
+        if cause == "stale_connection" and self._cluster_version() < 5:
+            cause = "lease_expired"  # Its explanation includes "lost track of the attempt".
         report = Abandon(now_ms=self._clock.wall_ms(), run_id=claim.run_id, token=claim.token, cause=cause)
         self._reporter.report(report, self._on_response, claim.team)
         self._wakeup.wake()

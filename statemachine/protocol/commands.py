@@ -529,7 +529,9 @@ class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
     reason: Reason | None = None
 
 
-AbandonCause = Literal["lease_expired", "session_replaced", "node_shutdown", "node_drained", "job_missing"]
+AbandonCause = Literal[
+    "lease_expired", "session_replaced", "node_shutdown", "node_drained", "job_missing", "stale_connection"
+]
 
 
 class Abandon(Command, frozen=True, kw_only=True, tag="abandon"):
@@ -537,7 +539,7 @@ class Abandon(Command, frozen=True, kw_only=True, tag="abandon"):
 
     run_id: RunId
     token: Count
-    cause: AbandonCause
+    cause: Annotated[AbandonCause, since(5, "stale_connection")]
 
 
 class Detach(Command, frozen=True, kw_only=True, tag="detach"):

@@ -26,6 +26,7 @@ class LossCause(StrEnum):
     LEASE_EXPIRED = "lease_expired"
     CLAIM_OVERDUE = "claim_overdue"
     JOB_MISSING = "job_missing"
+    STALE_CONNECTION = "stale_connection"
 
 
 _EXPLANATIONS = {
@@ -36,6 +37,7 @@ _EXPLANATIONS = {
     LossCause.LEASE_EXPIRED: "was down or out of contact for longer than lease_s, or lost track of the attempt",
     LossCause.CLAIM_OVERDUE: "never reported a result, so its claim was revoked",
     LossCause.JOB_MISSING: "took over the attempt, but its Kubernetes Job was never created or has been deleted",
+    LossCause.STALE_CONNECTION: "reused a connection that the target closed without a response",
 }
 _PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED)
 """Causes that do not count towards LOSSES_MAX."""

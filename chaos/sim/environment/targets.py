@@ -15,6 +15,9 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
 FAILED = Outcome(kind=OutcomeKind.FAILED, status=500)
+STALE = Outcome(kind=OutcomeKind.LOST, detail="the connection was closed without a response")
+STALE_SHARE = 0.1
+"""Fraction of the failures on pooled connections that are stale connections."""
 LONG_OUTPUT = b"more\n" * 300_000
 """Output size that exceeds the run log limit of one attempt."""
 ACCEPTED = Outcome(kind=OutcomeKind.ACCEPTED, status=202)
@@ -139,8 +142,8 @@ class ScriptedHttp:
         await self._maybe_crash(AFTER_CALL)
         if script == LATER:
             return ACCEPTED
-        if self._rng.random() < self._failure_rate(script):
-            return FAILED
+        if (draw := self._rng.random()) < self._failure_rate(script):
+            return STALE if assignment.may_redeliver and draw < STALE_SHARE * self._failure_rate(script) else FAILED
         if script == "long":
             output.write(LONG_OUTPUT)
         return SUCCEEDED

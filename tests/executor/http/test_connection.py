@@ -36,7 +36,7 @@ NO_RESPONSE = Outcome(kind=OutcomeKind.FAILED, detail="the connection was closed
 
 @pytest.fixture(autouse=True)
 def long_keepalive(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
+    monkeypatch.setattr("executor.http.client.IDLE_S", 60)
 
 
 @contextlib.asynccontextmanager
@@ -150,7 +150,7 @@ async def test_an_idle_connection_is_dropped_if_the_server_sends_or_closes(
 @pytest.mark.parametrize("limit", ["time", "number"])
 async def test_idle_connections_are_limited_in_time_and_number(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     if limit == "time":
-        monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 0.01)
+        monkeypatch.setattr("executor.http.client.IDLE_S", 0.01)
     http, is_closed = HttpExecutor(connections_max=1 if limit == "number" else 8), asyncio.Event()
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -207,7 +207,6 @@ async def test_concurrent_requests_share_a_lookup_and_skip_unusable_addresses() 
     assert lookups == ["a.example"]
 
 
-@pytest.mark.filterwarnings("ignore::ResourceWarning")  # asyncio's transport for the rejected handshake
 async def test_the_host_name_is_verified_even_after_an_unverified_request(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(ROOT / "tests" / "executor" / "self_signed.pem"))
     monkeypatch.setattr(tls, "_default_context", tls._default_context.__wrapped__)

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 from aiohttp import web
-from msgspec.structs import replace
 
 from executor.base.interface import Outcome, OutcomeKind
 from executor.base.pacing import CURRENT_TEAM
@@ -227,7 +226,7 @@ async def test_invalid_target_fails_without_raising(http: HttpExecutor, target: 
 
 
 async def test_teams_do_not_share_connections(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
+    monkeypatch.setattr("executor.http.client.IDLE_S", 60)
     peers = []
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -239,19 +238,3 @@ async def test_teams_do_not_share_connections(http: HttpExecutor, monkeypatch: p
             CURRENT_TEAM.set(team)
             await run(http, assignment(url))
     assert peers[0] is peers[2] is not peers[1]
-
-
-@pytest.mark.parametrize(("is_last", "kind"), [(False, OutcomeKind.FAILED), (True, OutcomeKind.SUCCEEDED)])
-async def test_a_last_attempt_never_gets_a_stale_connection(
-    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, is_last: bool, kind: OutcomeKind
-) -> None:
-    monkeypatch.setattr("executor.http.client.KEEPALIVE_S", 60)
-
-    async def close_when_reused(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
-        await reader.readuntil(b"\r\n\r\n")
-
-    async with serving_raw(close_when_reused) as url:
-        attempt = replace(assignment(url), is_last_attempt=is_last)
-        outcomes = [(await run(http, attempt)).kind for _ in range(2)]
-    assert outcomes == [OutcomeKind.SUCCEEDED, kind]

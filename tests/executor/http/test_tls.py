@@ -12,16 +12,12 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from executor.base.interface import OutcomeKind
 from executor.http import tls
-from executor.http.client import KeepaliveLimits
 from executor.http.executor import HttpExecutor
 from executor.registry import check_target
 from tests.support.certificates import Authority
 from tests.support.executor.mutual_tls import MutualTlsServer, mutual_tls_server
 from tests.support.executor.servers import Recorder, assignment, run, run_as, self_signed, serving
 from tests.support.paths import ROOT
-
-# asyncio's transport for a rejected handshake
-pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +29,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MutualTlsServer
 async def test_connections_are_shared_only_by_one_team_and_certificate(
     http: HttpExecutor, server: MutualTlsServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(KeepaliveLimits, "limit_s", lambda *_: 60.0)
+    monkeypatch.setattr("executor.http.client.IDLE_S", 60)
     alice, bob = server.tls("alice"), server.tls("bob")
     calls = [("a", alice), ("a", alice), ("a", bob), ("b", alice)]
     seen = [(await run_as(team, http, assignment(server.url, tls=settings)))[1].split() for team, settings in calls]

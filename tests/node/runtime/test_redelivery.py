@@ -175,3 +175,25 @@ def test_a_loss_does_not_grow_the_backoff(cluster: MemoryCluster, monkeypatch: p
     cluster.crash(cluster.attempts[0].node, downtime_s=1)
     cluster.run(30)
     assert [round(after.begun_s - before.ended_s) for before, after in pairwise(cluster.attempts[1:])] == [2, 4]
+
+
+@pytest.mark.parametrize(
+    ("fields", "outcomes"),
+    [
+        ({}, ["lost", "succeeded"]),
+        ({"max_retries": 3, "backoff_base_s": 60}, ["lost", "succeeded"]),
+        ({"delivery": "at_most_once"}, ["succeeded"]),
+    ],
+)
+def test_a_stale_connection_uses_no_retry(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], outcomes: list[str]
+) -> None:
+    async def every_pooled_connection_is_stale(_: Target, assignment: Any, output: Any) -> Outcome:
+        return Outcome(kind=OutcomeKind.LOST if assignment.may_redeliver else OutcomeKind.SUCCEEDED)
+
+    monkeypatch.setattr(Target, "run", every_pooled_connection_is_stale)
+    job_id = create(cluster, **fields)
+    cluster.run(3)
+    run = runs(cluster, job_id)[0]
+    assert (run.state, run.retries, [attempt.outcome for attempt in run.attempts]) == ("succeeded", 0, outcomes)
+    assert all(str(attempt.detail).startswith("stale_connection: ") for attempt in run.attempts[:-1])

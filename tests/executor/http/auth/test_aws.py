@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from executor.base.interface import OutcomeKind
 from executor.http.auth import aws
@@ -83,8 +84,7 @@ async def test_node_identity_is_only_for_allowed_teams(
     for name, value in (AWS_KEYS | {"session_token": "the-session-of-the-node"}).items():
         monkeypatch.setenv(f"AWS_{name.upper()}", value)
     http, call = HttpExecutor(aws_identity_teams=teams), assignment(function, aws=REGION)
-    assert http.prepare(call.target, call.args) is None, "a prepared request would be sent unsigned"
-    outcome, log = await run_as("a", http, call)
+    outcome, log = await run_as("a", http, replace(call, prepared=http.prepare(call.target, call.args)))
     await http.close()
     if is_allowed:
         assert (outcome.kind, log) == (OutcomeKind.SUCCEEDED, "token ***")

@@ -26,7 +26,7 @@ NODES = ("n1", "n2", "n3")
 SECOND = 1000
 HOUR = 3600 * SECOND
 SLOW = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
-ABANDON_CAUSES = ("lease_expired", "session_replaced", "node_shutdown", "node_drained")
+ABANDON_CAUSES = ("lease_expired", "session_replaced", "node_shutdown", "node_drained", "stale_connection")
 
 
 class Numbers:

@@ -1,0 +1,262 @@
+"""Connection reuse, the pace of new connections, TLS session resumption, and connections opened ahead of time."""
+
+import asyncio
+import contextlib
+import ssl
+import threading
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from executor.base.interface import Assignment, OutcomeKind
+from executor.http import client, connection, tls
+from executor.http.egress import EgressRules
+from executor.http.executor import HttpExecutor
+from tests.support.executor.servers import assignment, run, run_as, self_signed
+from tests.support.executor.timeouts import HttpTimeouts
+
+OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+SUCCEEDED, FAILED, LOST = OutcomeKind.SUCCEEDED, OutcomeKind.FAILED, OutcomeKind.LOST
+
+
+@dataclass
+class Server:
+    """A server that records its connections. It sends `replies` in turn on each, and closes it at the next request."""
+
+    replies: list[bytes] | None = None
+    """None for any number of successful responses."""
+    url: str = ""
+    writers: list[asyncio.StreamWriter] = field(default_factory=list)
+    resumed: list[bool] = field(default_factory=list)
+    requests: int = 0
+    may_respond: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def call(self, **changes: Any) -> Assignment:
+        return replace(assignment(self.url, method="GET", verify_tls=False), **changes)
+
+    async def handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.writers.append(writer)
+        if (secure := writer.get_extra_info("ssl_object")) is not None:
+            self.resumed.append(secure.session_reused)
+        replies = iter(self.replies) if self.replies is not None else iter(lambda: OK, None)
+        with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, OSError):
+            while True:
+                await reader.readuntil(b"\r\n\r\n")
+                self.requests += 1
+                await self.may_respond.wait()
+                writer.write(reply := next(replies, b""))
+                if reply != OK:
+                    return
+
+
+@contextlib.asynccontextmanager
+async def serve(context: ssl.SSLContext | None = None, replies: list[bytes] | None = None) -> AsyncIterator[Server]:
+    server = Server(replies)
+    server.may_respond.set()
+    listener = await asyncio.start_server(server.handle, "127.0.0.1", 0, ssl=context)
+    server.url = f"http{'s' if context else ''}://127.0.0.1:{listener.sockets[0].getsockname()[1]}"
+    try:
+        yield server
+    finally:
+        listener.close()
+        for writer in server.writers:
+            writer.transport.abort()
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    async with asyncio.timeout(30):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0.002)
+
+
+def warm_up(http: HttpExecutor, server: Server, count: int, in_s: float = 60) -> None:
+    http.warm_up("", [http.prepare(server.call().target, b"null")] * count, in_s)
+
+
+@pytest.fixture(autouse=True)
+def long_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "IDLE_S", 60)
+    monkeypatch.setattr(connection, "STALE_WITHIN_S", 60)
+
+
+@pytest.fixture
+def one_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a team open one connection, and the next only much later."""
+    monkeypatch.setattr(client, "OPEN_AT_ONCE", 0)
+    monkeypatch.setattr(client, "OPEN_EVERY_S", 600)
+
+
+# Stale connections
+
+
+@pytest.mark.parametrize("is_tls", [False, True])
+@pytest.mark.parametrize(
+    ("replies", "may_redeliver", "kinds"),
+    [
+        ([OK], True, [SUCCEEDED, LOST]),
+        ([OK], False, [SUCCEEDED, SUCCEEDED]),
+        ([], True, [FAILED, FAILED]),
+        ([OK, b"HTTP/1.1 2"], True, [SUCCEEDED, FAILED]),
+        ([OK, b"HTTP/1.1 102 Processing\r\n\r\n"], True, [SUCCEEDED, FAILED]),
+    ],
+)
+async def test_only_a_pooled_connection_that_closes_in_silence_is_stale(
+    http: HttpExecutor, is_tls: bool, replies: list[bytes], may_redeliver: bool, kinds: list[OutcomeKind]
+) -> None:
+    async with serve(self_signed() if is_tls else None, replies) as server:
+        assert [(await run(http, server.call(may_redeliver=may_redeliver))).kind for _ in kinds] == kinds
+    assert server.requests == 2, "the client never resends a request"
+
+
+async def test_a_connection_that_breaks_late_fails_the_attempt(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(connection, "STALE_WITHIN_S", 0)
+    async with serve(replies=[OK]) as server:
+        assert [(await run(http, server.call())).kind for _ in range(2)] == [SUCCEEDED, FAILED]
+
+
+# Pacing
+
+
+@pytest.mark.usefixtures("one_connection")
+async def test_waiting_requests_share_released_connections_without_timing_out(
+    http: HttpExecutor, timeouts: HttpTimeouts
+) -> None:
+    async with serve() as server:
+        server.may_respond.clear()
+        first = asyncio.create_task(run(http, server.call()))
+        others = [asyncio.create_task(run(http, server.call(timeout_s=0.001))) for _ in range(20)]
+        await until(lambda: server.requests == 1)
+        timeouts.start()
+        others.pop(3).cancel()
+        await asyncio.sleep(0.01)  # Timers fire in order, so a running one of 1 ms would have expired.
+        server.may_respond.set()
+        assert {outcome.kind for outcome in await asyncio.gather(first, *others)} == {SUCCEEDED}
+    assert (len(server.writers), server.requests) == (1, 20)
+
+
+@pytest.mark.usefixtures("one_connection")
+async def test_a_request_cancelled_as_it_gets_a_connection_passes_it_on(http: HttpExecutor) -> None:
+    async def run_and_cancel_next() -> None:
+        await run(http, server.call())
+        second.cancel()
+
+    async with serve() as server:
+        first = asyncio.create_task(run_and_cancel_next())
+        second, third = (asyncio.create_task(run(http, server.call())) for _ in range(2))
+        await first
+        assert (await asyncio.wait_for(third, 30)).kind is SUCCEEDED
+    assert (second.cancelled(), server.requests) == (True, 2)
+
+
+@pytest.mark.parametrize(("counts_s", "opened"), [(600, 2), (0, 5)])
+async def test_unanswered_handshakes_limit_new_ones_for_a_while(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, counts_s: float, opened: int
+) -> None:
+    monkeypatch.setattr(client, "OPENING_MAX", 2)
+    monkeypatch.setattr(client, "OPENING_COUNTS_S", counts_s)
+    async with serve() as silent, serve() as other:
+        silent.url = silent.url.replace("http:", "https:")
+        calls = [asyncio.create_task(run(http, silent.call())) for _ in range(5)]
+        await until(lambda: len(silent.writers) >= opened)
+        assert (await run(http, other.call())).kind is SUCCEEDED
+        assert len(silent.writers) == opened
+        for task in calls:
+            task.cancel()
+        await asyncio.gather(*calls, return_exceptions=True)
+
+
+async def test_a_slow_handshake_delays_only_its_own_team(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_computing, may_end, step = threading.Event(), threading.Event(), tls.TlsStream.continue_handshake
+
+    def first_is_slow(stream: tls.TlsStream, received: bytes) -> bool:
+        if received and not is_computing.is_set():
+            is_computing.set()
+            may_end.wait(30)
+        return step(stream, received)
+
+    monkeypatch.setattr(tls.TlsStream, "continue_handshake", first_is_slow)
+    async with serve(self_signed()) as server:
+        slow = asyncio.create_task(run_as("a", http, server.call()))
+        await until(is_computing.is_set)
+        assert (await run_as("b", http, server.call()))[0].kind is SUCCEEDED
+        assert not slow.done()
+        may_end.set()
+        assert (await slow)[0].kind is SUCCEEDED
+
+
+# TLS
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+async def test_sessions_are_resumed_within_a_team_for_a_limited_time(
+    http: HttpExecutor, version: ssl.TLSVersion, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    context = self_signed()
+    context.maximum_version = version
+    async with serve(context) as server:
+        for team in ("a", "a", "b", "expired", "expired"):
+            monkeypatch.setattr(tls, "SESSION_KEPT_S", 0 if team == "expired" else 600)
+            assert (await run_as(team, http, server.call(may_redeliver=False)))[1] == "ok"
+        verified = await run_as("a", http, assignment(server.url))
+    assert server.resumed == [False, True, False, False, False]
+    assert "is not trusted" in str(verified[0].detail), "an unverified session is not resumed by a verifying job"
+
+
+async def test_a_long_request_and_response_pass_through_tls(http: HttpExecutor) -> None:
+    body = "abcdefghij" * 30_000
+
+    async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.0 200 OK\r\n\r\n" + await reader.readexactly(len(body)))
+        writer.close()
+
+    async with await asyncio.start_server(echo, "127.0.0.1", 0, ssl=self_signed()) as listener:
+        url = f"https://127.0.0.1:{listener.sockets[0].getsockname()[1]}"
+        outcome, output = await run_as("a", http, assignment(url, body=body, verify_tls=False))
+    assert (outcome.kind, output == body) == (SUCCEEDED, True)
+
+
+# Warm-up
+
+
+async def test_a_burst_uses_the_connections_opened_for_it(http: HttpExecutor) -> None:
+    async with serve(self_signed()) as server, serve() as plain:
+        for count in (3, 5, 5):
+            warm_up(http, server, count)
+        warm_up(http, plain, 5)
+        await until(lambda: sum(map(len, http._client._idle.values())) == 5)
+        assert server.requests == 0
+        outcomes = await asyncio.gather(*(run(http, server.call()) for _ in range(5)))
+        await http.close()
+    assert ({outcome.kind for outcome in outcomes}, len(server.writers), plain.writers) == ({SUCCEEDED}, 5, [])
+
+
+async def test_a_response_to_no_request_closes_a_connection_opened_ahead(http: HttpExecutor) -> None:
+    async with serve(self_signed()) as server:
+        warm_up(http, server, 1)
+        await until(lambda: bool(http._client._idle and server.writers))
+        server.writers[0].write(b"HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n")
+        await until(server.writers[0].is_closing)
+        assert (await run(http, server.call())).status == 200
+
+
+async def test_warm_up_leaves_room_for_other_calls() -> None:
+    http = HttpExecutor(connections_max=4)
+    async with serve(self_signed()) as server:
+        warm_up(http, server, 10)
+        await until(lambda: sum(map(len, http._client._idle.values())) >= 3)
+        assert http._client._total == 3
+        await http.close()
+
+
+async def test_warm_up_obeys_the_egress_rules_and_ends_with_the_start() -> None:
+    http = HttpExecutor(rules=EgressRules(allow_loopback=False))
+    async with serve(self_signed()) as server:
+        warm_up(http, server, 3, in_s=0.05)
+        await until(lambda: not http._client._warm_ups)
+    assert (server.writers, http._client._total) == ([], 0)
