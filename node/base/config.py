@@ -20,8 +20,8 @@ SLOTS_DEFAULT = 256
 """Concurrent attempts per node. Sustains 2,500 callbacks per second at 100 ms each."""
 NODE_SLOTS_MAX = 100_000
 AHEAD_MAX = 1_000_000
-AHEAD_DEFAULT = 50_000
-"""Claims that a node may hold before they are due: a third of a 150,000-run burst, about 50 MB."""
+AHEAD_DEFAULT = 200_000
+"""Claims that a node may hold before they are due: two members can take a burst of nearly 400,000 runs."""
 RUNS_KEEP_DAYS_DEFAULT = 90.0
 """Days of run history."""
 ARCHIVE_AFTER_S_DEFAULT = 180
@@ -73,10 +73,6 @@ class ClusterSettings:
     """A leader that stalls this long may have missed renewals, so it restarts the expiry timer of every session."""
     look_ahead_s: float = 5.0
     """Time by which runs are created and claimed before they are due. Longer than an election, so none starts late."""
-    look_ahead_max_s: float = 60.0
-    """Upper limit of the look-ahead, which grows before a large burst."""
-    fires_per_s: int = 3_000
-    """Conservative estimate of the ticks that the cluster can fire per second. Used to size the look-ahead."""
 
     @property
     def fence_s(self) -> float:
@@ -137,11 +133,9 @@ class ClusterSettings:
                 "grant_after_stall_s: must be shorter than suspect_after_s, or a stalled leader suspects healthy nodes",
             ),
             (
-                self.look_ahead_max_s * 1000 + COVER_MS + CLOCK_SKEW_MAX_MS <= FIRE_AHEAD_MAX_MS,
-                "look_ahead_max_s: too long; the cluster rejects ticks that are fired so far ahead",
+                self.look_ahead_s * 1000 + COVER_MS + CLOCK_SKEW_MAX_MS <= FIRE_AHEAD_MAX_MS,
+                "look_ahead_s: too long; the cluster rejects ticks that are fired so far ahead",
             ),
-            (self.look_ahead_s <= self.look_ahead_max_s, "look_ahead_max_s: must not be shorter than look_ahead_s"),
-            (self.fires_per_s > 0, "fires_per_s: must be positive"),
         )
         return [message for holds, message in checks if not holds]
 

@@ -1,7 +1,8 @@
 """Misfire policies: turn each tick up to the look-ahead into a run or part of a recorded skip.
 
 This module guarantees that no tick is dropped silently. A tick is missed if it has no run and its release time is
-older than the job's grace period, for example after an outage or a pause.
+older than the job's grace period, for example after an outage or a pause. A tick that has only waited for the ticker
+is not missed (`is_only_backlogged`).
 
 - `skip` records all missed ticks as one skipped range.
 - `run_once` runs the latest missed tick and records the others as skipped.
@@ -12,20 +13,23 @@ Ticks older than the job's misfire window never run.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Set
+from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
 from msgspec.structs import replace
 
 from node.cron.schedule import Schedule
 from node.policy.excluded_days import ExcludedDays
-from statemachine.model.records import Job, SkipReason
+from statemachine.model.limits import REPAIR_UNFIRED_AFTER_MS
+from statemachine.model.records import Interruption, Job, Run, SkipReason
 from statemachine.protocol.commands import FireRun, FireSkip
 
 CATCH_UP_SLICE_MAX = 32
 """Missed ticks to catch up per call. The next slice follows once these runs have made progress."""
 SKIPS_MAX = 32
 """Maximum skipped ranges per call. Larger than the number of excluded periods that fit in the look-ahead."""
+RECOVERY_MS = 10_000
+"""Time after an interruption that still counts as part of it, while sessions are opened and buckets assigned."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -86,6 +90,30 @@ def account_ticks(
 def _replaced_ms(ticks: Schedule, run_ms: int) -> int:
     """Return the time up to which a run at a stored tick accounts for the schedule's ticks."""
     return max(run_ms, ticks.counterpart(run_ms))
+
+
+def is_only_backlogged(
+    job: Job, *, release_ms: int, now_ms: int, interruptions: Iterable[Interruption], previous: Run | None
+) -> bool:
+    """Return whether a tick is beyond its grace period only because the cluster had other ticks to fire.
+
+    That is not so if the grace ran out during the cluster's `interruptions` or the job's own, before the job's last
+    change, or while the run of its `previous` tick was waiting. Nor is it after an hour, when a tick counts as stuck.
+    """
+    grace_ms = round(job.misfire_grace_s * 1000)
+    interrupted_ms = sum(
+        max(min((one.until_ms or now_ms) + RECOVERY_MS, now_ms) - max(one.since_ms, release_ms), 0)
+        for one in (*interruptions, *job.interruptions)
+    )
+    blocked_until_ms = max(job.updated_ms, 0 if previous is None else _waited_until_ms(previous, now_ms))
+    is_stuck = now_ms - release_ms > grace_ms + REPAIR_UNFIRED_AFTER_MS
+    return max(interrupted_ms, blocked_until_ms - release_ms) <= grace_ms and not is_stuck
+
+
+def _waited_until_ms(run: Run, now_ms: int) -> int:
+    """Return when a run first started, or ended without starting, or `now_ms` if it still waits."""
+    times_ms = (*(attempt.started_ms for attempt in run.attempts), run.started_ms, run.finished_ms)
+    return next((at_ms for at_ms in times_ms if at_ms is not None), now_ms)
 
 
 def would_skip(job: Job, late_ms: int) -> bool:

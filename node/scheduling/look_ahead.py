@@ -1,55 +1,99 @@
-"""The look-ahead: how long before their due time ticks become runs. Normally 5 s, and longer before a large burst.
+"""The look-ahead: how long before their due time ticks become runs.
 
-Every tick passes through the single Raft log. If more ticks are due in one second than the log can commit within the
-normal look-ahead, firing has to start earlier.
+Every tick passes through the single Raft log. An ordinary tick is fired 5 s ahead. A *burst*, a second with many ticks,
+is opened as much earlier as it takes this cluster to fire it and everything that is due before it.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 
 from node.base.config import ClusterSettings
+from statemachine.model.limits import fire_ahead_max_ms
 from statemachine.queries.read_view import ReadView
 
 PROBE_EVERY_MS = 2_000
-PROBE_INSTANTS_MAX = 2_000
-"""Distinct due times that one probe reads. A burst has many ticks but few distinct times."""
-WINDOW_MS = 1_000
-MARGIN = 1.5
-BUSY_TICKS = 500
-"""Ticks per second from which the look-ahead grows. Firing then begins mid-second, after that second's starts."""
+PROBE_ROWS_PER_MS = 1
+"""A probe that reads many rows delays the next one in proportion, which keeps probing under 1% of a core."""
+BURST_TICKS_MIN = 500
+"""Ticks in one second from which it is a burst."""
+MID_SECOND_MS = 500
+"""Ticks are due at whole seconds. Under load, firing begins half a second later, after that second's starts."""
+MARGIN = 2
+"""Factor on the time that firing should take. The rate falls as a burst fills the tables, and other load varies."""
+LIMIT_MARGIN_MS = 30_000
+"""Distance kept from the state machine's limit on early firing, for COVER_MS and clock skew."""
+ASSUMED_TICKS_PER_S = 1_000
+"""The rate until one is measured: under half of what three nodes that share two cores reach."""
+RATE_WINDOW_MS = 30_000
+"""Time spent firing over which the rate is averaged."""
+
+
+class FireRate:
+    """The rate at which the cluster fires and dispatches ticks while it has a backlog of them."""
+
+    def __init__(self) -> None:
+        self._ticks, self._elapsed_ms = float(ASSUMED_TICKS_PER_S), 1000.0
+
+    def observe(self, ticks: float, elapsed_ms: int) -> None:
+        """Record that the cluster fired `ticks` in `elapsed_ms`, throughout which more were waiting."""
+        weight = math.exp(-elapsed_ms / RATE_WINDOW_MS)
+        self._ticks, self._elapsed_ms = self._ticks * weight + ticks, self._elapsed_ms * weight + elapsed_ms
+
+    def duration_ms(self, ticks: int) -> float:
+        """Return the time that firing this many ticks takes."""
+        return ticks * self._elapsed_ms / max(self._ticks, 1.0)
 
 
 class LookAhead:
-    """The current look-ahead, recomputed periodically from the `due` index."""
+    """The ordinary look-ahead and the open bursts, recomputed periodically from the `due` index."""
 
     def __init__(self, settings: ClusterSettings) -> None:
-        self._settings = settings
-        self._reach_ms = round(settings.look_ahead_s * 1000)
-        self._next_probe_ms = 0
-        self._horizon_ms = 0
-
-    def probe_now(self) -> None:
-        """Make the next `reach_ms` recompute the look-ahead. Used after the wall clock was set back."""
-        self._next_probe_ms = self._horizon_ms = 0
-
-    def reach_ms(self, now_ms: int, view: ReadView, extra_delay_s: float = 0.0) -> int:
-        """Return the look-ahead in milliseconds. It shrinks only as time passes, so that a burst is fired fully.
-
-        `extra_delay_s` is the time that slow disks and links may add to a Fire.
+        self.rate = FireRate()
+        self.horizon_ms = 0
+        """The time up to which all ticks are fired. It never moves back."""
+        self.bursts: Mapping[int, int] = {}
+        """The open bursts beyond the horizon, earliest first: the start of each second, and the time of the last probe.
+        A burst's ticks are read again after each probe, which finds new jobs and rejected ticks.
         """
-        if now_ms >= self._next_probe_ms:
-            self._next_probe_ms = now_ms + PROBE_EVERY_MS
-            until_ms = now_ms + round(self._settings.look_ahead_max_s * 1000)
-            counts = view.due_counts(now_ms, until_ms, window_ms=WINDOW_MS, instants_max=PROBE_INSTANTS_MAX)
-            self._reach_ms = self._stretched_ms(max(counts.values(), default=0))
-        reach_ms = min(self._reach_ms + round(extra_delay_s * 1000), round(self._settings.look_ahead_max_s * 1000))
-        self._horizon_ms = max(self._horizon_ms, now_ms + reach_ms)
-        return self._horizon_ms - now_ms
+        self._reach_ms = round(settings.look_ahead_s * 1000)
+        self._opens_ms: dict[int, int] = {}
+        self._is_busy = False
+        self._probed_ms = self._next_probe_ms = 0
 
-    def _stretched_ms(self, busiest: int) -> int:
-        """Add the time that firing takes, so that the last tick of a burst is claimed as early as a single one."""
-        reach_s = self._settings.look_ahead_s
-        if busiest >= BUSY_TICKS:
-            reach_s = math.floor(reach_s + MARGIN * busiest / self._settings.fires_per_s) + 0.5
-        return round(min(reach_s, self._settings.look_ahead_max_s) * 1000)
+    def reset(self) -> None:
+        """Forget all stored times. Used after the wall clock was set back."""
+        self._next_probe_ms = self.horizon_ms = 0
+        self._opens_ms.clear()
+
+    def covers(self, due_ms: int) -> bool:
+        """Return whether a tick at this time may be fired now."""
+        return due_ms <= self.horizon_ms or due_ms - due_ms % 1000 in self.bursts
+
+    def advance(self, now_ms: int, view: ReadView, extra_delay_s: float = 0.0) -> None:
+        """Update `horizon_ms` and `bursts`. `extra_delay_s` is the time that slow disks and links may add to a Fire."""
+        reach_ms = self._reach_ms + round(extra_delay_s * 1000)
+        if now_ms >= self._next_probe_ms:
+            self._probe(now_ms, view, reach_ms)
+        self.horizon_ms = max(self.horizon_ms, now_ms + reach_ms + self._is_busy * MID_SECOND_MS)
+        self.bursts = {
+            second_ms: self._probed_ms
+            for second_ms, opens_ms in self._opens_ms.items()
+            if opens_ms <= now_ms and second_ms + 999 > self.horizon_ms
+        }
+
+    def _probe(self, now_ms: int, view: ReadView, reach_ms: int) -> None:
+        """Decide when each burst opens, so that its last tick is claimed as early as a single one."""
+        reach_max_ms = fire_ahead_max_ms(view.cluster_version()) - LIMIT_MARGIN_MS
+        counts, rows = view.due_counts(now_ms, now_ms + reach_max_ms)
+        self._probed_ms, self._next_probe_ms = now_ms, now_ms + max(PROBE_EVERY_MS, rows // PROBE_ROWS_PER_MS)
+        # An open burst stays open, because the sample can miss the ticks that are left.
+        opens_ms = {at_ms: self._opens_ms[at_ms] for at_ms in self.bursts if at_ms in self._opens_ms}
+        ticks = 0
+        for second_ms, count in counts.items():
+            ticks += count
+            if count >= BURST_TICKS_MIN:
+                lead_ms = int(reach_ms + MARGIN * self.rate.duration_ms(ticks)) // 1000 * 1000 + MID_SECOND_MS
+                opens_ms.setdefault(second_ms, second_ms - min(lead_ms, reach_max_ms))
+        self._opens_ms, self._is_busy = dict(sorted(opens_ms.items())), bool(opens_ms)

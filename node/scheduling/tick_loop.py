@@ -22,7 +22,8 @@ from statemachine.reader import StateReader
 OWNED_REFRESH_S = 5.0
 """Interval for rereading this node's buckets, in case a move event was lost."""
 IDLE_STEP_EVERY_S = 0.5
-"""Interval between steps while there is no run or backfill, and nothing is due within the longest look-ahead."""
+"""Interval between steps while there is no run or backfill, and nothing is due within IDLE_AHEAD_MS."""
+IDLE_AHEAD_MS = 60_000
 
 logger = logging.getLogger(__name__)
 
@@ -87,7 +88,7 @@ class TickLoop:
         return self._sleep_s(step, until_next(IDLE_STEP_EVERY_S) if is_idle else self._config.step_every_s)
 
     def _is_idle(self, view: ReadView) -> bool:
-        until_ms = self._clock.wall_ms() + round(self._config.cluster.look_ahead_max_s * 1000)
+        until_ms = self._clock.wall_ms() + IDLE_AHEAD_MS
         upcoming = chain(view.due_until(until_ms, 1, None), view.deadlines_until(until_ms), view.active_backfills())
         return not view.outstanding_runs() and next(upcoming, None) is None
 

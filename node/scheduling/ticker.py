@@ -1,8 +1,10 @@
 """The ticker: turns the ticks in this node's buckets into runs a few seconds before they are due.
 
 Each step continues reading the `due` index up to the look-ahead, so its cost depends on the ticks that are due and not
-on the number of jobs. Each Fire item is a compare-and-set on the job's next tick. Two tickers that both believe they
-own a job therefore cannot create duplicate runs, and a tick with an unknown result can simply be read again.
+on the number of jobs. The ticks of a burst beyond the look-ahead are read only as fast as they are fired.
+
+Each Fire item is a compare-and-set on the job's next tick. Two tickers that both believe they own a job therefore
+cannot create duplicate runs, and a tick with an unknown result can simply be read again.
 """
 
 from __future__ import annotations
@@ -18,11 +20,12 @@ from node.base.config import COVER_MS, NodeConfig
 from node.base.isolation import contain
 from node.cron.schedule import Schedule
 from node.policy.excluded_days import ExcludedDays
-from node.policy.misfire import Account, account_ticks, skip_range, without_recorded
+from node.policy.misfire import Account, account_ticks, is_only_backlogged, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
 from node.scheduling.look_ahead import LookAhead
 from statemachine.model.clock import is_clock_skewed
-from statemachine.model.records import Scheduling, SkipReason
+from statemachine.model.limits import OUTAGE_MIN_MS
+from statemachine.model.records import BUCKETS, Interruption, Scheduling, SkipReason
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
 from statemachine.queries.read_view import DuePlace, DueTick, ReadView, TimerDue
 from statemachine.store.keys import parse_run_id
@@ -42,6 +45,8 @@ RUN_COST_S = 0.000_05
 """Seconds of computation that use up as much of a team's turn as creating one run."""
 SCAN_ROWS_MAX = 4_096
 """Rows of the `due` index that one step reads."""
+BURST_QUEUED_MIN = STEP_FIRES_MAX * FIRE_RECORDS_MAX + 1
+"""Length of the queue below which more ticks of a burst are read."""
 REREAD_ROWS_PER_MS = 25
 REREAD_DELAY_MAX_MS = 2_000
 """A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
@@ -198,6 +203,13 @@ class Ticker:
         self._rescan_every_ms = round(config.rescan_every_s * 1000)
         self._read_to: DuePlace | None = None
         self._read_all = False
+        self._burst_cursors: dict[int, tuple[DuePlace | None, int]] = {}
+        """For each open burst: the place up to which it was read, or None at its end, and its probe at that time."""
+        self._has_burst_rows = False
+        self._timed_from_ms: int | None = None
+        """The start of the current sample of the rate. Sampling lasts from when ticks queue until all are fired."""
+        self._interruptions: Sequence[Interruption] | None = None
+        """The cluster's outages and pauses, read at most once per step."""
         self._next_rescan_ms = 0
         self._last_ms = 0
         self._past_ms = 0
@@ -218,7 +230,8 @@ class Ticker:
         """Process `events` and return the commands to propose. `owned` maps this node's buckets to their epochs."""
         if now_ms < self._last_ms - CLOCK_STEP_MS:
             self._on_clock_set_back()
-        self._last_ms = now_ms
+        self._last_ms, self._interruptions = now_ms, None
+        self._measure_rate(now_ms, events, len(owned))
         for event in events:
             self._handle(now_ms, event)
         clock_ms = view.clock_at_ms(now_ms)
@@ -232,9 +245,19 @@ class Ticker:
         added_ms = {event.at_ms for event in events if isinstance(event, DueAdded)}
         releases, wake_ms = self._releases(now_ms, view, owned, added_ms)
         more = bool(firing) and (
-            not self._read_all or (bool(self._queue) and self._fires_in_flight < self._fires_allowed)
+            not self._read_all
+            or ((bool(self._queue) or self._has_burst_rows) and self._fires_in_flight < self._fires_allowed)
         )
         return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._bypass_at is not None)
+
+    def _measure_rate(self, now_ms: int, events: Sequence[TickerEvent], buckets: int) -> None:
+        """Measure the cluster's rate from this node's share. A Fire without a response indicates an outage instead."""
+        results = [event.codes for event in events if isinstance(event, FireResult)]
+        if results and self._timed_from_ms is not None:
+            if buckets and all(results):
+                fired = sum(codes.count("ok") for codes in results if codes)
+                self._look_ahead.rate.observe(fired * BUCKETS / buckets, max(now_ms - self._timed_from_ms, 0))
+            self._timed_from_ms = now_ms
 
     def _handle(self, now_ms: int, event: TickerEvent) -> None:
         match event:
@@ -267,7 +290,7 @@ class Ticker:
         self._next_rescan_ms = self._next_reread_ms = self._next_bypass_ms = 0
         self._pending = {key: None for key, until in self._pending.items() if until is None}
         self._releasing = {key: None for key, until in self._releasing.items() if until is None}
-        self._look_ahead.probe_now()
+        self._look_ahead.reset()
 
     def _read_from(self, at_ms: int) -> None:
         """Make the next scan go back to `at_ms`, if scanning has already passed that time."""
@@ -291,10 +314,13 @@ class Ticker:
         self._rejected &= self._releasing.keys()
 
     def _fires(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> list[Fire]:
-        horizon_ms = now_ms + self._look_ahead.reach_ms(now_ms, view, self.extra_delay_s)
+        self._look_ahead.advance(now_ms, view, self.extra_delay_s)
         if not owned:
+            self._timed_from_ms = None
             return []
+        horizon_ms = self._look_ahead.horizon_ms
         self._scan(now_ms, horizon_ms, view, owned)
+        self._scan_bursts(view, owned)
         self._has_backlog = bool(self._queue) and view.outstanding_runs() >= BACKLOG_RUNS
         fires: list[Fire] = []
         deadline_s = self._monotonic() + STEP_S
@@ -304,22 +330,48 @@ class Ticker:
                 break
             fires.append(Fire(now_ms=now_ms, node=self._node, items=tuple(items)))
         self._fires_in_flight += len(fires)
+        if not self._fires_in_flight:
+            self._timed_from_ms = None
+        elif self._queue and self._timed_from_ms is None:
+            self._timed_from_ms = now_ms
         return fires
 
     def _scan(self, now_ms: int, horizon_ms: int, view: ReadView, owned: Mapping[int, int]) -> None:
         """Queue this node's ticks from the next rows of the index."""
-        ticks = list(view.due_until(horizon_ms, SCAN_ROWS_MAX, self._read_to))
+        ticks = self._queue_rows(view, horizon_ms, self._read_to, owned)
         if ticks:
             self._read_to = ticks[-1][:3]
-        for tick in ticks:
-            if tick.bucket in owned and (tick.job_id, tick.version, tick.due_ms) not in self._pending:
-                self._queue.add(tick)
         self._read_all = len(ticks) < SCAN_ROWS_MAX
         self._rows_read += len(ticks)
         if self._read_all and self._rows_read:
             if now_ms >= self._next_reread_ms:
                 self._next_reread_ms = now_ms + min(self._rows_read // REREAD_ROWS_PER_MS, REREAD_DELAY_MAX_MS)
             self._rows_read = 0
+
+    def _scan_bursts(self, view: ReadView, owned: Mapping[int, int]) -> None:
+        """Top up a short queue from the earliest open burst that has unread rows. Ordinary ticks thus go first."""
+        if len(self._queue) >= BURST_QUEUED_MIN:
+            return
+        bursts = self._look_ahead.bursts
+        cursors = self._burst_cursors = {at_ms: one for at_ms, one in self._burst_cursors.items() if at_ms in bursts}
+        self._has_burst_rows = False
+        for second_ms, probed_ms in bursts.items():
+            place, read_for_ms = cursors.get(second_ms, (None, None))
+            if place is not None or read_for_ms != probed_ms:
+                ticks = self._queue_rows(view, second_ms + 999, place or (second_ms - 1, BUCKETS, ""), owned)
+                cursors[second_ms] = (ticks[-1][:3] if len(ticks) == SCAN_ROWS_MAX else None, probed_ms)
+                self._has_burst_rows = True
+                return
+
+    def _queue_rows(
+        self, view: ReadView, until_ms: int, after: DuePlace | None, owned: Mapping[int, int]
+    ) -> list[DueTick]:
+        """Read the next rows of the index and queue this node's ticks. Return all the rows."""
+        ticks = list(view.due_until(until_ms, SCAN_ROWS_MAX, after))
+        for tick in ticks:
+            if tick.bucket in owned and (tick.job_id, tick.version, tick.due_ms) not in self._pending:
+                self._queue.add(tick)
+        return ticks
 
     def _next_items(
         self, now_ms: int, horizon_ms: int, view: ReadView, owned: Mapping[int, int], deadline_s: float
@@ -335,7 +387,7 @@ class Ticker:
             tick = self._queue.pop()
             if (
                 tick.bucket not in owned
-                or tick.due_ms > horizon_ms
+                or not self._look_ahead.covers(tick.due_ms)
                 or (tick.job_id, tick.version, tick.due_ms) in self._pending
             ):
                 continue  # changed while it was queued; a later scan finds it again
@@ -364,13 +416,16 @@ class Ticker:
                 return None
             if max(tick.due_ms, plan.job.updated_ms) <= self.scheduling.skip_until_ms:
                 account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
-            elif not self._must_defer(view, plan):
-                runs_max = BACKLOG_FIRE_RUNS_MAX if self._has_backlog else FIRE_RUNS_MAX
-                account = _account(plan, tick.due_ms, self._past_ms, _cover_until_ms(tick, horizon_ms), runs_max, memo)
-            else:
+            elif self._must_defer(view, plan):
                 self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + BACKLOG_MS
                 self._on_deferred()
                 return None
+            elif self._is_late_from_backlog(view, plan, tick.due_ms):
+                # Fire only this tick, as if it were on time. The job's later ticks then have a run before them.
+                account = _account(plan, tick.due_ms, tick.due_ms, tick.due_ms, 1, memo)
+            else:
+                runs_max = BACKLOG_FIRE_RUNS_MAX if self._has_backlog else FIRE_RUNS_MAX
+                account = _account(plan, tick.due_ms, self._past_ms, _cover_until_ms(tick, horizon_ms), runs_max, memo)
             skips = account.skips
             if skips and tick.version > 1:
                 recorded_ms = view.recorded_ticks(tick.job_id, tick.due_ms)
@@ -399,6 +454,18 @@ class Ticker:
         single burst of any size runs completely, and so do the jobs of teams that the backlog does not affect.
         """
         return self._has_backlog and view.is_tick_waiting(plan.job.job_id, self._past_ms - WAITED_MS - plan.jitter_ms)
+
+    def _is_late_from_backlog(self, view: ReadView, plan: Plan, due_ms: int) -> bool:
+        """Return whether a tick is beyond its grace period, but must run because it has only waited for the ticker."""
+        job, now_ms, release_ms = plan.job, self._past_ms, due_ms + plan.jitter_ms
+        if now_ms - release_ms <= job.misfire_grace_s * 1000:
+            return False
+        if self._interruptions is None:
+            self._interruptions = _interruptions(view, now_ms)
+        previous = view.last_tick_run(job.job_id, due_ms - 1)
+        return is_only_backlogged(
+            job, release_ms=release_ms, now_ms=now_ms, interruptions=self._interruptions, previous=previous
+        )
 
     def _releases(
         self, now_ms: int, view: ReadView, owned: Mapping[int, int], added_ms: set[int]
@@ -460,7 +527,16 @@ def _cover_until_ms(tick: DueTick, horizon_ms: int) -> int:
 
     It depends on the bucket, or all jobs that run every second would be fired in the same one of every three seconds.
     """
-    return horizon_ms + COVER_MS - (horizon_ms // 1000 + tick.bucket) % (COVER_MS // 1000 + 1) * 1000
+    from_ms = max(horizon_ms, tick.due_ms)
+    return from_ms + COVER_MS - (from_ms // 1000 + tick.bucket) % (COVER_MS // 1000 + 1) * 1000
+
+
+def _interruptions(view: ReadView, now_ms: int) -> list[Interruption]:
+    """Return the cluster's recent pauses and outages, including an outage that the next command will record."""
+    found, clock_ms = [*view.cluster_pauses(), *view.outages()], view.clock_ms()
+    if clock_ms is not None and now_ms - clock_ms >= OUTAGE_MIN_MS:
+        found.append(Interruption(kind="outage", since_ms=clock_ms))
+    return found
 
 
 def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, runs_max: int, memo: Memo) -> Account:

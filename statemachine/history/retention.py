@@ -30,6 +30,7 @@ from statemachine.model.limits import (
     PRUNED_RUNS_MAX,
     TIME_DOUBTED_MS,
     TIME_MS_MAX,
+    fire_ahead_max_ms,
 )
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, Team
 from statemachine.model.timekeeping import Gaps, age_cutoff_ms
@@ -56,6 +57,7 @@ from statemachine.store.keys import (
 )
 from statemachine.store.schedule_cursor import last_version, tick_row
 from statemachine.store.tables import Tables
+from statemachine.store.version_history import read_version
 
 
 class RetentionRule(NamedTuple):
@@ -291,13 +293,14 @@ def _is_prunable(run_id: str, run: Run | None, needed_ms: int | None, ended_befo
 def _old_versions(transaction: Transaction, tables: Tables, job: Job) -> Iterator[bytes]:
     """Yield the keys of archived versions that have no runs left.
 
-    A version's runs are due at most FIRE_AHEAD_MAX_MS after it was replaced, so only the oldest run must be checked.
+    A version's runs are due at most one look-ahead after it was replaced, so only the oldest run must be checked.
     """
     archived = list(_archived(transaction, tables, job.job_id))
     successors = [version for _, version in archived[1:]] + ([job] if job.deleted_ms is None else [])
     oldest_ms = _oldest_due_ms(transaction, tables, job.job_id)
+    ahead_ms = fire_ahead_max_ms(read_version(transaction, tables)) if archived else 0
     for (key, _), successor in zip(archived, successors, strict=False):
-        if oldest_ms is None or oldest_ms > successor.updated_ms + FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS:
+        if oldest_ms is None or oldest_ms > successor.updated_ms + ahead_ms + CLOCK_SKEW_MAX_MS:
             yield key
 
 

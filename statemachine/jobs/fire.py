@@ -17,10 +17,10 @@ from statemachine.jobs.skips import collides, is_valid_skip, record_skip
 from statemachine.misfires import has_no_node
 from statemachine.model.limits import (
     CATCH_UP_PARKED_MAX,
-    FIRE_AHEAD_MAX_MS,
     FIRE_SKIPS_MAX,
     JOB_ID_LENGTH_MAX,
     TIME_MS_MAX,
+    fire_ahead_max_ms,
 )
 from statemachine.model.records import Job, RunKind, RunState, SkipReason
 from statemachine.model.transitions import Transition
@@ -62,7 +62,7 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
     job = ctx.job(item.job_id)
     if job is not None and job.version != item.version:
         return "stale_version"
-    if _is_ahead_of(ctx.clock_ms, item):
+    if _is_ahead_of(ctx, item):
         return "clock_off"
     if _must_catch_up(ctx, job, item) and _is_backlogged(ctx, item.job_id):
         return "backlog"
@@ -75,13 +75,14 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
     return "ok"
 
 
-def _is_ahead_of(clock_ms: int | None, item: FireItem) -> bool:
+def _is_ahead_of(ctx: ApplyContext, item: FireItem) -> bool:
     """Return whether the item shows that its proposer's clock is fast.
 
-    That is the case if a tick is over FIRE_AHEAD_MAX_MS in the future, or a future tick is recorded as a misfire.
+    That is the case if a tick is beyond the longest look-ahead, or a future tick is recorded as a misfire.
     """
+    clock_ms = ctx.clock_ms
     assert clock_ms is not None, "an owner of buckets has had a session"
-    horizon_ms = clock_ms + FIRE_AHEAD_MAX_MS
+    horizon_ms = clock_ms + fire_ahead_max_ms(ctx.version)
     for run in item.runs:
         if run.due_ms > horizon_ms:
             return True

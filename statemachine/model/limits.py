@@ -99,7 +99,9 @@ READING_FRESH_MS = 2_000
 ALONE_SKEW_MAX_MS = 4_000
 """The largest immediate jump of the cluster clock when only one session is live. It exceeds replication delays."""
 FIRE_AHEAD_MAX_MS = 90_000
-"""Maximum lead of a fired tick over the cluster clock: the longest look-ahead, plus a margin and clock skew."""
+"""Maximum lead of an ordinary tick over the cluster clock when it is fired, including clock skew."""
+BURST_AHEAD_MAX_MS = 630_000
+"""Maximum lead of any fired tick from cluster version 5 on: ten minutes for a burst, plus a margin and clock skew."""
 ALONE_RENEWALS = 2
 """Renewals after which the only live session may make the cluster clock jump."""
 LEFT_ALONE_RENEWALS = 20
@@ -319,3 +321,8 @@ REDATED_RUNS_MAX = 128
 """Runs per item of a Reschedule."""
 TIME_DOUBTED_MS = 6 * 3600 * 1000
 """Time after a gap in the cluster's time for which ticks stay known, in case the time returns."""
+
+
+def fire_ahead_max_ms(version: int) -> int:
+    """Return the maximum lead of a fired tick over the cluster clock at a cluster version."""
+    return BURST_AHEAD_MAX_MS if version >= 5 else FIRE_AHEAD_MAX_MS

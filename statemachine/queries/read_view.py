@@ -162,6 +162,8 @@ SAMPLED_BUCKETS = 16
 """Number of buckets sampled to estimate the size of a burst. Jobs are hashed to buckets, so any sample works. Ticks
 fire in bucket order, so the last buckets are used: in the first, a partly fired burst would look finished.
 """
+SAMPLED_INSTANTS = 4
+"""Due times sampled per second. The first is the whole second, at which all ticks of schedules are due."""
 _UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
 
 
@@ -339,28 +341,33 @@ class ReadView:
             entry = decode(value)
             yield DueTick._make((*place, entry.version, entry.team))
 
-    def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
-        """Estimate the ticks per window, keyed by window start, from the first `instants_max` distinct due times.
+    def due_counts(self, from_ms: int, until_ms: int) -> tuple[dict[int, int], int]:
+        """Estimate the ticks in each second that has any, keyed by its start, in order. Also return the rows read.
 
-        Only a few buckets are read, so that a burst of 100,000 costs about 1,600 reads.
+        Only a few buckets and instants of each second are read, so that a burst of 100,000 costs about 1,600 reads.
         """
         counts: dict[int, int] = {}
-        at_ms, table = from_ms - 1, self._tables.due
-        for _ in range(instants_max):
-            first = next(self._until(table, until_ms, 1, (at_ms, BUCKETS, "")), None)
-            if first is None:
-                break
+        at_ms, table, rows, instants = from_ms - 1, self._tables.due, 0, 0
+        while (first := next(self._until(table, until_ms, 1, (at_ms, BUCKETS, "")), None)) is not None:
             at_ms = first[0][0]
             sampled = sum(1 for _ in self._until(table, at_ms, None, (at_ms, BUCKETS - SAMPLED_BUCKETS, "")))
-            window = at_ms - at_ms % window_ms
-            counts[window] = counts.get(window, 0) + max(sampled * BUCKETS // SAMPLED_BUCKETS, 1)
-        return counts
+            second_ms, rows = at_ms - at_ms % 1000, rows + 2 + sampled
+            instants = instants + 1 if second_ms in counts else 1
+            counts[second_ms] = counts.get(second_ms, 0) + max(sampled * BUCKETS // SAMPLED_BUCKETS, 1)
+            if instants == SAMPLED_INSTANTS:  # Assume that the rest of the second has due times as often.
+                counts[second_ms] += instants * (999 - at_ms % 1000) // (1 + at_ms % 1000)
+                at_ms = second_ms + 999
+        return counts, rows
+
+    def last_tick_run(self, job_id: str, until_ms: int) -> Run | None:
+        """Return the record of the job's last fired tick up to `until_ms`, or None if it has none or was archived."""
+        prefix, end = row_prefix(job_id, scheduled=True), tick_row_key(job_id, max(until_ms + 1, 0))
+        row = next(rows_before(self._transaction, self._tables, prefix, end), None)
+        return None if row is None else self.run(row_run_id(job_id, row[0]))
 
     def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
         """Return whether the run of the job's last tick up to `until_ms` has yet to start, and is not parked."""
-        prefix, end = row_prefix(job_id, scheduled=True), tick_row_key(job_id, max(until_ms + 1, 0))
-        row = next(rows_before(self._transaction, self._tables, prefix, end), None)
-        run = None if row is None else self.run(row_run_id(job_id, row[0]))
+        run = self.last_tick_run(job_id, until_ms)
         return run is not None and run.state in _UNSTARTED and not run.parked and not run.has_started
 
     def timers_until(

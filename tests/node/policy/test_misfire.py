@@ -5,6 +5,8 @@ from __future__ import annotations
 import datetime
 from functools import partial
 from itertools import pairwise
+from types import SimpleNamespace
+from typing import Any
 
 import msgspec
 import pytest
@@ -13,10 +15,10 @@ from hypothesis import strategies as st
 
 from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule
 from node.policy.excluded_days import ExcludedDays, excluded_days
-from node.policy.misfire import CATCH_UP_SLICE_MAX, Account, account_ticks
+from node.policy.misfire import CATCH_UP_SLICE_MAX, Account, account_ticks, is_only_backlogged
 from node.policy.plans import make_plan
 from statemachine.model.job_spec import MisfirePolicy
-from statemachine.model.records import Calendar, Job, SkipReason
+from statemachine.model.records import Calendar, Interruption, Job, SkipReason
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.commands import FIRE_RUNS_MAX, FireRun, FireSkip
 from tests.support.line_count import lines_executed
@@ -340,3 +342,42 @@ def check_one(result: Account, schedule: Schedule, expected_ms: int, now_ms: int
     assert misfire == "catch_up" or len(late) <= (misfire == "run_once")
     assert [run for run in result.runs if run.catch_up] == (late if misfire == "catch_up" else [])
     assert all(skip.until_ms < now_ms - grace_s * 1000 for skip in result.skips)
+
+
+def outage(since_s: int, until_s: int) -> Interruption:
+    return Interruption(kind="outage", since_ms=BEGIN_MS + since_s * 1000, until_ms=BEGIN_MS + until_s * 1000)
+
+
+def earlier_run(*starts_s: int, finished_s: int | None = None) -> SimpleNamespace:
+    attempts = [SimpleNamespace(started_ms=BEGIN_MS + start_s * 1000) for start_s in starts_s]
+    return SimpleNamespace(attempts=attempts, started_ms=None, finished_ms=finished_s and BEGIN_MS + finished_s * 1000)
+
+
+@pytest.mark.parametrize(
+    ("evidence", "expected"),
+    [
+        ({}, True),
+        ({"late_s": 4000}, False),
+        ({"interruptions": [outage(-900, -20), outage(100, 130)]}, True),
+        ({"interruptions": [outage(-900, 55)]}, False),
+        ({"interruptions": [outage(10, 40), outage(100, 130)]}, False),
+        ({"job": {"interruptions": (outage(-10, 290),)}}, False),
+        ({"job": {"updated_ms": BEGIN_MS + 59_000}}, True),
+        ({"job": {"updated_ms": BEGIN_MS + 61_000}}, False),
+        ({"previous": earlier_run()}, False),
+        ({"previous": earlier_run(61)}, False),
+        ({"previous": earlier_run(-60, 200)}, True),
+        ({"previous": earlier_run(finished_s=-60)}, True),
+    ],
+)
+def test_a_late_tick_is_only_backlogged_if_nothing_else_used_up_its_grace(
+    evidence: dict[str, Any], expected: bool
+) -> None:
+    is_backlogged = is_only_backlogged(
+        msgspec.structs.replace(job_of("@hourly"), **evidence.get("job", {})),
+        release_ms=BEGIN_MS,
+        now_ms=BEGIN_MS + evidence.get("late_s", 300) * 1000,
+        interruptions=evidence.get("interruptions", ()),
+        previous=evidence.get("previous"),
+    )
+    assert is_backlogged is expected

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -16,7 +15,6 @@ from node.base.config import COVER_MS
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.policy.plans import Plan, PlanCache, make_plan
 from node.scheduling.backfill_steps import STEPS_IN_FLIGHT_MAX, BackfillSteps
-from node.scheduling.look_ahead import LookAhead
 from node.scheduling.ticker import (
     RETRY_MS,
     SETTLE_MS,
@@ -232,6 +230,7 @@ def test_misfires_use_the_earlier_of_the_local_and_cluster_clocks() -> None:
         state = State()
         state.add(job_of("a", "@every 1s", grace_s=0.0), BEGIN_MS)
         state.clock = BEGIN_MS + cluster_ms
+        state.add_outage(BEGIN_MS - 5_000, BEGIN_MS + 4_000)
         ((fire,), *_) = (ticker().step(BEGIN_MS + own_ms, state, OWNED).fires,)
         (skip,) = fire.items[0].skips
         assert skip.until_ms == BEGIN_MS + 3_000
@@ -278,27 +277,6 @@ def test_releases_in_flight_are_bounded() -> None:
     assert [release.run_id for release in one.step(BEGIN_MS, state, OWNED, freed).releases] == ["r016"]
 
 
-@pytest.mark.parametrize(
-    ("burst", "expected_s"), [(10, 5.0), (1000, 5.5), (10_000, 10.5), (100_000, 55.5), (1_000_000, 60.0)]
-)
-def test_look_ahead_grows_with_the_upcoming_burst(burst: int, expected_s: float) -> None:
-
-    class BurstView:
-        def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
-            return {BEGIN_MS + 30_000: burst}
-
-    assert LookAhead(CLUSTER).reach_ms(BEGIN_MS, BurstView()) == expected_s * 1000
-
-
-def test_look_ahead_keeps_covering_a_burst_that_looks_fired() -> None:
-    counts = {BEGIN_MS + 30_000: 100_000}
-    view, look_ahead = SimpleNamespace(due_counts=lambda *_, **__: counts), LookAhead(CLUSTER)
-    look_ahead.reach_ms(BEGIN_MS, view)
-    counts.clear()
-    assert look_ahead.reach_ms(BEGIN_MS + 10_000, view) >= 20_000
-    assert look_ahead.reach_ms(BEGIN_MS + 60_000, view) == AHEAD_MS
-
-
 class Outages(RuleBasedStateMachine):
     """Two tickers that both own every bucket, with lost, late and rejected responses and jumps in time."""
 
@@ -337,6 +315,7 @@ class Outages(RuleBasedStateMachine):
 
     @rule(s=st.integers(5, 7200))
     def outage(self, s: int) -> None:
+        self.state.add_outage(self.now_ms, self.now_ms + s * 1000)
         self.now_ms += s * 1000
 
     @invariant()
@@ -446,7 +425,8 @@ def test_catch_up_fire_holds_back_the_existing_runs_of_its_job() -> None:
     """A job is resumed while runs that were created ahead of time are still unreleased."""
     created, other = run_id_of(A, BEGIN_MS + 1000), run_id_of(B, BEGIN_MS + 1000)
     state = State()
-    state.add(msgspec.structs.replace(job_of(A, "@every 1s", grace_s=1.0), misfire_policy="catch_up"), BEGIN_MS)
+    job = job_of(A, "@every 1s", grace_s=1.0)
+    state.add(msgspec.structs.replace(job, misfire_policy="catch_up", updated_ms=BEGIN_MS + 5000), BEGIN_MS)
     state.timers = [TimerDue(BEGIN_MS + 1000, 0, created, 0), TimerDue(BEGIN_MS + 1000, 0, other, 0)]
     one = ticker()
     step = one.step(BEGIN_MS + 5000, state, OWNED)

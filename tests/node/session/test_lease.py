@@ -304,8 +304,7 @@ def test_no_attempt_may_start_once_the_leader_may_expire_the_session(
         {"suspect_after_s": 7.0, "look_ahead_s": 8.0},
         {"look_ahead_s": 1.9},
         {"grant_after_stall_s": 2.5},
-        {"look_ahead_max_s": 1.0},
-        {"fires_per_s": 0},
+        {"look_ahead_s": 80.0},
     ],
 )
 def test_conflicting_cluster_settings_are_named_in_the_error(change: dict[str, float]) -> None:

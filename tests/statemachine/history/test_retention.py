@@ -210,7 +210,7 @@ def test_a_recently_deleted_job_is_kept(owned: Driver) -> None:
 
 def test_an_old_version_is_kept_while_it_may_have_runs(owned: Driver) -> None:
     create_history(owned)
-    stands_ms, then_ms = DUES[-1] + SECOND, NOW_MS + 200 * SECOND
+    stands_ms, then_ms = DUES[-1] + SECOND, NOW_MS + 700 * SECOND
     owned.put(version=2, first_due_ms=stands_ms, updated_ms=stands_ms)
     wait(owned, then_ms)
     missed, run = skipped(stands_ms, then_ms - 1, 9), c.FireRun(due_ms=then_ms, release_ms=then_ms)

@@ -56,12 +56,22 @@ def test_a_range_never_overwrites_a_record(owned: Driver) -> None:
 
 
 def test_the_search_for_a_range_does_not_read_old_history(owned: Driver) -> None:
-    owned.put("A", first_due_ms=at(-300).due_ms)
-    owned.apply(fire(tick(at(-300).due_ms, at(1).due_ms, runs=(at(-300), at(-200), at(-100)))))
+    owned.put("A", first_due_ms=at(-990).due_ms)
+    owned.apply(fire(tick(at(-990).due_ms, at(1).due_ms, runs=(at(-990), at(-900), at(-100)))))
     read: list[str] = []
     with owned.machine.begin() as transaction:
         assert skipped_until(transaction, transaction.tables, read.append, "A", NOW_MS) is None
     assert len(read) == 2
+
+
+def test_a_range_is_found_behind_the_runs_that_bursts_fired_far_ahead(owned: Driver) -> None:
+    owned.put("A", first_due_ms=at(200).due_ms)
+    owned.apply(fire(tick(at(200).due_ms, at(600).due_ms, runs=(at(200), at(400)))))
+    owned.put("A", version=2, first_due_ms=at(1).due_ms)
+    closed = skipped(at(1).due_ms, at(500).due_ms, 500, "calendar", recorded=2)
+    item = tick(at(1).due_ms, at(501).due_ms, version=2, runs=(), skips=(closed,))
+    assert owned.apply(fire(item)).reply.codes == ("ok",)
+    assert owned.put("A", version=3, first_due_ms=at(450).due_ms).code == "not_due"
 
 
 def test_a_resume_cannot_revisit_a_skipped_range(owned: Driver) -> None:

@@ -23,12 +23,20 @@ def test_burst_size_is_estimated_from_a_sample_of_buckets(driver: Driver) -> Non
     driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS) for number in range(6000)])
     driver.apply(put_job("later", first_due_ms=DUE_MS + 1500), put_job("toolate", first_due_ms=DUE_MS + 10_000))
     with driver.read_view() as view:
-        counts = view.due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
+        counts, rows = view.due_counts(DUE_MS, DUE_MS + 9_000)
         assert set(counts) == {DUE_MS, DUE_MS + 1000}
         assert 3000 < counts[DUE_MS] < 12_000
         assert counts[DUE_MS + 1000] >= 1
-        assert set(view.due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=1)) == {DUE_MS}
-        assert view.due_counts(DUE_MS + 1, DUE_MS + 1400, window_ms=1000, instants_max=10) == {}
+        assert rows < 200
+        assert view.due_counts(DUE_MS + 1, DUE_MS + 1400) == ({}, 0)
+
+
+def test_many_distinct_due_times_are_estimated_and_do_not_hide_a_later_burst(driver: Driver) -> None:
+    driver.apply(*[put_job(f"once{number}", first_due_ms=DUE_MS + number) for number in range(3000)])
+    driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS + 3000) for number in range(3000)])
+    with driver.read_view() as view:
+        counts, rows = view.due_counts(DUE_MS, DUE_MS + 9_000)
+        assert (counts[DUE_MS], counts[DUE_MS + 3000] > 1500, rows < 200) == (1000, True, True)
 
 
 def test_partly_fired_burst_is_still_detected(driver: Driver) -> None:
@@ -36,7 +44,7 @@ def test_partly_fired_burst_is_still_detected(driver: Driver) -> None:
     names = [f"J{number}" for number in range(6000)]
     driver.apply(*[put_job(name, first_due_ms=DUE_MS) for name in names if bucket_of(name) >= BUCKETS // 2])
     with driver.read_view() as view:
-        counts = view.due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
+        counts, _ = view.due_counts(DUE_MS, DUE_MS + 9_000)
         assert counts[DUE_MS] > 3000
 
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
 
 from node.base.config import ClusterSettings, NodeConfig
 from node.policy.plans import PlanCache
 from node.scheduling.ticker import (
     Ticker,
 )
-from statemachine.model.records import Calendar, Job
+from statemachine.model.records import Calendar, Interruption, Job
 from statemachine.protocol.commands import Fire, FireRun, FireSkip
 from statemachine.queries.read_view import DuePlace, DueTick, TimerDue
 
@@ -30,6 +33,7 @@ class State:
         self.skips: dict[str, list[FireSkip]] = {}
         self.reads = 0
         self.clock: int | None = None
+        self.past_outages: list[Interruption] = []
 
     def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
         return frozenset()
@@ -39,6 +43,22 @@ class State:
 
     def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
         return False
+
+    def last_tick_run(self, job_id: str, until_ms: int) -> Any:
+        """Return a run that has not started, if the job has one."""
+        return SimpleNamespace(attempts=(), started_ms=None, finished_ms=None) if self.runs.get(job_id) else None
+
+    def add_outage(self, since_ms: int, until_ms: int) -> None:
+        self.past_outages.append(Interruption(kind="outage", since_ms=since_ms, until_ms=until_ms))
+
+    def cluster_version(self) -> int:
+        return 5
+
+    def cluster_pauses(self) -> list[Interruption]:
+        return []
+
+    def outages(self) -> list[Interruption]:
+        return self.past_outages
 
     def clock_at_ms(self, now_ms: int) -> int | None:
         return self.clock
@@ -64,13 +84,9 @@ class State:
     def timers_until(self, horizon_ms: int, after: DuePlace | None = None) -> list[TimerDue]:
         return sorted(timer for timer in self.timers if timer.at_ms <= horizon_ms and timer[:3] > (after or ()))
 
-    def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
-        counts: dict[int, int] = {}
-        for tick in self.due.values():
-            if from_ms <= tick.due_ms <= until_ms:
-                window = tick.due_ms - tick.due_ms % window_ms
-                counts[window] = counts.get(window, 0) + 1
-        return counts
+    def due_counts(self, from_ms: int, until_ms: int) -> tuple[dict[int, int], int]:
+        times_ms = sorted(tick.due_ms for tick in self.due.values() if from_ms <= tick.due_ms <= until_ms)
+        return Counter(at_ms - at_ms % 1000 for at_ms in times_ms), 0
 
     def apply(self, fire: Fire) -> list[str]:
         return [self._apply_item(item) for item in fire.items]

@@ -657,10 +657,10 @@ class Model:
             return "stale_epoch"
         if job is not None and job.version != item.version:
             return "stale_version"
-        if any(tick.due_ms > self.clock_ms + 90 * SECOND for tick in item.runs):
+        if any(tick.due_ms > self.clock_ms + 630 * SECOND for tick in item.runs):
             return "clock_off"
         for ticks in item.skips:
-            if ticks.until_ms > self.clock_ms + (0 if ticks.reason == "misfire" else 90 * SECOND):
+            if ticks.until_ms > self.clock_ms + (0 if ticks.reason == "misfire" else 630 * SECOND):
                 return "clock_off"
         if job is None or self.due.get(item.job_id) != item.expected_ms:
             return "not_due"
@@ -711,7 +711,7 @@ class Model:
         before = self.runs.get(run_id)
         self.fired_by[run_id] = job.version
         is_first = before is None and tick.due_ms == first_ms
-        is_early = is_first and not tick.catch_up and self.may_release_early(job, tick.release_ms)
+        is_early = is_first and not tick.catch_up and self.may_release_early(job, tick.due_ms, tick.release_ms)
         if before is None:
             before = self.runs[run_id] = self.new_run(job, run_id, RunKind.SCHEDULED, tick.due_ms)
         elif not self.can_rearm(before, job):
@@ -724,13 +724,13 @@ class Model:
         elif is_early:
             self.set(self.runs[run_id], state=RunState.QUEUED, exclusive=True, rearm_release_ms=tick.release_ms)
 
-    def may_release_early(self, job: Job, release_ms: int) -> bool:
+    def may_release_early(self, job: Job, due_ms: int, release_ms: int) -> bool:
         ticks = [run for run in self.runs_of(job.job_id) if run.kind is RunKind.SCHEDULED]
         newest = sorted(ticks, key=lambda run: -run.due_ms)[:16]
         waits = next(
             (run.state is RunState.SCHEDULED for run in newest if run.token or run.state is RunState.SCHEDULED), False
         )
-        is_soon = release_ms <= self.now_ms + 90 * SECOND
+        is_soon = release_ms <= max(self.now_ms, due_ms) + 90 * SECOND
         return is_soon and job.misfire_policy != "catch_up" and not self.active(job) and not waits
 
     def is_early(self, run: Run) -> bool:
@@ -854,7 +854,7 @@ class Model:
             return
         for run in [run for run in newest if run.state is RunState.SCHEDULED and run.due_ms > claimed_ms][-1:]:
             is_new = not (run.token or run.catch_up) and run.job_version == job.version
-            if is_new and self.now_ms < run.release_ms <= self.now_ms + 90 * SECOND:
+            if is_new and self.now_ms < run.release_ms <= max(self.now_ms, run.due_ms) + 90 * SECOND:
                 self.set(run, state=RunState.QUEUED, exclusive=True, rearm_release_ms=run.release_ms)
 
     def clamp_time(self, run: Run, reported_ms: int) -> int:
