@@ -218,8 +218,6 @@ class NodeConfig:
     """Fire commands in flight. The rest of a backlog stays in the tick queue, where teams take turns."""
     releases_in_flight_max: int = 1_024
     """Release commands in flight."""
-    finishes_waiting_max: int = 100_000
-    """Unacknowledged reports at which the node stops starting attempts."""
     shutdown_timeout_s: float = SHUTDOWN_TIMEOUT_S_DEFAULT
     """Time that HTTP calls get to finish during shutdown before they are killed and their runs requeued."""
     stop_attempts_on_exit: bool = False

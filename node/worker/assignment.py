@@ -19,7 +19,7 @@ from node.policy.plans import spec_of
 from node.worker.target_secrets import ResolvedTarget, SecretMissing, StepSecrets
 from node.worker.timers import ClaimKey
 from node.worker.view import WorkerView
-from statemachine.model.job_spec import has_concurrency_limit
+from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, RunKind
 from statemachine.protocol.codec import encode
 from statemachine.protocol.events import RunClaimed
@@ -84,6 +84,7 @@ class ClaimedAttempt:
     key: ClaimKey = field(init=False)
     team: str = field(init=False)
     kind: str = field(init=False)
+    _tick_gap_ms: int | None = None
 
     def __post_init__(self) -> None:
         self.key = ClaimKey(self.claim.run_id, self.claim.token)
@@ -95,16 +96,16 @@ class ClaimedAttempt:
         """Structured logging fields for this attempt."""
         return {"run_id": self.claim.run_id, "job_id": self.claim.job_id, "attempt": self.claim.attempt}
 
-    def blocks_tick_by(self, at_ms: int) -> bool:
-        """Return whether the job's next tick is due by `at_ms` and would count this run as an overlap."""
-        job = self.definition.job
-        if not has_concurrency_limit(job):
-            return False
-        try:
-            next_ms = compile_schedule(spec_of(job), job.job_id).next(self.claim.due_ms)
-        except InvalidSchedule:  # such as a time zone that this machine lacks
-            return True
-        return next_ms is not None and next_ms <= at_ms
+    def tick_gap_ms(self) -> int:
+        """Return the time from this run's tick to the job's next, or TIME_MS_MAX if it has none. Cached."""
+        if self._tick_gap_ms is None:
+            job, due_ms = self.definition.job, self.claim.due_ms
+            try:
+                next_ms = compile_schedule(spec_of(job), job.job_id).next(due_ms)
+            except InvalidSchedule:  # such as a time zone that this machine lacks
+                next_ms = due_ms
+            self._tick_gap_ms = TIME_MS_MAX if next_ms is None else next_ms - due_ms
+        return self._tick_gap_ms
 
     def assignment(self, started_ms: int, traceparent: str | None = None) -> Assignment:
         """Return the executor's input. The timeout is the attempt timeout or the run's remaining time, if shorter."""

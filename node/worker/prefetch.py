@@ -83,6 +83,7 @@ class Prefetcher:
         self._size_bytes += attempt.definition.size_bytes
         if attempt.kind in self._executors and self._timers.count(claim.release_ms, claim.team) >= WARM_UP_CLAIMS_MIN:
             self._bursts.setdefault(claim.release_ms, {})[claim.team] = None
+            attempt.tick_gap_ms()  # The result of a burst needs it.
 
     def build(self, view: WorkerView, claim: RunClaimed) -> ClaimedAttempt | None:
         """Like `AttemptBuilder.build`, but remove and return the prefetched attempt if there is one."""

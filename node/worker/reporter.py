@@ -2,8 +2,8 @@
 
 Retrying is safe because the state machine ignores duplicates. Any response, including a rejection, is final.
 
-Routine results can be held back. They then share a log entry, and during a burst their cost on every replica is paid
-after the last start instead of delaying it.
+Routine results are held back briefly, so that they share a log entry. Those of a burst are held until it has been sent,
+so that their cost on every replica is paid after the last start instead of delaying it.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import contextlib
 import logging
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container, Sequence
+from operator import attrgetter
 
 import msgspec
 
@@ -33,8 +34,12 @@ URGENT_STARTS_MAX = 64
 RELEASE_EVERY_S = 0.05
 """Minimum time between two releases of held results, unless RELEASE_AT_COUNT of them wait."""
 RELEASE_AT_COUNT = 128
-BURST_HOLD_S = 8.0
-"""Longest time that a result is held during a burst. Attempts with a held result run again if this node dies."""
+BURST_QUIET_S = 0.5
+"""Time without a further result after which a burst has been sent, unless many of its claims still wait."""
+LIMIT_STEP_MS = 250
+"""Held results whose time limits are this close are released together."""
+BULK_HOLD_MS = 10_000
+"""Results that may be held this long can also wait for each other. More urgent ones are proposed beside them."""
 
 logger = logging.getLogger(__name__)
 
@@ -44,13 +49,23 @@ _Item = tuple[Report, bytes, OnResponse]
 
 
 class _Held(msgspec.Struct, gc=False):
-    since_s: float
     result: Success
     on_response: OnResponse
 
     def item(self) -> _Item:
         report = self.result.build()
         return report, encode_command(report), self.on_response
+
+
+class _Burst(msgspec.Struct):
+    """One team's held results that have the same time limit. Times are monotonic."""
+
+    until_s: float
+    last_s: float
+    results: list[_Held]
+
+
+_run_id = attrgetter("result.claim.run_id")
 
 
 class Reporter:
@@ -60,10 +75,11 @@ class Reporter:
         self._log = log
         self._timeout_s = timeout_s
         self._length = 0
-        self._held: dict[str, deque[_Held]] = {}
+        self._held: dict[str, list[_Held]] = {}
+        self._bursts: dict[tuple[str, int], _Burst] = {}
         self._released_s = float("-inf")
         self._waiting: OrderedDict[tuple[str, bool], deque[_Item | _Held]] = OrderedDict()
-        """Reports by team and by whether they were held, in order of turn. Others need not wait behind a burst's."""
+        """Reports by team and by whether they are a burst's bulk, in order of turn. Others need not wait for that."""
         self._in_flight = 0
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_scheduled = False
@@ -81,7 +97,7 @@ class Reporter:
     def report(self, report: Report, on_response: OnResponse, team: str = "") -> None:
         """Queue a report. The callback is called with the response."""
         item = self._new_item(report, on_response)
-        self._queue_of(team, was_held=False).append(item)
+        self._queue_of(team).append(item)
 
     def request_start(self, intent: Start, team: str, on_response: OnResponse) -> None:
         """Propose a Start ahead of queued reports, or queue it if the team has used its share of the urgent lane."""
@@ -93,11 +109,19 @@ class Reporter:
         teams.append(team)
         task.add_done_callback(lambda _: teams.remove(team))
 
-    def hold(self, result: Success, on_response: OnResponse, team: str, now_s: float) -> None:
-        """Like `report`, but keep the result until `release` or `wait_idle` queues it."""
-        if team not in self._held:
-            self._held[team] = deque()
-        self._held[team].append(_Held(now_s, result, on_response))
+    def hold(self, result: Success, on_response: OnResponse, team: str) -> None:
+        """Like `report`, but keep the result until the next `release` or `wait_idle`."""
+        self._held.setdefault(team, []).append(_Held(result, on_response))
+        self._length += 1
+
+    def hold_in_burst(self, result: Success, on_response: OnResponse, team: str, now_s: float, until_ms: int) -> None:
+        """Like `hold`, but keep the result until its burst has been sent, or at most until the wall time `until_ms`."""
+        until_ms -= until_ms % LIMIT_STEP_MS
+        burst = self._bursts.get((team, until_ms))
+        if burst is None:
+            burst = self._bursts[team, until_ms] = _Burst(now_s + (until_ms - result.finished_ms) / 1000, now_s, [])
+        burst.last_s = now_s
+        burst.results.append(_Held(result, on_response))
         self._length += 1
 
     def _new_item(self, report: Report, on_response: OnResponse) -> _Item:
@@ -106,45 +130,44 @@ class Reporter:
         return item
 
     def release(self, now_s: float, in_burst: Container[str] = ()) -> None:
-        """Queue the held results if enough time has passed. Those of a team `in_burst` wait for BURST_HOLD_S."""
-        if not self._held:
-            return
-        ready = sum(len(held) for team, held in self._held.items() if team not in in_burst)
-        if now_s < self._released_s + RELEASE_EVERY_S and ready < RELEASE_AT_COUNT:
-            return
-        self._released_s = now_s
-        for team in list(self._held):
-            self._release(team, now_s - BURST_HOLD_S if team in in_burst else now_s)
+        """Queue the held results whose time has come. The teams `in_burst` have many due claims yet to start."""
+        next_s = self.next_release_s()
+        if next_s is not None and (now_s >= next_s or sum(map(len, self._held.values())) >= RELEASE_AT_COUNT):
+            self._released_s = now_s
+            self._release(now_s, in_burst)
 
     def next_release_s(self) -> float | None:
         """Return the time at which `release` is next needed, or None if nothing is held."""
-        return self._released_s + RELEASE_EVERY_S if self._held else None
+        return self._released_s + RELEASE_EVERY_S if self._held or self._bursts else None
 
-    def _release(self, team: str, until_s: float) -> None:
-        held = self._held[team]
-        if held[0].since_s <= until_s:
-            queue = self._queue_of(team, was_held=True)
-            while held and held[0].since_s <= until_s:
-                queue.append(held.popleft())
-        if not held:
-            del self._held[team]
+    def _release(self, now_s: float, in_burst: Container[str]) -> None:
+        for team, results in self._held.items():
+            self._queue_of(team).extend(results)
+        self._held.clear()
+        for (team, until_ms), burst in list(self._bursts.items()):
+            if now_s >= burst.until_s or (team not in in_burst and now_s >= burst.last_s + BURST_QUIET_S):
+                del self._bursts[team, until_ms]
+                # In this order, the results of one log entry change neighbouring rows, and so few pages.
+                burst.results.sort(key=_run_id)
+                is_bulk = until_ms - burst.results[0].result.claim.release_ms >= BULK_HOLD_MS
+                self._queue_of(team, is_bulk=is_bulk).extend(burst.results)
 
-    def _queue_of(self, team: str, *, was_held: bool) -> deque[_Item | _Held]:
+    def _queue_of(self, team: str, *, is_bulk: bool = False) -> deque[_Item | _Held]:
         """Return the team's queue, which the caller must add to. It is proposed in the next event loop iteration."""
         if not self._is_scheduled:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._propose_waiting)
-        return self._waiting.setdefault((team, was_held), deque())
+        return self._waiting.setdefault((team, is_bulk), deque())
 
     def _propose_waiting(self) -> None:
         self._is_scheduled = False
         while self._waiting and self._in_flight < REPORTS_IN_FLIGHT_MAX:
-            (team, was_held), queue = self._waiting.popitem(last=False)
+            (team, is_bulk), queue = self._waiting.popitem(last=False)
             count = min(len(queue), TURN_REPORTS_MAX, REPORTS_IN_FLIGHT_MAX - self._in_flight)
             taken = [queue.popleft() for _ in range(count)]
             self._propose([one.item() if isinstance(one, _Held) else one for one in taken], Lane.WORK, team)
             if queue:
-                self._waiting[team, was_held] = queue
+                self._waiting[team, is_bulk] = queue
 
     def _propose(self, items: Sequence[_Item], lane: Lane, team: str) -> asyncio.Task[None]:
         def on_done(task: asyncio.Task[None]) -> None:
@@ -164,8 +187,7 @@ class Reporter:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while self._length:
-                    for team in list(self._held):
-                        self._release(team, float("inf"))
+                    self._release(float("inf"), ())
                     self._propose_waiting()
                     await asyncio.wait(self._tasks)
         return not self._length
@@ -173,6 +195,7 @@ class Reporter:
     def stop(self) -> None:
         """Abandon the outstanding reports. Their runs are requeued when the session ends."""
         self._held.clear()
+        self._bursts.clear()
         self._waiting.clear()
         self._length = self._in_flight
         for task in self._tasks:

@@ -38,7 +38,7 @@ from node.worker.leases import AttemptLeases
 from node.worker.outcomes import Success, internal_error_report, report_of
 from node.worker.prefetch import Prefetcher
 from node.worker.reconciliation import Reconciliation
-from node.worker.reporter import BURST_HOLD_S, Report, Reporter
+from node.worker.reporter import Report, Reporter
 from node.worker.target_secrets import SecretSource
 from node.worker.timers import (
     Claimed,
@@ -55,7 +55,7 @@ from node.worker.timers import (
 )
 from node.worker.view import WorkerSource
 from raftlog.base.interface import Proposer
-from statemachine.model.job_spec import TIMEOUT_S_MAX
+from statemachine.model.job_spec import TIMEOUT_S_MAX, has_concurrency_limit
 from statemachine.model.records import Job, Session, SkipReason
 from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
@@ -81,6 +81,12 @@ FLUSH_REPORTS_S = 1.0
 """Time for which pending reports delay a new session. Longer than the reporter's retry interval."""
 BURST_CLAIMS_MIN = 256
 """A team with this many due claims that have not started is in a burst, and its routine results are held back."""
+BURST_HOLD_MS = 30_000
+"""Time after a run's release until which a burst may hold its result. The attempt runs again if this node dies."""
+TICK_GAP_DIVISOR = 4
+"""A result is held for at most this fraction of the time to its job's next tick, which may have to wait for it."""
+OVERLAP_GAP_MIN_MS = 60_000
+"""The result of a job with a concurrency limit is not held at all if its next tick is due sooner than this."""
 PROMPT_MS = 250
 """An attempt is prompt if it started this soon after its release, and short if it took no longer."""
 
@@ -116,6 +122,8 @@ class Worker:
         self._timers = ReleaseTimers()
         self._callbacks = callbacks
         self._in_burst: set[str] = set()
+        self._burst_seen_ms: dict[str, int] = {}
+        """The last wall time at which each team was in a burst. The runs that were due by then belong to it."""
         self._on_held_response = self._on_response
         """Bound once, so that held results add no objects for the garbage collector to traverse."""
         self.leases = AttemptLeases(config, executors)
@@ -128,7 +136,7 @@ class Worker:
             executors=executors,
             sink=self,
             logs=logs,
-            may_start=self._may_start_and_report,
+            may_start=self.may_start,
             secrets=secrets,
             missing_grant=self._missing_grant,
             tracer=tracer,
@@ -244,7 +252,7 @@ class Worker:
         events, self._timer_events = self._timer_events, []
         self._withdraw_superseded(events)
         # While fenced, pass time 0: the timers still process events, but no claim becomes due.
-        due = self._timers.step(self._clock.wall_ms() if self._may_start_and_report() else 0, events)
+        due = self._timers.step(self._clock.wall_ms() if self.may_start() else 0, events)
         self._adopt(due.adopted, now_s)
         self._stop_attempts(events)
         self._withdraw(due.superseded, SkipReason.SUPERSEDED)
@@ -254,14 +262,21 @@ class Worker:
         self._withdraw([attempt.claim for attempt in self.attempts.remove_late()], SkipReason.DEADLINE)
         has_more = self.attempts.step()
         self._in_burst = self._teams_in_burst()
+        if self._in_burst:
+            self._note_bursts()
         self._reporter.release(self._clock.monotonic(), self._in_burst)
         self._prefetch()
         return 0.0 if has_more else self._sleep_s(now_s)
 
     def _teams_in_burst(self) -> set[str]:
-        if self._keeper.shutting_down or not self._may_start_and_report():
+        if self._keeper.shutting_down or not self.may_start():
             return set()
         return self._timers.teams_due(BURST_CLAIMS_MIN) | self.attempts.teams_waiting(BURST_CLAIMS_MIN)
+
+    def _note_bursts(self) -> None:
+        now_ms = self._clock.wall_ms()
+        recent = {team: at_ms for team, at_ms in self._burst_seen_ms.items() if now_ms - at_ms < BURST_HOLD_MS}
+        self._burst_seen_ms = recent | dict.fromkeys(self._in_burst, now_ms)
 
     def _prefetch(self) -> None:
         """Read and prepare the jobs of some claims that are not due yet. Starts during a burst are more urgent."""
@@ -276,9 +291,6 @@ class Worker:
     def _missing_grant(self, job: Job) -> str | None:
         with self._source.read_view() as view:
             return view.missing_grant(job)
-
-    def _may_start_and_report(self) -> bool:
-        return self.may_start() and len(self._reporter) < self._config.finishes_waiting_max
 
     def _act(self, actions: Iterable[SessionAction]) -> None:
         for action in actions:
@@ -432,7 +444,7 @@ class Worker:
         longest_s = self._config.cluster.renew_every_s if is_idle else self._config.step_every_s
         waits = [longest_s, self._keeper.next_step_s(now_s) - now_s]
         release_ms = self._timers.next_release_ms()
-        if release_ms is not None and self._may_start_and_report():
+        if release_ms is not None and self.may_start():
             waits.append((release_ms - self._clock.wall_ms()) / 1000)
         times_s = self.attempts.next_report_s(), self._reporter.next_release_s()
         waits += [at_s - self._clock.monotonic() for at_s in times_s if at_s is not None]
@@ -497,11 +509,19 @@ class Worker:
             logger.debug(message, attempt.claim.attempt, attempt.claim.run_id, outcome.kind.value, extra=fields)
         claim = attempt.claim
         is_plain_success = outcome.kind is OutcomeKind.SUCCEEDED and outcome.detail is None
-        if is_plain_success and self._may_hold_result(attempt, started_ms, finished_ms):
+        # A run that was not claimed ahead uses a slot of the session, which the rest of the burst may be waiting for.
+        is_in_burst = claim.release_ms <= self._burst_seen_ms.get(claim.team, 0) and not attempt.arrived_due
+        # Outside a burst, a late run has probably waited for a limit, and the next run waits for this result.
+        is_prompt = max(started_ms - claim.release_ms, finished_ms - started_ms) <= PROMPT_MS
+        if is_plain_success and (is_in_burst or is_prompt) and self._may_hold_result(attempt):
             if log.is_open:
                 log.close()  # It may be large.
-            success = Success(claim, outcome.status, started_ms, finished_ms, log)
-            self._reporter.hold(success, self._on_held_response, claim.team, self._clock.monotonic())
+            success, on_held = Success(claim, outcome.status, started_ms, finished_ms, log), self._on_held_response
+            if is_in_burst:
+                until_ms = claim.release_ms + min(BURST_HOLD_MS, attempt.tick_gap_ms() // TICK_GAP_DIVISOR)
+                self._reporter.hold_in_burst(success, on_held, claim.team, self._clock.monotonic(), until_ms)
+            else:
+                self._reporter.hold(success, on_held, claim.team)
         else:
             report = report_of(
                 attempt,
@@ -520,19 +540,14 @@ class Worker:
         with self._source.read_view() as view:
             return view.cluster_version()
 
-    def _may_hold_result(self, attempt: ClaimedAttempt, started_ms: int, finished_ms: int) -> bool:
+    def _may_hold_result(self, attempt: ClaimedAttempt) -> bool:
         """Return whether a success can be reported later without changing the outcome of this run or the next."""
         claim = attempt.claim
         if claim.commit_start or claim.start_by_ms is not None or claim.end_by_ms is not None:
             return False
-        if attempt.blocks_tick_by(finished_ms + round(2 * BURST_HOLD_S * 1000)):  # twice, to allow for the commit
+        if self.leases.is_tracked(attempt.key):  # It ran for long, and after a crash it would wait for its lease.
             return False
-        if finished_ms - started_ms > PROMPT_MS:
-            return False
-        if claim.team in self._in_burst:
-            return not attempt.arrived_due  # The rest of the burst may be waiting for its session slot.
-        # Outside a burst, a late run has probably waited for a limit, and the next run waits for this result.
-        return started_ms - claim.release_ms <= PROMPT_MS
+        return not has_concurrency_limit(attempt.definition.job) or attempt.tick_gap_ms() >= OVERLAP_GAP_MIN_MS
 
     def _on_remote_result(self, attempt: ClaimedAttempt, report: Report, reply: AnyReply) -> None:
         self._on_response(report, reply)

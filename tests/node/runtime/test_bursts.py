@@ -19,7 +19,6 @@ from node.service.secrets import SecretRequest
 from node.worker import assignment, prefetch, worker
 from node.worker.assignment import MemberCallbacks
 from node.worker.backlog import Slots
-from node.worker.reporter import BURST_HOLD_S
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget
@@ -89,14 +88,32 @@ def run_until(cluster: MemoryCluster, at_s: float) -> None:
     cluster.run(at_s - cluster.now_s)
 
 
-def test_results_are_held_for_a_limited_time(cluster: MemoryCluster) -> None:
-    create(cluster, 150)  # 10 s of calls for each node
-    run_until(cluster, DUE_S + BURST_HOLD_S)
-    assert len(cluster.attempts) > 60 and succeeded(cluster) == 0
-    cluster.run(0.5)
-    assert 0 < succeeded(cluster) < 10
-    cluster.run(3)
-    assert succeeded(cluster) == len(cluster.attempts) == 150
+def test_results_are_held_until_the_burst_has_been_sent(cluster: MemoryCluster) -> None:
+    create(cluster, 30, url="http://target/400")
+    run_until(cluster, DUE_S + 3.9)
+    assert len(cluster.attempts) > 27 and succeeded(cluster) == 0
+    cluster.run(1.2)
+    assert succeeded(cluster) == 30
+
+
+def test_results_are_held_for_a_limited_time(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker, "BURST_HOLD_MS", 2000)
+    create(cluster, 60)  # 4 s of calls for each node
+    run_until(cluster, DUE_S + 1.9)
+    assert len(cluster.attempts) == 30 and succeeded(cluster) == 0
+    cluster.run(0.6)
+    assert succeeded(cluster) == 36
+
+
+def test_a_result_is_held_for_a_quarter_of_the_time_to_the_next_tick(cluster: MemoryCluster) -> None:
+    create(cluster, 60)
+    target = HttpTarget(url="http://target/200")
+    request = JobRequest(name="often", schedule="@every 10s", priority=9, target=target)
+    job_id = cluster.call(lambda service: service.jobs.create(request)).job_id
+    for at_s, state in ((2.3, RunState.CLAIMED), (2.7, RunState.SUCCEEDED)):
+        run_until(cluster, DUE_S + at_s)
+        assert cluster.read(lambda view: view.last_tick_run(job_id, EPOCH_MS + DUE_S * 1000)).state is state
+    assert succeeded(cluster) == 1
 
 
 @pytest.mark.parametrize("fields", [{"delivery": "at_most_once"}, {"start_deadline_s": 60}, {"run_timeout_s": 3600}])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -108,9 +109,15 @@ async def test_stop_abandons_outstanding_reports() -> None:
     assert await one.wait_idle(5.0)
 
 
-def hold(reporter: Reporter, team: str, now_s: float, count: int = 1) -> None:
-    for _ in range(count):
-        reporter.hold(SimpleNamespace(build=lambda: report(team)), lambda *_: None, team, now_s)
+def hold(reporter: Reporter, team: str, now_s: float, count: int = 1, until_s: float | None = None) -> None:
+    """Hold results that ended at `now_s`, with run ids in descending order. With `until_s`, they are a burst's."""
+    for number in reversed(range(count)):
+        claim = SimpleNamespace(run_id=f"{team}{number:03}", release_ms=10_000)
+        result = SimpleNamespace(build=partial(report, claim.run_id), claim=claim, finished_ms=round(now_s * 1000))
+        if until_s is None:
+            reporter.hold(result, lambda *_: None, team)
+        else:
+            reporter.hold_in_burst(result, lambda *_: None, team, now_s, round(until_s * 1000))
 
 
 async def test_held_results_are_released_at_intervals_or_when_many_wait() -> None:
@@ -127,13 +134,14 @@ async def test_held_results_are_released_at_intervals_or_when_many_wait() -> Non
 async def test_a_burst_holds_only_its_own_teams_results_and_not_for_long() -> None:
     log = Log()
     reporter = reporter_of(log)
-    hold(reporter, "burst", 10.0, 200)
+    hold(reporter, "burst", 10.0, 200, until_s=20.0)
     hold(reporter, "other", 10.0)
-    hold(reporter, "burst", 11.0)
-    for now_s, proposed in ((11.0, 1), (10.0 + module.BURST_HOLD_S, 201)):
+    hold(reporter, "burst", 11.0, until_s=21.0)
+    for now_s, proposed in ((11.0, 1), (19.9, 1), (20.0, 201)):
         reporter.release(now_s, {"burst"})
         await settle()
-        assert (log.proposed[0], len(log.proposed)) == ("other", proposed)
+        assert (log.proposed[0], len(log.proposed)) == ("other000", proposed)
+    assert log.proposed[1:] == sorted(log.proposed[1:])
     assert await reporter.wait_idle(5.0)
     assert len(log.proposed) == 202
 
@@ -142,8 +150,8 @@ async def test_a_report_does_not_wait_behind_released_results(monkeypatch: pytes
     monkeypatch.setattr(module, "REPORTS_IN_FLIGHT_MAX", 1)
     log = Log()
     reporter = reporter_of(log)
-    hold(reporter, "a", 10.0, 5)
-    reporter.release(10.0)
+    hold(reporter, "a", 10.0, 5, until_s=40.0)
+    reporter.release(11.0)
     reporter.report(report("failure"), lambda *_: None, "a")
     assert await reporter.wait_idle(5.0)
     assert log.proposed.index("failure") == 1
