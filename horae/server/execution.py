@@ -26,6 +26,7 @@ from executor.process.users import check_switching
 from executor.registry import build_executors
 from node.base.config import (
     AHEAD_DEFAULT,
+    GC_THRESHOLDS,
     SHUTDOWN_TIMEOUT_S_DEFAULT,
     SLOTS_DEFAULT,
     ConfigError,
@@ -40,12 +41,6 @@ if TYPE_CHECKING:
 
 CONTAINER_SLOTS_DEFAULT = 32
 """Concurrent containers per node. Each costs memory and Docker start-up time."""
-GC_THRESHOLDS = (50_000, 20, 100)
-"""Garbage collector thresholds for the node, Raft and worker processes.
-
-They allocate many short-lived objects with few cycles, and hold tens of thousands of long-lived objects that a full
-collection would traverse in the middle of a burst.
-"""
 PRIVATE_SETTINGS = ("data_dir", "kubeconfig", "_file", "_key", "_store")
 """The endings of the names of the settings whose paths jobs must not reach."""
 LOG_LEVELS = ("debug", "info", "warning", "error")

@@ -12,14 +12,13 @@ import signal
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 
 from executor.base.helper_process import CHANNEL, IGNORE_SIGINT, HelperProcess, die_with_parent, module_command
-from horae.server.execution import GC_THRESHOLDS
-from horae.server.settings import ServeSettings
 from node.base.clock import SystemClock
+from node.base.config import GC_THRESHOLDS
 from node.base.isolation import contain
 from node.base.keyring import KeyFile, KeyringError
 from node.telemetry.log_format import set_up_logging
@@ -40,6 +39,9 @@ from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.recovery.rollback import ApplyFailure
 from statemachine.store.errors import CorruptState
+
+if TYPE_CHECKING:  # It imports the executors and aiohttp, which would double the Raft process's start-up time.
+    from horae.server.settings import ServeSettings
 
 START_TIMEOUT_S = 60.0
 """Time allowed for opening the log. It normally takes under a second, but can be slow on a busy disk."""

@@ -26,6 +26,12 @@ RUNS_KEEP_DAYS_DEFAULT = 90.0
 """Days of run history."""
 ARCHIVE_AFTER_S_DEFAULT = 180
 ARCHIVE_WAIT_S_DEFAULT = 6 * 3600
+GC_THRESHOLDS = (50_000, 20, 100)
+"""Garbage collector thresholds for the node, Raft and worker processes.
+
+They allocate many short-lived objects with few cycles, and hold tens of thousands of long-lived objects that a full
+collection would traverse in the middle of a burst.
+"""
 REQUESTS_PER_S_DEFAULT = 500
 """API requests per client: far more than a user, script or dashboard needs, but too few to starve other clients."""
 REQUESTS_PER_S_MAX = 1_000_000

@@ -24,3 +24,8 @@ def test_client_is_imported_on_first_use() -> None:
         "assert 'aiohttp' in sys.modules\n"
     )
     subprocess.run([sys.executable, "-c", script], check=True)
+
+
+def test_raft_process_does_not_import_aiohttp() -> None:
+    script = "import sys, horae.server.raft_process; assert 'aiohttp' not in sys.modules"
+    subprocess.run([sys.executable, "-c", script], check=True)

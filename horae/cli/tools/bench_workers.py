@@ -9,10 +9,10 @@ from pathlib import Path
 
 import uvloop
 
-from horae.server.execution import GC_THRESHOLDS
 from horae.server.worker import open_agent
 from horae.server.worker_settings import WorkerSettings
 from httpapi.client.worker_channel import WorkerConnector
+from node.base.config import GC_THRESHOLDS
 from node.telemetry.log_format import set_up_logging
 
 STARTS_PER_S = 50
