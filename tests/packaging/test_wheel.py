@@ -30,7 +30,7 @@ def venv_bin(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     venv = tmp_path_factory.mktemp("venv")
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
     pip = [sys.executable, "-m", "pip", "--python", venv / "bin" / "python"]
-    install = [*pip, "install", "--quiet", "--constraint", ROOT / "requirements.lock", wheel]
+    install = [*pip, "install", "--quiet", "--no-compile", "--constraint", ROOT / "requirements.lock", wheel]
     # With the source tree on its path, pip would consider Horae already installed.
     subprocess.run(install, check=True, cwd=venv, env=os.environ | {"PYTHONPATH": ""})
     return venv / "bin"

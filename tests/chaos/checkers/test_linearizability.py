@@ -72,9 +72,9 @@ def test_search_above_its_limit_is_undecided() -> None:
 
 
 def test_many_indeterminate_calls_stay_within_the_limit() -> None:
-    lost = [call(0, INFINITE, "write", value) for value in range(1, 200)]
-    reads = [call(value, value + 0.5, "read", value) for value in range(1, 200)]
-    result = linearize([*lost, *reads, call(300, 301, "read", 1)], Register(), configurations_max=200_000)
+    lost = [call(0, INFINITE, "write", value) for value in range(1, 80)]
+    reads = [call(value, value + 0.5, "read", value) for value in range(1, 80)]
+    result = linearize([*lost, *reads, call(300, 301, "read", 1)], Register(), configurations_max=32_000)
     assert result.decided
     assert result.unexplained == call(300, 301, "read", 1)
 

@@ -344,10 +344,12 @@ def send_wrong_args(history: History, rng: random.Random) -> History:
 
 
 def skip_a_catch_up_tick(history: History, rng: random.Random) -> History:
-    jobs = {job.job_id for job in history.states[0].jobs.values() if job.misfire_policy == "catch_up"}
-    jobs &= {job.job_id for job in history.states[0].jobs.values() if job.version == 1}
-    run = pick(rng, [run for run in runs_of(history, *RunState) if run.job_id in jobs])
-    return with_run(history, run, state=RunState.SKIPPED, reason="misfire")
+    """Give an unchanged job the `catch_up` policy, which few histories have, and make one of its ticks a misfire."""
+    jobs = history.states[0].jobs
+    run = pick(rng, [run for run in runs_of(history, *RunState) if jobs[run.job_id].version == 1])
+    job = msgspec.structs.replace(jobs[run.job_id], misfire_policy="catch_up", misfire_window_s=None)
+    states = [replace(state, jobs={**state.jobs, job.job_id: job}) for state in history.states]
+    return with_run(replace(history, states=states), run, state=RunState.SKIPPED, reason="misfire")
 
 
 def exclude_every_day(history: History, rng: random.Random) -> History:
