@@ -51,7 +51,7 @@ class Registration(NamedTuple):
 
 
 REGISTRY = {
-    "http": Registration(check_http, slots_max=CONNECTIONS_MAX),
+    "http": Registration(check_http),
     "container": Registration(
         lambda target, _: check_container(target), setting="docker_socket", slots_max=CONTAINERS_MAX
     ),
@@ -66,6 +66,7 @@ def build_executors(
     *,
     rules: EgressRules | None = None,
     aws_identity_teams: Collection[str] = (),
+    connections_max: int = CONNECTIONS_MAX,
     allow_commands: bool = False,
     docker_socket: str | None = None,
     allow_host_network: bool = False,
@@ -80,7 +81,7 @@ def build_executors(
     Executors open nothing until their first use, and must be closed at shutdown. Commands and containers need `owner`.
     """
     executors: dict[str, Executor] = {
-        "http": HttpExecutor(rules=rules, aws_identity_teams=aws_identity_teams),
+        "http": HttpExecutor(rules=rules, aws_identity_teams=aws_identity_teams, connections_max=connections_max),
         "noop": NoopExecutor(),
     }
     if grpc_library.is_installed():

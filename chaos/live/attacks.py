@@ -14,12 +14,10 @@ import aiohttp
 
 from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM
 from chaos.live.client import HttpScheduler
-from chaos.live.cluster import LiveCluster
+from chaos.live.cluster import NODE_SLOTS, LiveCluster
 from chaos.workload.hostile import ADMIN, HostileWorkload
 from chaos.workload.requests import Call, NodeUnreachable, Requests
 
-SLOTS_PER_NODE = 256
-"""Attempts that a node runs at once. Matches the default of `horae serve`."""
 SELECTORS = 2000
 INFLATED_BYTES = 31 * 1024 * 1024
 """Decompressed size of an attack's body: just under the size limit of a batch, and about 32 KB compressed."""
@@ -73,7 +71,7 @@ async def hostile_workload(
         connect,
         sink_url=cluster.sink_url,
         epoch_ms=epoch_ms,
-        slots=SLOTS_PER_NODE * len(urls),
+        slots=NODE_SLOTS * len(urls),
         selectors=SELECTORS,
         more_attacks={
             "gzip-flood": methodcaller("send_gzip_flood", gzip.compress(b"\n" * INFLATED_BYTES)),

@@ -51,10 +51,12 @@ POLL_EVERY_S = 0.1
 HTTP_PORT, RAFT_PORT, SINK_PORT = 8101, 7101, 8080
 SINK = "sink"
 SINK_START_S = 15.0
+NODE_SLOTS = 256
+"""Fewer than the default, so that a small machine can fill them all with hanging calls."""
 WORKER_SLOTS = 2
 """Few, because members get only the runs that no worker has room for."""
 NODE_FLAGS = (
-    *("--auth", "tokens", "--insecure", "--allow-commands", "--shutdown-timeout", "5"),
+    *("--auth", "tokens", "--insecure", "--allow-commands", "--shutdown-timeout", "5", "--slots", str(NODE_SLOTS)),
     *("--raft-log-mib", str(RAFT_LOG_MIB), "--archive-after-s", "30", "--archive-wait-s", "2"),
 )
 WORKER_FLAGS = ("--insecure", "--slots", str(WORKER_SLOTS), "--shutdown-timeout", "5")

@@ -11,7 +11,6 @@ import asyncio
 import contextlib
 import encodings.idna  # noqa: F401  (loaded on first use otherwise)
 import os
-import resource
 import signal
 import socket
 import sys
@@ -20,6 +19,7 @@ import msgspec
 import uvloop
 
 from executor.base.interface import Unavailable
+from executor.base.open_files import set_limit
 from executor.supervisor.server import Supervisor
 from executor.supervisor.settings import Settings
 
@@ -37,8 +37,7 @@ def main(argument: str) -> None:
     os.close(0)
     os.open(os.devnull, os.O_RDONLY)
     os.chdir("/")
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(OPEN_FILES_MIN, hard)), hard))
+    set_limit(max(settings.open_files, OPEN_FILES_MIN))
     for number in STOP_SIGNALS:
         signal.signal(number, lambda *_: None)  # commands would inherit SIG_IGN
     if os.fork():

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
+from executor.base.open_files import original_limit
 from executor.base.owner import Owner
 from executor.process.allow_list import Allowed
 from executor.process.command import CommandRunner
@@ -22,6 +23,8 @@ class Settings:
     allow_host_network: bool = False
     users: tuple[Allowed, ...] = ()
     mounts: tuple[Allowed, ...] = ()
+    open_files: int = field(default_factory=original_limit)
+    """The node's soft limit before it raised it."""
 
     @property
     def kind(self) -> str:

@@ -16,6 +16,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from executor.base import open_files
 from executor.base.interface import Executor
 from executor.base.owner import Owner
 from executor.http.egress import EgressRules, parse_networks
@@ -41,6 +42,11 @@ if TYPE_CHECKING:
 
 CONTAINER_SLOTS_DEFAULT = 32
 """Concurrent containers per node. Each costs memory and Docker start-up time."""
+HEAVY_SLOTS_DEFAULT = 256
+HEAVY_KINDS = ("command", "grpc", "kubernetes")
+"""Target types that get only HEAVY_SLOTS_DEFAULT of the default slots, because a waiting attempt is expensive."""
+API_FILES_MAX, OTHER_FILES_MAX = 4_096, 1_024
+"""File descriptors that HTTP attempts leave for the API's connections, and for everything else."""
 PRIVATE_SETTINGS = ("data_dir", "kubeconfig", "_file", "_key", "_store")
 """The endings of the names of the settings whose paths jobs must not reach."""
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -57,7 +63,7 @@ class StartError(Exception):
 class ExecutionSettings:
     """Settings of a process that runs attempts. Each field is documented by the option of the same name."""
 
-    slots: int = SLOTS_DEFAULT
+    slots: int | None = None
     container_slots: int = CONTAINER_SLOTS_DEFAULT
     command_slots: int | None = None
     tags: Mapping[str, str] = field(default_factory=dict)
@@ -85,18 +91,20 @@ class ExecutionSettings:
 
     def execution_config(self, node: str) -> NodeConfig:
         """Return the configuration of a node without addresses. The default container limit is capped at `slots`."""
-        containers = self.container_slots
+        slots, containers = SLOTS_DEFAULT if self.slots is None else self.slots, self.container_slots
         if containers == CONTAINER_SLOTS_DEFAULT:
-            containers = min(containers, self.slots)
+            containers = min(containers, slots)
+        heavy = dict.fromkeys(HEAVY_KINDS, HEAVY_SLOTS_DEFAULT) if self.slots is None else {}
         commands = {} if self.command_slots is None else {"command": self.command_slots}
         return NodeConfig(
             node=node,
             http="",
             raft="",
             callback_url=self.callback_url,
-            slots=self.slots,
+            slots=slots,
             ahead=self.ahead,
-            kind_slots={"container": containers} | commands,
+            kind_slots={"container": containers} | heavy | commands,
+            connections_max=connections_max(),
             tags=self.tags,
             shutdown_timeout_s=self.shutdown_timeout,
             stop_attempts_on_exit=self.stop_attempts_on_exit,
@@ -150,6 +158,12 @@ class ExecutionSettings:
         return self.allow_commands or self.docker_socket is not None
 
 
+def connections_max() -> int:
+    """Return the number of connections to HTTP targets that the limit on open files allows."""
+    files = open_files.highest_limit()
+    return max(files - min(API_FILES_MAX, files // 2) - min(OTHER_FILES_MAX, files // 4), 1)
+
+
 @contextlib.asynccontextmanager
 async def open_executors(
     settings: ExecutionSettings, rules: EgressRules, data_dir: Path | None, node: str
@@ -167,6 +181,7 @@ async def open_executors(
     executors = build_executors(
         rules=rules,
         aws_identity_teams=settings.allow_aws_identity.replace(",", " ").split(),
+        connections_max=min(connections_max(), max(settings.slots or 0, SLOTS_DEFAULT)),
         allow_commands=settings.allow_commands,
         docker_socket=None if settings.docker_socket is None else socket_path(settings.docker_socket),
         allow_host_network=settings.allow_host_network,
@@ -193,10 +208,24 @@ def blaming(setting: str, kind: type[Exception]) -> Iterator[None]:
 
 
 def set_up_process(settings: ExecutionSettings, node: str) -> AttemptTracer | None:
-    """Configure logging and the garbage collector, and return the tracer, if any. Raises ConfigError."""
+    """Configure logging, the garbage collector and open files, and return the tracer, if any. Raises ConfigError."""
     set_up_logging(node=node, level=settings.log_level, log_format=settings.log_format)
     gc.set_threshold(*GC_THRESHOLDS)
+    _raise_open_files(settings.slots or SLOTS_DEFAULT)
     return open_tracer(settings.otel_endpoint, node)
+
+
+def _raise_open_files(slots: int) -> None:
+    open_files.raise_limit()
+    if connections_max() < slots:
+        logger.warning(
+            "the hard limit of %d open files allows only %d concurrent HTTP calls, although there are %d slots; "
+            "raise it to %d (`ulimit -Hn`, or LimitNOFILE in systemd)",
+            open_files.highest_limit(),
+            connections_max(),
+            slots,
+            slots + API_FILES_MAX + OTHER_FILES_MAX,
+        )
 
 
 def open_tracer(endpoint: str | None, node: str) -> AttemptTracer | None:

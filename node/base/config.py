@@ -16,8 +16,8 @@ from node.base.names import label_error
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, DAY_S, FIRE_AHEAD_MAX_MS, MEMBER_RENEWALS_FACTOR, TAGS_MAX
 from statemachine.model.records import Token
 
-SLOTS_DEFAULT = 256
-"""Concurrent attempts per node. Sustains 2,500 callbacks per second at 100 ms each."""
+SLOTS_DEFAULT = 2_048
+"""Concurrent attempts per node. A waiting HTTP call costs little, and a burst of slow calls needs thousands."""
 NODE_SLOTS_MAX = 100_000
 AHEAD_MAX = 1_000_000
 AHEAD_DEFAULT = 200_000
@@ -196,6 +196,8 @@ class NodeConfig:
     ahead: int = AHEAD_DEFAULT
     kind_slots: Mapping[str, int] = field(default_factory=dict)
     """Slot limit per target type. A type that is not listed may use all slots."""
+    connections_max: int = NODE_SLOTS_MAX
+    """Concurrent HTTP attempts for which there are file descriptors. Unlike `kind_slots`, it does not limit claims."""
     tags: Mapping[str, str] = field(default_factory=dict)
     """Node tags, matched against the `run_on` of jobs."""
     takes_buckets: bool = True

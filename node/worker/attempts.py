@@ -136,6 +136,7 @@ class Attempts:
         self._remote = {kind: executor for kind, executor in executors.items() if isinstance(executor, RemoteExecutor)}
         self._sink = sink
         self._logs = logs
+        self._response_bytes: dict[str, int] = {}
         self._may_start = may_start
         self._tracer = tracer
         self.secrets = StepSecrets(secrets)
@@ -355,7 +356,7 @@ class Attempts:
         started_ms = self._clock.wall_ms()
         self._sink.started(attempt, started_ms)
         denial = self._denial(attempt)
-        log = BufferedLog(self._logs, attempt.claim)
+        log = BufferedLog(self._logs, attempt.claim, self._response_bytes if attempt.kind == "http" else None)
         if attempt.claim.commit_start:  # The run is already shown as running.
             log.open()
         span = self._start_span(attempt, started_ms)
@@ -406,6 +407,8 @@ class Attempts:
         key = attempt.key
         running, was_stopped = self._running.pop(key), key in self._stopping
         self.slots.count(attempt, -1)
+        if running.log.counted_bytes:
+            running.log.stop_counting()
         self._unreported.pop(key, None)
         self._stopping.discard(key)
         return running, was_stopped, self._killed.pop(key, None)

@@ -11,6 +11,11 @@ from statemachine.protocol.events import RunClaimed
 
 BUFFER_BYTES_MAX = 512
 """Small, because a burst keeps one buffer for each held result."""
+KEPT_BYTES_MAX = 1024 * 1024
+"""Output of one attempt that can stay in memory while it runs."""
+TEAM_BYTES_MAX = 256 * KEPT_BYTES_MAX
+"""The same for all of a team's HTTP attempts, of which there can be thousands. Further output is dropped."""
+DROPPED = b"\n[horae: the rest was omitted, because the team's running attempts have too much output]\n"
 
 
 class AttemptLogs(Protocol):
@@ -32,6 +37,10 @@ class BufferedLog(msgspec.Struct, gc=False):
 
     logs: AttemptLogs
     claim: RunClaimed
+    team_bytes: dict[str, int] | None = None
+    """The output of running attempts by team, if this attempt counts towards TEAM_BYTES_MAX."""
+    counted_bytes: int = 0
+    _is_cut: bool = False
     _buffer: bytes = b""
     _log: OutputSink | None = None
     _kept_bytes: int | None = None
@@ -39,8 +48,25 @@ class BufferedLog(msgspec.Struct, gc=False):
     def write(self, data: bytes) -> None:
         if self._log is None and len(self._buffer) + len(data) <= BUFFER_BYTES_MAX:
             self._buffer += data
-        else:
+        elif self.team_bytes is None or self._count(self.team_bytes, len(data)):
             self.open().write(data)
+
+    def _count(self, team_bytes: dict[str, int], size: int) -> bool:
+        """Count a write towards the team's limit, and return whether it is allowed."""
+        size, used = min(size, KEPT_BYTES_MAX - self.counted_bytes), team_bytes.get(self.claim.team, 0)
+        if not self._is_cut and used + size > TEAM_BYTES_MAX:
+            self._is_cut = True
+            self.open().write(DROPPED)
+        if size and not self._is_cut:
+            team_bytes[self.claim.team] = used + size
+            self.counted_bytes += size
+        return not self._is_cut
+
+    def stop_counting(self) -> None:
+        """Return `counted_bytes` to the team, because the attempt has ended."""
+        team_bytes, self.team_bytes = self.team_bytes, None
+        if team_bytes is not None and (left := team_bytes.pop(self.claim.team, 0) - self.counted_bytes):
+            team_bytes[self.claim.team] = left
 
     def skip(self, size: int) -> None:
         self.open().skip(size)

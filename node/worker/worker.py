@@ -128,9 +128,10 @@ class Worker:
         """Bound once, so that held results add no objects for the garbage collector to traverse."""
         self.leases = AttemptLeases(config, executors)
         self._reporter = Reporter(log, timeout_s=config.propose_timeout_s)
+        http_slots = {"http": config.connections_max} if config.connections_max < config.slots else {}
         self.attempts = Attempts(
             slots=config.slots,
-            kind_slots=config.kind_slots,
+            kind_slots={**http_slots, **config.kind_slots},
             start_report_after_s=config.start_report_after_s,
             clock=clock,
             executors=executors,

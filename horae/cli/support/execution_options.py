@@ -112,7 +112,12 @@ execution_options = combined(
         help="API URL that asynchronous targets use to report results. [default: --public-url, or else the advertised "
         "address of every member]",
     ),
-    setting("--slots", type=click.IntRange(1, NODE_SLOTS_MAX), help="Maximum concurrent attempts on this node."),
+    setting(
+        "--slots",
+        type=click.IntRange(1, NODE_SLOTS_MAX),
+        help="Maximum concurrent attempts on this node. [default: 2048, of which commands, gRPC calls and "
+        "Kubernetes Jobs may use 256 each]",
+    ),
     setting(
         "--container-slots",
         type=click.IntRange(0, NODE_SLOTS_MAX),
@@ -121,7 +126,8 @@ execution_options = combined(
     setting(
         "--command-slots",
         type=click.IntRange(0, NODE_SLOTS_MAX),
-        help="Maximum concurrent command attempts on this node. They count towards --slots. [default: --slots]",
+        help="Maximum concurrent command attempts on this node. They count towards --slots. [default: --slots if it is "
+        "set, else 256]",
     ),
     tag_option,
     setting(

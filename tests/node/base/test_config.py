@@ -29,11 +29,12 @@ SETTINGS = ServeSettings(
 def test_cli_defaults_match_node_defaults() -> None:
     SETTINGS.validate()
     config = NodeConfig(node="n", http="h", raft="r")
-    assert (SETTINGS.slots, SETTINGS.ahead) == (config.slots, config.ahead)
+    assert (SETTINGS.node_config().slots, SETTINGS.ahead) == (config.slots, config.ahead)
 
 
 def test_container_slots_are_capped_at_total_slots() -> None:
-    assert SETTINGS.node_config().kind_slots == {"container": 32}
+    assert SETTINGS.node_config().kind_slots == {"container": 32, "command": 256, "grpc": 256, "kubernetes": 256}
+    assert replace(SETTINGS, slots=4096).node_config().kind_slots == {"container": 32}
     assert replace(SETTINGS, slots=8, command_slots=2).node_config().kind_slots == {"container": 8, "command": 2}
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
+from node.worker import buffered_log
 from node.worker.assignment import ClaimedAttempt
 from node.worker.attempts import Attempts
 from statemachine.model.targets import ContainerTarget, NoopTarget
@@ -311,3 +312,16 @@ async def test_a_crowd_starts_over_several_steps_and_reports_its_starts_later() 
         assert len(sink.lasted) == reports
     attempts.kill("node_shutdown")
     await settle()
+
+
+async def test_the_output_of_a_teams_running_calls_is_limited(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(buffered_log, "BUFFER_BYTES_MAX", 0)
+    monkeypatch.setattr(buffered_log, "TEAM_BYTES_MAX", len("began\n"))
+    harness.attempts.take([claimed("a"), claimed("b"), claimed("c")])
+    for name in "abc":
+        harness.attempts.step()
+        await settle()
+        await harness.gate.let(name)
+    assert harness.sink.outputs == [("a", b"began\n"), ("b", buffered_log.DROPPED), ("c", b"began\n")]

@@ -59,14 +59,14 @@ def start_all(backlog: Backlog, slots: Slots) -> list[ClaimedAttempt]:
 
 @pytest.mark.parametrize(
     ("total", "by_kind", "shares"),
-    [(256, {}, [224, 16, 8, 4]), (256, {"http": 32}, [28, 2, 1, 1]), (4096, {}, [448, 32, 16, 8])],
-    ids=["slots", "kind", "connection-pool"],
+    [(256, {}, [224, 16, 8, 4]), (256, {"http": 32}, [28, 2, 1, 1]), (2048, {}, [1792, 128, 64, 32])],
+    ids=["slots", "kind", "default"],
 )
 def test_greedy_teams_leave_headroom(total: int, by_kind: dict[str, int], shares: list[int]) -> None:
     slots = Slots(total, by_kind)
     backlog = Backlog(slots)
     for team, share in zip("abcd", shares, strict=True):
-        for number in range(600):
+        for number in range(share + 10):
             backlog.push(of_team(f"{team}{number}", team))
         assert len(start_all(backlog, slots)) == share
 
