@@ -123,11 +123,18 @@ def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
 
 
 def remove_job(ctx: ApplyContext, job: Job) -> None:
-    """Delete a live job, on request or automatically."""
-    forget_health(ctx, job)
+    """Delete a live job, and supersede its unstarted runs."""
     if job.quarantine is None:
         clear_next_due(ctx, job)
-    else:
+    remove_idle_job(ctx, job)
+    ctx.freed.add(job.job_id)
+    ctx.redefined.add(job.job_id)
+
+
+def remove_idle_job(ctx: ApplyContext, job: Job) -> None:
+    """Delete a live job that has no next tick and no unfinished run."""
+    forget_health(ctx, job)
+    if job.quarantine is not None:
         job = clear_quarantine(ctx, job)
     delete_budget(ctx, job)
     _unindex(ctx, job)

@@ -6,21 +6,20 @@ a change leaves a job without further ticks, and when the last run of a group le
 
 from __future__ import annotations
 
-from itertools import chain
+from itertools import chain, islice
 
 from msgspec.structs import replace
 
-from statemachine.dead.changes import dead_list
 from statemachine.dead.index import groups_prefix
 from statemachine.dead.redrives import redriven_run_ids
 from statemachine.jobs.completed import record_completion
-from statemachine.jobs.crud import remove_job
+from statemachine.jobs.crud import remove_idle_job, remove_job
 from statemachine.jobs.pause import pause
 from statemachine.model.health import AUTOMATIC_PAUSE
-from statemachine.model.limits import COMPLETED_SCAN_MAX
+from statemachine.model.limits import COMPLETED_SCAN_MAX, FEW_RUNS
 from statemachine.model.records import FINAL_STATES, Job, JobStats
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import job_backfill_key
+from statemachine.store.keys import SEPARATOR, job_backfill_key, row_run_id
 from statemachine.store.schedule_cursor import (
     is_over_budget,
     load_runs,
@@ -44,11 +43,16 @@ def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
 
     Such a job is kept while it has runs in the dead list, because a redrive needs it.
     """
-    if job.after_completion != "delete" or not _is_completed(ctx, job):
+    if job.after_completion != "delete" or not _has_ended(ctx, job):
         return False
-    if ctx.version < 5 or not any(dead_list(ctx).group_keys(groups_prefix(job.team, job.job_id))):
+    is_idle = ctx.version >= 5 and _is_idle(ctx, job)
+    if not is_idle and not _has_finished_newest_runs(ctx, job):
+        return False
+    if ctx.version < 5 or not ctx.transaction.has_prefix(
+        groups_prefix(job.team, job.job_id), db=ctx.tables.dead_groups
+    ):
         record_completion(ctx, job)
-        remove_job(ctx, job)
+        (remove_idle_job if is_idle else remove_job)(ctx, job)
     return True
 
 
@@ -64,15 +68,26 @@ def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats
     return replace(stats, failures_answered=stats.consecutive_failures)
 
 
-def _is_completed(ctx: ApplyContext, job: Job) -> bool:
-    """Return whether the job has no future tick, no running backfill and no unfinished run.
+def _has_ended(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether the job has no future tick and no running backfill.
 
-    A paused job is never complete, because a resume may still run the ticks that the pause skipped.
+    A paused job has not ended, because a resume may still run the ticks that the pause skipped.
     """
     if job.paused_ms is not None or job.quarantine is not None:
         return False
-    if next_tick(ctx.transaction, ctx.tables, job) is not None or _is_backfilled(ctx, job):
+    return next_tick(ctx.transaction, ctx.tables, job) is None and not _is_backfilled(ctx, job)
+
+
+def _is_idle(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether the job has fewer than FEW_RUNS runs, all finished, as a one-off job has after its run."""
+    rows = list(islice(ctx.transaction.rows(job.job_id.encode() + SEPARATOR, db=ctx.tables.job_runs), FEW_RUNS))
+    if len(rows) == FEW_RUNS or is_over_budget(ctx, job.team):
         return False
+    runs = load_runs(ctx, job, [row_run_id(job.job_id, key) for key, _ in rows])
+    return all(run.state in FINAL_STATES for run in runs)
+
+
+def _has_finished_newest_runs(ctx: ApplyContext, job: Job) -> bool:
     if is_over_budget(ctx, job.team):
         request_completion_check(ctx, job.job_id)
         return False

@@ -251,6 +251,8 @@ PRUNE_AFTER_MS = 60_000
 """Minimum retention of a finished run, so that it is rolled up and late reports are still recognized."""
 COMPLETED_JOBS_MAX = 100_000
 """Completed and deleted jobs that are remembered per team."""
+FEW_RUNS = 8
+"""A completed job with fewer runs has all of them checked, so its deletion need not look for runs to supersede."""
 COMPLETED_SCAN_MAX = 1000
 """Newest scheduled runs, and as many other runs, checked to decide whether a job has completed."""
 KEEP_RUNS_MAX = 10_000

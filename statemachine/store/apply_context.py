@@ -269,8 +269,6 @@ class ApplyContext:
 
     def drop_job(self, job_id: str) -> None:
         self.transaction.delete(job_id.encode(), db=self.tables.jobs)
-        self.freed.add(job_id)
-        self.redefined.add(job_id)
         self._jobs[job_id] = None
 
     def run(self, run_id: str) -> Run | None:

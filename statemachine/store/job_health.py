@@ -85,11 +85,13 @@ def reindex_health(ctx: ApplyContext, before: Job, after: Job) -> None:
 
 def forget_health(ctx: ApplyContext, job: Job) -> None:
     """Remove a deleted job from the index, and delete its errors."""
-    index_health(ctx, [(job, read_health(ctx.transaction, ctx.tables, job), "new")])
-    if ctx.transaction.get(job.job_id.encode(), db=ctx.tables.incidents) is not None:
+    transaction, tables, key = ctx.transaction, ctx.tables, job.job_id.encode()
+    is_late = transaction.delete(key, db=tables.late_jobs)
+    if (health := health_of(job, read_stats(transaction, tables, job.job_id), is_late=is_late)) != "new":
+        index_health(ctx, [(job, health, "new")])
+    if transaction.get(key, db=tables.incidents) is not None:
         request_alert_check(ctx, job)
-    for table in (ctx.tables.late_jobs, ctx.tables.last_failures):
-        ctx.transaction.delete(job.job_id.encode(), db=table)
+    transaction.delete(key, db=tables.last_failures)
 
 
 def index_health(ctx: ApplyContext, changes: Iterable[HealthChange]) -> None:
