@@ -83,12 +83,13 @@ async def read_body(request: web.Request) -> bytes:
 
 async def _collect(request: web.Request) -> bytes:
     body = bytearray()
-    async for chunk in request.content.iter_any():
+    while chunk := await request.content.readany():
         body += chunk
         if len(body) > BODY_BYTES_MAX:
             raise _too_large()
-        if not request.content.at_eof():
-            await asyncio.sleep(0)  # reading buffered data does not yield
+        if request.content.at_eof():
+            break
+        await asyncio.sleep(0)  # reading buffered data does not yield
     return bytes(body)
 
 

@@ -74,7 +74,8 @@ class TimeSlices:
         return self._accounts.get(tenant) or self._accounts.setdefault(tenant, _Account())
 
     def _must_wait(self, tenant: Tenant) -> bool:
-        return self._is_contended or self._spent_s >= SLICE_S or self._account(tenant).is_suspended
+        account = self._accounts.get(tenant)
+        return self._is_contended or self._spent_s >= SLICE_S or (account is not None and account.is_suspended)
 
     async def _wait(self, tenant: Tenant) -> None:
         account, woken = self._account(tenant), asyncio.Event()

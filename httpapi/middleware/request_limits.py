@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
@@ -16,7 +16,7 @@ from httpapi.middleware.connections import CONNECTIONS
 from node.base.worker_protocol import CONNECT_PATH
 from node.interface.access import CALLER
 from node.interface.errors import NotFound, Overloaded
-from node.interface.shared_limit import TENANT, UNAUTHENTICATED, SharedLimit, Tenant
+from node.interface.shared_limit import TENANT, UNAUTHENTICATED, Hold, SharedLimit, Tenant
 from node.service.scheduler import Scheduler
 
 REQUESTS_MAX = 2_048
@@ -76,25 +76,33 @@ def bounded(slices: TimeSlices) -> Middleware:
             return await (slices.run(handler(request)) if request.path == "/metrics" else handler(request))
         if request.path == CONNECT_PATH:  # A worker stays connected, so it counts only against the connection limit.
             return await slices.run(handler(request))
-        async with AsyncExitStack() as slots:
+        holds: list[Hold] = []
+        try:
             try:
-                slots.enter_context(requests.hold())
+                holds.append(requests.hold())
                 if request.method not in SAFE_METHODS:
-                    slots.enter_context(writes.hold())
+                    holds.append(writes.hold())
             except Overloaded:
-                await slots.aclose()
+                _release(holds)
                 await asyncio.sleep(REJECTION_DELAY_S)
                 raise
             if (size := _body_bytes_max(request)) > SMALL_BODY_BYTES:
-                await slots.enter_async_context(uploads.wait_and_hold(size))
+                holds.append(await uploads.wait(size))
             response = await slices.run(handler(request))
             if not response.prepared and (size := response.content_length or 0) > SMALL_BODY_BYTES:
                 if request.method in SAFE_METHODS:  # a write has taken effect, so its response cannot be rejected
-                    slots.enter_context(downloads.hold(size))
+                    holds.append(downloads.hold(size))
                 await _send(request, response)
             return response
+        finally:
+            _release(holds)
 
     return middleware
+
+
+def _release(holds: list[Hold]) -> None:
+    while holds:
+        holds.pop().release()
 
 
 def _body_bytes_max(request: web.Request) -> int:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, deque
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections import deque
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from typing import NamedTuple
 
@@ -27,6 +27,24 @@ TENANT: ContextVar[Tenant] = ContextVar("tenant", default=UNAUTHENTICATED)
 """The tenant of the current request."""
 
 
+class Hold:
+    """Units of a limit that a tenant holds until `release`, or until the end of a `with` block."""
+
+    __slots__ = ("_limit", "_tenant", "_units")
+
+    def __init__(self, limit: SharedLimit, tenant: Tenant, units: int) -> None:
+        self._limit, self._tenant, self._units = limit, tenant, units
+
+    def release(self) -> None:
+        self._limit._release(self._tenant, self._units)
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+
 class SharedLimit:
     """A semaphore that limits each tenant to a share of `capacity`. `resource` is its name in error messages."""
 
@@ -34,24 +52,19 @@ class SharedLimit:
         self._resource = resource
         self._capacity = capacity
         self._used = 0
-        self._held: Counter[Tenant] = Counter()
+        self._held: dict[Tenant, int] = {}
         self._waiters: dict[Tenant, deque[tuple[asyncio.Future[None], int]]] = {}
 
-    @contextmanager
-    def hold(self, units: int = 1) -> Iterator[None]:
-        """Hold `units` for the current tenant. Raises Overloaded if its share is used up."""
+    def hold(self, units: int = 1) -> Hold:
+        """Take `units` for the current tenant. Raises Overloaded if its share is used up."""
         tenant = TENANT.get()
         if not self._has_capacity(tenant):
             raise self._overloaded(tenant)
         self._add(tenant, units)
-        try:
-            yield
-        finally:
-            self._release(tenant, units)
+        return Hold(self, tenant, units)
 
-    @asynccontextmanager
-    async def wait_and_hold(self, units: int = 1) -> AsyncIterator[None]:
-        """Hold `units` for the current tenant, waiting if its share is used up. Each tenant has its own queue.
+    async def wait(self, units: int = 1) -> Hold:
+        """Take `units` for the current tenant, waiting if its share is used up. Each tenant has its own queue.
 
         Raises Overloaded after QUEUE_TIMEOUT_S.
         """
@@ -60,10 +73,13 @@ class SharedLimit:
             self._add(tenant, units)
         else:
             await self._wait(tenant, units)
-        try:
+        return Hold(self, tenant, units)
+
+    @asynccontextmanager
+    async def wait_and_hold(self, units: int = 1) -> AsyncIterator[None]:
+        """Hold the result of `wait` for an `async with` block."""
+        with await self.wait(units):
             yield
-        finally:
-            self._release(tenant, units)
 
     async def _wait(self, tenant: Tenant, units: int) -> None:
         granted = asyncio.get_running_loop().create_future()
@@ -91,14 +107,13 @@ class SharedLimit:
                 del self._waiters[waiting]
 
     def _has_capacity(self, tenant: Tenant) -> bool:
-        held = self._held[tenant]
+        held = self._held.get(tenant, 0)
         return within_share(held=held, used=self._used, capacity=self._capacity, use_reserve=tenant.is_admin)
 
     def _add(self, tenant: Tenant, units: int) -> None:
         self._used += units
-        self._held[tenant] += units
-        if not self._held[tenant]:
-            del self._held[tenant]
+        if held := self._held.pop(tenant, 0) + units:
+            self._held[tenant] = held
 
     def _overloaded(self, tenant: Tenant) -> Overloaded:
         return Overloaded(f"Too many {self._resource} for {tenant.name} on this node. Retry later or use another node.")
