@@ -39,6 +39,9 @@ HANDSHAKE_SHARE = 0.5
 """Fraction of the time that a team's thread may spend on TLS handshakes."""
 DELAY_MAX_S = 1.0
 """Longest delay for one step of a handshake, so that a suspended process does not owe the whole pause."""
+WARM_UP_MIN_S = 2.0
+WARM_UP_EACH_S = 0.01
+"""Time that a warm-up allows for each connection. It starts no earlier than needed, because servers close idle ones."""
 WARM_UP_SHARE = 0.75
 """Fraction of `connections_max` above which no connection is opened ahead of time."""
 HANDSHAKE_READ_BYTES = 32 * 1024
@@ -222,6 +225,7 @@ class HttpClient:
     async def _warm_up(self, team: str, wanted: Counter[Endpoint], start_s: float) -> None:
         """Keep opening the missing connections, because those of earlier requests may expire before `start_s`."""
         CURRENT_TEAM.set(team)
+        await asyncio.sleep(start_s - self.loop.time() - max(WARM_UP_MIN_S, WARM_UP_EACH_S * wanted.total()))
         pacer = self._pacer(team)
 
         def is_missing(endpoint: Endpoint) -> bool:

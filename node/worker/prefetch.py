@@ -22,7 +22,7 @@ PREFETCHED_BYTES_MAX = 256 * 1024 * 1024
 """Memory of the prefetched attempts: about 90,000 plain callbacks, or 40,000 with secrets and 1 KB of args."""
 SLICE_MAX = 128
 """Claims that are prefetched per step: a few milliseconds of work."""
-WARM_UP_MS = 4_500
+WARM_UP_MS = 15_000
 """Time before their release at which an executor learns of attempts. Opening hundreds of connections takes seconds."""
 WARM_UP_CLAIMS_MIN = 8
 """Claims of one team and release time that are worth a warm-up."""

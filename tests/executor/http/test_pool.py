@@ -79,6 +79,7 @@ def warm_up(http: HttpExecutor, server: Server, count: int, in_s: float = 60) ->
 @pytest.fixture(autouse=True)
 def long_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "IDLE_S", 60)
+    monkeypatch.setattr(client, "WARM_UP_MIN_S", 60)
     monkeypatch.setattr(connection, "STALE_WITHIN_S", 60)
 
 

@@ -245,7 +245,7 @@ def test_the_executor_learns_of_the_first_attempts_of_a_burst(
     create(cluster, 60)
     urgent = JobRequest(name="urgent", run_at=RUN_AT, priority=9, target=HttpTarget(url="http://urgent/200"))
     run_until(cluster, DUE_S - 3)
-    assert [(team, len(prepared), round(in_s, 1)) for team, prepared, in_s in warm_ups] == [("default", 10, 4.5)] * 3
+    assert [(team, len(prepared), round(in_s, 1)) for team, prepared, in_s in warm_ups] == [("default", 10, 4.9)] * 3
     cluster.call(lambda service: service.jobs.create(urgent))
     run_until(cluster, DUE_S + 1)
     [(_, prepared, _)] = warm_ups[3:]
