@@ -1,7 +1,7 @@
 """The ticker: turns the ticks in this node's buckets into runs a few seconds before they are due.
 
 Each step continues reading the `due` index up to the look-ahead, so its cost depends on the ticks that are due and not
-on the number of jobs. The ticks of a burst beyond the look-ahead are read only as fast as they are fired.
+on the number of jobs. A burst beyond the look-ahead is read separately, in large parts, whenever the queue runs low.
 
 Each Fire item is a compare-and-set on the job's next tick. Two tickers that both believe they own a job therefore
 cannot create duplicate runs, and a tick with an unknown result can simply be read again.
@@ -46,7 +46,8 @@ RUN_COST_S = 0.000_05
 SCAN_ROWS_MAX = 4_096
 """Rows of the `due` index that one step reads."""
 BURST_QUEUED_MIN = STEP_FIRES_MAX * FIRE_RECORDS_MAX + 1
-"""Length of the queue below which more ticks of a burst are read."""
+BURST_QUEUED_MAX = 40_000
+"""A burst is read from when the queue is shorter than the first of these until it reaches the second."""
 REREAD_ROWS_PER_MS = 25
 REREAD_DELAY_MAX_MS = 2_000
 """A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
@@ -128,11 +129,12 @@ class TickerStep:
 class _TickQueue:
     """Per-team queues of due ticks, so that one team's backlog does not delay another team.
 
-    Teams take turns, and the earliest tick comes first within a team.
+    Teams take turns, and the earliest tick comes first within a team. Ticks of one instant are in order of job id,
+    like most of the rows that a Fire writes. In the order of the index, each would dirty pages of its own.
     """
 
     def __init__(self) -> None:
-        self._heaps: OrderedDict[str, list[DueTick]] = OrderedDict()
+        self._heaps: OrderedDict[str, list[tuple[int, str, DueTick]]] = OrderedDict()
         self._queued: set[DueTick] = set()
         self._turn_cost = 0.0
 
@@ -145,16 +147,16 @@ class _TickQueue:
             return
         heap = self._heaps.setdefault(tick.team, [])
         if len(heap) >= TEAM_TICKS_MAX:
-            if tick.due_ms >= heap[0].due_ms:
+            if tick.due_ms >= heap[0][0]:
                 return
-            self._queued.remove(heap.pop())
-        heapq.heappush(heap, tick)
+            self._queued.remove(heap.pop()[2])
+        heapq.heappush(heap, (tick.due_ms, tick.job_id, tick))
         self._queued.add(tick)
 
     def pop(self) -> DueTick:
         """Remove the next tick of the team whose turn it is. The queue must not be empty."""
         team, heap = next(iter(self._heaps.items()))
-        tick = heapq.heappop(heap)
+        tick = heapq.heappop(heap)[2]
         self._queued.remove(tick)
         if not heap:
             del self._heaps[team]
@@ -205,7 +207,7 @@ class Ticker:
         self._read_all = False
         self._burst_cursors: dict[int, tuple[DuePlace | None, int]] = {}
         """For each open burst: the place up to which it was read, or None at its end, and its probe at that time."""
-        self._has_burst_rows = False
+        self._is_reading_burst = False
         self._timed_from_ms: int | None = None
         """The start of the current sample of the rate. Sampling lasts from when ticks queue until all are fired."""
         self._interruptions: Sequence[Interruption] | None = None
@@ -246,7 +248,8 @@ class Ticker:
         releases, wake_ms = self._releases(now_ms, view, owned, added_ms)
         more = bool(firing) and (
             not self._read_all
-            or ((bool(self._queue) or self._has_burst_rows) and self._fires_in_flight < self._fires_allowed)
+            or self._is_reading_burst
+            or (bool(self._queue) and self._fires_in_flight < self._fires_allowed)
         )
         return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._bypass_at is not None)
 
@@ -349,19 +352,20 @@ class Ticker:
             self._rows_read = 0
 
     def _scan_bursts(self, view: ReadView, owned: Mapping[int, int]) -> None:
-        """Top up a short queue from the earliest open burst that has unread rows. Ordinary ticks thus go first."""
-        if len(self._queue) >= BURST_QUEUED_MIN:
-            return
-        bursts = self._look_ahead.bursts
+        """Queue this node's ticks from the next rows of the earliest open burst that has unread ones."""
+        bursts, was_reading, self._is_reading_burst = self._look_ahead.bursts, self._is_reading_burst, False
         cursors = self._burst_cursors = {at_ms: one for at_ms, one in self._burst_cursors.items() if at_ms in bursts}
-        self._has_burst_rows = False
+        is_low = len(self._queue) < BURST_QUEUED_MIN
         for second_ms, probed_ms in bursts.items():
             place, read_for_ms = cursors.get(second_ms, (None, None))
-            if place is not None or read_for_ms != probed_ms:
+            if place is None and read_for_ms is not None and (read_for_ms == probed_ms or not is_low):
+                continue
+            # A burst that has just opened may be due before those in the queue.
+            if is_low or read_for_ms is None or (was_reading and len(self._queue) < BURST_QUEUED_MAX):
                 ticks = self._queue_rows(view, second_ms + 999, place or (second_ms - 1, BUCKETS, ""), owned)
                 cursors[second_ms] = (ticks[-1][:3] if len(ticks) == SCAN_ROWS_MAX else None, probed_ms)
-                self._has_burst_rows = True
-                return
+                self._is_reading_burst = True
+            return
 
     def _queue_rows(
         self, view: ReadView, until_ms: int, after: DuePlace | None, owned: Mapping[int, int]

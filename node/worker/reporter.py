@@ -27,6 +27,8 @@ from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, St
 RETRY_AFTER_S = 0.5
 REPORTS_IN_FLIGHT_MAX = 2_048
 """Reports in flight. The rest wait here so that they cannot overflow the Raft proposal queue."""
+BULK_IN_FLIGHT_MAX = 512
+"""Results of bursts in flight. Every other command may have to wait for those of all nodes: about 0.25 s."""
 TURN_REPORTS_MAX = 256
 """Reports that a team proposes in one turn."""
 URGENT_STARTS_MAX = 64
@@ -80,7 +82,7 @@ class Reporter:
         self._released_s = float("-inf")
         self._waiting: OrderedDict[tuple[str, bool], deque[_Item | _Held]] = OrderedDict()
         """Reports by team and by whether they are a burst's bulk, in order of turn. Others need not wait for that."""
-        self._in_flight = 0
+        self._in_flight = self._bulk_in_flight = 0
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_scheduled = False
         self._urgent_teams: list[str] = []
@@ -161,22 +163,28 @@ class Reporter:
 
     def _propose_waiting(self) -> None:
         self._is_scheduled = False
-        while self._waiting and self._in_flight < REPORTS_IN_FLIGHT_MAX:
-            (team, is_bulk), queue = self._waiting.popitem(last=False)
+        while self._in_flight < REPORTS_IN_FLIGHT_MAX and (turn := self._next_turn()) is not None:
+            (team, is_bulk), queue = turn, self._waiting.pop(turn)
             count = min(len(queue), TURN_REPORTS_MAX, REPORTS_IN_FLIGHT_MAX - self._in_flight)
             taken = [queue.popleft() for _ in range(count)]
-            self._propose([one.item() if isinstance(one, _Held) else one for one in taken], Lane.WORK, team)
+            self._propose([one.item() if isinstance(one, _Held) else one for one in taken], Lane.WORK, team, is_bulk)
             if queue:
                 self._waiting[team, is_bulk] = queue
 
-    def _propose(self, items: Sequence[_Item], lane: Lane, team: str) -> asyncio.Task[None]:
+    def _next_turn(self) -> tuple[str, bool] | None:
+        takes_bulk = self._bulk_in_flight < BULK_IN_FLIGHT_MAX
+        return next((turn for turn in self._waiting if takes_bulk or not turn[1]), None)
+
+    def _propose(self, items: Sequence[_Item], lane: Lane, team: str, is_bulk: bool = False) -> asyncio.Task[None]:
         def on_done(task: asyncio.Task[None]) -> None:
             self._tasks.discard(task)
             self._in_flight -= len(items)
+            self._bulk_in_flight -= is_bulk * len(items)
             self._length -= len(items)
             self._propose_waiting()
 
         self._in_flight += len(items)
+        self._bulk_in_flight += is_bulk * len(items)
         task = asyncio.create_task(self._report(items, lane, team))
         self._tasks.add(task)
         task.add_done_callback(on_done)

@@ -277,6 +277,15 @@ def test_releases_in_flight_are_bounded() -> None:
     assert [release.run_id for release in one.step(BEGIN_MS, state, OWNED, freed).releases] == ["r016"]
 
 
+def test_a_burst_is_fired_in_order_of_job_id_and_yields_to_earlier_ticks() -> None:
+    state, one, owned = State(), ticker(), {0: 1, 1: 1}
+    for number in range(3000):
+        state.add(job_of(f"j{number:04}", "@every 1h"), BEGIN_MS + 10_000, bucket=number % 2)
+    assert items_of(one.step(BEGIN_MS, state, owned))[:3] == [(f"j000{n}", BEGIN_MS + 10_000) for n in range(3)]
+    state.add(job_of("ordinary", "@every 1h"), BEGIN_MS + 5_000)
+    assert items_of(one.step(BEGIN_MS, state, owned))[0] == ("ordinary", BEGIN_MS + 5_000)
+
+
 class Outages(RuleBasedStateMachine):
     """Two tickers that both own every bucket, with lost, late and rejected responses and jumps in time."""
 

@@ -157,6 +157,21 @@ async def test_a_report_does_not_wait_behind_released_results(monkeypatch: pytes
     assert log.proposed.index("failure") == 1
 
 
+async def test_few_results_of_a_burst_are_in_flight_and_other_reports_pass_them() -> None:
+    log = Log()
+    log.gate.clear()
+    reporter = reporter_of(log)
+    hold(reporter, "a", 10.0, 999, until_s=40.0)
+    reporter.release(11.0)
+    await settle()
+    reporter.report(report("failure"), lambda *_: None, "a")
+    await settle()
+    assert log.proposed[module.BULK_IN_FLIGHT_MAX :] == ["failure"]
+    log.gate.set()
+    assert await reporter.wait_idle(5.0)
+    assert len(log.proposed) == 1000
+
+
 async def test_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     log = Log(*[OutcomeUnknown("no answer")] * 50)
     reporter = reporter_of(log)
