@@ -8,11 +8,19 @@ from itertools import chain
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.proposals import commit
+from node.base.proposals import commit, until_next_batch_s
 from node.base.tasks import Tasks, Wakeup, until_next
 from node.scheduling.backfill_steps import BackfillSteps
 from node.scheduling.deadline_watch import DeadlineWatch
-from node.scheduling.ticker import BucketsReassigned, FireResult, ReleaseResult, Ticker, TickerEvent, TickerStep
+from node.scheduling.ticker import (
+    BucketsReassigned,
+    DueAdded,
+    FireResult,
+    ReleaseResult,
+    Ticker,
+    TickerEvent,
+    TickerStep,
+)
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Log
 from statemachine.protocol.commands import AnyReply, Command, Deadline, Fire, FireReply, Release, StepBackfill
@@ -24,6 +32,8 @@ OWNED_REFRESH_S = 5.0
 IDLE_STEP_EVERY_S = 0.5
 """Interval between steps while there is no run or backfill, and nothing is due within IDLE_AHEAD_MS."""
 IDLE_AHEAD_MS = 60_000
+URGENT_MS = 1_500
+"""Time before its due time from which a tick does not wait for the next batch."""
 
 logger = logging.getLogger(__name__)
 
@@ -52,6 +62,8 @@ class TickLoop:
         self._deadlines = DeadlineWatch()
         self._events: list[TickerEvent] = []
         self._wakeup = Wakeup()
+        self._is_batching = False
+        """True if the last step fired all the ticks that there were, so that further ones can share a later Fire."""
         self._tasks = Tasks()
         self._owned: Mapping[int, int] = {}
         self._owned_until_s = float("-inf")
@@ -62,7 +74,18 @@ class TickLoop:
         if isinstance(event, BucketsReassigned):
             self._owned_until_s = float("-inf")
         self._events.append(event)
-        self._wakeup.wake()
+        if not self._is_batching or self._is_urgent(event):
+            self._wakeup.wake()
+
+    def _is_urgent(self, event: TickerEvent) -> bool:
+        until_ms = self._clock.wall_ms() + URGENT_MS + self._ticker.extra_delay_s * 1000
+        match event:
+            case DueAdded():
+                return event.at_ms < until_ms
+            case FireResult():
+                return any(item.expected_ms < until_ms for item in event.fire.items)
+            case _:
+                return True
 
     async def run(self) -> None:
         while True:
@@ -80,11 +103,14 @@ class TickLoop:
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned)
             self._propose(step, view)
+            self._is_batching = bool(step.fires) and self._ticker.is_caught_up and not deadlines
             is_idle = not events and self._is_idle(view)
         for deadline in deadlines:
             self._tasks.spawn(self._enforce_deadline(deadline))
         for backfill in backfills:
             self._tasks.spawn(self._step_backfill(backfill))
+        if self._is_batching:
+            return self._sleep_s(step, until_next_batch_s(self._clock.wall_ms()))
         return self._sleep_s(step, until_next(IDLE_STEP_EVERY_S) if is_idle else self._config.step_every_s)
 
     def _is_idle(self, view: ReadView) -> bool:

@@ -18,6 +18,7 @@ from typing import TypeVar
 
 from node.base.config import COVER_MS, NodeConfig
 from node.base.isolation import contain
+from node.base.proposals import BATCH_EVERY_MS
 from node.cron.schedule import Schedule
 from node.policy.excluded_days import ExcludedDays
 from node.policy.misfire import Account, account_ticks, is_only_backlogged, skip_range, without_recorded
@@ -69,7 +70,7 @@ ERROR_DELAY_MS = 60_000
 """Delay for a job whose schedule cannot be computed. It stays in the index and counts as overdue."""
 CLOCK_STEP_MS = 1_000
 """A wall clock that moves back by more than this is treated as reset, not as gradually adjusted."""
-TIMER_AHEAD_MS = 200
+TIMER_AHEAD_MS = 2 * BATCH_EVERY_MS
 """Timers due within this time are read early, so that the loop can wake exactly when one is due."""
 TEAM_TICKS_MAX = 50_000
 """Ticks queued per team. The rest stay in the `due` index until a later scan."""
@@ -225,6 +226,11 @@ class Ticker:
         """The entries of `_releasing` whose last Release was rejected or failed."""
         self._catching_up: set[str] = set()
         """Jobs with a catch-up Fire in flight."""
+
+    @property
+    def is_caught_up(self) -> bool:
+        """True if no tick is waiting for a Fire, and the rate is not being measured."""
+        return not self._queue and not self._is_reading_burst and self._timed_from_ms is None
 
     def step(
         self, now_ms: int, view: ReadView, owned: Mapping[int, int], events: Sequence[TickerEvent] = ()

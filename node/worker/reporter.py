@@ -17,6 +17,7 @@ from operator import attrgetter
 
 import msgspec
 
+from node.base.proposals import BATCH_EVERY_MS
 from node.worker.outcomes import Success
 from raftlog.base.errors import LogClosed, LogError
 from raftlog.base.interface import Lane, Proposer
@@ -80,6 +81,8 @@ class Reporter:
         self._held: dict[str, list[_Held]] = {}
         self._bursts: dict[tuple[str, int], _Burst] = {}
         self._released_s = float("-inf")
+        self._wanted_s = float("inf")
+        """The earliest time until which a result in `_held` may wait."""
         self._waiting: OrderedDict[tuple[str, bool], deque[_Item | _Held]] = OrderedDict()
         """Reports by team and by whether they are a burst's bulk, in order of turn. Others need not wait for that."""
         self._in_flight = self._bulk_in_flight = 0
@@ -111,8 +114,13 @@ class Reporter:
         teams.append(team)
         task.add_done_callback(lambda _: teams.remove(team))
 
-    def hold(self, result: Success, on_response: OnResponse, team: str) -> None:
-        """Like `report`, but keep the result until the next `release` or `wait_idle`."""
+    def hold(self, result: Success, on_response: OnResponse, team: str, now_s: float, wait_s: float = 0.0) -> None:
+        """Like `report`, but keep the result until the next `release` or `wait_idle`.
+
+        The result waits for up to `wait_s` for others, but only if there was a release a short time ago.
+        """
+        is_busy = now_s < self._released_s + BATCH_EVERY_MS / 1000
+        self._wanted_s = min(self._wanted_s, now_s + wait_s if is_busy else now_s)
         self._held.setdefault(team, []).append(_Held(result, on_response))
         self._length += 1
 
@@ -140,12 +148,15 @@ class Reporter:
 
     def next_release_s(self) -> float | None:
         """Return the time at which `release` is next needed, or None if nothing is held."""
-        return self._released_s + RELEASE_EVERY_S if self._held or self._bursts else None
+        if self._bursts:
+            return self._released_s + RELEASE_EVERY_S
+        return max(self._released_s + RELEASE_EVERY_S, self._wanted_s) if self._held else None
 
     def _release(self, now_s: float, in_burst: Container[str]) -> None:
         for team, results in self._held.items():
             self._queue_of(team).extend(results)
         self._held.clear()
+        self._wanted_s = float("inf")
         for (team, until_ms), burst in list(self._bursts.items()):
             if now_s >= burst.until_s or (team not in in_burst and now_s >= burst.last_s + BURST_QUIET_S):
                 del self._bursts[team, until_ms]

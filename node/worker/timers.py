@@ -21,6 +21,10 @@ from statemachine.protocol.events import RunClaimed
 
 DUE_MAX = 512
 """Claims returned per step, so that results are reported while the rest of a burst starts."""
+GROUP_MS = 50
+"""Claims that are released within the same interval of this length start together, when the last of them is due.
+Waking up for each one would cost more than its attempt. A whole second ends an interval, so its claims never wait.
+"""
 
 T = TypeVar("T")
 Rank = tuple[int, int, int, bool]
@@ -164,14 +168,27 @@ class _Held(msgspec.Struct, gc=False):
     """True once `step` has returned the claim, or if it must never do so."""
 
 
+class _Group(msgspec.Struct):
+    """The claims that become due at `release_ms`, by team."""
+
+    release_ms: int
+    teams: dict[str, StartQueue[_Held]] = {}
+    counts: dict[tuple[int, str], int] = {}
+    """The number of claims by their own release time and team."""
+
+
+def _interval_end_ms(release_ms: int) -> int:
+    return release_ms + -release_ms % GROUP_MS
+
+
 class ReleaseTimers:
     """Timers for the claims of one session at a time."""
 
     def __init__(self) -> None:
         self.session: int | None = None
         self._held: dict[ClaimKey, _Held] = {}
-        self._future: dict[int, dict[str, StartQueue[_Held]]] = {}
-        """Queues by release time and team."""
+        self._future: dict[int, _Group] = {}
+        """Groups by the end of their interval."""
         self._release_times: list[int] = []
         """A heap of the keys of `_future`."""
         self._due: OrderedDict[str, StartQueue[_Held]] = OrderedDict()
@@ -202,16 +219,18 @@ class ReleaseTimers:
         """Return the earliest time at which a claim may be due. Can be too early if that claim was dropped."""
         if self._due:
             return self._due_ms
-        return self._release_times[0] if self._release_times else None
+        return self._future[self._release_times[0]].release_ms if self._release_times else None
 
     def count(self, release_ms: int, team: str) -> int:
         """Count a team's claims for a future release time, including those that were dropped."""
-        queue = self._future.get(release_ms, {}).get(team)
-        return 0 if queue is None else queue.size
+        group = self._future.get(_interval_end_ms(release_ms))
+        return 0 if group is None else group.counts.get((release_ms, team), 0)
 
     def upcoming(self, release_ms: int, team: str) -> Iterator[RunClaimed]:
-        """Yield a team's claims for a future release time, in start order."""
-        return (held.claim for _, held in self._future.get(release_ms, {}).get(team, ()) if not held.started)
+        """Yield a team's claims that start together with those for a future release time, in start order."""
+        group = self._future.get(_interval_end_ms(release_ms))
+        queue = () if group is None else group.teams.get(team, ())
+        return (held.claim for _, held in queue if not held.started)
 
     def teams_due(self, count: int) -> set[str]:
         """Return the teams with at least `count` due claims that `step` has not returned yet."""
@@ -275,13 +294,15 @@ class ReleaseTimers:
 
     def _schedule(self, rank: Rank, held: _Held) -> None:
         release_ms, team = held.claim.release_ms, held.claim.team
-        if release_ms not in self._future:
-            self._future[release_ms] = {}
-            heapq.heappush(self._release_times, release_ms)
-        teams = self._future[release_ms]
-        if team not in teams:
-            teams[team] = StartQueue()
-        teams[team].push(rank, held)
+        end_ms = release_ms if release_ms <= self._now_ms else _interval_end_ms(release_ms)
+        if (group := self._future.get(end_ms)) is None:
+            group = self._future[end_ms] = _Group(release_ms)
+            heapq.heappush(self._release_times, end_ms)
+        group.release_ms = max(group.release_ms, release_ms)
+        group.counts[release_ms, team] = group.counts.get((release_ms, team), 0) + 1
+        if team not in group.teams:
+            group.teams[team] = StartQueue()
+        group.teams[team].push(rank, held)
 
     def _withhold(self, matches: Callable[[RunClaimed], bool]) -> list[RunClaimed]:
         """Mark the matching unstarted claims so that they never start, and return them for withdrawal."""
@@ -341,10 +362,10 @@ class ReleaseTimers:
                     self._schedule(rank, held)
             self._due.clear()
             self._due_ms = 0
-        while self._release_times and self._release_times[0] <= now_ms:
-            release_ms = heapq.heappop(self._release_times)
-            self._due_ms = max(self._due_ms, release_ms)
-            for team, queue in self._future.pop(release_ms).items():
+        while self._release_times and self._future[self._release_times[0]].release_ms <= now_ms:
+            group = self._future.pop(heapq.heappop(self._release_times))
+            self._due_ms = max(self._due_ms, group.release_ms)
+            for team, queue in group.teams.items():
                 if self._due.setdefault(team, queue) is not queue:
                     for rank, held in queue:
                         self._due[team].push(rank, held)

@@ -16,6 +16,7 @@ from executor.base.interface import Executor, Outcome, OutcomeKind, Remote
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
+from node.base.proposals import until_next_batch_s
 from node.base.tasks import Wakeup
 from node.session.lease import (
     Ended,
@@ -522,7 +523,9 @@ class Worker:
                 until_ms = claim.release_ms + min(BURST_HOLD_MS, attempt.tick_gap_ms() // TICK_GAP_DIVISOR)
                 self._reporter.hold_in_burst(success, on_held, claim.team, self._clock.monotonic(), until_ms)
             else:
-                self._reporter.hold(success, on_held, claim.team)
+                # A user, a backfill or a queue may be waiting for a run that was not claimed ahead.
+                wait_s = 0.0 if attempt.arrived_due else until_next_batch_s(finished_ms)
+                self._reporter.hold(success, on_held, claim.team, self._clock.monotonic(), wait_s)
         else:
             report = report_of(
                 attempt,

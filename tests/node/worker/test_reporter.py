@@ -115,7 +115,7 @@ def hold(reporter: Reporter, team: str, now_s: float, count: int = 1, until_s: f
         claim = SimpleNamespace(run_id=f"{team}{number:03}", release_ms=10_000)
         result = SimpleNamespace(build=partial(report, claim.run_id), claim=claim, finished_ms=round(now_s * 1000))
         if until_s is None:
-            reporter.hold(result, lambda *_: None, team)
+            reporter.hold(result, lambda *_: None, team, now_s)
         else:
             reporter.hold_in_burst(result, lambda *_: None, team, now_s, round(until_s * 1000))
 
@@ -129,6 +129,16 @@ async def test_held_results_are_released_at_intervals_or_when_many_wait() -> Non
         await settle()
         assert len(log.proposed) == proposed
     assert reporter.next_release_s() is None
+
+
+async def test_a_result_waits_for_the_batch_only_on_a_busy_node() -> None:
+    log = Log()
+    reporter = reporter_of(log)
+    for now_s, wait_s, proposed in ((10.0, 0.2, 1), (10.1, 0.1, 1), (10.19, 0.1, 1), (10.21, 0.2, 4), (10.3, 0.0, 5)):
+        reporter.hold(SimpleNamespace(build=report), lambda *_: None, "a", now_s, wait_s)
+        reporter.release(now_s)
+        await settle()
+        assert len(log.proposed) == proposed
 
 
 async def test_a_burst_holds_only_its_own_teams_results_and_not_for_long() -> None:

@@ -253,3 +253,19 @@ def test_another_team_overtakes_a_burst_and_nothing_starts_early() -> None:
     assert not created.step(0).start
     assert not created.step(999).start
     assert [len(created.step(1000).start) for _ in range(4)] == [DUE_MAX, DUE_MAX, 1, 0]
+
+
+def test_claims_of_one_interval_start_when_the_last_is_due() -> None:
+    held = timers()
+    whole, early, late = claim("a"), claim("b", release_ms=1001), claim("c", release_ms=1030)
+    held.step(500, [Claimed(index=1, claim=item) for item in (late, early, whole)])
+    assert (held.next_release_ms(), held.step(1000).start) == (1000, [whole])
+    assert (held.next_release_ms(), held.step(1029).start) == (1030, [])
+    assert held.step(1030).start == [early, late]
+
+
+def test_a_claim_that_arrives_due_does_not_wait_for_its_interval() -> None:
+    held = timers()
+    ahead, due = claim("a", release_ms=1040), claim("b", release_ms=1010)
+    held.step(500, [Claimed(index=1, claim=ahead)])
+    assert held.step(1010, [Claimed(index=2, claim=due)]).start == [due]
