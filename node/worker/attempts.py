@@ -57,8 +57,12 @@ ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
 """Runs that have lost this many attempts run one at a time on a node. If one of them is crashing its nodes, only that
 run then reaches LOSSES_MAX and becomes dead.
 """
-STARTS_PER_STEP_MAX = 256
-"""Starts after which the event loop gets a turn, so that more slots do not make it block for longer."""
+STARTS_PER_STEP_MIN, STARTS_PER_STEP_MAX = 16, 256
+"""Starts after which the event loop gets a turn. With few, the responses of a fast target arrive before further calls
+start, so these reuse its connections however many slots are free.
+"""
+STARTS_PER_S_MIN = 2_500
+"""Rate that larger steps maintain while other work makes the turns of the event loop long."""
 CROWD_MIN = 256
 CROWD_REPORT_DELAY_S = 4.0
 """Further delay of start reports while more than CROWD_MIN attempts have not sent theirs. In a burst, most calls that
@@ -153,6 +157,8 @@ class Attempts:
         self._killed: dict[ClaimKey, AbandonCause] = {}
         self._unreported: OrderedDict[ClaimKey, float] = OrderedDict()
         """The time at which each running attempt must report its start, in that order."""
+        self._yielded_s: float | None = None
+        """The time at which the last step ended, if it could have started more."""
         self._start_by_ms: int | None = None
         """Earliest start deadline among waiting attempts. Can be too early, because removing an attempt keeps it."""
 
@@ -210,10 +216,12 @@ class Attempts:
         self._start_granted()
         if not self._is_isolating() and (suspect := self._awaiting_isolation.pop()) is not None:
             self._backlog.push(suspect)
-        left = STARTS_PER_STEP_MAX
+        behind = 0 if self._yielded_s is None else int((self._clock.monotonic() - self._yielded_s) * STARTS_PER_S_MIN)
+        left = min(max(behind, STARTS_PER_STEP_MIN), STARTS_PER_STEP_MAX)
         while left and self._backlog and self._may_start() and (attempt := self._backlog.pop()) is not None:
             self._admit(attempt)
             left -= 1
+        self._yielded_s = None if left else self._clock.monotonic()
         self._report_starts()
         return not left
 

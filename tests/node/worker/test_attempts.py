@@ -304,9 +304,10 @@ async def test_a_crowd_starts_over_several_steps_and_reports_its_starts_later() 
         secrets=NO_SECRETS,
     )
     attempts.take(claimed(f"r{number}") for number in range(300))
-    assert (attempts.step(), len(attempts)) == (True, 256)
-    assert (attempts.step(), len(attempts)) == (False, 300)
-    for now_s, reports in ((104.9, 0), (105.0, 300)):
+    for now_s, expected in ((100.0, (True, 16)), (100.0, (True, 32)), (100.5, (True, 288)), (100.5, (False, 300))):
+        clock.now_s = now_s
+        assert (attempts.step(), len(attempts)) == expected
+    for now_s, reports in ((104.9, 0), (105.5, 300)):
         clock.now_s = now_s
         attempts.step()
         assert len(sink.lasted) == reports
