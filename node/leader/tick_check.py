@@ -90,7 +90,9 @@ class TickScan:
         basis = TickCheck(epoch=timekeeping.epoch, tzdata=self._tzdata if set(versions) == {self._tzdata} else MIXED)
         checked = view.tick_index().last_check()
         if basis != self._basis:
-            self._start(now_ms, basis, checked, timekeeping)
+            # All ticks of a new cluster are computed under its first basis. A pass would only follow the new jobs.
+            is_new = checked is None and not basis.epoch and not view.tick_index().predates_checks()
+            self._start(now_ms, basis, basis if is_new else checked, timekeeping)
         items = self._check(now_ms, view, rules_agree=basis.tzdata != MIXED)
         if items:
             return Reschedule(now_ms=now_ms, items=items)

@@ -17,6 +17,7 @@ from statemachine.store.job_health import read_error
 from statemachine.store.keys import row_due_ms, row_prefix, row_run_id, split_due_key, tick_row_key, unpack_row
 from statemachine.store.schedule_cursor import first_unrecorded, rows_before
 from statemachine.store.tables import TICK_CHECK_KEY, Tables
+from statemachine.store.version_history import read_history
 
 ScannedTable = Literal["jobs", "late_jobs", "due", "runs", "timers", "claims", "waiting", "parked"]
 LATE_JOBS_READ_MAX = 10_000
@@ -43,6 +44,10 @@ class TickIndex:
     def last_check(self) -> TickCheck | None:
         """Return the conditions under which all jobs were last checked, or None if they never were."""
         return self._transaction.read(TICK_CHECK_KEY, self._tables.meta, _decode_check)
+
+    def predates_checks(self) -> bool:
+        """Return whether the cluster once had a version at which next ticks were not checked."""
+        return any(version < 5 for version, _ in read_history(self._transaction, self._tables))
 
     def stored_ms(self, job: Job) -> int | None:
         """Return the job's stored next tick, also if it is paused or deleted."""

@@ -378,3 +378,11 @@ def test_check_proposes_nothing_while_all_is_well(cluster: Cluster, monkeypatch:
     cluster.run(6)
     assert not [command for command in proposed if command.items]
     assert cluster.read(lambda view: view.runs_of_job(jobs[0], [RunState.SUCCEEDED]).items)
+
+
+def test_a_new_cluster_records_its_basis_without_a_full_pass(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", "node.leader.tick_check")
+    with closing(MemoryCluster(tmp_path)) as new:
+        new.run(3)
+        assert new.read(lambda view: view.tick_index().last_check()) is not None
+    assert [record for record in caplog.records if record.name == "node.leader.tick_check"] == []
