@@ -1,19 +1,31 @@
-"""Teams with unplaceable or hanging runs do not delay other teams on a cluster with default settings."""
+"""Teams with unplaceable or hanging runs do not delay other teams."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import time
+from collections.abc import AsyncIterator
+from pathlib import Path
 
 import aiohttp
+import pytest
 
 from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
-from tests.support.cluster.conditions import api_time, create, http_target, runs_of, until
+from tests.support.cluster.conditions import api_time, create, http_target, runs_of, until, wait_balanced
 from tests.support.cluster.sink import RecordedRequest, Sink
 
 START_WITHIN_S = 2.0
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
+    """A cluster with few enough slots for the sink to hold a call in each."""
+    async with LocalCluster(tmp_path, flags=("--slots", "256")) as started:
+        async with Api(started.urls) as client:
+            await wait_balanced(client)
+        yield started
 
 
 async def create_batch(cluster: LocalCluster, team: str, jobs: list[Json], *, due_in_s: float) -> None:
