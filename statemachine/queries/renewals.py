@@ -8,11 +8,11 @@ from __future__ import annotations
 from functools import cached_property
 
 from statemachine.history.alerts import due_alerts
-from statemachine.model.limits import LATE_ROWS_MAX
+from statemachine.model.limits import LATE_ROWS_MAX, ROLLUP_MAX
 from statemachine.model.records import Session
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import LANE_END, PINNED_START, node_digest, split_waiting_key
-from statemachine.store.rollup_queue import backlog_of
+from statemachine.store.rollup_queue import backlog_of, oldest_ms
 from statemachine.store.tables import Tables
 from statemachine.store.version_history import read_history
 
@@ -20,6 +20,9 @@ HEARTBEATS_VERSION = 5
 """The first cluster version at which sessions are renewed in memory."""
 STUCK_AFTER_MS = 60_000
 """Wait after which a queued run needs only the maintenance of an idle cluster."""
+ROLLUP_AT_ONCE_MAX = 32
+ROLLUP_WAIT_MS = 1_000
+"""More results than ROLLUP_AT_ONCE_MAX wait this long for a full batch, whose jobs share pages of `job_stats`."""
 
 
 class Renewals:
@@ -58,13 +61,19 @@ class Renewals:
     def has_maintenance(self, now_ms: int) -> bool:
         """Return whether there is work for a member's logged renewal: results, alerts or a queue to dispatch."""
         transaction, tables = self._transaction, self._tables
-        if backlog_of(transaction, tables) or transaction.count(tables.fan_outs):
+        if self._is_rollup_due(now_ms) or transaction.count(tables.fan_outs):
             return True
         if next(due_alerts(transaction, tables, now_ms), None) is not None:
             return True
         return transaction.count(tables.waiting) > LATE_ROWS_MAX or any(
             now_ms - split_waiting_key(key)[2] < STUCK_AFTER_MS for key, _ in transaction.cursor(db=tables.waiting)
         )
+
+    def _is_rollup_due(self, now_ms: int) -> bool:
+        backlog = backlog_of(self._transaction, self._tables)
+        if ROLLUP_AT_ONCE_MAX < backlog < ROLLUP_MAX:
+            return not 0 <= now_ms - oldest_ms(self._transaction, self._tables) < ROLLUP_WAIT_MS
+        return backlog > 0
 
     def has_node_runs(self, node: str) -> bool:
         """Return whether node runs wait for this worker. Only a command that reads its session dispatches them."""

@@ -51,6 +51,13 @@ def backlog_of(transaction: Transaction, tables: Tables) -> int:
     return _numbers(cursor.key()).stop - first
 
 
+def oldest_ms(transaction: Transaction, tables: Tables) -> int:
+    """Return the time of the first entry. The queue must not be empty."""
+    cursor = transaction.cursor(db=tables.ended)
+    cursor.first()
+    return entries_in(*cursor.item())[0].at_ms
+
+
 def entries_in(key: bytes, value: bytes) -> list[RollupEntry]:
     """Decode a row of `ended`."""
     return [decode_rollup_entry(value)] if len(key) == U64.size else _decode_entries(value)

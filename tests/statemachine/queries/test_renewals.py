@@ -11,6 +11,7 @@ from statemachine.model.limits import LATE_ROWS_MAX
 from statemachine.model.targets import HttpTarget
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol import commands as c
+from statemachine.queries import renewals
 from statemachine.queries.renewals import STUCK_AFTER_MS
 from tests.support.statemachine.driver import NOW_MS, Driver, open_session, put_job
 from tests.support.statemachine.runs import finish, manual, run_now
@@ -99,6 +100,18 @@ def test_results_and_new_queued_runs_need_maintenance(driver: Driver) -> None:
     assert has_maintenance(driver) and not has_maintenance(driver, NOW_MS + STUCK_AFTER_MS)
     driver.apply(*(run_now("A", f"x{number}") for number in range(LATE_ROWS_MAX)))
     assert has_maintenance(driver, NOW_MS + STUCK_AFTER_MS)
+
+
+def test_many_results_wait_for_a_full_rollup(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(renewals, "ROLLUP_AT_ONCE_MAX", 1)
+    monkeypatch.setattr(renewals, "ROLLUP_MAX", 3)
+    start(driver).apply(put_job(overlap_policy="allow"))
+    due = []
+    for nonce in "123":
+        driver.apply(run_now("A", nonce))
+        driver.apply(finish(manual("A", nonce)))
+        due.append([has_maintenance(driver, NOW_MS + after_ms) for after_ms in (-1, 999, 1000)])
+    assert due == [[True, True, True], [True, False, True], [True, True, True]]
 
 
 def test_a_worker_has_node_runs_while_they_wait_for_it(driver: Driver) -> None:
