@@ -79,14 +79,14 @@ class Capacity:
 
         Prefer the bucket owner unless it is busy, then the least busy node. A retry avoids the previous attempt's node.
         """
-        last = _last_node(run)
-        if owner != last and owner in self._nodes and owner not in without:
-            node_state = self._nodes[owner]
+        last, nodes = _last_node(run), self._nodes
+        if owner != last and owner in nodes and owner not in without:
+            node_state = nodes[owner]
             if (not self._code or spare_fraction(node_state, self._kind) > 0) and self._admits(node_state, team, ahead):
                 return node_state
         for _, _, node in self._ranked(last, ahead):
-            if node not in without and self._admits(self._nodes[node], team, ahead):
-                return self._nodes[node]
+            if node not in without and self._admits(nodes[node], team, ahead):
+                return nodes[node]
         return None
 
     def note_claim(self, team: Claimant, node_state: NodeState) -> None:
@@ -96,7 +96,7 @@ class Capacity:
         """Return the sort keys of the sessions, least busy first and the node `last` at the end."""
         ranked = []
         for node, node_state in self._nodes.items():
-            spare = spare_fraction(node_state, self._kind) if self._code else self._free(node_state, ahead)
+            spare = (self._code and node_state.spare.get(self._kind)) or self._spare(node_state, ahead)
             ranked.append((node == last, -spare, node))
         ranked.sort()
         return ranked
@@ -213,9 +213,12 @@ def spare_fraction(node_state: NodeState, kind: str) -> float:
 
     A negative result means that claims may have to queue on the node. Due claims and claims ahead of time both count.
     """
+    if (spare := node_state.spare.get(kind)) is not None:
+        return spare
     slots, limit = node_state.session.slots, node_state.session.kind_slots.get(kind)
     spare = (slots - headroom(slots) - node_state.held_due - node_state.held_ahead) / (slots or 1)
-    if limit is None:
-        return spare
-    used = node_state.kinds_due.get(kind, 0) + node_state.kinds_ahead.get(kind, 0)
-    return min(spare, (limit - headroom(limit) - used) / (limit or 1))
+    if limit is not None:
+        used = node_state.kinds_due.get(kind, 0) + node_state.kinds_ahead.get(kind, 0)
+        spare = min(spare, (limit - headroom(limit) - used) / (limit or 1))
+    node_state.spare[kind] = spare
+    return spare

@@ -14,6 +14,8 @@ from heapq import heapify, heappop, heappush
 from itertools import chain, islice
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from statemachine.dispatch.capacity import Capacity, CapacityWithWorkers, pinned_capacity, takes_claims
 from statemachine.dispatch.queue_scan import QueueScan
 from statemachine.dispatch.reroute import choose_reachable, note_claim
@@ -45,7 +47,7 @@ from statemachine.store.keys import (
 from statemachine.store.schedule_cursor import newest_run_ids
 from statemachine.store.sessions import NodeState
 
-_NODE = RunKind.NODE  # see runs/lifecycle.py
+_NODE, _CLAIM = RunKind.NODE, Transition.CLAIM  # see runs/lifecycle.py
 _DUE, _AHEAD, _STALE = range(3)
 """Lane categories in dispatch order: the first run is due, is in the future, or was queued before node tags changed."""
 
@@ -338,15 +340,16 @@ def _is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
 
 def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
     """Give the run to the session, under the next fencing token."""
+    now_ms = ctx.now_ms
     claimed = change(
         ctx,
         run,
-        Transition.CLAIM,
+        _CLAIM,
         node=session.node,
         session=session.incarnation,
         token=next_token(ctx, run),
-        ahead=run.release_ms > ctx.now_ms,
-        claimed_ms=ctx.now_ms,
+        ahead=run.release_ms > now_ms,
+        claimed_ms=now_ms,
         end_by_ms=end_by_ms(ctx, run),
     )
     ctx.emit(session.node, claim_event(claimed))
@@ -355,7 +358,7 @@ def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
 def claim_event(run: Run) -> RunClaimed:
     """Return the event that announces a claim to its holder. It can be rebuilt for as long as the claim lasts."""
     assert run.session is not None
-    return RunClaimed(
+    event = RunClaimed(  # At most 15 keywords, as in `scheduled_run`.
         run_id=run.run_id,
         job_id=run.job_id,
         job_version=run.job_version,
@@ -368,10 +371,11 @@ def claim_event(run: Run) -> RunClaimed:
         due_ms=run.due_ms,
         release_ms=run.release_ms,
         end_by_ms=run.end_by_ms,
-        start_by_ms=None if run.has_started else run.start_by_ms,
+        start_by_ms=run.start_by_ms,
         commit_start=run.commit_start,
-        retries=run.retries,
-        losses=run.losses,
-        has_started=run.has_started,
         attempt_lease=run.attempt_lease,
     )
+    if not (run.attempts or run.retries or run.losses):
+        return event
+    start_by_ms = None if run.has_started else run.start_by_ms
+    return replace(event, start_by_ms=start_by_ms, retries=run.retries, losses=run.losses, has_started=run.has_started)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import groupby
+from operator import itemgetter
 from typing import NamedTuple
 from zlib import crc32
 
@@ -16,7 +17,7 @@ from msgspec.structs import replace
 from statemachine.dead.causes import dead_run_of
 from statemachine.dead.changes import compact
 from statemachine.dead.redrives import current_retries_min
-from statemachine.history.retention import ended_ms, needed_from_ms
+from statemachine.history.retention import doubted_from_ms, earliest_ms, ended_ms, needed_from_ms, revisited_from_ms
 from statemachine.model.history_files import DAY_MS, HistoryFile
 from statemachine.model.limits import ARCHIVE_AFTER_MS, STUBS_DELETED_MAX
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
@@ -99,10 +100,10 @@ def archive_runs(ctx: ApplyContext, command: ArchiveRuns) -> PlainReply:
     """Delete the listed runs, silently skipping those that have changed or must be kept."""
     if not _is_listed(ctx, command.file):
         return PlainReply(code="version_conflict")
-    deleted = 0
-    for job_id, items in ctx.each(groupby(command.runs, lambda item: job_id_of(item[0])), lambda group: group[0]):
+    deleted, doubted_ms = 0, doubted_from_ms(ctx.transaction, ctx.tables)
+    for job_id, items in ctx.each(groupby(command.runs, lambda item: job_id_of(item[0])), itemgetter(0)):
         if runs := _unchanged(ctx, items):
-            deleted += _delete_runs(ctx, job_id, runs)
+            deleted += _delete_runs(ctx, job_id, runs, doubted_ms)
     status = read_history_status(ctx.transaction, ctx.tables)
     status = replace(status, runs_archived=status.runs_archived + deleted)
     ctx.transaction.put(HISTORY_KEY, encode(status), db=ctx.tables.meta)
@@ -118,7 +119,7 @@ def _unchanged(ctx: ApplyContext, items: Iterable[tuple[str, int]]) -> list[Run]
     return runs
 
 
-def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run]) -> int:
+def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run], doubted_ms: int | None) -> int:
     """Delete those of a job's runs that may be archived, and return their number."""
     transaction, tables, before_ms = ctx.transaction, ctx.tables, ctx.now_ms - ARCHIVE_AFTER_MS
     if ctx.is_quarantined(job_id):
@@ -126,15 +127,17 @@ def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run]) -> int:
     job = ctx.job(job_id) or last_version(transaction, tables, job_id)
     assert job is not None, "a job's last version outlives its runs"
     runs = [run for run in runs if is_archivable(transaction, tables, job, run, before_ms)]
-    needed_ms = needed_from_ms(transaction, tables, job)
-    first_tick_ms = next((run.due_ms for run in runs if run.kind is RunKind.SCHEDULED), None)
-    if first_tick_ms is not None:
-        _delete_stubs(ctx, job_id, first_tick_ms if needed_ms is None else min(first_tick_ms, needed_ms))
-    ctx.drop_runs(runs)
-    transaction.delete_all([_row_key(run) for run in runs if not _is_needed(run, needed_ms)], db=tables.job_runs)
-    transaction.delete_all([dead_key(run.team, run.run_id) for run in runs if run.state is _DEAD], db=tables.dead_runs)
+    needed_ms = earliest_ms(revisited_from_ms(transaction, tables, job), doubted_ms)
     for run in runs:
+        if run.kind is _TICK:
+            _delete_stubs(ctx, job_id, run.due_ms if needed_ms is None else min(run.due_ms, needed_ms))
+            break
+    for run in runs:
+        ctx.drop_run(run)
+        if not _is_needed(run, needed_ms):
+            transaction.delete(_row_key(run), db=tables.job_runs)
         if run.state is _DEAD:
+            transaction.delete(dead_key(run.team, run.run_id), db=tables.dead_runs)
             compact(ctx, dead_run_of(run))
     return len(runs)
 

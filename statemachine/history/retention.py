@@ -243,11 +243,15 @@ def _jobs_in(transaction: Transaction, tables: Tables, table: Any, after_id: str
 
 def needed_from_ms(transaction: Transaction, tables: Tables, job: Job) -> int | None:
     """Return the time from which the job's scheduled runs must be kept, or None if none must be."""
-    times_ms = (_revisited_from_ms(transaction, tables, job), _doubted_from_ms(transaction, tables))
-    return min((at_ms for at_ms in times_ms if at_ms is not None), default=None)
+    return earliest_ms(revisited_from_ms(transaction, tables, job), doubted_from_ms(transaction, tables))
 
 
-def _doubted_from_ms(transaction: Transaction, tables: Tables) -> int | None:
+def earliest_ms(first_ms: int | None, second_ms: int | None) -> int | None:
+    """Return the earlier of two optional times."""
+    return first_ms if second_ms is None or (first_ms is not None and first_ms < second_ms) else second_ms
+
+
+def doubted_from_ms(transaction: Transaction, tables: Tables) -> int | None:
     """Return the earliest tick that would come again if a recent gap in the cluster's time proved to be an error."""
     if not (gaps := read_gaps(transaction, tables)):
         return None
@@ -259,12 +263,12 @@ def _doubted_from_ms(transaction: Transaction, tables: Tables) -> int | None:
     ]
     if not recent:
         return None
-    earliest_ms = now_ms - sum(until_ms - from_ms for from_ms, until_ms in recent)
+    first_ms = now_ms - sum(until_ms - from_ms for from_ms, until_ms in recent)
     # The ticks that a gap skipped are one record, which is due at the gap's start.
-    return min([earliest_ms, *(from_ms - FIRE_AHEAD_MAX_MS for from_ms, until_ms in recent if until_ms > earliest_ms)])
+    return min([first_ms, *(from_ms - FIRE_AHEAD_MAX_MS for from_ms, until_ms in recent if until_ms > first_ms)])
 
 
-def _revisited_from_ms(transaction: Transaction, tables: Tables, job: Job) -> int | None:
+def revisited_from_ms(transaction: Transaction, tables: Tables, job: Job) -> int | None:
     """Return the earliest tick that the job's position in its schedule, an update or a resume depends on."""
     if job.deleted_ms is None and job.paused_ms is not None:
         # A resume or an update can fire again any tick whose jitter delay had not passed when the pause began.
@@ -425,7 +429,7 @@ def _prune_runs(ctx: ApplyContext, job: Job, item: PruneItem) -> list[Run]:
             continue
         ctx.transaction.delete(row_key(key), db=ctx.tables.job_runs)
         if run is not None:
-            ctx.drop_runs([run])
+            ctx.drop_run(run)
             if run.state is RunState.DEAD:
                 ctx.transaction.delete(dead_key(run.team, run_id), db=ctx.tables.dead_runs)
                 unlist_run(ctx, run)

@@ -20,7 +20,7 @@ from statemachine.model.health import health_of, is_failure, job_error_of, laten
 from statemachine.model.job_spec import Notify, NotifyEvent
 from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX, STALL_MIN_MS
 from statemachine.model.records import Attempt, Job, JobError, JobStats, Notification, RollupEntry, Run, RunState
-from statemachine.protocol.codec import encode
+from statemachine.protocol.codec import decode_stats, encode
 from statemachine.runs.misdated import is_future
 from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
@@ -31,12 +31,13 @@ from statemachine.store.job_health import (
     is_watched,
     overdue_key,
     read_error,
-    read_stats,
     request_alert_check,
 )
 from statemachine.store.keys import U64, due_ms_of, is_backfill_id, job_id_of, node_run_id, prefixes_in
 from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
+
+_NO_STATS = JobStats()
 
 
 def roll_up(ctx: ApplyContext, limit: int) -> None:
@@ -45,15 +46,20 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
     for entry in pop_entries(ctx.transaction, ctx.tables, limit):
         entries[job_id_of(entry.run_id)].append(entry)
     rows, job_ids = [], sorted(entries)
+    stored = ctx.transaction.get_all(map(str.encode, job_ids), db=ctx.tables.job_stats)
     health = HealthRollup(ctx, job_ids)
     by_team: defaultdict[str, list[RollupEntry]] = defaultdict(list)
-    for job_id in ctx.each(job_ids):
-        before = read_stats(ctx.transaction, ctx.tables, job_id)
-        by_team[_team_of(ctx, job_id)] += entries[job_id]
-        if ctx.is_quarantined(job_id):
-            _update_stats_only(ctx, job_id, before, entries[job_id], health)
-        elif (stats := _roll_up_job(ctx, job_id, before, entries[job_id])) is not None:
-            health.add(job_id, before, stats, entries[job_id])
+    for job_id, value in zip(ctx.each(job_ids), stored, strict=True):
+        before, own = _NO_STATS if value is None else decode_stats(value), entries[job_id]
+        if ctx.is_quarantined(job_id):  # Its record may be unreadable.
+            by_team[NO_TEAM] += own
+            _update_stats_only(ctx, job_id, before, own, health)
+        elif (job := ctx.job(job_id) or last_version(ctx.transaction, ctx.tables, job_id)) is None:
+            by_team[NO_TEAM] += own  # Retention has already removed the job.
+        else:
+            by_team[job.team] += own
+            stats = _roll_up_job(ctx, job, before, own)
+            health.add(job_id, before, stats, own)
             rows.append((job_id.encode(), encode(stats)))
     ctx.transaction.put_all(rows, db=ctx.tables.job_stats)
     health.finish()
@@ -67,28 +73,16 @@ def roll_up_excess(ctx: ApplyContext) -> None:
         roll_up(ctx, min(excess, ROLLUP_MAX))
 
 
-def _team_of(ctx: ApplyContext, job_id: str) -> str:
-    """Return the job's team, or NO_TEAM if the job is quarantined, and so may be unreadable, or has been removed."""
-    if ctx.is_quarantined(job_id):
-        return NO_TEAM
-    job = ctx.job(job_id) or last_version(ctx.transaction, ctx.tables, job_id)
-    return NO_TEAM if job is None else job.team
-
-
-def _roll_up_job(ctx: ApplyContext, job_id: str, stats: JobStats, entries: Sequence[RollupEntry]) -> JobStats | None:
-    """Act on the job's entries and return its new statistics, or None if retention has already removed the job."""
-    live_job = ctx.job(job_id)
-    job = live_job or last_version(ctx.transaction, ctx.tables, job_id)
-    if job is None:
-        return None
+def _roll_up_job(ctx: ApplyContext, job: Job, stats: JobStats, entries: Sequence[RollupEntry]) -> JobStats:
+    """Act on the entries of a live or deleted job, and return its new statistics."""
     notify = ctx.notify_of(job)
     for entry in entries:
         stats = with_rollup_entry(stats, entry)
         if notify is not None:
             stats = _notify(ctx, job, notify, stats, entry)
-    if live_job is not None:
-        stats = run_post_run_actions(ctx, live_job, stats)
-    if notify is not None and job.after_completion == "delete" and ctx.job(job_id) is None:
+    if ctx.job(job.job_id) is not None:
+        stats = run_post_run_actions(ctx, job, stats)
+    if notify is not None and job.after_completion == "delete" and ctx.job(job.job_id) is None:
         stats = _notify_last_loss(ctx, job, notify, stats, entries[-1])
     return stats
 

@@ -10,7 +10,7 @@ from statemachine.model.records import FINAL_STATES, Job, RollupEntry, RollupKin
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.schedule_cursor import request_completion_check
 
-_NODE = RunKind.NODE  # see lifecycle.py
+_NODE, _CLAIMED = RunKind.NODE, RunState.CLAIMED  # see lifecycle.py
 
 
 def record_creation(ctx: ApplyContext, run: Run) -> None:
@@ -84,6 +84,6 @@ def _late_ms(before: Run, run: Run) -> int | None:
 
     Retries are never late, because they wait for their backoff.
     """
-    if before.late_noted or before.state is not RunState.CLAIMED or before.has_started or run.started_ms is None:
+    if before.late_noted or before.state is not _CLAIMED or before.has_started or run.started_ms is None:
         return None
     return run.started_ms - run.release_ms

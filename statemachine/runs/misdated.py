@@ -58,7 +58,7 @@ def redate(ctx: ApplyContext, run: Run) -> None:
     stamps: dict[str, Any] = {name: ctx.now_ms for name in _STAMPS if (getattr(run, name) or 0) > ctx.now_ms}
     if run.state is RunState.SKIPPED and not run.token:
         ctx.transaction.delete(tick_row_key(run.job_id, run.due_ms), db=ctx.tables.job_runs)
-        ctx.drop_runs([run])
+        ctx.drop_run(run)
         record_removal(ctx, replace(run, **stamps))
     elif run.state is RunState.SKIPPED:
         # The record keeps its fencing token, and Fire re-arms it.

@@ -63,6 +63,7 @@ NO_TIME = -1
 """The value of `now_ms` until the apply has seen a valid command."""
 
 _decode_timekeeping = decoder_of(Timekeeping)
+_new_tuple = tuple.__new__  # The constructor of a NamedTuple is a Python function.
 
 T = TypeVar("T")
 Step = Callable[["ApplyContext"], None]
@@ -217,6 +218,8 @@ class ApplyContext:
 
     def is_clock_skewed(self, wall_ms: int) -> bool:
         """Return whether a wall clock is too far from the cluster clock to be trusted."""
+        if self.timekeeping is not None:
+            return is_clock_skewed(wall_ms, self._clock_ms)
         if self._clock_range_ms is not None:
             # The cluster clock is one of the readings, and commands only move a reading up to the proposer's time. So
             # a batch of reports, each with its own time, needs no new median.
@@ -252,9 +255,11 @@ class ApplyContext:
 
     def job(self, job_id: str) -> Job | None:
         """Return a job, or None if it is unknown or deleted."""
-        if job_id not in self._jobs:
-            self._jobs[job_id] = self.transaction.load(job_id.encode(), self.tables.jobs, decode_job)
-        return self._jobs[job_id]
+        if job_id in self._jobs:
+            return self._jobs[job_id]
+        job: Job | None = self.transaction.load(job_id.encode(), self.tables.jobs, decode_job)
+        self._jobs[job_id] = job
+        return job
 
     def put_job(self, job: Job) -> None:
         self.transaction.put(job.job_id.encode(), encode(job), db=self.tables.jobs)
@@ -299,13 +304,12 @@ class ApplyContext:
         """Return whether this apply has a change to the run that is not stored yet."""
         return run_id in self._runs
 
-    def drop_runs(self, runs: list[Run]) -> None:
-        """Delete runs, including any that this apply created."""
-        self.transaction.delete_all([run.run_id.encode() for run in runs], db=self.tables.runs)
-        for run in runs:
-            self._runs.pop(run.run_id, None)
-            self._periods_with_drops.add(run.run_id[:PERIOD_DIGITS])
-            unindex_state(self.transaction, self.tables, run)
+    def drop_run(self, run: Run) -> None:
+        """Delete a run, even if this apply created it."""
+        self.transaction.delete(run.run_id.encode(), db=self.tables.runs)
+        self._runs.pop(run.run_id, None)
+        self._periods_with_drops.add(run.run_id[:PERIOD_DIGITS])
+        unindex_state(self.transaction, self.tables, run)
 
     def bucket(self, bucket: int) -> BucketOwner:
         owner = self._buckets.get(bucket)
@@ -324,7 +328,8 @@ class ApplyContext:
 
     def owner_of(self, job_id: str) -> str | None:
         """Return the node that fires the job's ticks."""
-        return self.bucket(bucket_of(job_id)).node
+        bucket = bucket_of(job_id)
+        return (self._buckets.get(bucket) or self.bucket(bucket)).node
 
     # Sessions
 
@@ -349,7 +354,7 @@ class ApplyContext:
 
     def node(self, node: str) -> NodeState | None:
         """Return the latest session of any node, including a stateless worker."""
-        return self.nodes.get(node) or self.workers.get(node)
+        return (self._nodes or self.nodes).get(node) or self.workers.get(node)
 
     def session(self, node: str) -> Session:
         """Return the latest session of a node that must have one, such as the holder of a claim."""
@@ -446,7 +451,7 @@ class ApplyContext:
         self._rollup_entries.append(entry)
 
     def emit(self, topic: str, event: AnyEvent) -> None:
-        self.events.append(Event(topic, encode_event(event)))
+        self.events.append(_new_tuple(Event, (topic, encode_event(event))))
 
     # Flushing
 
@@ -470,13 +475,24 @@ class ApplyContext:
 
     def _flush_runs(self) -> None:
         runs = self._runs
-        rows = [(run_id.encode(), encode_run(runs[run_id])) for run_id in self.each(sorted(runs))]
         drop_empty_periods(self.transaction, self.tables, self._periods_with_drops)
-        if runs:
-            index_runs(self.transaction, self.tables, runs.values())
+        if not runs:
+            return
+        run_ids = sorted(runs)
+        rows = zip(map(str.encode, run_ids), self._map_runs(encode_run, run_ids), strict=True)
+        index_runs(self.transaction, self.tables, runs.values())
         self.transaction.put_all(rows, db=self.tables.runs)
-        if changed := [run_id for run_id in self._changed_runs if run_id in runs]:
-            self.emit(WATCHERS, RunsChanged(changes=tuple([change_of(runs[run_id]) for run_id in self.each(changed)])))
+        if changed := list(filter(runs.__contains__, self._changed_runs)):
+            self.emit(WATCHERS, RunsChanged(changes=tuple(self._map_runs(change_of, changed))))
+
+    def _map_runs(self, function: Callable[[Run], T], run_ids: list[str]) -> list[T]:
+        """Call a pure function for written runs. This is cheaper than `each`, which is used only to find a culprit."""
+        try:
+            results = list(map(function, map(self._runs.__getitem__, run_ids)))
+        except Exception:
+            return [function(self._runs[run_id]) for run_id in self.each(run_ids)]
+        self.items += len(run_ids)
+        return results
 
     def _flush_clock(self) -> None:
         clock_ms = self.clock_ms
@@ -510,7 +526,8 @@ def read_clock_ms(transaction: Transaction, tables: Tables) -> int | None:
 
 def read_timekeeping(transaction: Transaction, tables: Tables) -> Timekeeping | None:
     """Return the history of the cluster clock, or None until the leader keeps the time."""
-    return transaction.read(TIMEKEEPING_KEY, tables.meta, _decode_timekeeping)
+    timekeeping: Timekeeping | None = transaction.load(TIMEKEEPING_KEY, tables.meta, _decode_timekeeping)
+    return timekeeping
 
 
 def read_gaps(transaction: Transaction, tables: Tables) -> Gaps:

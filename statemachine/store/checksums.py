@@ -12,10 +12,11 @@ lookup that finds no exact match verifies both neighbours.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from hashlib import blake2b
-from itertools import compress
+from itertools import compress, repeat
+from operator import add, is_not
 from struct import Struct
 from typing import Any, NamedTuple, TypeVar
 from zlib import crc32
@@ -32,6 +33,10 @@ KEY_SHOWN_BYTES_MAX = 64
 LEDGER_KEY = b"ledger"
 CACHED_BYTES_MAX = 2 * 1024 * 1024
 """The stored size of the rows of one table whose records are cached: about 10,000 jobs, which take 15 MB decoded."""
+CACHE_TURNOVER = 8
+"""A full cache is emptied once this many times its size has been decoded. Evicting at once would leave no hit for a
+schedule that cycles through slightly more jobs than fit.
+"""
 
 _pack = Struct("<I").pack
 _unpack_from = Struct("<I").unpack_from
@@ -40,6 +45,7 @@ _VALID = 0x2144DF1C
 paths repeat `Table.verify` inline, because the call costs as much as the checksum.
 """
 _NO_ROW = (b"", b"")
+_LAST_KEY = b"\xff"
 _NOT_CACHED = (None, None)
 
 
@@ -54,7 +60,7 @@ class Rows(NamedTuple):
 class Table:
     """A named LMDB database with checksummed rows. `damage` collects the errors of all tables of one state."""
 
-    __slots__ = ("_cached_bytes", "cached", "damage", "handle", "name", "seed")
+    __slots__ = ("_decoded_bytes", "cached", "damage", "handle", "name", "seed")
 
     def __init__(self, name: str, handle: Any, damage: list[CorruptState]) -> None:
         self.name = name
@@ -63,13 +69,14 @@ class Table:
         self.damage = damage
         self.cached: dict[bytes, tuple[bytes, Any]] = {}
         """The stored value and decoded record of recently loaded rows, by key (see `Transaction.load`)."""
-        self._cached_bytes = 0
+        self._decoded_bytes = 0
 
     def cache(self, key: bytes, stored: bytes, record: Any) -> None:
-        if self._cached_bytes >= CACHED_BYTES_MAX:
-            self.cached, self._cached_bytes = {}, 0
-        self.cached[key] = stored, record
-        self._cached_bytes += len(stored)
+        if self._decoded_bytes < CACHED_BYTES_MAX:
+            self.cached[key] = stored, record
+        elif self._decoded_bytes >= CACHE_TURNOVER * CACHED_BYTES_MAX:
+            self.cached, self._decoded_bytes = {key: (stored, record)}, 0
+        self._decoded_bytes += len(stored)
 
     def checksum(self, key: bytes, value: bytes) -> int:
         return crc32(value, crc32(key, self.seed ^ len(key)))
@@ -162,6 +169,24 @@ class Transaction:
             raise db.corrupt("wrong checksum", key)
         return stored[:-CHECKSUM_BYTES]
 
+    def get_all(self, keys: Iterable[bytes], *, db: Table) -> list[bytes | None]:
+        """Read rows like `get`. For keys in order this is faster, and a run of missing keys is verified only once."""
+        get, values = self.raw.cursor(db.handle).get, list[bytes | None]()
+        gap_start = gap_end = b""
+        for key in keys:
+            if (stored := get(key)) is None:
+                if not gap_start < key < gap_end:
+                    cursor = self.raw.cursor(db.handle)
+                    found = cursor.set_range(key)
+                    gap_start, gap_end = key, cursor.key() if found else _LAST_KEY
+                    _verify_neighbours(db, cursor, key, found)
+                values.append(None)
+            elif crc32(stored, crc32(key, db.seed ^ len(key))) != _VALID:
+                raise db.corrupt("wrong checksum", key)
+            else:
+                values.append(stored[:-CHECKSUM_BYTES])
+        return values
+
     def read(self, key: bytes, db: Table, decode: Callable[[bytes], T]) -> T | None:
         """Return the decoded value of a row, or None."""
         value = self.get(key, db=db)
@@ -203,29 +228,26 @@ class Transaction:
         return True
 
     def put_all(self, rows: Iterable[tuple[bytes, bytes]], *, db: Table) -> None:
-        """Write rows like `put`. For rows in key order this is faster, because the cursor stays on its page."""
-        replace, ledger = self.raw.cursor(db.handle).replace, self.ledger
-        scrubbed_key = ledger.scrub_key if db.name == ledger.scrub_table else b""
-        for key, value in rows:
-            seed = crc32(key, db.seed ^ len(key))
-            change = crc32(value, seed)
-            if (old := replace(key, value + _pack(change))) is not None:
-                if crc32(old, seed) != _VALID:
-                    raise db.corrupt("wrong checksum", key)
-                change -= _unpack_from(old, -CHECKSUM_BYTES)[0]
-            self._changes[db.name] += change
-            if key <= scrubbed_key:
-                self._scrub_change += change
+        """Write rows like `put`. This is faster for more than a few rows, especially if they are in key order."""
+        if not (rows := list(rows)):
+            return
+        keys, values = zip(*rows, strict=True)
+        seeds = _seeds(db, keys)
+        sums = list(map(crc32, values, seeds))
+        replace, stored = self.raw.cursor(db.handle).replace, map(add, values, map(_pack, sums))
+        old = [replace(key, value) for key, value in zip(keys, stored, strict=True)]
+        self._record_all(db, keys, sums)
+        if old.count(None) < len(old):
+            existed = list(map(is_not, old, repeat(None)))
+            self._record_removal(db, [*compress(keys, existed)], [*compress(old, existed)], compress(seeds, existed))
 
     def insert_all(self, keys: list[bytes], values: list[bytes], *, db: Table) -> None:
-        """Write rows that must not exist yet. It is about twice as fast as `put_all`, because its loops run in C."""
-        sums = list(map(crc32, values, map(crc32, keys, map(db.seed.__xor__, map(len, keys)))))
-        rows = zip(keys, map(bytes.__add__, values, map(_pack, sums)), strict=True)
+        """Write rows that must not exist yet, in one LMDB call."""
+        sums = list(map(crc32, values, _seeds(db, keys)))
+        rows = zip(keys, map(add, values, map(_pack, sums)), strict=True)
         _, added = self.raw.cursor(db.handle).putmulti(rows, overwrite=False)
         assert added == len(keys), "the rows must be new"
-        self._changes[db.name] += sum(sums)
-        if db.name == self.ledger.scrub_table:
-            self._scrub_change += sum(compress(sums, map(self.ledger.scrub_key.__ge__, keys)))
+        self._record_all(db, keys, sums)
 
     def append_stored(self, keys: list[bytes], values: list[bytes], *, db: Table) -> bool:
         """Append rows whose values end with their checksums, to a table that is not being scrubbed.
@@ -279,10 +301,10 @@ class Transaction:
 
     def rows_before(self, prefix: bytes, end: bytes, *, db: Table) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows under a prefix that precede the key `end`, last first."""
-        cursor = self.cursor(db=db)
+        cursor = Cursor(self, db)
         found = cursor.set_before(end)
-        while found and cursor.key().startswith(prefix):
-            yield cursor.item()
+        while found and (row := cursor.item())[0].startswith(prefix):
+            yield row
             found = cursor.prev()
 
     def stat(self, db: Table) -> Any:
@@ -342,8 +364,24 @@ class Transaction:
         if db.name == ledger.scrub_table and key <= ledger.scrub_key:
             self._scrub_change += change
 
+    def _record_all(self, db: Table, keys: Sequence[bytes], changes: list[int]) -> None:
+        self._changes[db.name] += sum(changes)
+        if db.name == self.ledger.scrub_table:
+            self._scrub_change += sum(compress(changes, map(self.ledger.scrub_key.__ge__, keys)))
+
+    def _record_removal(self, db: Table, keys: list[bytes], stored: list[bytes], seeds: Iterable[int]) -> None:
+        """Verify rows that were overwritten, and take them out of the sums."""
+        if set(map(crc32, stored, seeds)) != {_VALID}:
+            list(map(db.verify, keys, stored))  # Raises for the first damaged row.
+        self._record_all(db, keys, [-checksum for (checksum,) in map(_unpack_from, stored, repeat(-CHECKSUM_BYTES))])
+
     def _verify_absent(self, db: Table, key: bytes) -> None:
         _verify_neighbours(db, cursor := self.raw.cursor(db.handle), key, cursor.set_range(key))
+
+
+def _seeds(db: Table, keys: Sequence[bytes]) -> list[int]:
+    """Return the checksum of each key, from which that of its row continues."""
+    return list(map(crc32, keys, map(db.seed.__xor__, map(len, keys))))
 
 
 def _verify_neighbours(db: Table, cursor: Any, key: bytes, found: bool) -> tuple[bytes, bytes]:

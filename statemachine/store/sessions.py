@@ -24,7 +24,7 @@ from statemachine.model.targets import TARGET_TYPES
 from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
-from statemachine.store.keys import kind_of_lane
+from statemachine.store.keys import KIND_MASK
 from statemachine.store.tables import Tables
 from statemachine.store.usage import count_claim, without_empty
 
@@ -37,7 +37,7 @@ _decode_pool: Callable[[bytes], WorkerPool] = decoder_of(WorkerPool)
 class NodeState:
     """A node's session, with mutable copies of the fields that change with every run."""
 
-    __slots__ = ("held_ahead", "held_due", "kinds_ahead", "kinds_due", "session", "wall_ms")
+    __slots__ = ("held_ahead", "held_due", "kinds_ahead", "kinds_due", "session", "spare", "wall_ms")
 
     def __init__(self, session: Session) -> None:
         self.session = session
@@ -46,23 +46,22 @@ class NodeState:
         self.kinds_due = dict(session.kinds_due)
         self.kinds_ahead = dict(session.kinds_ahead)
         self.wall_ms = session.wall_ms
+        self.spare: dict[str, float] = {}
+        """The results of `capacity.spare_fraction` by target kind, until a claim starts or ends."""
 
     @property
     def takes_claims(self) -> bool:
         return self.session.live and not self.session.draining and not self.session.suspect
 
     def hold(self, run: Run, change: int) -> None:
+        """Count a claim of this session that started (+1) or ended (-1)."""
+        self.spare.clear()
         if run.ahead:
             self.held_ahead += change
         else:
             self.held_due += change
         assert self.held_due >= 0 and self.held_ahead >= 0
-        if self.session.kind_slots:
-            self._hold_kind(run, change)
-
-    def _hold_kind(self, run: Run, change: int) -> None:
-        kind = kind_of_lane(run.lane)
-        if kind in self.session.kind_slots:
+        if (kind := TARGET_TYPES[run.lane[1] & KIND_MASK]) in self.session.kind_slots:
             held = self.kinds_ahead if run.ahead else self.kinds_due
             count = held.pop(kind, 0) + change
             assert count >= 0

@@ -90,9 +90,11 @@ class Usage(dict[str, TeamUse]):
         self._transaction = transaction
         self._tables = tables
         self._turn = 0
+        self._stored: dict[str, bytes | None] = {}
 
     def __missing__(self, team: str) -> TeamUse:
-        use = self[team] = read_use(self._transaction, self._tables, team)
+        value = self._stored[team] = self._transaction.get(team.encode(), db=self._tables.team_use)
+        use = self[team] = TeamUse() if value is None else _decode_use(value)
         return use
 
     def count_dispatch(self, use: TeamUse, weight: int) -> None:
@@ -110,7 +112,7 @@ class Usage(dict[str, TeamUse]):
                 use.claims = without_empty(use.claims)
             if not (use.jobs or use.held):
                 transaction.delete(team.encode(), db=table)
-            elif (value := encode(use)) != transaction.get(team.encode(), db=table):
+            elif (value := encode(use)) != self._stored[team]:
                 transaction.put(team.encode(), value, db=table)
         if self._turn:
             transaction.put(TURN_KEY, U64.pack(self._turn), db=self._tables.meta)

@@ -109,6 +109,12 @@ def test_a_result_that_cannot_be_recorded_frees_its_slot(machine: Driver, plant:
     assert machine.run(BAD_RUN).token == 2
 
 
+def test_a_run_that_cannot_be_announced_quarantines_only_its_job(machine: Driver, plant: Plant) -> None:
+    plant("protocol.events.change_of")
+    assert machine.apply(FIRE_ALL).reply.codes == ("ok", "quarantined", "ok")
+    assert quarantined(machine) == ["BAD"]
+
+
 def test_a_retry_that_cannot_be_released_loses_its_timer(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
     machine.apply(finish("BAD", AttemptOutcome.FAILED))

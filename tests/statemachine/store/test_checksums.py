@@ -83,6 +83,8 @@ def test_lmdb_rejects_a_table_without_the_checksum_layer(driver: Driver) -> None
     "read",
     [
         lambda transaction, table: transaction.get(b"key-3", db=table),
+        lambda transaction, table: transaction.get_all([b"key-3"], db=table),
+        lambda transaction, table: transaction.get_all([b"a", b"b", b"key-3"], db=table),
         lambda transaction, table: transaction.delete(b"key-3", db=table),
         lambda transaction, table: transaction.put(b"key-3", b"", overwrite=False, db=table),
         lambda transaction, table: transaction.cursor(db=table).set_range(b"key-3"),
@@ -109,6 +111,7 @@ def test_every_access_detects_a_damaged_row(
     [
         lambda transaction, table: transaction.put(b"key-3", b"", db=table),
         lambda transaction, table: transaction.put_all([(b"key-3", b"")], db=table),
+        lambda transaction, table: transaction.put_all([(b"key-1", b""), (b"key-2", b""), (b"key-3", b"")], db=table),
     ],
 )
 def test_overwriting_detects_a_damaged_row(filled: Driver, tmp_path: Path, write: Read) -> None:
@@ -157,12 +160,24 @@ def test_a_cached_record_follows_writes_and_rollbacks(filled: Driver) -> None:
         assert transaction.load(b"key-1", table, decode) is None
 
 
-def test_the_record_cache_is_bounded(filled: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_record_cache_keeps_its_rows_until_it_is_renewed(
+    filled: Driver, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("statemachine.store.checksums.CACHED_BYTES_MAX", 20)
+    monkeypatch.setattr("statemachine.store.checksums.CACHE_TURNOVER", 2)
     with filled.machine.begin() as transaction:
-        for key in KEYS:
-            transaction.load(key, transaction.tables.rotation, bytes)
-        assert list(transaction.tables.rotation.cached) == [b"key-5"]
+        table, cached = transaction.tables.rotation, []
+        for _ in range(2):
+            assert [transaction.load(key, table, bytes)[-1:] for key in KEYS] == [b"1", b"3", b"5"]
+            cached.append(list(table.cached))
+    assert cached == [[b"key-1", b"key-3"], [b"key-5"]]
+
+
+def test_reading_many_keys_gives_the_same_values_as_reading_each(filled: Driver) -> None:
+    keys = [b"a", b"b", *(b"key-%d" % number for number in range(8)), b"\xff\xff", b"key-2", b"key-1"]
+    with filled.machine.begin() as transaction:
+        table = transaction.tables.rotation
+        assert transaction.get_all(keys, db=table) == [transaction.get(key, db=table) for key in keys]
 
 
 def test_writes_under_an_open_cursor_are_not_damage(filled: Driver) -> None:
