@@ -22,7 +22,7 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
     fire_ahead_max_ms,
 )
-from statemachine.model.records import Job, RunKind, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, Job, RunKind, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
 from statemachine.runs.abort import QUARANTINED
@@ -132,18 +132,20 @@ def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> None:
         ctx.put_job(replace(job, first_due_ms=item.next_ms))
     if item.next_ms is not None:
         set_next_due(ctx, job, item.next_ms)
-    else:
-        _end(ctx, job.job_id)
+    elif job.after_completion == "delete":
+        _end(ctx, job.job_id, item)
 
 
-def _end(ctx: ApplyContext, job_id: str) -> None:
-    """Delete a job that has no further ticks, if it is complete and `after_completion` is `delete`.
+def _end(ctx: ApplyContext, job_id: str, item: FireItem) -> None:
+    """Delete a job that has no further ticks, if it is complete.
 
     This check normally runs when the job's last run ends, but that run may have been cancelled before an update.
     """
     job = ctx.job(job_id)
     assert job is not None, "a fired job must exist"
-    maybe_remove(ctx, job)
+    last = ctx.run(run_id_of(job_id, item.runs[-1].due_ms)) if item.runs and ctx.version >= 5 else None
+    if last is None or last.state in FINAL_STATES:
+        maybe_remove(ctx, job)
 
 
 def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> None:
