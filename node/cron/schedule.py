@@ -158,12 +158,13 @@ def compile_schedule(spec: ScheduleSpec, job_id: str) -> Schedule:
 
     Raises InvalidSchedule with the field, the reason and a suggested value.
     """
-    return _compile(spec, job_id) if _uses_hash(spec.expressions) else _compile_cached(spec)
+    return _compile_cached(spec) or _compile(spec, job_id)
 
 
 @lru_cache(maxsize=SCHEDULE_CACHE_SIZE)
-def _compile_cached(spec: ScheduleSpec) -> Schedule:
-    return _compile(spec, "")
+def _compile_cached(spec: ScheduleSpec) -> Schedule | None:
+    """Return the schedule that all jobs with this spec have, or None if it depends on the job."""
+    return None if _uses_hash(spec.expressions) else _compile(spec, "")
 
 
 @lru_cache(maxsize=SCHEDULE_CACHE_SIZE)

@@ -182,15 +182,20 @@ def _converter(kind: Any, version: int) -> Callable[[Any], Any]:
     if issubclass(kind, dict):
         return lambda items: {key: as_of_version(item, version) for key, item in items.items()}
     if not may_omit_fields(kind):
-        return lambda value: value
+        return _unchanged
     return (_array_converter if kind.__struct_config__.array_like else _map_converter)(kind, version)
+
+
+def _unchanged(value: Any) -> Any:
+    return value
 
 
 def _convert_items(items: Sequence[Any], version: int) -> list[Any]:
     kinds = set(map(type, items))
-    if len(kinds) == 1:
-        return list(map(_converter(kinds.pop(), version), items))
-    return [as_of_version(item, version) for item in items]
+    if len(kinds) != 1:
+        return [as_of_version(item, version) for item in items]
+    convert = _converter(kinds.pop(), version)
+    return list(items if convert is _unchanged else map(convert, items))
 
 
 def _map_converter(kind: Any, version: int) -> Callable[[Struct], Struct]:

@@ -125,16 +125,17 @@ def _size_check(limits: Mapping[str, int], uncounted: list[str]) -> _Check:
         size = len(value)
         if size < least:
             errors.append((path, f"is shorter than {least}" if size else "must not be empty"))
+        elif size <= most and not item_length:
+            return
         elif isinstance(value, str):
             if size > most and "max_length" in limits:  # `max_items` does not limit a string given instead of a list
                 errors.append((path, f"is longer than {most} characters"))
         elif size > most and size - sum(item in value for item in uncounted) > most:
             errors.append((path, f"has more than {most} entries"))
-        elif item_length and size:
-            if isinstance(value, dict):
-                items = [f".{key}" for key, text in value.items() if len(key) > item_length or len(text) > item_length]
-            else:
-                items = [f"[{index}]" for index, text in enumerate(value) if len(text) > item_length]
-            errors += [(path + item, f"is longer than {item_length} characters") for item in items]
+        elif item_length:
+            for key, text in value.items() if isinstance(value, dict) else enumerate(value):
+                if len(text) > item_length or (isinstance(key, str) and len(key) > item_length):
+                    item = f".{key}" if isinstance(key, str) else f"[{key}]"
+                    errors.append((path + item, f"is longer than {item_length} characters"))
 
     return check

@@ -141,6 +141,11 @@ def due_key(due_ms: int, bucket: int, job_id: str) -> bytes:
     return _DUE.pack(due_ms, bucket) + job_id.encode()
 
 
+def due_keys(ticks: Iterable[tuple[int, bytes]]) -> list[bytes]:
+    """Return the `due_key` of each (due time, encoded job id), without filling the cache of `bucket_of`."""
+    return [_DUE.pack(due_ms, crc32(job_id) % BUCKETS) + job_id for due_ms, job_id in ticks]
+
+
 def split_due_key(key: bytes) -> tuple[int, int, str]:
     due_ms, bucket = _DUE.unpack_from(key)
     return due_ms, bucket, key[_DUE.size :].decode()
@@ -285,11 +290,11 @@ def folded_name(name: str) -> bytes:
     return name.encode().lower()[:NAME_SORTED_BYTES_MAX]
 
 
-@lru_cache(maxsize=256)  # The names of a command are looked up and then stored.
 def name_key(name: str) -> bytes:
     """Return a key that sorts like `folded_name`, and that neither equals nor starts the key of another name."""
-    folded = folded_name(name)
-    return folded + b"\0\0" if folded == name.encode() and 0 not in folded else folded + b"\0\1" + pair_prefix(name)
+    text = name.encode()
+    folded = text.lower()[:NAME_SORTED_BYTES_MAX]
+    return folded + b"\0\0" if folded == text and 0 not in folded else folded + b"\0\1" + pair_prefix(name)
 
 
 def health_prefix(team: str | None, health: str) -> bytes:

@@ -21,6 +21,7 @@ from statemachine.store.keys import (
     SEPARATOR,
     bucket_of,
     due_key,
+    due_keys,
     row_due_ms,
     row_prefix,
     row_run_id,
@@ -141,9 +142,10 @@ def _due_value(job_version: int, team: str, _cluster_version: int) -> bytes:
 
 def set_first_ticks(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
     """Add the first tick of each new job to the `due` index."""
-    ticks = [(job.first_due_ms, job.job_id, job.team) for job in jobs if job.first_due_ms is not None]
-    keys = [due_key(due_ms, bucket_of(job_id), job_id) for due_ms, job_id, _ in ticks]
-    ctx.transaction.insert_all(keys, [_due_value(1, team, ctx.version) for _, _, team in ticks], db=ctx.tables.due)
+    keys = due_keys([(job.first_due_ms, job.job_id.encode()) for job in jobs if job.first_due_ms is not None])
+    teams = [job.team for job in jobs if job.first_due_ms is not None]
+    values = {team: _due_value(1, team, ctx.version) for team in dict.fromkeys(teams)}
+    ctx.transaction.insert_all(keys, list(map(values.__getitem__, teams)), db=ctx.tables.due)
 
 
 def clear_next_due(ctx: ApplyContext, job: Job) -> None:
