@@ -292,9 +292,8 @@ def folded_name(name: str) -> bytes:
 
 def name_key(name: str) -> bytes:
     """Return a key that sorts like `folded_name`, and that neither equals nor starts the key of another name."""
-    text = name.encode()
-    folded = text.lower()[:NAME_SORTED_BYTES_MAX]
-    return folded + b"\0\0" if folded == text and 0 not in folded else folded + b"\0\1" + pair_prefix(name)
+    folded = folded_name(name)
+    return folded + b"\0\0" if folded == name.encode() and 0 not in folded else folded + b"\0\1" + pair_prefix(name)
 
 
 def health_prefix(team: str | None, health: str) -> bytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from statemachine.access import audit
 from statemachine.jobs.crud import SCANNED_AHEAD_MAX_MS
@@ -36,7 +37,7 @@ def test_replies_and_state_equal_those_of_single_creates(driver: Driver, tmp_pat
         put_job("C", key="batch:1"),
         put_job("D", priority=10),
         put_job("E", team="small", target=HTTP),
-        put_job("F", team="small"),
+        put_job("F", team="small", expressions=("@daily", "@hourly")),
         put_job("G", team="small"),
         put_job("H", team="small", target=HTTP),
     )
@@ -48,6 +49,19 @@ def test_replies_and_state_equal_those_of_single_creates(driver: Driver, tmp_pat
     assert [reply.code for reply in replies] == codes.split()
     assert list(replies) == singly.apply(*map(audited, creates)).replies
     assert {name for name in TABLE_NAMES if driver.table(name) != singly.table(name)} == {"results"}
+    singly.environment.close()
+
+
+def test_expired_keys_are_reused_and_pruned_as_by_single_creates(driver: Driver, tmp_path: Path) -> None:
+    later_ms, singly = NOW_MS + IDEMPOTENCY_KEPT_MS + 1, Driver(tmp_path / "singly")
+    creates = [replace(put_job(f"N{number}", key=f"k:{number}"), now_ms=later_ms) for number in (9, 1, 8)]
+    for each in (driver, singly):
+        each.apply(create_jobs(*(put_job(f"J{number}", key=f"k:{number}") for number in range(1, 10))))
+    replies = driver.apply(c.CreateJobs(now_ms=later_ms, creates=tuple(creates))).reply.replies
+    assert [reply.code for reply in replies] == ["ok"] * 3
+    singly.apply(*creates)
+    for name in ("idempotency", "idempotency_times"):
+        assert len(driver.table(name)) == 4 and driver.table(name) == singly.table(name)
     singly.environment.close()
 
 

@@ -9,7 +9,7 @@ import pytest
 from statemachine.dead.causes import dead_run_of
 from statemachine.history.retention import RetentionRule
 from statemachine.jobs import post_run
-from statemachine.model.limits import STAMP_MAX
+from statemachine.model.limits import FEW_RUNS, STAMP_MAX
 from statemachine.model.records import Run
 from statemachine.protocol import commands as c
 from statemachine.store.keys import node_run_id, run_id_of
@@ -95,3 +95,14 @@ def test_version_4_deletes_the_job_of_a_dead_run() -> None:
         cluster = start(driver)
         cluster.fail(RUN_ID)
         assert not exists(cluster)
+
+
+@pytest.mark.parametrize("runs", [FEW_RUNS - 1, FEW_RUNS])
+def test_job_is_kept_until_the_last_of_its_runs_ends(driver: Driver, runs: int) -> None:
+    cluster = start(driver, NOW_MS + 1, expressions=("@every 1s",))
+    for number in range(1, runs):
+        driver.apply(fire(tick(NOW_MS + number, NOW_MS + number + 1 if number < runs - 1 else None, job_id="D")))
+    for number in reversed(range(runs)):
+        assert exists(cluster)
+        driver.apply(finish(run_id_of("D", NOW_MS + number)))
+    assert not exists(cluster)

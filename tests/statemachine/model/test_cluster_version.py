@@ -6,7 +6,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 import pytest
 
-from statemachine.model.cluster_version import OMIT_DEFAULT, Feature, newest_feature, since
+from statemachine.model.cluster_version import OMIT_DEFAULT, Feature, as_of_version, newest_feature, since
 from statemachine.model.fields import doc, field_doc, limit_errors
 from statemachine.protocol.codec import APPLYING_VERSION, decoder_of, encode
 
@@ -111,3 +111,7 @@ def test_omitted_default_needs_no_newer_version() -> None:
 def test_since_combines_with_doc() -> None:
     assert [path for path, _ in limit_errors(Spec(rate=10.0))] == ["rate"]
     assert field_doc(Spec, "rate").description == "Rate."
+
+
+def test_items_of_different_classes_are_each_converted() -> None:
+    assert as_of_version([Part(size=7, weight=2.0), None, Plain()], 4) == [[7], None, Plain()]

@@ -28,7 +28,7 @@ class Outer(msgspec.Struct):
     ("fields", "paths"),
     [
         ({"count": 3, "text": "abc", "texts": ["ab"], "pairs": {"ab": "cd"}, "inner": Inner(ratio=0.1)}, []),
-        ({"texts": []}, []),
+        ({"texts": [], "text": None}, []),
         ({"count": "many", "texts": "a single text", "unlimited": "x" * 99, "undocumented": -1}, []),
         ({"count": 0, "text": "a"}, ["count", "text"]),
         ({"count": 4, "text": "abcd"}, ["count", "text"]),
