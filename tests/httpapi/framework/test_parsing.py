@@ -18,7 +18,8 @@ async def test_client_disconnect_is_a_malformed_request() -> None:
         raise ConnectionResetError(104, "Connection reset by peer")
 
     request: Any = SimpleNamespace(
-        content_length=None, content=SimpleNamespace(is_eof=lambda: False, iter_any=pieces, at_eof=lambda: False)
+        content_length=None,
+        content=SimpleNamespace(is_eof=lambda: False, readany=pieces().__anext__, at_eof=lambda: False),
     )
     with pytest.raises(Malformed):
         await read_body(request)
