@@ -196,7 +196,7 @@ def test_release_keeps_a_pause_and_is_idempotent(machine: Driver, plant: Plant) 
 
 
 def test_a_failed_create_leaves_only_an_audit_entry(owned: Driver, plant: Plant) -> None:
-    plant("jobs.calendars.add_calendar_refs")
+    plant("jobs.validation.job_error")
     command = c.Audited(now_ms=NOW_MS, caller_id="1", caller="ann", address="", command=encode_command(put_job("BAD")))
     assert owned.apply(command).reply.code == "internal_error"
     assert owned.table("jobs") == owned.table("quarantine") == {}
