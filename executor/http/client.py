@@ -26,14 +26,18 @@ from executor.http.urls import Endpoint
 
 IDLE_S = 4.0
 """Time for which an idle connection is reused. Apache, Node.js and Uvicorn close theirs after 5 s."""
-EXPIRE_EVERY_S = 0.5
+CONTENDED_IDLE_S = 0.2
+"""The same while a request on a newer connection is unanswered. A server with few threads may be stuck on idle ones."""
+EXPIRE_EVERY_S = 0.25
 OPEN_EVERY_S = 0.001
 """Shortest average interval between a team's new connections."""
 OPEN_AT_ONCE = 32
 OPENING_MAX = 32
 """Connections that a team opens to one endpoint at a time, so that handshakes do not pile up in a busy server."""
 OPENING_COUNTS_S = 1.0
-"""Time after which a connection no longer counts as being opened, so that a dead server does not hold up its queue."""
+"""Time after which a connection no longer counts as being opened. If none succeeds for this long, none counts: the
+server is down, and its queue would hold the team's slots for minutes.
+"""
 RECHECK_S = 0.005
 HANDSHAKE_SHARE = 0.5
 """Fraction of the time that a team's thread may spend on TLS handshakes."""
@@ -70,6 +74,8 @@ class HttpClient:
         self._counts: Counter[Pool] = Counter()
         """Connections that are idle, in use or being opened."""
         self._total = 0
+        self._contenders: Counter[Pool] = Counter()
+        """Running requests that found no idle connection."""
         self._expiry: asyncio.TimerHandle | None = None
         self._warm_ups: set[asyncio.Task[None]] = set()
         self._unsent: list[tuple[Connection, bytes, Response, asyncio.Future[None]]] = []
@@ -94,12 +100,19 @@ class HttpClient:
         `encode` is called when the connection is ready, and `set_queued` before and after a wait for the pacer.
         """
         pool = CURRENT_TEAM.get(), endpoint
-        connection = (self._take_idle(pool) if reuse else None) or await self._acquire(pool, reuse, set_queued)
+        connection = self._take_idle(pool) if reuse else None
+        if is_contender := connection is None:
+            _add(self._contenders, pool, 1)
         try:
+            connection = connection or await self._acquire(pool, reuse, set_queued)
             await self._send_on(connection, encode(), response)
         except BaseException:
-            self._discard(pool, connection)
+            if connection is not None:
+                self._discard(pool, connection)
             raise
+        finally:
+            if is_contender:
+                _add(self._contenders, pool, -1)
         if reuse:
             self._release(pool, connection, self.loop.time())
         else:
@@ -176,21 +189,25 @@ class HttpClient:
         self._count(pool, 1)
         return await self._open(pool, pacer, turn)
 
-    def _release(self, pool: Pool, connection: Connection, idle_from_s: float) -> None:
+    def _release(self, pool: Pool, connection: Connection, idle_from_s: float, *, may_keep: bool = True) -> None:
         """Give a connection to the next waiting request, or keep it until IDLE_S after `idle_from_s`."""
         connection.mark_idle(idle_from_s + IDLE_S)
-        if not connection.is_open:
+        pacer = self._pacers.get(pool[0])
+        if connection.is_open and pacer is not None and pacer.hand_over(pool[1], connection):
+            return
+        if not connection.is_open or not may_keep:
             self._discard(pool, connection)
-        elif (pacer := self._pacers.get(pool[0])) is None or not pacer.hand_over(pool[1], connection):
-            self._idle.setdefault(pool, []).append(connection)
-            if self._expiry is None:
-                self._expiry = self.loop.call_later(EXPIRE_EVERY_S, self._expire)
+            return
+        self._idle.setdefault(pool, []).append(connection)
+        if self._expiry is None:
+            self._expiry = self.loop.call_later(EXPIRE_EVERY_S, self._expire)
 
     def _expire(self) -> None:
         now_s, pools, self._idle = self.loop.time(), self._idle, {}
         for pool, idle in pools.items():
+            early_s = IDLE_S - CONTENDED_IDLE_S if pool in self._contenders else 0
             for connection in idle:
-                if connection.is_open and now_s < connection.expires_s:
+                if connection.is_open and now_s < connection.expires_s - early_s:
                     self._idle.setdefault(pool, []).append(connection)
                 else:
                     self._discard(pool, connection)
@@ -208,9 +225,7 @@ class HttpClient:
 
     def _count(self, pool: Pool, change: int) -> None:
         self._total += change
-        self._counts[pool] += change
-        if not self._counts[pool]:
-            del self._counts[pool]
+        _add(self._counts, pool, change)
 
     # Opening connections
 
@@ -234,7 +249,9 @@ class HttpClient:
 
         async def open_idle(endpoint: Endpoint, turn: Turn) -> None:
             try:
-                self._release((team, endpoint), await self._open((team, endpoint), pacer, turn), start_s)
+                connection = await self._open((team, endpoint), pacer, turn)
+                # A late one would keep a server with few threads from the requests, which have opened their own.
+                self._release((team, endpoint), connection, start_s, may_keep=self.loop.time() < start_s)
             except Exception:
                 wanted[endpoint] = 0
             if not self._counts[team, endpoint]:  # The server has closed it already.
@@ -256,7 +273,9 @@ class HttpClient:
         while self._total > self._connections_max and self._idle:
             self._discard_one_idle()
         try:
-            return await (self._open_tls(pool, pacer) if pool[1].is_tls else self._open_plain(pool[1]))
+            connection = await (self._open_tls(pool, pacer) if pool[1].is_tls else self._open_plain(pool[1]))
+            pacer.note_success(pool[1])
+            return connection
         except BaseException:
             self._count(pool, -1)
             raise
@@ -317,6 +336,8 @@ class ConnectionPacer:
         """Requests by endpoint and by whether they accept a used connection. The first entry is served next."""
         self._opening: dict[Endpoint, dict[Turn, float]] = {}
         """The times at which the turns to open a connection began, oldest first."""
+        self._silent_since_s: dict[Endpoint, float] = {}
+        """The time since which each endpoint of `_opening` has completed no connection."""
         self._next_s = float("-inf")
         self._is_scheduled = False
 
@@ -336,7 +357,11 @@ class ConnectionPacer:
     def end_turn(self, endpoint: Endpoint, turn: Turn) -> None:
         opening = self._opening.get(endpoint, {})
         if opening.pop(turn, None) is not None and not opening:
-            del self._opening[endpoint]
+            del self._opening[endpoint], self._silent_since_s[endpoint]
+
+    def note_success(self, endpoint: Endpoint) -> None:
+        if endpoint in self._opening:
+            self._silent_since_s[endpoint] = self._loop.time()
 
     async def compute(self, step: Callable[[], T]) -> T:
         """Run a step of a handshake in the team's thread, and delay the next connection by its duration."""
@@ -364,6 +389,7 @@ class ConnectionPacer:
                 skipped += 1
             elif (turn := _wake(turns, None)) is not None:
                 self._opening.setdefault(key[0], {})[turn] = now_s
+                self._silent_since_s.setdefault(key[0], now_s)
                 self._next_s += OPEN_EVERY_S
             if turns:
                 self._waiting[key] = turns
@@ -374,11 +400,19 @@ class ConnectionPacer:
     def _is_busy(self, endpoint: Endpoint, now_s: float) -> bool:
         if len(opening := self._opening.get(endpoint, {})) < OPENING_MAX:
             return False
+        if now_s - self._silent_since_s[endpoint] >= OPENING_COUNTS_S:
+            return False
         oldest = next(iter(opening))
         if now_s - opening[oldest] < OPENING_COUNTS_S:
             return True
         self.end_turn(endpoint, oldest)
         return False
+
+
+def _add(counts: Counter[Pool], pool: Pool, change: int) -> None:
+    counts[pool] += change
+    if not counts[pool]:
+        del counts[pool]
 
 
 def _wake(turns: deque[Turn], connection: Connection | None) -> Turn | None:

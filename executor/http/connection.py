@@ -28,6 +28,8 @@ UNPACED_BYTES_MAX = 2048
 """Bytes of each response that are parsed outside the CPU budget, which would otherwise limit the rate of attempts."""
 UNPACED_READ_BYTES_MIN = 512
 """Each read counts as at least this many bytes, so that single bytes cannot cause thousands of unpaced reads."""
+UNPACED_TLS_BYTES_MAX = 4096
+"""Bytes of each response that are decrypted outside the CPU budget, including the session tickets before it."""
 STALE_WITHIN_S = 5.0
 """A connection that breaks later than this after the request was not stale: the target failed during its work."""
 SWITCHING_PROTOCOLS = 101
@@ -303,19 +305,51 @@ class TlsConnection(Connection):
     """A connection whose TLS handshake is complete.
 
     The event loop's TLS transport is not used, because it computes handshakes in the loop and cannot resume a session.
+    Decryption uses the CPU budget too: session tickets and tiny records are costly, but give the parser little.
     """
 
     def __init__(self, tls: TlsStream) -> None:
         super().__init__()
         self._tls = tls
+        self._records = PacedStream(self._decrypt, self._on_decrypted)
+        self._unpaced_tls_bytes = UNPACED_TLS_BYTES_MAX
+        self._plaintext = b""
 
     def send(self, request: bytes, response: Response, done: asyncio.Future[None]) -> None:
         if self._early is not None and self.is_open:
-            self.data_received(b"")  # Records may have arrived with the end of the handshake.
+            self._decrypt(b"")  # Records may have arrived with the end of the handshake.
+            self._deliver()
+        self._unpaced_tls_bytes = UNPACED_TLS_BYTES_MAX
         super().send(request, response, done)
 
+    def close(self) -> None:
+        self._records.pending.clear()
+        super().close()
+
     def data_received(self, data: bytes) -> None:
-        if plaintext := self._tls.decrypt(data):
+        self._unpaced_tls_bytes -= max(len(data), UNPACED_READ_BYTES_MIN)
+        if self._unpaced_tls_bytes >= 0 and not self._records.pending:
+            self._decrypt(data)
+            self._deliver()
+        else:
+            self._transport.pause_reading()
+            self._records.write(data)
+
+    def _decrypt(self, data: bytes) -> None:
+        self._plaintext += self._tls.decrypt(data)
+
+    def _on_decrypted(self) -> None:
+        asyncio.get_running_loop().call_soon(self._resume)  # The budget must not be used from its own callback.
+
+    def _resume(self) -> None:
+        if self.is_open:
+            self._deliver()
+        if self.is_open and not (self._is_paused or self._early or self._records.pending):
+            self._transport.resume_reading()
+
+    def _deliver(self) -> None:
+        plaintext, self._plaintext = self._plaintext, b""
+        if plaintext:
             self._receive(plaintext)
         if self._tls.is_closed:
             if not self._early:

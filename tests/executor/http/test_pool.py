@@ -11,10 +11,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from chaos.sim.environment.virtual_loop import VirtualLoop
 from executor.base.interface import Assignment, OutcomeKind
 from executor.http import client, connection, tls
 from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
+from executor.http.urls import Endpoint
 from tests.support.executor.servers import assignment, run, run_as, self_signed
 from tests.support.executor.timeouts import HttpTimeouts
 
@@ -120,6 +122,21 @@ async def test_a_connection_that_breaks_late_fails_the_attempt(
         assert [(await run(http, server.call())).kind for _ in range(2)] == [SUCCEEDED, FAILED]
 
 
+async def test_an_idle_connection_does_not_block_a_server_with_one_thread(http: HttpExecutor) -> None:
+    server, thread = Server(), asyncio.Lock()
+
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        async with thread:
+            await server.handle(reader, writer)
+
+    server.may_respond.set()
+    async with await asyncio.start_server(handle, "127.0.0.1", 0) as listener:
+        server.url = f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}"
+        outcomes = await asyncio.gather(*(run(http, server.call(timeout_s=20)) for _ in range(2)))
+        await http.close()
+    assert [outcome.kind for outcome in outcomes] == [SUCCEEDED, SUCCEEDED]
+
+
 # Pacing
 
 
@@ -169,6 +186,19 @@ async def test_unanswered_handshakes_limit_new_ones_for_a_while(
         for task in calls:
             task.cancel()
         await asyncio.gather(*calls, return_exceptions=True)
+
+
+@pytest.mark.parametrize(("is_alive", "allowed"), [(False, 10), (True, 4)])
+def test_only_a_server_that_completes_connections_keeps_its_queue(is_alive: bool, allowed: int) -> None:
+    endpoint = Endpoint("example.test", 443, is_tls=True, verify_tls=True)
+    loop = VirtualLoop()  # type: ignore[abstract]
+    pacer = client.ConnectionPacer(loop)
+    turns = [pacer.request(endpoint, reuse=True) for _ in range(10 * client.OPENING_MAX)]
+    for step in range(1, 8):
+        loop.run_until(step * client.OPENING_COUNTS_S / 2)
+        if is_alive:
+            pacer.note_success(endpoint)
+    assert sum(turn.done() for turn in turns) == allowed * client.OPENING_MAX
 
 
 async def test_a_slow_handshake_delays_only_its_own_team(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -222,6 +252,24 @@ async def test_a_long_request_and_response_pass_through_tls(http: HttpExecutor) 
     assert (outcome.kind, output == body) == (SUCCEEDED, True)
 
 
+async def test_a_flood_of_session_tickets_is_decrypted_within_the_cpu_budget(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sizes, decrypt = [], tls.TlsStream.decrypt
+
+    def measured(stream: tls.TlsStream, received: bytes) -> bytes:
+        sizes.append(len(received))
+        return decrypt(stream, received)
+
+    monkeypatch.setattr(tls.TlsStream, "decrypt", measured)
+    context = self_signed()
+    context.num_tickets = 500
+    async with serve(context) as server:
+        assert [(await run_as("a", http, server.call()))[1] for _ in range(2)] == ["ok", "ok"]
+    assert max(sizes) <= connection.UNPACED_TLS_BYTES_MAX < sum(sizes) / 10
+    assert len(server.writers) == 1
+
+
 # Warm-up
 
 
@@ -244,6 +292,24 @@ async def test_a_response_to_no_request_closes_a_connection_opened_ahead(http: H
         server.writers[0].write(b"HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n")
         await until(server.writers[0].is_closing)
         assert (await run(http, server.call())).status == 200
+
+
+async def test_a_connection_that_opens_after_its_burst_has_started_is_closed(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    may_end, step = threading.Event(), tls.TlsStream.continue_handshake
+
+    def is_slow(stream: tls.TlsStream, received: bytes) -> bool:
+        may_end.wait(30)
+        return step(stream, received)
+
+    monkeypatch.setattr(tls.TlsStream, "continue_handshake", is_slow)
+    async with serve(self_signed()) as server:
+        warm_up(http, server, 1, in_s=0.2)
+        await asyncio.sleep(0.21)  # The start passes.
+        may_end.set()
+        await until(lambda: not http._client._warm_ups)
+        assert http._client._total == 0
 
 
 async def test_warm_up_leaves_room_for_other_calls() -> None:
