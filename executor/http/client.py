@@ -21,7 +21,7 @@ from executor.http.connection import Connection, ProxyConnection, RequestFailed,
 from executor.http.dialer import Dialer, authority, connecting
 from executor.http.egress import EgressRules
 from executor.http.resolver import Resolver
-from executor.http.tls import TlsContexts, TlsSessions, TlsStream
+from executor.http.tls import CONTEXTS_CACHED_MAX, SESSIONS_CACHED_MAX, TlsContexts, TlsSessions, TlsStream
 from executor.http.urls import Endpoint
 
 IDLE_S = 4.0
@@ -67,7 +67,9 @@ class HttpClient:
         self._dialer = Dialer(rules, resolver)
         self._connections_max = connections_max
         self._contexts = TlsContexts()
-        self._sessions = TlsSessions()
+        self._sessions = TlsSessions(SESSIONS_CACHED_MAX)
+        self._custom_sessions = TlsSessions(CONTEXTS_CACHED_MAX)
+        """The sessions of targets with their own TLS settings, each of which can have a context of its own."""
         self._pacers: WeakValueDictionary[str, ConnectionPacer] = WeakValueDictionary()
         self._idle: dict[Pool, list[Connection]] = {}
         """Idle connections by pool, least recently used first."""
@@ -299,10 +301,11 @@ class HttpClient:
             context = await self._contexts.get(team, endpoint.tls, endpoint.verify_tls)
         except ValueError as error:
             raise RequestFailed(f"invalid target: {error}") from None
+        sessions = self._sessions if endpoint.tls is None else self._custom_sessions
         connected = await self._dialer.connect(endpoint.host, endpoint.port)
         async with connecting(f"{endpoint.host}:{endpoint.port}"):
             try:
-                stream = await pacer.compute(self._sessions.connector(pool, context, endpoint.host.rstrip(".")))
+                stream = await pacer.compute(sessions.connector(pool, context, endpoint.host.rstrip(".")))
                 await self._shake_hands(connected, stream, pacer)
             except BaseException:
                 connected.close()

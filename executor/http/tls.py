@@ -143,9 +143,10 @@ class TlsStream:
 
 
 class TlsSessions:
-    """The latest session of each of the most recently verified servers."""
+    """The latest session of each of the most recently verified servers. A session keeps its context in memory."""
 
-    def __init__(self) -> None:
+    def __init__(self, size_max: int) -> None:
+        self._size_max = size_max
         self._cached: OrderedDict[Hashable, tuple[ssl.SSLContext, ssl.SSLSession, float]] = OrderedDict()
 
     def connector(self, server: Hashable, context: ssl.SSLContext, host: str) -> Callable[[], TlsStream]:
@@ -157,7 +158,7 @@ class TlsSessions:
     def _store(self, server: Hashable, context: ssl.SSLContext, session: ssl.SSLSession) -> None:
         self._cached[server] = context, session, time.monotonic() + SESSION_KEPT_S
         self._cached.move_to_end(server)
-        if len(self._cached) > SESSIONS_CACHED_MAX:
+        if len(self._cached) > self._size_max:
             self._cached.popitem(last=False)
 
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import gc
+import ssl
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from weakref import WeakSet
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -39,6 +42,26 @@ async def test_connections_are_shared_only_by_one_team_and_certificate(
         outcome, log = await run_as("a", http, assignment(server.url, **target))
         assert outcome.status == 400 and "No required SSL certificate" in log
     assert "is not trusted" in str((await run_as("a", http, assignment(server.url)))[0].detail)
+
+
+async def test_cached_sessions_keep_few_contexts_in_memory(
+    server: MutualTlsServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    contexts: WeakSet[ssl.SSLContext] = WeakSet()
+
+    def tracked(settings: tls.TlsSettings, verify: bool, build: Any = tls._context) -> Any:
+        contexts.add(context := build(settings, verify))
+        return context
+
+    for module in ("tls", "client"):
+        monkeypatch.setattr(f"executor.http.{module}.CONTEXTS_CACHED_MAX", 1)
+    http, call = HttpExecutor(), assignment(server.url, tls=server.tls("alice"))
+    monkeypatch.setattr(tls, "_context", tracked)
+    for team in "abcdefgh":
+        assert (await run_as(team, http, call))[0].status == 200
+    await http.close()
+    gc.collect()
+    assert len(contexts) <= 4, "besides the cached one, a thread may still refer to its last"
 
 
 async def test_custom_ca_replaces_the_system_cas_and_checks_the_name(
