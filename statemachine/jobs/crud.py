@@ -42,7 +42,7 @@ from statemachine.store.schedule_cursor import (
 from statemachine.store.tables import Tables
 
 SCANNED_AHEAD_MAX_MS = FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS
-"""No bucket owner has scanned the `due` index further ahead than this, so a later tick needs no event."""
+"""A later tick needs no event: only bursts are read further ahead, and those are read again every few seconds."""
 
 
 def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
