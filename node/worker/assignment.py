@@ -19,6 +19,7 @@ from node.policy.plans import spec_of
 from node.worker.target_secrets import ResolvedTarget, SecretMissing, StepSecrets
 from node.worker.timers import ClaimKey
 from node.worker.view import WorkerView
+from statemachine.model.job_spec import Notify
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, RunKind
 from statemachine.protocol.codec import encode
@@ -81,6 +82,8 @@ class ClaimedAttempt:
     """Fraction by which the lease is shortened, in case this node's clock runs slower than the leader's."""
     remote: Remote | None = None
     """Set before the start of an attempt that a RemoteExecutor runs."""
+    notify: Notify | None = field(default=None, repr=False)
+    """The job's notification settings, or its team's if it has none."""
     key: ClaimKey = field(init=False)
     team: str = field(init=False)
     kind: str = field(init=False)

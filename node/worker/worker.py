@@ -57,7 +57,8 @@ from node.worker.timers import (
 from node.worker.view import WorkerSource
 from raftlog.base.interface import Proposer
 from statemachine.model.job_spec import TIMEOUT_S_MAX, has_concurrency_limit
-from statemachine.model.records import Job, Session, SkipReason
+from statemachine.model.limits import STALL_MIN_MS
+from statemachine.model.records import Job, Session, SkipReason, Team
 from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import kind_of_lane
@@ -398,7 +399,7 @@ class Worker:
             return
         attempts: list[ClaimedAttempt] = []
         lost: list[RunClaimed] = []
-        weights: dict[str, int] = {}
+        teams: dict[str, Team] = {}
         self._prefetcher.check_signing_key()
         with self._source.read_view() as view:
             if view.scheduling().pause is not None:  # the event is only a hint
@@ -408,16 +409,17 @@ class Worker:
             for claim in claims:
                 try:
                     attempt = self._prefetcher.build(view, claim)
-                    if claim.team not in weights:
-                        weights[claim.team] = 1 if (team := view.team(claim.team)) is None else team.weight
+                    if claim.team not in teams:
+                        teams[claim.team] = view.team(claim.team) or Team(team=claim.team)
                 except Exception as error:
                     self.crashed(claim, error)
                     continue
                 if attempt is None:
                     lost.append(claim)
                     continue
-                attempt.weight, attempt.arrived_due = weights[claim.team], attempt.key in self._timers.arrived_due
-                attempt.api_urls = api_urls
+                team = teams[claim.team]
+                attempt.weight, attempt.arrived_due = team.weight, attempt.key in self._timers.arrived_due
+                attempt.api_urls, attempt.notify = api_urls, attempt.definition.job.notify or team.notify
                 attempts.append(attempt)
         self._withdraw(lost, SkipReason.SUPERSEDED)
         self.attempts.take(attempts)
@@ -520,7 +522,7 @@ class Worker:
                 log.close()  # It may be large.
             success, on_held = Success(claim, outcome.status, started_ms, finished_ms, log), self._on_held_response
             if is_in_burst:
-                until_ms = claim.release_ms + min(BURST_HOLD_MS, attempt.tick_gap_ms() // TICK_GAP_DIVISOR)
+                until_ms = claim.release_ms + _burst_hold_ms(attempt)
                 self._reporter.hold_in_burst(success, on_held, claim.team, self._clock.monotonic(), until_ms)
             else:
                 # A user, a backfill or a queue may be waiting for a run that was not claimed ahead.
@@ -639,3 +641,15 @@ class Worker:
 
 def _has_ended(incarnation: int, session: Session) -> bool:
     return session.incarnation > incarnation or (session.incarnation == incarnation and not session.live)
+
+
+def _burst_hold_ms(attempt: ClaimedAttempt) -> int:
+    """Return the time after a run's release until which a burst may hold its result."""
+    hold_ms = min(BURST_HOLD_MS, attempt.tick_gap_ms() // TICK_GAP_DIVISOR)
+    if (notify := attempt.notify) is None:
+        return hold_ms
+    # Until its result commits, the run counts as not started. Half of the time to an alert is left for the commit.
+    alert_ms = max(notify.late_s * 1000, STALL_MIN_MS)
+    if notify.overdue_s is not None:
+        alert_ms = min(alert_ms, attempt.claim.due_ms + notify.overdue_s * 1000 - attempt.claim.release_ms)
+    return min(hold_ms, int(alert_ms) // 2)

@@ -19,7 +19,7 @@ from node.service.secrets import SecretRequest
 from node.worker import assignment, prefetch, worker
 from node.worker.assignment import MemberCallbacks
 from node.worker.backlog import Slots
-from statemachine.model.job_spec import JobRequest
+from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster, Target
@@ -114,6 +114,17 @@ def test_a_result_is_held_for_a_quarter_of_the_time_to_the_next_tick(cluster: Me
         run_until(cluster, DUE_S + at_s)
         assert cluster.read(lambda view: view.last_tick_run(job_id, EPOCH_MS + DUE_S * 1000)).state is state
     assert succeeded(cluster) == 1
+
+
+@pytest.mark.parametrize(("settings", "held_s"), [({"late_s": 1}, 5), ({"on": ("overdue",), "overdue_s": 4}, 2)])
+def test_a_result_is_held_for_half_of_the_time_to_an_alert(
+    cluster: MemoryCluster, settings: dict[str, Any], held_s: int
+) -> None:
+    create(cluster, 45, url="http://target/400", notify=Notify(url="http://receiver/", **settings))  # for 6 s
+    run_until(cluster, DUE_S + held_s - 0.1)
+    assert succeeded(cluster) == 0
+    cluster.run(0.4)
+    assert succeeded(cluster) > 0
 
 
 @pytest.mark.parametrize("fields", [{"delivery": "at_most_once"}, {"start_deadline_s": 60}, {"run_timeout_s": 3600}])
