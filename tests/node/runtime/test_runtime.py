@@ -63,8 +63,8 @@ async def test_failed_attempt_is_retried_with_backoff_until_retries_are_exhauste
     starts = [attempt.started_ms for attempt in run.attempts]
     assert all(later - earlier >= 100 for earlier, later in pairwise(starts))
     assert [headers["Horae-Fence-Token"] for headers in sink.seen] == ["1", "2", "3"]
-    assert [headers.get("Connection") for headers in sink.seen] == [None, None, "close"], (
-        "the last attempt is not pooled"
+    assert [headers.get("Connection") for headers in sink.seen] == [None] * 3, (
+        "the last attempt is pooled like any other"
     )
 
 
