@@ -309,6 +309,7 @@ class HttpClient:
                 await self._shake_hands(connected, stream, pacer)
             except BaseException:
                 connected.close()
+                sessions.forget(pool)  # Some servers fail or hang on a session that they no longer accept.
                 raise
             return (await self.loop.create_connection(partial(TlsConnection, stream), sock=connected))[1]
 

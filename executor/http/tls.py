@@ -155,6 +155,10 @@ class TlsSessions:
         session = cached[1] if cached and cached[0] is context and time.monotonic() < cached[2] else None
         return partial(TlsStream, context, host, session, partial(self._store, server, context))
 
+    def forget(self, server: Hashable) -> None:
+        """Make the next handshake with `server` a full one."""
+        self._cached.pop(server, None)
+
     def _store(self, server: Hashable, context: ssl.SSLContext, session: ssl.SSLSession) -> None:
         self._cached[server] = context, session, time.monotonic() + SESSION_KEPT_S
         self._cached.move_to_end(server)
