@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Protocol, runtime_checkable
@@ -71,6 +71,11 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     prepared: Any = None
     """The result of `PreparingExecutor.prepare` for `target` and `args`, if it was called."""
     remote: Remote | None = None
+    on_queued: Callable[[bool], None] | None = None
+    """Called with True when the attempt begins to wait inside the executor before it has sent anything, and with False
+    when the wait ends. In between, cancelling the attempt has no effect on the target. None for a DurableExecutor,
+    which sends the assignment to another process.
+    """
 
     def __repr__(self) -> str:
         return f"<Assignment {self.run_id} attempt {self.attempt}>"  # Several fields may hold a secret.

@@ -132,7 +132,7 @@ class _Attempt:
 
     def start(self, task: asyncio.Task[Any]) -> None:
         self._task = task
-        self._set_queued(False)
+        self._start_timer()
 
     def _set_queued(self, is_queued: bool) -> None:
         """Stop the timer while the request waits for its turn, or a burst would time out calls that it never made."""
@@ -140,8 +140,13 @@ class _Attempt:
             self.timer.cancel()
             self._left_s = self._deadline_s - self._loop.time()
         else:
-            self._deadline_s = self._loop.time() + self._left_s
-            self.timer = self._start_timeout(self._left_s, self._expire)
+            self._start_timer()
+        if self._assignment.on_queued is not None and not self._redirects:
+            self._assignment.on_queued(is_queued)
+
+    def _start_timer(self) -> None:
+        self._deadline_s = self._loop.time() + self._left_s
+        self.timer = self._start_timeout(self._left_s, self._expire)
 
     def full_call(self) -> HttpCall:
         if self._call is None:

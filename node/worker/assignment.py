@@ -110,7 +110,9 @@ class ClaimedAttempt:
             self._tick_gap_ms = TIME_MS_MAX if next_ms is None else next_ms - due_ms
         return self._tick_gap_ms
 
-    def assignment(self, started_ms: int, traceparent: str | None = None) -> Assignment:
+    def assignment(
+        self, started_ms: int, traceparent: str | None = None, on_queued: Callable[[bool], None] | None = None
+    ) -> Assignment:
         """Return the executor's input. The timeout is the attempt timeout or the run's remaining time, if shorter."""
         job, end_by_ms = self.definition.job, self.claim.end_by_ms
         left_s = job.timeout_s if end_by_ms is None else max((end_by_ms - started_ms) / 1000, TIMEOUT_S_MIN)
@@ -132,6 +134,7 @@ class ClaimedAttempt:
             kill_grace_s=job.kill_grace_s,
             prepared=self.definition.prepared if self.args is job.args else None,
             remote=self.remote,
+            on_queued=on_queued,
         )
 
 

@@ -7,7 +7,8 @@ cancelled. An attempt that finished is always reported under its own fencing tok
 even after a pause, so that the state machine can reject and count stale results.
 
 A claim with `commit_start` takes its slot and stays pending until its start is committed. A pending attempt has not
-started and can be withdrawn like any waiting one.
+started and can be withdrawn like any waiting one. So can an attempt that is queued in its executor, such as a call
+that waits for a connection. Its start time is the end of that wait.
 
 Killing a remote attempt (RemoteExecutor) only stops following it. The cluster then has a node take it over.
 """
@@ -66,7 +67,7 @@ STARTS_PER_S_MIN = 2_500
 CROWD_MIN = 256
 CROWD_REPORT_DELAY_S = 4.0
 """Further delay of start reports while more than CROWD_MIN attempts have not sent theirs. In a burst, most calls that
-exceed `start_report_after_s` only wait for a connection or the CPU, and thousands of reports would delay them further.
+exceed `start_report_after_s` only wait for a handshake or the CPU, and thousands of reports would delay them further.
 """
 
 
@@ -78,7 +79,11 @@ class AttemptSink(Protocol):
         ...
 
     def started(self, attempt: ClaimedAttempt, started_ms: int) -> None:
-        """Record that an attempt is starting."""
+        """Record that an attempt is being given to its executor."""
+        ...
+
+    def observe_start(self, attempt: ClaimedAttempt, started_ms: int) -> None:
+        """Record an attempt's start time once it is final, which is after any wait in its executor."""
         ...
 
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
@@ -157,6 +162,8 @@ class Attempts:
         self._killed: dict[ClaimKey, AbandonCause] = {}
         self._unreported: OrderedDict[ClaimKey, float] = OrderedDict()
         """The time at which each running attempt must report its start, in that order."""
+        self._queued: dict[ClaimKey, ClaimedAttempt] = {}
+        """The attempts of `_running` that wait in their executor and have not reported a start."""
         self._yielded_s: float | None = None
         """The time at which the last step ended, if it could have started more."""
         self._start_by_ms: int | None = None
@@ -202,7 +209,7 @@ class Attempts:
             lambda attempt: attempt.claim.start_by_ms is not None and attempt.claim.start_by_ms <= now_ms
         )
         self._start_by_ms = None
-        for attempt in (*self._backlog, *self._awaiting_isolation, *self._pending.values()):
+        for attempt in (*self._backlog, *self._awaiting_isolation, *self._pending.values(), *self._queued.values()):
             self._note_deadline(attempt)
         return late
 
@@ -272,7 +279,12 @@ class Attempts:
         pending = [attempt for attempt in self._pending.values() if matches(attempt)]
         for attempt in pending:
             self.drop_pending(attempt.key)
-        return pending + self._backlog.remove(matches) + self._awaiting_isolation.remove(matches)
+        queued = [attempt for attempt in self._queued.values() if matches(attempt)]
+        for attempt in queued:
+            running = self._remove_running(attempt)[0]  # Its span is never ended, and so never exported.
+            running.task.cancel()
+            running.log.close()
+        return pending + queued + self._backlog.remove(matches) + self._awaiting_isolation.remove(matches)
 
     def kill(self, cause: AbandonCause, matches: Callable[[ClaimedAttempt], bool] = lambda attempt: True) -> int:
         """Stop the matching running attempts, which are then lost. Return how many were not already stopping."""
@@ -368,8 +380,17 @@ class Attempts:
         if attempt.claim.commit_start:  # The run is already shown as running.
             log.open()
         span = self._start_span(attempt, started_ms)
-        assignment = attempt.assignment(started_ms, None if span is None else span.traceparent)
+        on_queued = None if attempt.kind in self._durable else partial(self._set_queued, attempt.key)
+        assignment = attempt.assignment(started_ms, None if span is None else span.traceparent, on_queued)
         self._follow(attempt, self._outcome(attempt, denial, assignment, log), log, started_ms, span)
+
+    def _set_queued(self, key: ClaimKey, is_queued: bool) -> None:
+        if is_queued and self._unreported.pop(key, None) is not None:
+            attempt = self._queued[key] = self._running[key].attempt
+            self._note_deadline(attempt)
+        elif not is_queued and self._queued.pop(key, None) is not None:
+            self._running[key].started_ms = self._clock.wall_ms()
+            self._unreported[key] = self._clock.monotonic() + self._start_report_after_s
 
     def _denial(self, attempt: ClaimedAttempt) -> str | None:
         """Return why this node or the attempt's team may not run its target type, or None."""
@@ -403,6 +424,8 @@ class Attempts:
         return None if self._tracer is None else self._tracer.start_span(attempt, started_ms)
 
     def _on_task_done(self, attempt: ClaimedAttempt, task: asyncio.Task[Outcome]) -> None:
+        if attempt.key not in self._running:  # It was withdrawn while it was queued.
+            return
         if not task.cancelled() and task.exception() is not None:
             running = self._remove_running(attempt)[0]
             running.log.close()
@@ -417,7 +440,9 @@ class Attempts:
         self.slots.count(attempt, -1)
         if running.log.counted_bytes:
             running.log.stop_counting()
-        self._unreported.pop(key, None)
+        if self._unreported.pop(key, None) is not None:
+            self._sink.observe_start(attempt, running.started_ms)
+        self._queued.pop(key, None)
         self._stopping.discard(key)
         return running, was_stopped, self._killed.pop(key, None)
 
@@ -487,6 +512,7 @@ class Attempts:
             running = self._running[self._unreported.popitem(last=False)[0]]
             running.log.open()
             try:
+                self._sink.observe_start(running.attempt, running.started_ms)
                 self._sink.still_running(running.attempt, running.started_ms)
             except Exception as error:  # The attempt continues, and its result is still reported.
                 contain("attempt", f"run {running.attempt.claim.run_id}", error)

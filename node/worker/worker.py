@@ -481,6 +481,8 @@ class Worker:
         if logger.isEnabledFor(logging.DEBUG):
             message, late_ms = "attempt %d of run %s started %d ms after release", started_ms - attempt.claim.release_ms
             logger.debug(message, attempt.claim.attempt, attempt.claim.run_id, late_ms, extra=attempt.log_fields)
+
+    def observe_start(self, attempt: ClaimedAttempt, started_ms: int) -> None:
         if not attempt.claim.has_started:
             self._metrics.observe_start(attempt.claim.priority, (started_ms - attempt.claim.release_ms) / 1000)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import zlib
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -18,6 +19,8 @@ FAILED = Outcome(kind=OutcomeKind.FAILED, status=500)
 STALE = Outcome(kind=OutcomeKind.LOST, detail="the connection was closed without a response")
 STALE_SHARE = 0.1
 """Fraction of the failures on pooled connections that are stale connections."""
+QUEUED_ONE_IN, QUEUED_S = 8, 0.2
+"""Share of the calls that wait for a connection, and the length of the wait."""
 LONG_OUTPUT = b"more\n" * 300_000
 """Output size that exceeds the run log limit of one attempt."""
 ACCEPTED = Outcome(kind=OutcomeKind.ACCEPTED, status=202)
@@ -96,6 +99,13 @@ class TargetFaults:
     """Time after which each connection to a target fails, or None if the host has egress."""
 
 
+async def _wait_for_connection(assignment: Assignment) -> None:
+    if assignment.on_queued is not None and zlib.crc32(assignment.run_id.encode()) % QUEUED_ONE_IN == 0:
+        assignment.on_queued(True)
+        await asyncio.sleep(QUEUED_S)
+        assignment.on_queued(False)
+
+
 class ScriptedHttp:
     """An HTTP executor whose behaviour is selected by the URL path.
 
@@ -113,6 +123,7 @@ class ScriptedHttp:
         self._failing = failing
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        await _wait_for_connection(assignment)
         await self._maybe_crash(BEFORE_CALL)
         if (delay_s := self._faults.connect_fails_after_s) is not None:
             await asyncio.sleep(min(delay_s, assignment.timeout_s))

@@ -17,8 +17,10 @@ from executor.http import client, connection, tls
 from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
 from executor.http.urls import Endpoint
+from node.worker.attempts import Attempts
 from tests.support.executor.servers import assignment, run, run_as, self_signed
 from tests.support.executor.timeouts import HttpTimeouts
+from tests.support.node.worker import NO_SECRETS, Clock, RecordingSink, claimed
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 SUCCEEDED, FAILED, LOST = OutcomeKind.SUCCEEDED, OutcomeKind.FAILED, OutcomeKind.LOST
@@ -158,6 +160,43 @@ async def test_waiting_requests_share_released_connections_without_timing_out(
 
 
 @pytest.mark.usefixtures("one_connection")
+async def test_a_call_that_waits_for_a_connection_has_not_started(http: HttpExecutor) -> None:
+    sink, clock = RecordingSink(), Clock()
+    attempts = Attempts(
+        slots=16,
+        start_report_after_s=1.0,
+        clock=clock,
+        executors={"http": http},
+        sink=sink,
+        logs=sink,
+        may_start=lambda: True,
+        secrets=NO_SECRETS,
+    )
+    async with serve() as server:
+        server.may_respond.clear()
+        calls = {name: claimed(name) for name in ("a", "late", "paused", "stopped", "waits")}
+        calls["late"].claim = replace(calls["late"].claim, start_by_ms=105_000)
+        for call in calls.values():
+            call.definition.target = server.call().target
+        attempts.take(calls.values())
+        attempts.step()
+        await until(lambda: server.requests == 1)
+        assert attempts.remove_late() == []
+        clock.now_s = 110
+        attempts.step()
+        assert attempts.remove_late() == [calls["late"]]
+        assert attempts.remove_waiting(lambda call: call.claim.run_id in ("a", "paused")) == [calls["paused"]]
+        assert attempts.stop({calls["stopped"].key}) == [calls["stopped"]]
+        server.may_respond.set()
+        await until(lambda: not attempts)
+    assert server.requests == 2
+    assert (sink.finished, sink.losses) == ([("a", SUCCEEDED), ("waits", SUCCEEDED)], [])
+    assert sink.lasted == [("a", 100_000)]
+    assert sink.start_times == [("a", 100_000), ("waits", 110_000)]
+    assert attempts.running_by_kind() == {"http": 0}
+
+
+@pytest.mark.usefixtures("one_connection")
 async def test_a_request_cancelled_as_it_gets_a_connection_passes_it_on(http: HttpExecutor) -> None:
     async def run_and_cancel_next() -> None:
         await run(http, server.call())
@@ -236,6 +275,14 @@ async def test_sessions_are_resumed_within_a_team_for_a_limited_time(
         verified = await run_as("a", http, assignment(server.url))
     assert server.resumed == [False, True, False, False, False]
     assert "is not trusted" in str(verified[0].detail), "an unverified session is not resumed by a verifying job"
+
+
+async def test_a_session_is_not_resumed_after_a_failed_handshake(http: HttpExecutor) -> None:
+    context, alerts = self_signed(), [None, None, ssl.ALERT_DESCRIPTION_INTERNAL_ERROR]
+    context.sni_callback = lambda *_: alerts.pop(0) if alerts else None
+    async with serve(context) as server:
+        kinds = [(await run(http, server.call(may_redeliver=False))).kind for _ in range(4)]
+    assert (kinds, server.resumed) == ([SUCCEEDED, SUCCEEDED, FAILED, SUCCEEDED], [False, True, False])
 
 
 async def test_a_long_request_and_response_pass_through_tls(http: HttpExecutor) -> None:

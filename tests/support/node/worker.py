@@ -55,6 +55,7 @@ class RecordingSink:
 
     intents: list[str] = field(default_factory=list)
     began: list[str] = field(default_factory=list)
+    start_times: list[tuple[str, int]] = field(default_factory=list)
     lasted: list[tuple[str, int]] = field(default_factory=list)
     losses: list[tuple[str, AbandonCause]] = field(default_factory=list)
     finished: list[tuple[str, OutcomeKind]] = field(default_factory=list)
@@ -66,6 +67,9 @@ class RecordingSink:
 
     def started(self, attempt: ClaimedAttempt, started_ms: int) -> None:
         self.began.append(attempt.claim.run_id)
+
+    def observe_start(self, attempt: ClaimedAttempt, started_ms: int) -> None:
+        self.start_times.append((attempt.claim.run_id, started_ms))
 
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
         self.finished.append((claim.run_id, OutcomeKind.FAILED))
