@@ -156,8 +156,8 @@ class TickLoop:
         resolved = False
         try:
             # `clock_off` means that this node's clock is ahead of the cluster clock, or that the cluster clock is
-            # stale.
-            resolved = (await self._commit(release, team)).code != "clock_off"
+            # stale. `out_of_order` means that the Release of an earlier tick is still in flight.
+            resolved = (await self._commit(release, team)).code not in ("clock_off", "out_of_order")
         except LogError as error:
             logger.warning("failed to release run %s: %s", release.run_id, error, extra={"run_id": release.run_id})
         self.on_event(ReleaseResult(run_id=release.run_id, token=release.token, resolved=resolved))

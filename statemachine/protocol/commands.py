@@ -409,7 +409,8 @@ class RunNow(Command, frozen=True, kw_only=True, tag="run_now"):
 class Release(Command, frozen=True, kw_only=True, tag="release"):
     """Release a scheduled run or a retry that is due, or expire the lease of a detached attempt.
 
-    Rejected with `fenced` if `token` is not the run's, and with `clock_off` if it is too early by the cluster clock.
+    Rejected with `fenced` if `token` is not the run's, with `clock_off` if it is too early by the cluster clock, and
+    with `out_of_order` while an earlier tick of the job waits for its own Release.
     """
 
     run_id: RunId
@@ -1189,6 +1190,7 @@ ERROR_CODES = {
     "stale_epoch": "the bucket was reassigned",
     "stale_version": "the job was changed",
     "clock_off": "the proposer's wall clock is too far from the cluster clock",
+    "out_of_order": "an earlier tick of the job has not been released yet",
     "no_clock_jump": "the cluster time agrees with the members' clocks",
     "stale_incarnation": "a newer incarnation of the proposer or session exists",
     "stale_proposal": "the result was already acknowledged and is no longer kept",

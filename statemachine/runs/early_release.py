@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from itertools import islice
 
 from statemachine.model.limits import EARLY_RELEASE_SCAN_MAX, FIRE_AHEAD_MAX_MS
-from statemachine.model.records import Job, Run, RunState
+from statemachine.model.records import Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.events import WithdrawRequested
 from statemachine.runs.lifecycle import activate, change, is_released_early, reschedule
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import parked_prefix, row_prefix, row_run_id
+from statemachine.store.keys import parked_prefix, row_prefix, row_run_id, tick_row_key
 from statemachine.store.schedule_cursor import rows_before
 
 
@@ -25,7 +25,7 @@ def may_release_early(ctx: ApplyContext, job: Job, run: Run) -> bool:
 
     An overdue tick may too: its Release would only delay it by another commit.
     """
-    return _is_eligible(ctx, job, run) and not _has_scheduled_tick(ctx, job)
+    return _is_eligible(ctx, job, run) and _last_scheduled_tick(ctx, job.job_id) is None
 
 
 def release_next_tick(ctx: ApplyContext, job_id: str) -> None:
@@ -37,7 +37,7 @@ def release_next_tick(ctx: ApplyContext, job_id: str) -> None:
     if job is None:
         return
     first = None
-    for run in _newest_ticks(ctx, job):
+    for run in _newest_ticks(ctx, job_id):
         if run is not None and run.state is RunState.SCHEDULED:
             first = run
         elif run is None or run.token:
@@ -57,18 +57,26 @@ def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
     return not ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)
 
 
-def _newest_ticks(ctx: ApplyContext, job: Job) -> Iterator[Run | None]:
-    """Yield the runs of the job's newest ticks, newest first, or None for one that is no longer stored."""
-    rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job.job_id, scheduled=True), None)
-    return (ctx.run(row_run_id(job.job_id, key)) for key, _ in islice(rows, EARLY_RELEASE_SCAN_MAX))
+def _newest_ticks(ctx: ApplyContext, job_id: str, before: bytes | None = None) -> Iterator[Run | None]:
+    """Yield the runs of the job's ticks below the row `before`, newest first, or None for one that is not stored."""
+    rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=True), before)
+    return (ctx.run(row_run_id(job_id, key)) for key, _ in islice(rows, EARLY_RELEASE_SCAN_MAX))
 
 
-def _has_scheduled_tick(ctx: ApplyContext, job: Job) -> bool:
-    """Return whether a tick waits for its release. Ticks are released in order, so none precedes a claimed one."""
-    for run in _newest_ticks(ctx, job):
+def _last_scheduled_tick(ctx: ApplyContext, job_id: str, before: bytes | None = None) -> Run | None:
+    """Return the last tick that waits for its release. Ticks are released in order, so none precedes a claimed one."""
+    for run in _newest_ticks(ctx, job_id, before):
         if run is None or run.token or run.state is RunState.SCHEDULED:
-            return run is not None and run.state is RunState.SCHEDULED
-    return False
+            return run if run is not None and run.state is RunState.SCHEDULED else None
+    return None
+
+
+def is_out_of_order(ctx: ApplyContext, run: Run) -> bool:
+    """Return whether a scheduled tick must wait for the Release of an earlier one, which was lost or overtaken."""
+    if ctx.version < 5 or run.kind is not RunKind.SCHEDULED or run.state is not RunState.SCHEDULED:
+        return False
+    earlier = _last_scheduled_tick(ctx, run.job_id, tick_row_key(run.job_id, run.due_ms))
+    return earlier is not None and earlier.release_ms <= run.release_ms
 
 
 def take_back(ctx: ApplyContext, run: Run, *, other: Run) -> bool:

@@ -12,6 +12,7 @@ from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import PlainReply, Release, Reply, RunNow, RunReply
 from statemachine.runs.attempts import expire_lease
 from statemachine.runs.deadlines import start_by_ms
+from statemachine.runs.early_release import is_out_of_order
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, create, timer_ms
 from statemachine.runs.misdated import ready_ms
 from statemachine.runs.overlap import apply_overlap_policy
@@ -35,6 +36,8 @@ def release(ctx: ApplyContext, command: Release) -> Reply:
         return PlainReply(code="illegal_state", detail=run.state.value)
     if ctx.clock_ms is not None and timer_ms(run) > ctx.clock_ms + CLOCK_SKEW_MAX_MS:
         return PlainReply(code="clock_off")
+    if is_out_of_order(ctx, run):
+        return PlainReply(code="out_of_order")
     release_run(ctx, run)
     return PlainReply()
 

@@ -180,6 +180,19 @@ def test_tick_that_is_released_after_an_outage_catches_up_first(driver: Driver) 
     assert cluster.drain() == [[1], [9]]
 
 
+@pytest.mark.parametrize("policy", ["skip", "catch_up"])
+def test_release_cannot_overtake_the_lost_release_of_an_earlier_tick(driver: Driver, policy: str) -> None:
+    cluster = Cluster(driver, misfire_policy=policy, overlap_policy="queue_all")
+    dues_ms = [NOW_MS + second * SECOND for second in (1, 2, 3)]
+    cluster.apply(fire(tick(*dues_ms[:2]), tick(*dues_ms[1:]), tick(dues_ms[2])))
+    cluster.wait(3, fires=False)
+    releases = [c.Release(now_ms=cluster.now_ms, run_id=run_id_of("A", at), token=0) for at in dues_ms]
+    assert cluster.apply(releases[2]).code == "out_of_order"
+    for release in releases:
+        cluster.apply(release)
+    assert cluster.drain() == one_by_one(1, 3)
+
+
 def test_promoted_tick_catches_up_before_the_parked_ones(driver: Driver) -> None:
     cluster = Cluster(driver, misfire_policy="catch_up", overlap_policy="queue_all")
     cluster.wait(4)

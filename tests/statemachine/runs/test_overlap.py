@@ -115,7 +115,7 @@ def test_catch_up_runs_execute_in_order_before_newer_ticks(owned: Driver) -> Non
     runs = tuple(c.FireRun(due_ms=due_ms, release_ms=due_ms, catch_up=number < 3) for number, due_ms in enumerate(dues))
     owned.apply(fire(tick(dues[0], dues[3] + SECOND, runs=runs)))
     ids = [run_id_of("A", due_ms) for due_ms in dues]
-    for run_id in (ids[0], ids[2], ids[1], ids[3]):
+    for run_id in (ids[0], ids[2], ids[1], ids[2], ids[3]):  # The Release that overtakes another is sent again.
         owned.apply(c.Release(now_ms=dues[3], run_id=run_id, token=0))
     assert states(owned, *ids) == [("claimed", False), ("queued", True), ("queued", True), ("queued", True)]
     for number, run_id in enumerate(ids):

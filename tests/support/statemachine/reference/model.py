@@ -772,6 +772,12 @@ class Model:
             self.apply_overlap_policy(self.runs[run_id])
         return c.RunReply(run_id=run_id)
 
+    def follows_scheduled_tick(self, run: Run) -> bool:
+        ticks = [one for one in self.runs.values() if (one.job_id, one.kind) == (run.job_id, RunKind.SCHEDULED)]
+        earlier = [one for one in ticks if one.due_ms < run.due_ms and (one.token or one.state is RunState.SCHEDULED)]
+        last = max(earlier, key=lambda one: one.due_ms, default=None)
+        return last is not None and last.state is RunState.SCHEDULED and last.release_ms <= run.release_ms
+
     def release(self, command: c.Release) -> c.Reply:
         run = self.runs.get(command.run_id)
         if run is None:
@@ -784,6 +790,8 @@ class Model:
         if (times.get(run.state) or 0) > self.clock_ms + 15 * SECOND:
             return c.PlainReply(code="clock_off")
         if run.state is RunState.SCHEDULED:
+            if run.kind is RunKind.SCHEDULED and self.follows_scheduled_tick(run):
+                return c.PlainReply(code="out_of_order")
             self.apply_overlap_policy(run)
         elif run.state is RunState.RETRYING:
             fields = FREE | {"attempt": run.attempt + 1, "retry_at_ms": None, "finished_ms": None}
