@@ -62,7 +62,8 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
     """Check the ticks that start after waiting, well beyond their grace period, while no matching node had a session.
 
     With `skip` there are none, with `run_once` one per absence, and with `catch_up` they are catch-up runs. A tick
-    starts to wait anew if a change to its job creates its run again.
+    starts to wait anew if a change to its job creates its run again. A claim without a call or a result is no start:
+    an OpenSession that commits after an outage claims runs for a session that has already ended.
     """
     state, graces_s = latest_state(history), _graces_s(history)
     jobs = {job.job_id: job for job in jobs_with_constant(history, "misfire_policy", "run_on", "jitter_s")}
@@ -70,6 +71,7 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
     incarnations: dict[str, int] = {}
     fired_s: dict[tuple[str, int], float] = {}
     claimed, redriven = set[str](), redriven_runs(history)
+    delivered = {(call.run_id, call.token) for call in history.calls} | accepted_claims(history, Finished)
     started: defaultdict[tuple[str, float], set[str]] = defaultdict(set)
     for entry in history.truth:
         match entry:
@@ -96,7 +98,12 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
                 versions = graces_s[job.job_id]
                 grace_s = versions[max(version for version in versions if version <= entry.job_version)]
                 late_s = until_s - max(since_s, ready_s) - grace_s
-                if late_s <= BOUND_MS / 1000 or may_have_begun or run.catch_up:
+                if (
+                    late_s <= BOUND_MS / 1000
+                    or may_have_begun
+                    or run.catch_up
+                    or (run.run_id, entry.token) not in delivered
+                ):
                     continue
                 started[job.job_id, since_s].add(run.run_id)
                 if len(started[job.job_id, since_s]) > (job.misfire_policy == "run_once"):

@@ -223,7 +223,8 @@ class SimulatedNode(Host):
             return False
         if not self.machine.wiped:
             return True
-        has_joined = self.raft is not None and MetaStore(self.raft.disk).joined()
+        # A disk cannot be read during a commit, which may also be the one that records the join.
+        has_joined = self.raft is not None and not self.raft.disk.is_sealed and MetaStore(self.raft.disk).joined()
         return has_joined and not self.read(lambda view: missing_files(view, self.machine.archive))
 
     def repair(self) -> None:

@@ -49,7 +49,7 @@ def started(at_s: float, version: int = 1, *, call_s: float | None = None, ended
     return replace(GOOD, truth=truth, calls=calls, states=[state([], jobs={"job1": limited})])
 
 
-def after_absence(*dues_s: int, back_s: float = 30.0, **fields: Any) -> History:
+def after_absence(*dues_s: int, back_s: float = 30.0, called: bool = True, **fields: Any) -> History:
     """Return a history in which the only node is away from 1 s on, and then starts these ticks. The grace is 2 s."""
     truth = [
         Defined(index=1, job_id=JOB, version=1, first_ms=None, misfire_grace_s=2.0),
@@ -58,9 +58,9 @@ def after_absence(*dues_s: int, back_s: float = 30.0, **fields: Any) -> History:
         SessionOpened(index=4, at_s=back_s, node="n1", incarnation=2),
         *(claimed(due_s, at_s=back_s) for due_s in dues_s),
     ]
-    return replace(
-        GOOD, truth=truth, tags={"n1": {}}, states=[state(list(map(run, dues_s)), jobs={JOB: job(**fields)})]
-    )
+    calls = [target_call(due_s, at_s=back_s) for due_s in dues_s if called]
+    states = [state(list(map(run, dues_s)), jobs={JOB: job(**fields)})]
+    return replace(GOOD, truth=truth, calls=calls, tags={"n1": {}}, states=states)
 
 
 SOON_MS = EPOCH_MS + 6000
@@ -113,6 +113,7 @@ INVALID: list[InvalidCase] = [
 ]
 VALID: list[ValidCase] = [
     ("short absence", missed_ticks_follow_policy, after_absence(4, back_s=10.0)),
+    ("missed tick claimed but not started", missed_ticks_follow_policy, after_absence(4, called=False)),
     ("one missed tick runs", missed_ticks_follow_policy, after_absence(4, misfire_policy="run_once")),
     ("finished run", deadlines_are_enforced, ending_with(run(4, end_by_ms=SOON_MS))),
     ("deadline not reached", deadlines_are_enforced, ending_with(run(4, RunState.QUEUED, start_by_ms=LATER_MS))),
