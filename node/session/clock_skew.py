@@ -80,6 +80,8 @@ class ClockSkews:
         """The epoch of the cluster's time, or None while the leader does not keep it."""
         self._kept_ms: int | None = None
         """The leader's time as an offset from the boot clock, or None until it is known."""
+        self._plausible_ms = clock.wall_ms() - self._boot_ms()
+        """The local wall clock as an offset from the boot clock, at the start or when last near `_agreed_ms`."""
         self._jump: ClockJump | None = None
         self._leader_samples_ms: deque[int] = deque(maxlen=SAMPLES_MAX)
         self.leads = False
@@ -202,13 +204,19 @@ class ClockSkews:
         """Estimate the time from the replicated cluster clock, until the other members' readings arrive.
 
         Return the local time if the two are far apart, because the replicated clock stands still during an outage. If
-        the local clock is the wrong one, the state machine gives this node no claims.
+        the local clock is the wrong one, the state machine gives this node no claims. A jump after the node has
+        opened its session would escape that check, so the time from before the jump is used.
         """
         if self._jump is not None:  # This clock has probably jumped too, and API requests and workers rely on it.
             own_ms = nearest_ms((own_ms, own_ms - self._jump.offset_ms), self._jump.since_ms)
-        if self._agreed_ms is None or abs(own_ms - boot_ms - self._agreed_ms) > CLOCK_SKEW_MAX_MS + DELAY_MAX_MS:
+        if self._agreed_ms is None:
             return own_ms
-        return max(boot_ms + self._agreed_ms, own_ms - UNCONFIRMED_MAX_MS)
+        near_ms = CLOCK_SKEW_MAX_MS + DELAY_MAX_MS
+        if not is_clock_skewed(own_ms - boot_ms, self._agreed_ms, near_ms):
+            self._plausible_ms = own_ms - boot_ms
+        elif self._epoch is None or is_clock_skewed(self._plausible_ms, self._agreed_ms, near_ms):
+            return own_ms
+        return boot_ms + max(self._agreed_ms, self._plausible_ms - UNCONFIRMED_MAX_MS)
 
     def _log_change(self) -> None:
         own_ms = self._clock.wall_ms()  # Read once, because two readings may differ.

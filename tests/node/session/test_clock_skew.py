@@ -17,6 +17,7 @@ from node.session.clock_skew import (
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import RunState
 from statemachine.model.targets import NoopTarget
+from statemachine.model.timekeeping import Timekeeping
 from tests.support.node.fixtures import LiveNode
 
 EPOCH_MS = 1_796_004_000_000
@@ -275,3 +276,12 @@ def test_fast_path_agrees_with_the_median(own: int, others: list[int], agreed: i
     quickly = skews.time_ms()
     skews._near_all_ms = range(0)
     assert skews.time_ms() == quickly
+
+
+@pytest.mark.parametrize("jump_ms", [MINUTE, -MINUTE, YEAR])
+def test_jump_before_the_leader_is_heard_does_not_move_the_time(clock: FakeClock, jump_ms: int) -> None:
+    """The node has restarted and opened a session with a correct clock, so it gets claims."""
+    skews = ClockSkews(clock, "n1")
+    clock.passed_ms, clock.off_ms = 3000, jump_ms
+    skews.observe_cluster_clock(clock.true_ms(), Timekeeping())
+    assert skews.time_ms() == clock.true_ms()
