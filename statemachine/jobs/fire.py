@@ -26,12 +26,12 @@ from statemachine.model.records import FINAL_STATES, Job, RunKind, RunState, Ski
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
 from statemachine.runs.abort import QUARANTINED
-from statemachine.runs.early_release import may_release_early
+from statemachine.runs.early_release import is_out_of_order, may_release_early
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, create, is_held, reason_code
 from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.misdated import is_unused_tick
-from statemachine.runs.overlap import parked_keys_of_job
+from statemachine.runs.overlap import apply_overlap_policy, parked_keys_of_job
 from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import watch_overdue
@@ -134,6 +134,20 @@ def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> None:
         set_next_due(ctx, job, item.next_ms)
     elif job.after_completion == "delete":
         _end(ctx, job.job_id, item)
+    if job.max_runs is not None and ctx.version >= 5:
+        _release_overdue(ctx, item)
+
+
+def _release_overdue(ctx: ApplyContext, item: FireItem) -> None:
+    """Release the overdue ticks of a job with `max_runs`.
+
+    Near the limit, a tick is fired only after the previous one was skipped. With a second commit for each tick, a
+    frequent schedule would fall further and further behind on a slow network.
+    """
+    for tick in item.runs:
+        run = ctx.run(run_id_of(item.job_id, tick.due_ms)) if tick.release_ms < ctx.now_ms else None
+        if run is not None and run.state is RunState.SCHEDULED and not is_out_of_order(ctx, run):
+            apply_overlap_policy(ctx, run)
 
 
 def _end(ctx: ApplyContext, job_id: str, item: FireItem) -> None:

@@ -35,6 +35,13 @@ def test_a_refund_restarts_the_schedule(owned: Driver) -> None:
     assert position(owned) == THIRD
 
 
+def test_an_overdue_tick_is_skipped_and_refunded_by_its_fire(owned: Driver) -> None:
+    owned.put(max_runs=2, overlap_policy="skip")
+    owned.apply(fire(tick(FIRST, SECOND)))
+    owned.apply(fire(tick(SECOND, THIRD), now_ms=SECOND + 1))
+    assert (owned.run(run_id_of("A", SECOND)).state, position(owned)) == ("skipped", THIRD)
+
+
 def test_a_refund_during_a_pause_only_restores_the_position(owned: Driver) -> None:
     reserve_two(owned)
     owned.apply(c.PauseJob(now_ms=NOW_MS, job_id="A"))

@@ -680,6 +680,11 @@ class Model:
             self.jobs[job.job_id] = replace(job, first_due_ms=item.next_ms)
         if item.next_ms is None:
             self.maybe_remove(self.jobs[job.job_id])
+        for tick in item.runs if job.max_runs is not None else ():
+            run = self.runs[f"{tick.due_ms:012x}-{job.job_id}"]
+            is_overdue = run.state is RunState.SCHEDULED and tick.release_ms < self.now_ms
+            if is_overdue and not self.follows_scheduled_tick(run):
+                self.apply_overlap_policy(run)
         return "ok"
 
     def limited(self, job: Job, item: c.FireItem) -> c.FireItem:
