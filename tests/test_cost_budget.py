@@ -5,12 +5,15 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from pathlib import Path
 
+import lmdb
 import msgspec
 import pytest
 
 from tests.support.costs.budget import PLATFORM, Budget
-from tests.support.costs.meter import CALLS, WRITES, Cost
+from tests.support.costs.meter import CALLS, Cost
+from tests.support.costs.rows import READS, WRITES, counting_rows, row_counts
 
 WITH_EXTRA_CALLS = """
 import sys, msgspec
@@ -53,6 +56,22 @@ def test_planted_regression_is_the_only_difference_under_another_hash_seed() -> 
     assert headline.startswith(f"bulk-create: {CALLS} rose")
     assert largest.endswith(":planted")
     assert {name for name, _ in before.functions.items() ^ after.functions.items()} == {"<string>:planted"}
+
+
+def test_bulk_operations_count_every_row(tmp_path: Path) -> None:
+    before = row_counts.copy()
+    with counting_rows():
+        environment = lmdb.open(str(tmp_path), max_dbs=1)
+    table = environment.open_db(b"table")
+    with environment.begin(write=True) as transaction:
+        transaction.cursor(table).putmulti((b"%d" % number, b"") for number in range(7))
+        assert row_counts - before == {WRITES: 7}
+        assert len(list(transaction.cursor(table))) == 7
+        transaction.drop(table, delete=False)
+        assert row_counts - before == {WRITES: 14, READS: 7}
+        with pytest.raises(AttributeError, match="getmulti"):
+            transaction.cursor(table).getmulti([b"0"])
+    environment.close()
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Count the work that a simulated cluster does: function calls, LMDB operations, commits and log entries."""
+"""Count the work that a simulated cluster does: function calls, LMDB rows, commits and log entries."""
 
 from __future__ import annotations
 
@@ -17,13 +17,12 @@ from unittest.mock import patch
 
 from chaos.sim.environment.disk import SimulatedDisk
 from tests.support.costs.cluster import Cluster
+from tests.support.costs.rows import READS, WRITES, row_counts
 from tests.support.paths import ROOT
 
-CALLS, READS, WRITES, PAGES = "function calls", "LMDB reads", "LMDB writes", "pages written"
+CALLS, PAGES = "function calls", "pages written"
+LMDB_WRAPPERS = f"{ROOT}/tests/support/costs/rows.py"
 HARNESS = (f"{ROOT}/chaos/", f"{ROOT}/tests/")
-WRITE_METHODS = {"put", "putmulti", "delete", "pop", "replace", "drop"}
-OTHER_METHODS = {"key", "value", "item", "id", "commit", "abort", "close", "cursor", "__enter__", "__exit__"}
-_LMDB_METHOD = re.compile(r"<method '(\w+)' of '(?:lmdb\.)?(?:Transaction|Cursor)' objects>")
 
 
 @dataclass
@@ -54,17 +53,17 @@ class Cost:
 def metered(cluster: Cluster, units: int) -> Iterator[Cost]:
     """Yield a Cost that is filled in at the end of the block, in which the cluster does `units` units of work."""
     cost, profile, before, modules = Cost(), cProfile.Profile(), cluster.totals.copy(), set(sys.modules)
-    started_s = cluster.loop.time()
+    started_s, rows_before = cluster.loop.time(), row_counts.copy()
     with _counting_commits() as disk, profile:
         yield cost
     imported = sorted(set(sys.modules) - modules)
     assert not imported, f"the calls of an import depend on cached bytecode; preload {imported} in workloads.py"
-    functions, lmdb = _calls(profile.getstats())
+    functions, rows = _calls(profile.getstats()), row_counts - rows_before
     applied = cluster.totals - before
     counts = {
         CALLS: functions.total(),
-        READS: sum(count for method, count in lmdb.items() if method not in WRITE_METHODS | OTHER_METHODS),
-        WRITES: sum(lmdb[method] for method in WRITE_METHODS),
+        READS: rows[READS],
+        WRITES: rows[WRITES],
         "synced commits": disk["commits"],
         PAGES: disk["bytes"] / mmap.PAGESIZE,
         "log entries": applied["entries"] / len(cluster.nodes),
@@ -97,18 +96,18 @@ def _counting_commits() -> Iterator[Counter[str]]:
             yield counts
 
 
-def _calls(entries: list[Any]) -> tuple[Counter[str], Counter[str]]:
-    """Return the calls by Python function and by LMDB method, without the harness and the C functions that it calls."""
-    functions, lmdb = Counter[str](), Counter[str]()
+def _calls(entries: list[Any]) -> Counter[str]:
+    """Return the calls by Python function, without the harness and the C functions that it calls."""
+    functions = Counter[str]()
     for entry in entries:
-        if not isinstance(entry.code, CodeType) or entry.code.co_filename.startswith(HARNESS):
-            continue
-        in_c = [callee for callee in entry.calls or () if isinstance(callee.code, str)]
-        functions[_name(entry.code)] += entry.callcount + sum(callee.callcount for callee in in_c)
-        for callee in in_c:
-            if method := _LMDB_METHOD.fullmatch(callee.code):
-                lmdb[method[1]] += callee.callcount
-    return functions, lmdb
+        if isinstance(entry.code, CodeType) and not entry.code.co_filename.startswith(HARNESS):
+            in_c = sum(callee.callcount for callee in entry.calls or () if _is_library_call(callee.code))
+            functions[_name(entry.code)] += entry.callcount + in_c
+    return functions
+
+
+def _is_library_call(code: CodeType | str) -> bool:
+    return isinstance(code, str) or code.co_filename == LMDB_WRAPPERS
 
 
 def _name(code: CodeType) -> str:

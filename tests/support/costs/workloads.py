@@ -22,6 +22,7 @@ from node.base.isolation import error_counts
 from node.cron.zones import load_all_zones
 from tests.support.costs.cluster import EPOCH_MS, Cluster
 from tests.support.costs.meter import Cost, metered
+from tests.support.costs.rows import counting_rows
 
 Json = dict[str, Any]
 URL = "https://shop.example/callbacks"
@@ -116,7 +117,8 @@ def measure(names: Collection[str]) -> dict[str, Cost]:
 
 def _measure(name: str) -> Cost:
     gc.disable()  # A collection would call finalizers at an arbitrary time.
-    with tempfile.TemporaryDirectory() as root, contextlib.chdir(root):  # pathlib's calls depend on a path's length.
+    # The paths are relative, because pathlib's calls depend on a path's length.
+    with tempfile.TemporaryDirectory() as root, contextlib.chdir(root), counting_rows():
         cluster = Cluster(Path(), ARCHIVE if name in WAITING else ArchiveSettings())
         now_s = cluster.loop.time
         with patch.multiple("time", monotonic=now_s, thread_time=now_s, time=lambda: EPOCH_MS / 1000 + now_s()):
