@@ -35,6 +35,8 @@ class Fairness:
 
     jobs: int = 10_000
     hold_s: float = 2.0
+    slots: int = 256
+    """The nodes' `--slots`. With the default of 2,048, the queue would be gone after a few runs of the small team."""
     alone_s: float = 20.0
     """Duration of the baseline measurement, in which only the small team has runs."""
     lead_s: float = 8.0
@@ -43,10 +45,11 @@ class Fairness:
 
     @property
     def description(self) -> str:
-        return f"one team with {self.jobs:,} callbacks of {self.hold_s:g} s due at once, another with 1 run/s"
+        crowd = f"{self.jobs:,} callbacks of {self.hold_s:g} s due at once"
+        return f"one team with {crowd}, another with 1 run/s, --slots {self.slots}"
 
     async def measure(self, env: Environment) -> Round:
-        async with env.cluster() as (_, api):
+        async with env.cluster(flags=["--slots", str(self.slots)]) as (_, api):
             clock, url = env.clock, env.receiver.url
             single = await self._create(api, "single", "single", url=url(), schedule="@every 1s")
             alone_ms = clock.wall_ms() + round(self.lead_s * 1000)
