@@ -49,7 +49,7 @@ def track_absences(ctx: ApplyContext) -> None:
             continue
         if before is None or before.incarnation != session.incarnation:  # It may have restarted unnoticed.
             _update(ctx, node, {_ANY_TYPE}, _last_heard_ms(ctx, before.wall_ms) if before and before.live else 0)
-        _update(ctx, node, _unavailable_types(session), _last_heard_ms(ctx, session.wall_ms))
+        _update(ctx, node, _unavailable_types(session), _last_heard_ms(ctx, ctx.nodes[node].wall_ms))
     for pool_id, was_available, heard_ms in ctx.workers.changed_availability():
         pool = ctx.workers.pools.get(pool_id)
         if pool is None:

@@ -80,6 +80,8 @@ def _roll_up_job(ctx: ApplyContext, job: Job, stats: JobStats, entries: Sequence
         stats = with_rollup_entry(stats, entry)
         if notify is not None:
             stats = _notify(ctx, job, notify, stats, entry)
+        elif stats.told_failing and ctx.version >= 5 and entry.kind == "ended" and entry.state is RunState.SUCCEEDED:
+            stats = replace(stats, told_failing=False)  # Or a later `notify` would report this old recovery.
     if ctx.job(job.job_id) is not None:
         stats = run_post_run_actions(ctx, job, stats)
     if notify is not None and job.after_completion == "delete" and ctx.job(job.job_id) is None:

@@ -354,6 +354,8 @@ def _stop_waiting(ctx: ApplyContext, run: Run) -> None:
         return
     found = ctx.transaction.delete(parked_key(overlap_scope(run), run.release_ms, run.run_id), db=ctx.tables.parked)
     assert found, "a parked run must be in parked"
+    if ctx.version >= 5:  # The next parked run may fit where this one did not.
+        ctx.freed.add(overlap_scope(run))
 
 
 def hold(ctx: ApplyContext, run: Run, change: int) -> None:

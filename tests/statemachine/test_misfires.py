@@ -350,3 +350,16 @@ def test_version_4_runs_every_waiting_tick() -> None:
         cluster.wait(10)
         cluster.open()
         assert cluster.drain() == [list(range(1, 11))] and not driver.table("absences")
+
+
+def test_an_absence_begins_at_the_renewal_that_reports_it(driver: Driver) -> None:
+    cluster = Cluster(driver)
+    cluster.open(slots=1)
+    cluster.wait(2)  # The second tick waits for the slot.
+    cluster.second += 4
+    cluster.renew("n2", draining=True)
+    assert not cluster.runs(RunState.SKIPPED)
+    cluster.wait(3, fires=False)
+    assert not cluster.runs(RunState.SKIPPED)
+    cluster.wait(1, fires=False)
+    assert len(cluster.runs(RunState.SKIPPED)) == 1

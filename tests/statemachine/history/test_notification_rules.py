@@ -14,7 +14,10 @@ from msgspec.structs import replace
 from statemachine.history.notifications import events_of, with_notified
 from statemachine.history.rollup import with_rollup_entry
 from statemachine.model.job_spec import Notify
-from statemachine.model.records import JobStats, RollupEntry, RunState, SkipReason
+from statemachine.model.records import AttemptOutcome, JobStats, RollupEntry, RunState, SkipReason
+from statemachine.protocol import commands as c
+from statemachine.protocol.events import RunClaimed
+from tests.support.statemachine.driver import NOW_MS, put_job, scratch_driver
 
 ALL = ("dead", "failed", "recovered", "late", "skipped")
 DEAD, SUCCEEDED, SKIPPED = RunState.DEAD, RunState.SUCCEEDED, RunState.SKIPPED
@@ -52,6 +55,21 @@ def test_dead_runs_and_the_first_success_after_them_are_notified() -> None:
         ["recovered"],
         [],
     ]
+
+
+@pytest.mark.parametrize(("version", "events"), [(4, ["dead", "recovered"]), (5, ["dead"])])
+def test_a_recovery_while_notifications_were_off_is_not_sent_later(version: int, events: list[str]) -> None:
+    notify, times = Notify(on=ALL, url="http://a"), dict.fromkeys(("now_ms", "started_ms", "finished_ms"), NOW_MS)
+    steps = ((notify, AttemptOutcome.FAILED), (None, AttemptOutcome.SUCCEEDED), (notify, AttemptOutcome.SUCCEEDED))
+    with scratch_driver(version) as driver:
+        driver.open("n1")
+        for number, (setting, outcome) in enumerate(steps, 1):
+            driver.apply(put_job("A", version=number, notify=setting, max_retries=0))
+            [(_, claim)] = driver.apply(c.RunNow(now_ms=NOW_MS, job_id="A", nonce=f"n{number}")).sent(RunClaimed)
+            driver.apply(c.Finish(run_id=claim.run_id, token=claim.token, outcome=outcome, **times))
+            driver.apply(c.RenewSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=number))
+        with driver.read_view() as view:
+            assert [notice.event for notice in view.notifications_until(2**47 - 1)] == events
 
 
 def test_failures_below_the_threshold_trigger_no_failure_or_recovery() -> None:
