@@ -203,6 +203,21 @@ def test_the_machine_matches_the_model_in_a_long_history(seed: int) -> None:
     play(random_history(seed))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("seed", "steps"),
+    [
+        pytest.param(224, 24, id="a detached attempt times out while its node is down"),
+        pytest.param(327, 50, id="a promoted run gets its current placement"),
+        pytest.param(222, 64, id="a missed tick stays parked until its job changes"),
+        pytest.param(356, 91, id="late runs are scanned in lane order"),
+        pytest.param(226, 141, id="a claim does not trigger pause_on_failure"),
+    ],
+)
+def test_the_machine_matches_the_model_in_a_rare_case(seed: int, steps: int) -> None:
+    play(random_history(seed)[:steps])
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(100, 400))
 def test_the_machine_matches_the_model_in_many_histories(seed: int) -> None:

@@ -61,6 +61,12 @@ class ModelHistory:
         known_from = self.expired_at.get(job_id, 0)
         return [notified for notified in self.notified if notified.job_id == job_id and notified.index >= known_from]
 
+    def is_reported(self, index: int) -> bool:
+        """Return whether the rollup sees a change, and so checks its job. Queueing and claiming are not reported."""
+        before, run = self.changes[index]
+        is_start_or_result = run.state in (RunState.RUNNING, RunState.RETRYING, *FINAL)
+        return is_start_or_result or before.state in FINAL or index in self.waiting
+
     def begin_apply(self) -> None:
         self.noted = len(self.changes)
         self.spent_noted |= self.spent

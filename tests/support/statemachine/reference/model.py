@@ -28,7 +28,7 @@ from statemachine.model.records import (
     Session,
     Team,
 )
-from statemachine.model.targets import CommandTarget, HttpTarget
+from statemachine.model.targets import TARGET_TYPES, CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.absences import ModelAbsences
@@ -70,6 +70,8 @@ class Model:
         self.fired_by: dict[str, int] = {}
         self.keys: dict[tuple[str, str], tuple[bytes, str]] = {}
         self.redefined: set[str] = set()
+        self.reviewed: dict[str, Job] = {}
+        """The jobs whose definition, parked runs and active runs have not changed since the last promotion."""
         self.scores: dict[tuple[str, str], tuple[int, bool]] = {}
         self.needs: dict[str, Need] = {}
         self.turns: dict[str, tuple[int, int]] = {}
@@ -196,6 +198,8 @@ class Model:
 
     def rearm(self, run: Run, job: Job, release_ms: int, *, catch_up: bool) -> None:
         fresh = self.new_run(job, run.run_id, run.kind, run.due_ms)
+        if self.place_in_line(run):
+            self.reviewed.pop(run.job_id, None)
         self.runs[run.run_id] = replace(
             fresh,
             release_ms=release_ms,
@@ -280,11 +284,16 @@ class Model:
             self.refund(run)
             fields["budget_id"] = None
         self.runs[run.run_id] = replace(run, **fields)
+        if self.place_in_line(run) not in (None, self.place_in_line(self.runs[run.run_id])) or fields.get("parked"):
+            self.reviewed.pop(run.job_id, None)
         if fields.get("state") is RunState.QUEUED:
             self.needs[run.run_id] = self.need_now(self.runs[run.run_id])
         if run.state is not self.runs[run.run_id].state:
             self.history.changes.append(Change(run, self.runs[run.run_id]))
         return self.runs[run.run_id]
+
+    def place_in_line(self, run: Run) -> str | None:
+        return "parked" if run.parked else "active" if run.exclusive and run.state not in FINAL else None
 
     def runs_of(self, job_id: str) -> list[Run]:
         return [run for run in self.runs.values() if run.job_id == job_id]
@@ -1186,6 +1195,8 @@ class Model:
         if self.clock_ms < lease.until_ms:
             return c.PlainReply(code="leased")
         detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
+        if not self.sessions[run.node or ""].live:
+            detail += f"; node {run.node} is down, so check that the target tries every URL in Horae-Callback-Urls"
         run = self.end_attempt(run, AttemptOutcome.TIMED_OUT, run.started_ms, self.now_ms, detail=detail)
         self.after_attempt(run, AttemptOutcome.TIMED_OUT, self.now_ms + lease.backoff_ms)
         return c.PlainReply()
@@ -1355,12 +1366,14 @@ class Model:
                 self.set(run, exclusive=True)
 
     def promote(self) -> None:
-        """Promote parked runs until none can start."""
+        """Promote parked runs until none can start. Time alone does not apply the misfire policy to a parked run."""
         for job_id in sorted({run.job_id for run in self.runs.values() if run.parked}):
-            while self.promote_one(job_id):
+            has_changed = self.reviewed.get(job_id) is not self.jobs.get(job_id)
+            while self.promote_one(job_id, has_changed=has_changed):
                 pass
+        self.reviewed = dict(self.jobs)
 
-    def promote_one(self, job_id: str) -> bool:
+    def promote_one(self, job_id: str, *, has_changed: bool) -> bool:
         parked = [run for run in self.runs_of(job_id) if run.parked and run.state is RunState.QUEUED]
         if not parked:
             return False
@@ -1368,11 +1381,12 @@ class Model:
         job = self.jobs.get(job_id)
         if job is None or (job.version != run.job_version and not run.retries):
             self.supersede(run)
-        elif self.misfires(run):
+        elif has_changed and self.misfires(run):
             pass
         elif self.fits(run, job):
             release_ms = max(run.release_ms, self.now_ms)
-            self.set(self.begin_backfill_deadline(run, job), parked=False, exclusive=True, release_ms=release_ms)
+            run = self.begin_backfill_deadline(run, job)
+            self.set(run, state=RunState.QUEUED, parked=False, exclusive=True, release_ms=release_ms)
         else:
             return False
         return True
@@ -1597,7 +1611,8 @@ class Model:
         queued, rolled_up = len(self.history.notified), self.history.rolled_up
         self.history.roll_up(self.deleted | self.jobs, self.now_ms)
         self.outbox |= dict.fromkeys(range(queued, len(self.history.notified)), (self.now_ms, 0))
-        fresh = {self.history.changes[index].run.job_id for index in range(rolled_up, self.history.rolled_up)}
+        reported = filter(self.history.is_reported, range(rolled_up, self.history.rolled_up))
+        fresh = {self.history.changes[index].run.job_id for index in reported}
         fresh |= self.history.spent_noted
         self.history.spent_noted.clear()
         for job_id in sorted(fresh & {*self.jobs}):
@@ -1612,8 +1627,10 @@ class Model:
         """Record each late waiting run once, in lane order."""
         waiting = [run for run in self.runs.values() if run.state is RunState.QUEUED and not run.parked]
 
-        def index(run: Run) -> tuple[bool, int, str]:
-            return (self.needs[run.run_id].slow, run.release_ms, run.run_id)
+        def index(run: Run) -> tuple[object, ...]:
+            need = self.need_of(run)
+            lane = (need.missing is not None, need.placement is not None, need.slow, TARGET_TYPES.index(need.kind))
+            return (*lane, run.team, -run.priority, run.release_ms, run.run_id)
 
         for run in sorted(waiting, key=index):
             job = self.jobs.get(run.job_id)
