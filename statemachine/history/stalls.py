@@ -18,7 +18,7 @@ from statemachine.runs.overlap import note_parked, parked_keys_of_job
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import last_resume_ms, read_outages
 from statemachine.store.job_health import late_after_ms, mark_late, read_error
-from statemachine.store.keys import U64, archive_key, job_id_of, run_id_of, split_due_key
+from statemachine.store.keys import U64, archive_key, is_tick, job_id_of, run_id_of, split_due_key
 from statemachine.store.tables import STALLS_KEY
 
 _NO_END = b"\xff"
@@ -80,6 +80,9 @@ class _Scan:
             archived = archive_key(job.job_id, run.job_version)
             definition = ctx.transaction.read(archived, ctx.tables.job_archive, decode_job) or job
             since_ms, missing = since_ms + round((definition.timeout_s + definition.kill_grace_s) * 1000), "result"
+        elif run.attempts and not run.has_started and is_tick(run):
+            # A new claim does not restart the wait, or a tick that moves between failing nodes would never be late.
+            since_ms = max(run.release_ms, run.created_ms)
         if self._is_late(job, since_ms):
             detail = f"node {run.node} should have reported the {missing} of this run by now"
             mark_late(ctx, job, JobError(run_id=run_id, at_ms=ctx.now_ms, reason=UNREPORTED, detail=detail))

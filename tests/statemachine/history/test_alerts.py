@@ -360,6 +360,16 @@ def test_the_scan_reaches_every_claim(line: Timeline, monkeypatch: pytest.Monkey
     assert line.cause() == ("late", "unreported", manual("A", "x"))
 
 
+def test_tick_whose_claims_are_all_lost_makes_its_job_late(line: Timeline) -> None:
+    line.period_ms = 86_400_000
+    line.create(notify=QUICK)
+    run_id = line.tick()
+    line.wait(8)
+    line.send(c.Abandon, run_id=run_id, token=1, cause="lease_expired")
+    line.wait(6)
+    assert line.cause() == ("late", "unreported", run_id)
+
+
 def test_cluster_version_4_sends_each_dead_run_and_no_stop(tmp_path: Path) -> None:
     line = Timeline(Driver(tmp_path, version=4))
     line.driver.open()
