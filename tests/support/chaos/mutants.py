@@ -146,7 +146,7 @@ MUTANTS: dict[str, Mutant] = {
     ),
     # Scheduling policies
     "max-runs-counts-skips": Mutant("statemachine.runs.lifecycle:change", "refund(ctx, new)", "pass"),
-    "max-runs-ignored": Mutant("statemachine.jobs.fire:_advance", "job.max_runs is not None", "False"),
+    "max-runs-ignored": Mutant("statemachine.jobs.fire:_advance", "job.max_runs is not None:", "False:"),
     "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
     "absent-node-never-misfires": Mutant("statemachine.misfires:may_misfire", "ctx.version >= 5", "False"),
