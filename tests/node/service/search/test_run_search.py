@@ -43,6 +43,9 @@ async def random_history(backend: Backend, rng: random.Random) -> tuple[list[Run
         backend.fire(job_id) if step % 3 else await backend.service.jobs.run_now(job_id)
         runs = [run for run in stored().values() if run.fan_out is None and not run.parked]
         waiting = [run for run in runs if run.state in (RunState.QUEUED, RunState.RETRYING, RunState.SCHEDULED)]
+        ticks = [run for run in waiting if run.state is RunState.SCHEDULED and run.kind == "scheduled"]
+        first_ticks = {run.job_id: run for run in sorted(ticks, key=lambda run: -run.due_ms)}.values()
+        waiting = [run for run in waiting if run not in ticks or run in first_ticks]  # Ticks are released in order.
         for run in rng.sample(waiting, min(len(waiting), 2)):
             await advance(run, rng.choice([node for node in nodes if run.kind != "node" or node.name == run.node]), rng)
         if step % 30 == 0:
@@ -114,9 +117,9 @@ async def all_pages(backend: Backend, where: RunFilter, limit: int) -> list[Run]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [9, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(9))])
+@pytest.mark.parametrize("seed", [8, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(8))])
 async def test_every_plan_agrees_with_a_naive_filter(backend: Backend, seed: int) -> None:
-    """Seed 9 archives the run of an `all_nodes` job, redrives it and archives it again."""
+    """Seed 8 archives the run of an `all_nodes` job, redrives it and archives it again."""
     rng = random.Random(seed)
     runs, labels = await random_history(backend, rng)
     plans = run_search._plans
