@@ -48,7 +48,8 @@ from statemachine.store.keys import (
 )
 from statemachine.store.rollup_queue import entries_in
 from statemachine.store.run_filters import INDEXED_STATES, PERIOD_DIGITS
-from statemachine.store.sessions import free_keys
+from statemachine.store.sessions import free_keys, pool_key
+from statemachine.store.tables import VERSIONS_KEY
 
 
 class Driver(Protocol):
@@ -92,6 +93,10 @@ def check_workers(driver: Driver, runs: dict[str, Run]) -> None:
         workers, pools = list(view.workers()), view.worker_pools()
     assert not set(driver.table("sessions")) & set(driver.table("workers"))
     assert set(driver.table("free_workers")) == {key for worker in workers for key in free_keys(worker)}
+    listed, pool_keys = set(driver.table("pool_workers")), set(map(pool_key, workers))
+    if listed != pool_keys:  # Workers from version 4 are listed only when the table is first read.
+        (first_version, _), *_ = decoder_of(list[tuple[int, int]])(driver.table("meta")[VERSIONS_KEY])
+        assert listed < pool_keys and first_version < 5
     assert {key.decode() for key in driver.table("worker_pools")} == {worker.pool_id for worker in workers}
     for key, pool in zip(driver.table("worker_pools"), pools, strict=True):
         parts = [worker.totals() for worker in workers if worker.pool_id == key.decode()]

@@ -14,7 +14,7 @@ from node.worker.assignment import Callbacks
 from node.worker.target_secrets import TargetSecrets
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import DISCONNECTED, Job, Run, RunKind, RunState, Session, Token
-from statemachine.model.workers import WorkerSession
+from statemachine.model.workers import WorkerSession, may_hold
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import parse_run_id
 
@@ -123,7 +123,7 @@ class ClaimFeed:
     def _assign(self, view: ReadView, run: Run) -> Assigned | None:
         """Return the run's claim, or None if this worker does not hold it."""
         is_held = run.node == self._node and run.session is not None and run.state in _HELD
-        latest = view.job(run.job_id) if is_held and self._token.team in (None, run.team) else None
+        latest = view.job(run.job_id) if is_held and may_hold(self._token, run) else None
         if latest is None:
             return None
         job = latest if latest.version == run.job_version else view.job_version(run.job_id, run.job_version) or latest

@@ -28,8 +28,9 @@ from node.gateway.log_receiver import LogReceiver
 from node.gateway.requests import Requests
 from node.session.lease import RENEWALS_IN_FLIGHT_MAX
 from node.worker.reporter import Report
+from statemachine.model.records import Token
 from statemachine.model.targets import TARGET_TYPES
-from statemachine.protocol.codec import Undecodable, decode_command, decode_event
+from statemachine.protocol.codec import Undecodable, decode_command, decode_event, encode_command
 from statemachine.protocol.commands import ExpireSession, OpenSession, Start, WorkerRenewal
 from statemachine.protocol.events import RunClaimed, StopRequested, WithdrawRequested
 from statemachine.reader import StateReader
@@ -50,7 +51,7 @@ class Connection:
         channel: Channel,
         *,
         node: str,
-        token_id: str,
+        token: Token,
         feed: ClaimFeed,
         logs: LogReceiver,
         requests: Requests,
@@ -60,7 +61,7 @@ class Connection:
     ) -> None:
         self._channel = channel
         self.node = node
-        self.token_id = token_id
+        self.token = token
         self.feed = feed
         self.heard_s = clock.monotonic()
         """When the last frame arrived."""
@@ -163,7 +164,7 @@ class Connection:
             case Renew() if self._admit_urgent(message.request_id):
                 renewal = WorkerRenewal(
                     node=self.node,
-                    token_id=self.token_id,
+                    token_id=self.token.token_id,
                     incarnation=message.incarnation,
                     renewal=message.renewal,
                     wall_ms=message.wall_ms,
@@ -178,16 +179,17 @@ class Connection:
             command = decode_command(request.command)
         except Undecodable:
             raise ProtocolError("malformed command") from None
+        data = encode_command(command)  # Replicas could disagree on the worker's bytes, such as an unmarked new field.
         if isinstance(command, Report):
             if isinstance(command, Start) and command.intent:  # Send the current grant and secrets with the response.
                 self.feed.mark_held(command.run_id)
                 self.refresh()
-            self._requests.propose(self, request.request_id, "report", request.command)
+            self._requests.propose(self, request.request_id, "report", data)
         elif not isinstance(command, OpenSession | ExpireSession):
             raise ProtocolError(f"a worker may not propose {type(command).__name__}")
         elif self._admit_urgent(request.request_id):
             self._session_requests.add(request.request_id)
-            self._requests.propose(self, request.request_id, "session", request.command)
+            self._requests.propose(self, request.request_id, "session", data)
 
     def _admit_urgent(self, request_id: int) -> bool:
         """Count a request against the rate limit, or fail it."""

@@ -37,7 +37,7 @@ from node.worker.target_secrets import TargetSecrets
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Log
 from statemachine.model.records import Token
-from statemachine.model.workers import WorkerSession
+from statemachine.model.workers import WorkerSession, team_of, worker_id
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import ClusterPaused, JobDeleted, JobUpdated, SessionEnded
 from statemachine.queries.read_view import ReadView
@@ -47,8 +47,8 @@ CHECK_EVERY_S = 1.0
 """Interval at which tokens are checked, and so the longest time that a revoked token stays connected."""
 SILENCE_S = 10.0
 """Time without a frame after which a connection is closed. Longer than a session's TTL."""
-LOCAL_WORKER_ID = re.compile(r".+-w[0-9]+")
-"""The IDs that `serve --local-workers` uses on any present or future member. A team must not be able to take them."""
+LOCAL_WORKER_ID = re.compile(r"[^/]+-w[0-9]+")
+"""The IDs that `serve --local-workers` uses on any present or future member. A team could take them at version 4."""
 
 logger = logging.getLogger(__name__)
 
@@ -100,9 +100,10 @@ class Gateway:
                     await channel.send(encode_frame(admitted))
                     await channel.receive()  # The worker closes first, so that it reads the reason.
                     return
+                node, token = admitted
                 await channel.send(encode_frame(self._welcome()))
                 first = await channel.receive()
-            await self._serve(self._connection(channel, node, admitted), first)
+            await self._serve(self._connection(channel, node, token), first)
         except (ChannelClosed, TimeoutError, LogError):
             pass
         except ProtocolError as error:
@@ -112,7 +113,8 @@ class Gateway:
         finally:
             channel.close()
 
-    async def _admit(self, hello: Hello, token_id: str) -> Token | Rejected:
+    async def _admit(self, hello: Hello, token_id: str) -> tuple[str, Token] | Rejected:
+        """Return the worker's node ID and token, or the reason why it may not connect."""
         if self._is_stopped:
             return Rejected(reason="the member is shutting down")
         if hello.protocol != PROTOCOL_VERSION:
@@ -123,21 +125,22 @@ class Gateway:
         except LogError:
             return Rejected(reason="the member cannot reach a majority of the cluster")
         with self._reader.read_view() as view:
-            token, session = self._valid_token(view, token_id), view.session(hello.node)
-        if token is None:
-            return Rejected(reason="the token has been revoked or has expired", final=True)
-        if hello.node in (self._config.node, *self._log.status.members):
-            return Rejected(reason=f"node-id: {hello.node} is a member of the cluster; choose another", final=True)
-        if token.team is not None and LOCAL_WORKER_ID.fullmatch(hello.node):
-            reason = f"node-id: {hello.node} ends in -w and a number, which is reserved for local workers"
+            if (token := self._valid_token(view, token_id)) is None:
+                return Rejected(reason="the token has been revoked or has expired", final=True)
+            node = worker_id(hello.node, token, view.cluster_version(), view.session)
+            session = view.session(node)
+        if node in (self._config.node, *self._log.status.members):
+            return Rejected(reason=f"node-id: {node} is a member of the cluster; choose another", final=True)
+        if token.team is not None and LOCAL_WORKER_ID.fullmatch(node):
+            reason = f"node-id: {node} ends in -w and a number, which is reserved for local workers"
             return Rejected(reason=f"{reason}; choose another", final=True)
         if (
             session is not None
             and session.live
             and not (isinstance(session, WorkerSession) and session.token_id == token_id)
         ):
-            return Rejected(reason=f"node-id: {hello.node} is in use with another token; choose another")
-        return token
+            return Rejected(reason=f"node-id: {node} is in use with another token; choose another")
+        return node, token
 
     def _welcome(self) -> Welcome:
         config = self._config
@@ -159,9 +162,9 @@ class Gateway:
         return Connection(
             channel,
             node=node,
-            token_id=token.token_id,
+            token=token,
             feed=ClaimFeed(node, token, secrets=self._secrets, callbacks=self._callbacks),
-            logs=LogReceiver(node, token.token_id, logs=self._logs, reader=self._reader),
+            logs=LogReceiver(node, token, logs=self._logs, reader=self._reader),
             requests=self._requests,
             reader=self._reader,
             clock=self._clock,
@@ -248,9 +251,14 @@ class Gateway:
         connections = list(self._connections.values())
         silent_s = self._clock.monotonic() - SILENCE_S * self._config.timeout_scale
         with self._reader.read_view() as view:
-            revoked = {one for one in {c.token_id for c in connections} if self._valid_token(view, one) is None}
+            revoked = {one for one in {c.token.token_id for c in connections} if self._valid_token(view, one) is None}
+            ended = [
+                one
+                for one in connections
+                if one.token.token_id in revoked or one.heard_s < silent_s or _has_lost_id(one, view)
+            ]
             members = self._other_members(view)
-        self._disconnect_all([one for one in connections if one.token_id in revoked or one.heard_s < silent_s])
+        self._disconnect_all(ended)
         if members != self._members:
             self._members = members
             for connection in self._connections.values():
@@ -268,3 +276,11 @@ class Gateway:
         self._is_stopped = True
         self._disconnect_all(list(self._connections.values()))
         self._requests.stop()
+
+
+def _has_lost_id(connection: Connection, view: ReadView) -> bool:
+    """Return whether a team's worker has a plain ID from before version 5, and must reconnect to get TEAM/NAME."""
+    node, token = connection.node, connection.token
+    if token.team is None or team_of(node):
+        return False
+    return worker_id(node, token, view.cluster_version(), view.session) != node

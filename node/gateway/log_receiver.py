@@ -6,17 +6,17 @@ from node.base.worker_protocol import Output, ProtocolError
 from node.runlogs.live_log import LiveLog
 from node.runlogs.store import RunLogs
 from node.runlogs.truncated import HEAD_BYTES_MAX
-from statemachine.model.records import Run, RunState
-from statemachine.model.workers import WorkerSession
+from statemachine.model.records import Run, RunState, Token
+from statemachine.model.workers import WorkerSession, may_hold
 from statemachine.reader import StateReader
 
 
 class LogReceiver:
     """The open run logs of one worker connection."""
 
-    def __init__(self, node: str, token_id: str, *, logs: RunLogs, reader: StateReader) -> None:
+    def __init__(self, node: str, token: Token, *, logs: RunLogs, reader: StateReader) -> None:
         self._node = node
-        self._token_id = token_id
+        self._token = token
         self._logs = logs
         self._reader = reader
         self._open: dict[tuple[str, int], LiveLog] = {}
@@ -59,8 +59,8 @@ class LogReceiver:
     def _held_run(self, run_id: str, attempt: int) -> Run | None:
         with self._reader.read_view() as view:
             run, session = view.run(run_id), view.session(self._node)
-        if not isinstance(session, WorkerSession) or session.token_id != self._token_id:
+        if not isinstance(session, WorkerSession) or session.token_id != self._token.token_id:
             return None
-        if run is None or (run.node, run.attempt) != (self._node, attempt):
+        if run is None or (run.node, run.attempt) != (self._node, attempt) or not may_hold(self._token, run):
             return None
         return run if run.state in (RunState.CLAIMED, RunState.RUNNING) else None

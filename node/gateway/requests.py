@@ -17,7 +17,7 @@ from raftlog.base.interface import Lane, Lease, Log
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.fair_share import within_share
 from statemachine.model.limits import WORKER_RENEWALS_MAX
-from statemachine.model.records import DISCONNECTED
+from statemachine.model.records import DISCONNECTED, Token
 from statemachine.model.targets import target_types_at
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import decode_reply, encode_command, encode_reply
@@ -34,7 +34,7 @@ PENDING_EVERY_S = 0.4
 
 Kind = Literal["report", "session"]
 IN_FLIGHT_MAX: dict[Kind, int] = {"report": 8_192, "session": 128}
-"""Commands of all workers, shared between tokens. A further one fails, and its worker sends it again."""
+"""Commands of all workers, shared between tenants. A further one fails, and its worker sends it again."""
 _RENEWED = encode_reply(PlainReply())
 
 
@@ -42,7 +42,7 @@ class Requester(Protocol):
     """A worker's connection."""
 
     node: str
-    token_id: str
+    token: Token
 
     def respond(self, request_id: int, reply: bytes | None) -> None:
         """Send the encoded reply, or None if the outcome is unknown."""
@@ -97,7 +97,7 @@ class Requests:
         self._has_lease = has_lease
         self._renewals: list[_Renewal] = []
         self._commands: dict[str, list[_Command]] = {}
-        """Waiting commands by token ID. Tokens take turns in the Raft log."""
+        """Waiting commands by tenant. Tenants take turns in the Raft log."""
         self._in_flight: dict[Kind, Counter[str]] = {kind: Counter() for kind in IN_FLIGHT_MAX}
         self._totals: Counter[Kind] = Counter()
         self._tasks = Tasks()
@@ -108,17 +108,17 @@ class Requests:
         self._renewals.append(_Renewal(requester, request_id, renewal))
 
     def propose(self, requester: Requester, request_id: int, kind: Kind, command: bytes) -> None:
-        token_id, counts = requester.token_id, self._in_flight[kind]
-        if not within_share(held=counts[token_id], used=self._totals[kind], capacity=IN_FLIGHT_MAX[kind]):
+        tenant, counts = _tenant_of(requester.token), self._in_flight[kind]
+        if not within_share(held=counts[tenant], used=self._totals[kind], capacity=IN_FLIGHT_MAX[kind]):
             requester.respond(request_id, None)
             if self._has_lease():
                 requester.report_pending()
             return
-        counts[token_id] += 1
+        counts[tenant] += 1
         self._totals[kind] += 1
         if not self._commands:
             self._tasks.spawn(self._batch_commands())
-        self._commands.setdefault(token_id, []).append(_Command(requester, request_id, kind, command))
+        self._commands.setdefault(tenant, []).append(_Command(requester, request_id, kind, command))
 
     def stop(self) -> None:
         self._tasks.cancel()
@@ -210,22 +210,27 @@ class Requests:
     async def _batch_commands(self) -> None:
         await asyncio.sleep(COMMAND_BATCH_S)
         waiting, self._commands = self._commands, {}
-        for token_id, batch in waiting.items():
-            self._tasks.spawn(self._propose(token_id, batch))
+        for tenant, batch in waiting.items():
+            self._tasks.spawn(self._propose(tenant, batch))
 
-    async def _propose(self, token_id: str, batch: Sequence[_Command]) -> None:
+    async def _propose(self, tenant: str, batch: Sequence[_Command]) -> None:
         now_ms, http = self._clock.wall_ms(), self._config.http
         commands = [
             encode_command(
-                WorkerRequest(now_ms=now_ms, node=item.requester.node, token_id=token_id, http=http, command=item.data)
+                WorkerRequest(now_ms=now_ms, node=worker.node, token_id=worker.token.token_id, http=http, command=data)
             )
-            for item in batch
+            for worker, _, _, data in batch
         ]
-        results = await self._commit(commands, Lane.WORK, token_id, batch)
+        results = await self._commit(commands, Lane.WORK, tenant, batch)
         for item, result in zip(batch, results, strict=True):
             counts = self._in_flight[item.kind]
-            counts[token_id] -= 1
+            counts[tenant] -= 1
             self._totals[item.kind] -= 1
-            if not counts[token_id]:
-                del counts[token_id]
+            if not counts[tenant]:
+                del counts[tenant]
             item.requester.respond(item.request_id, None if isinstance(result, LogError) else result)
+
+
+def _tenant_of(token: Token) -> str:
+    """Return the name of the share that a token's workers use. A team has one, because it can create many tokens."""
+    return token.token_id if token.team is None else f"workers of {token.team}"

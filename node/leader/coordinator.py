@@ -19,6 +19,7 @@ Stateless workers are checked by the same rules, a slice of them in each step (`
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -27,7 +28,7 @@ from node.base.config import ClusterSettings
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.limits import WORKER_RENEWALS_MAX
 from statemachine.model.records import DISCONNECTED, BucketOwner, Session
-from statemachine.model.workers import WorkerSession
+from statemachine.model.workers import WorkerSession, team_of
 from statemachine.protocol.commands import (
     REAP_SLICE_MAX,
     AssignBuckets,
@@ -183,15 +184,24 @@ class Coordinator:
         return [action for action in actions if self._may_propose(action.key, now_s)]
 
     def _check_workers(self, now_s: float, now_ms: int, view: ReadView) -> list[Action]:
-        """Check the next workers. The step ends early once its actions, and those in flight, are enough work."""
+        """Check the next workers. The step ends early once its actions, and those in flight, are enough work.
+
+        A team that has used as much of that budget as remains is passed over, so that it cannot hold up the sweep.
+        """
         actions: list[Action] = []
         gone: list[WorkerSession] = []
         budget = REVOKED_CLAIMS_MAX - ACTION_CLAIMS * len(self._proposed)
+        used = Counter[str]()
+        for _, node, _ in self._proposed:
+            used[team_of(node)] += ACTION_CLAIMS
         for worker in self._sweep.next_slice(view):
             _observe_renewals(self._first_seen, now_s, [worker])
-            found = []
             if worker.live:
                 _observe_renewals(self._last_renewals, now_s, [worker])
+            if (team := team_of(worker.node)) and used[team] >= budget > 0:
+                continue
+            found = []
+            if worker.live:
                 silent_s, ttl_s = self.silent_s(now_s, worker.node), self._settings.session_ttl_s
                 if silent_s >= ttl_s / 2:
                     ttl_s *= view.timeout_scale(worker.node)
@@ -208,7 +218,8 @@ class Coordinator:
             if found:
                 actions += found
                 budget -= ACTION_CLAIMS + worker.claims
-            if budget <= 0 or len(gone) >= WORKER_RENEWALS_MAX:
+                used[team] += ACTION_CLAIMS + worker.claims
+            if budget <= 0:
                 break
         if gone:
             sessions = tuple((session.node, session.incarnation) for session in gone[:WORKER_RENEWALS_MAX])

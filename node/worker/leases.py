@@ -18,6 +18,7 @@ from node.worker.timers import ClaimKey
 from node.worker.view import WorkerView
 from statemachine.model.limits import LEASE_S_MIN
 from statemachine.model.records import AttemptLease
+from statemachine.model.workers import name_of
 from statemachine.protocol.events import RunClaimed
 
 logger = logging.getLogger(__name__)
@@ -136,7 +137,8 @@ class AttemptLeases:
         """Kill the survivors whose claims have ended. The view must include this process's session."""
         for key, survivor in list(self._survivors.items()):
             run = view.run(key.run_id)
-            if run is None or run.attempt_lease is None or (run.node, run.token) != (self._config.node, key.token):
+            is_own = run is not None and (name_of(run.node or ""), run.token) == (self._config.node, key.token)
+            if run is None or run.attempt_lease is None or not is_own:
                 logger.info(
                     "discarding the attempt of run %s: its claim has ended", key.run_id, extra={"run_id": key.run_id}
                 )

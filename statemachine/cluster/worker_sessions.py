@@ -33,9 +33,9 @@ from statemachine.model.limits import (
 )
 from statemachine.model.records import DISCONNECTED, Run, Token
 from statemachine.model.targets import KubernetesTarget, target_types_at
-from statemachine.model.workers import WorkerPool, WorkerSession
+from statemachine.model.workers import WorkerPool, WorkerSession, may_hold, name_of, worker_id
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import Undecodable, command_version, decode_command
+from statemachine.protocol.codec import Undecodable, command_version, decode_command, truncate_command
 from statemachine.runs.supersede import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR
@@ -43,6 +43,8 @@ from statemachine.store.sessions import NodeState, WorkerState, pool_id_of, put_
 
 _Report = c.Start | c.Finish | c.Withdraw | c.Abandon | c.Detach
 _MALFORMED = c.PlainReply(code="malformed", detail="not a command that this worker may send")
+_FIELDS_AT_VERSION_4 = c.OpenSession.__struct_fields__.index("timeout_scale")
+"""Release 0.4.0 passes on a worker's bytes and ignores any later field, so this release must ignore it too."""
 
 
 def worker_request(
@@ -55,24 +57,36 @@ def worker_request(
     if token is None or not token.admits_workers(ctx.now_ms):
         return c.PlainReply(code="unknown_token")
     try:
-        command = decode_command(request.command)
+        data = request.command if ctx.version >= 5 else truncate_command(request.command, _FIELDS_AT_VERSION_4)
+        command = decode_command(data)
     except Undecodable:
         return _MALFORMED
-    if isinstance(command, c.OpenSession) and command.node == request.node:
-        return _open(ctx, replace(command, http=request.http), token)
+    name = name_of(request.node)
+    if isinstance(command, c.OpenSession) and command.node == name:
+        if request.node != worker_id(name, token, ctx.version, partial(_session_of_worker, ctx)):
+            return c.PlainReply(code="node_taken", detail="this token may not use this node ID")
+        return _open(ctx, replace(command, node=request.node, http=request.http), token)
     worker = ctx.workers.get(request.node)
     if worker is None or worker.session.token_id != token.token_id:
         return c.PlainReply(code="unknown_session")
     if isinstance(command, _Report):
         run = ctx.run(command.run_id)
+        # An earlier worker may have had this id. The reply must not show that a run outside the token's reach exists.
+        if ctx.version >= 5 and (run is None or not may_hold(token, run)):
+            return c.PlainReply(code="unknown_run")
         if run is not None and run.node != request.node:
             ctx.count("fenced_writes")
             return c.PlainReply(code="fenced")
         if run is not None and (_exceeds_job_limits(ctx, run, command) or _names_foreign_job(ctx, run, command)):
             return _MALFORMED
-    elif not (isinstance(command, c.ExpireSession) and command.node == request.node):
-        return _MALFORMED
-    return handle(ctx, command)
+        return handle(ctx, command)
+    if isinstance(command, c.ExpireSession) and command.node == name:
+        return handle(ctx, replace(command, node=request.node))
+    return _MALFORMED
+
+
+def _session_of_worker(ctx: ApplyContext, node: str) -> WorkerSession | None:
+    return None if (worker := ctx.workers.get(node)) is None else worker.session
 
 
 def _names_foreign_job(ctx: ApplyContext, run: Run, report: _Report) -> bool:

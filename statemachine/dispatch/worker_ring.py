@@ -12,7 +12,7 @@ from statemachine.model.limits import WORKER_PROBES_MAX
 from statemachine.model.workers import WorkerPool
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import LANE_END, SEPARATOR
-from statemachine.store.sessions import POOL_ID_LENGTH, Room, WorkerState
+from statemachine.store.sessions import POOL_ID_LENGTH, Room, WorkerState, pool_key
 
 
 def available_pools(ctx: ApplyContext) -> dict[str, WorkerPool]:
@@ -46,8 +46,7 @@ class WorkerRing:
 
     def advance(self, worker: WorkerState) -> None:
         """Continue after this worker, which has just got a claim."""
-        position = (worker.session.pool_id + worker.session.node).encode() + SEPARATOR
-        self._ctx.workers.set_position(self._name, position)
+        self._ctx.workers.set_position(self._name, pool_key(worker.session) + SEPARATOR)
         self._ctx.workers.reindex(worker)
 
     def _nodes(self, prefix: bytes, start: bytes, end: bytes, without: Set[str]) -> Iterator[str]:

@@ -104,7 +104,8 @@ def _scan(ctx: ApplyContext, position: bytes, end: bytes, recorder: _WaitRecorde
 
 
 def _has_live_node(ctx: ApplyContext, run: Run) -> bool:
-    return any(pool.totals.live and pool.matches(run.run_on) for pool in ctx.workers.pools.values()) or any(
+    pools = (pool for pool in ctx.workers.pools.values() if pool.team in (None, run.team) or ctx.version < 5)
+    return any(pool.totals.live and pool.matches(run.run_on) for pool in pools) or any(
         node_state.session.live and run.run_on.items() <= node_state.session.tags.items()
         for node_state in ctx.nodes.values()
     )

@@ -44,6 +44,8 @@ REENCRYPTED_SECRETS_MAX = 16
 SECRET_SEALED_BYTES_MAX = 17 * 1024
 """An encrypted secret: the value plus encryption overhead."""
 NODE_LENGTH_MAX = 64
+WORKER_ID_LENGTH_MAX = TEAM_LENGTH_MAX + 1 + NODE_LENGTH_MAX
+"""The id of a team's worker is TEAM/NAME."""
 ADDRESS_LENGTH_MAX = 300
 LABEL_LENGTH_MAX = 256
 LABELS_MAX = 32

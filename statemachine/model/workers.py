@@ -1,12 +1,13 @@
-"""The records of stateless workers: their sessions, and the pools that group them. See "Workers" in DESIGN.md."""
+"""The ids and sessions of stateless workers, and the pools that group them. See "Workers" in DESIGN.md."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
 
-from statemachine.model.records import ClaimCounts, Record, Session
+from statemachine.model.records import ClaimCounts, Record, Run, Session, Token
 
 
 class WorkerTotals(NamedTuple):
@@ -70,3 +71,30 @@ class WorkerPool(Record, frozen=True, kw_only=True):
 
     def matches(self, run_on: dict[str, str]) -> bool:
         return self.required_tags.items() <= run_on.items() <= self.tags.items()
+
+
+def worker_id(name: str, token: Token, version: int, session_of: Callable[[str], Session | None]) -> str:
+    """Return the node id of the worker that calls itself `name`, at a cluster version.
+
+    It is TEAM/NAME for a team's token, so no team can name a member or a worker of another team. A worker from before
+    version 5 keeps its plain id, and so its attempts, until it is forgotten.
+    """
+    if token.team is None or version < 5:
+        return name
+    earlier = session_of(name)
+    return name if isinstance(earlier, WorkerSession) and earlier.token_id == token.token_id else f"{token.team}/{name}"
+
+
+def name_of(node: str) -> str:
+    """Return the name under which a node knows itself: its id without the team."""
+    return node.rpartition("/")[2]
+
+
+def team_of(node: str) -> str:
+    """Return the team in a node id, or "" if it has none."""
+    return node.rpartition("/")[0]
+
+
+def may_hold(token: Token, run: Run) -> bool:
+    """Return whether the restrictions of a worker token allow its workers to get the run."""
+    return token.team in (None, run.team) and token.tags.items() <= run.run_on.items()

@@ -48,6 +48,7 @@ from statemachine.model.limits import (
     TIMEOUT_SCALE_MAX,
     TOKEN_ID_LENGTH_MAX,
     WORD_LENGTH_MAX,
+    WORKER_ID_LENGTH_MAX,
     WORKER_RENEWALS_MAX,
 )
 from statemachine.model.records import (
@@ -100,6 +101,14 @@ JobId = Annotated[str, Meta(min_length=1, max_length=JOB_ID_LENGTH_MAX)]
 RunId = Annotated[str, Meta(min_length=1, max_length=RUN_ID_LENGTH_MAX)]
 BackfillId = Annotated[str, Meta(min_length=1, max_length=NONCE_LENGTH_MAX)]
 NodeId = Annotated[str, Meta(min_length=1, max_length=NODE_LENGTH_MAX, pattern=r"\A[0-9A-Za-z._-]+\Z")]
+SessionNode = Annotated[
+    str,
+    Meta(
+        max_length=WORKER_ID_LENGTH_MAX,
+        pattern=rf"\A[0-9A-Za-z._-]{{1,{NODE_LENGTH_MAX}}}(/[0-9A-Za-z._-]{{1,{NODE_LENGTH_MAX}}})?\Z",
+    ),
+]
+"""A NodeId or, from cluster version 5 on, the TEAM/NAME of a team's worker. `decode_command` checks the version."""
 TokenId = Annotated[str, Meta(min_length=1, max_length=TOKEN_ID_LENGTH_MAX)]
 Address = Annotated[str, Meta(max_length=ADDRESS_LENGTH_MAX)]
 Tag = Annotated[str, Meta(max_length=LABEL_LENGTH_MAX)]
@@ -641,7 +650,7 @@ class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
 class SuspectSession(Command, frozen=True, kw_only=True, tag="suspect_session"):
     """Stop dispatching to a session that is late to renew. Rejected if a renewal newer than `renewal` was applied."""
 
-    node: NodeId
+    node: SessionNode
     incarnation: Count
     renewal: Count
 
@@ -653,7 +662,7 @@ class ExpireSession(Command, frozen=True, kw_only=True, tag="expire_session"):
     newer than `renewal` was applied.
     """
 
-    node: NodeId
+    node: SessionNode
     incarnation: Count
     renewal: Count
 
@@ -664,7 +673,7 @@ class ExpireLeases(Command, frozen=True, kw_only=True, tag="expire_leases"):
     Rejected with `renewed` unless `incarnation` and `renewal` are the node's latest, and that session has ended.
     """
 
-    node: NodeId
+    node: SessionNode
     incarnation: Count
     renewal: Count
     run_ids: Annotated[tuple[RunId, ...], Meta(max_length=REAP_SLICE_MAX)]
@@ -682,7 +691,7 @@ class WorkerRequest(Command, frozen=True, kw_only=True, tag="worker_request"):
     `now_ms` and the API address `http` are those of the proposing member, which has authenticated the token.
     """
 
-    node: NodeId
+    node: SessionNode
     token_id: TokenId
     http: Address
     command: bytes
@@ -691,7 +700,7 @@ class WorkerRequest(Command, frozen=True, kw_only=True, tag="worker_request"):
 class WorkerRenewal(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """One worker's renewal. The fields are those of RenewSession; `wall_ms` is the worker's clock."""
 
-    node: NodeId
+    node: SessionNode
     token_id: TokenId
     incarnation: Count
     renewal: Count
@@ -717,7 +726,7 @@ class RenewWorkersReply(Reply, frozen=True, kw_only=True, tag="renew_workers"):
 class ForgetWorkers(Command, frozen=True, kw_only=True, tag="forget_workers"):
     """Delete workers that are gone, given as (node, incarnation of its ended session)."""
 
-    sessions: Annotated[tuple[tuple[NodeId, Count], ...], Meta(max_length=WORKER_RENEWALS_MAX)]
+    sessions: Annotated[tuple[tuple[SessionNode, Count], ...], Meta(max_length=WORKER_RENEWALS_MAX)]
 
 
 class RetireMember(Command, frozen=True, kw_only=True, tag="retire_member"):

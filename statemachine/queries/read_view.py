@@ -29,7 +29,6 @@ from statemachine.model.limits import (
     CLOCK_SKEW_MAX_MS,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
-    NODE_LENGTH_MAX,
     NONCE_LENGTH_MAX,
     NOTIFICATION_BACKOFF_MAX_MS,
     PRUNED_RUNS_MAX,
@@ -38,6 +37,7 @@ from statemachine.model.limits import (
     TEAM_LENGTH_MAX,
     TIME_MS_MAX,
     TOKEN_ID_LENGTH_MAX,
+    WORKER_ID_LENGTH_MAX,
 )
 from statemachine.model.records import (
     BUCKETS,
@@ -522,7 +522,7 @@ class ReadView:
 
     def session(self, node: str) -> Session | None:
         """Return the node's latest session, live or not."""
-        if not 1 <= len(node) <= NODE_LENGTH_MAX:
+        if not 1 <= len(node) <= WORKER_ID_LENGTH_MAX:
             return None
         value = self._transaction.get(node.encode(), db=self._tables.sessions)
         return read_worker(self._transaction, self._tables, node) if value is None else decode_session(value)
@@ -537,8 +537,8 @@ class ReadView:
 
     def workers(self, after: str = "", prefix: str = "") -> Iterator[WorkerSession]:
         """Yield the latest session, live or not, of each stateless worker whose id follows `after`, in order of id."""
-        start = after[:NODE_LENGTH_MAX].encode() + SEPARATOR
-        rows = self._transaction.rows(prefix[: NODE_LENGTH_MAX + 1].encode(), start, db=self._tables.workers)
+        start = after[:WORKER_ID_LENGTH_MAX].encode() + SEPARATOR
+        rows = self._transaction.rows(prefix[: WORKER_ID_LENGTH_MAX + 1].encode(), start, db=self._tables.workers)
         return (decode_worker(value) for _, value in rows)
 
     def worker_pools(self) -> list[WorkerPool]:

@@ -108,7 +108,7 @@ class ApplyContext:
         self.usage = Usage(transaction, tables)
         self.targets = Targets(transaction, tables)
         self.reachability = Reachability(transaction, tables)
-        self.workers = Workers(transaction, tables)
+        self.workers = Workers(transaction, tables, self.version)
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
         """The scopes (`keys.overlap_scope`) whose parked runs may have become unblocked (runs/overlap.py)."""

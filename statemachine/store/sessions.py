@@ -8,7 +8,7 @@ one row for each target kind and kind of claim (due or ahead of time) for which 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from enum import IntEnum
 from functools import lru_cache
 from hashlib import blake2b
@@ -136,11 +136,12 @@ class WorkerState(NodeState):
 
 
 class Workers:
-    """One apply's view of the tables `workers`, `worker_pools` and `free_workers`."""
+    """One apply's view of the tables `workers`, `worker_pools`, `pool_workers` and `free_workers`."""
 
-    def __init__(self, transaction: Transaction, tables: Tables) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables, version: int) -> None:
         self._transaction = transaction
         self._tables = tables
+        self._version = version
         self._loaded: dict[str, WorkerState] = {}
         self._pools: dict[str, WorkerPool] | None = None
         self._changed_pools: dict[str, None] = {}
@@ -165,6 +166,18 @@ class Workers:
         unstored = sorted(node for node, worker in self._loaded.items() if worker.stored is None and node > after)
         return merge(stored, unstored)
 
+    def ids_in_pools(self, pool_ids: Collection[str], after: str) -> Iterator[str]:
+        """Yield the ids of these pools' workers that follow `after`, in order. It needs cluster version 5."""
+        transaction, tables = self._transaction, self._tables
+        if transaction.count(tables.pool_workers) < transaction.count(tables.workers):  # Once, after an upgrade.
+            sessions = (decode_worker(value) for _, value in transaction.cursor(db=tables.workers))
+            transaction.put_all([(key, b"") for key in sorted(map(pool_key, sessions))], db=tables.pool_workers)
+        start = after.encode() + b"\0"
+        pools = (transaction.rows(one, one + start, db=tables.pool_workers) for one in map(str.encode, pool_ids))
+        stored = ((key[POOL_ID_LENGTH:].decode() for key, _ in rows) for rows in pools)
+        added = (worker.session for worker in self._loaded.values() if worker.stored is None)
+        return merge(*stored, sorted(one.node for one in added if one.node > after and one.pool_id in pool_ids))
+
     @property
     def pools(self) -> dict[str, WorkerPool]:
         """The pools by id. Their totals are as of the last `reindex_all`."""
@@ -185,6 +198,7 @@ class Workers:
         self._count(worker, None)
         del self._loaded[worker.session.node]
         self._transaction.delete(worker.session.node.encode(), db=self._tables.workers)
+        self._transaction.delete(pool_key(worker.session), db=self._tables.pool_workers)
         put_timeout_scale(self._transaction, self._tables, worker.session.node, 1)
 
     def reindex(self, worker: WorkerState) -> None:
@@ -247,6 +261,8 @@ class Workers:
         for node, worker in self._loaded.items():
             if worker.session is not worker.stored:
                 transaction.put(node.encode(), encode(worker.session), db=tables.workers)
+                if worker.stored is None and self._version >= 5:
+                    transaction.put(pool_key(worker.session), b"", db=tables.pool_workers)
         for name, position in self._positions.items():
             transaction.put(name, position, db=tables.rotation)
         for pool_id in self._changed_pools:
@@ -261,13 +277,18 @@ def pool_id_of(pool: WorkerPool) -> str:
     return "#" + blake2b(encode(pool), digest_size=POOL_ID_LENGTH // 2).hexdigest()
 
 
+def pool_key(session: WorkerSession) -> bytes:
+    """Return a worker's key in `pool_workers`."""
+    return (session.pool_id + session.node).encode()
+
+
 def free_keys(session: WorkerSession) -> set[bytes]:
     """Return a worker's keys in `free_workers`."""
     return _keys(session, _offer(session, session))
 
 
 def _keys(session: WorkerSession, offer: _Offer) -> set[bytes]:
-    suffix = (session.pool_id + session.node).encode()
+    suffix = pool_key(session)
     places = ((code, ahead, room) for code, rooms in enumerate(offer) for ahead, room in enumerate(rooms))
     return {bytes(place) + suffix for place in places if place[2] != _FULL}
 

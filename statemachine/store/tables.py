@@ -121,6 +121,7 @@ class Tables:
     workers: Any  # node → WorkerSession
     timeout_scales: Any  # node → the timeout scale of its latest session (1 byte), unless that is 1
     worker_pools: Any  # pool id → WorkerPool
+    pool_workers: Any  # pool id, node → nothing (sessions.py)
     absences: Any  # member or pool id → last period without claims, by target type (misfires.py)
     free_workers: Any  # kind, ahead, room, pool id, node → nothing (sessions.py)
     ended_sessions: Any  # node \0 incarnation → nothing: sessions with claims left to revoke

@@ -294,7 +294,7 @@ def test_clock_jump_that_was_undone_is_not_an_outage(driver: Driver) -> None:
 def test_policy_applies_to_an_absent_worker_pool(driver: Driver, returns_as: tuple[str, int]) -> None:
     cluster, pool = Cluster(driver, run_on={"pool": "a"}), {"tags": {"pool": "a"}, "slots": 50}
     cluster.apply(worker_token("other", team="other"))
-    cluster.apply(open_worker("w3", token_id="other", **pool))
+    cluster.apply(open_worker("other/w3", token_id="other", **pool))
     cluster.apply(worker_token())
     cluster.apply(open_worker("w1", **pool))
     cluster.apply(renew_workers("w1", draining=True))

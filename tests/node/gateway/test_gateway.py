@@ -50,7 +50,7 @@ def renew(request_id: int, **fields: object) -> wire.Renew:
 
 
 async def other_token(member: Member) -> str:
-    return (await member.api.tokens.create(TokenRequest(name="other", role="worker", team="other"))).token.token_id
+    return (await member.api.tokens.create(TokenRequest(name="other", role="worker"))).token.token_id
 
 
 async def test_greeting_is_rejected(member: Member) -> None:
@@ -65,15 +65,6 @@ async def test_greeting_is_rejected(member: Member) -> None:
         greeting = await greet(member.connect(token_id), node, protocol)
         assert isinstance(greeting, wire.Rejected) and greeting.final is final
     assert not member.channels[0].is_closed
-
-
-async def test_a_team_cannot_take_the_id_of_a_local_worker(member: Member) -> None:
-    team_token = await other_token(member)
-    for node in ("n1-w1", "n4-w12"):
-        greeting = await greet(member.connect(team_token), node)
-        assert isinstance(greeting, wire.Rejected) and greeting.final and "local workers" in greeting.reason
-        assert isinstance(await greet(member.connect(), node), wire.Welcome)
-    assert isinstance(await greet(member.connect(team_token), "n1-web1"), wire.Welcome)
 
 
 @pytest.mark.parametrize(

@@ -109,3 +109,16 @@ def test_mass_reconnect_is_handled_in_bounded_steps(leader: Leader, monkeypatch:
     leader.driver.apply(*(open_worker(node, 2) for node in nodes))
     leader.run(1)
     assert list(map(len, leader.steps)) == [10, 10, 10, 0]
+
+
+def test_a_team_that_drops_many_sessions_does_not_delay_the_expiry_of_other_workers(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(coordinator, "REVOKED_CLAIMS_MAX", 4 * coordinator.ACTION_CLAIMS)
+    leader.driver.apply(worker_token("A", team="a"), worker_token("V", team="v"))
+    dropped = [open_worker(f"a/w{number}", token_id="A") for number in range(100)]
+    leader.driver.apply(*dropped, open_worker("v/w1", token_id="V"), open_worker("w1"))
+    assert leader.run(SETTINGS.session_ttl_s + 2 * STEP_S).live > 0
+    with leader.driver.read_view() as view:
+        assert not view.session("v/w1").live and not view.session("w1").live
+    assert leader.run(30).live == 0

@@ -85,7 +85,7 @@ def test_abandon_loses_the_attempt_only_if_its_job_is_missing(driver: Driver) ->
 def test_only_workers_that_may_run_the_job_take_over(driver: Driver) -> None:
     start(driver)
     driver.apply(worker_token("T", team="other"), worker_token("G", tags={"gpu": "yes"}), worker_token())
-    driver.apply(open_worker("w1", token_id="T"), open_worker("w2", token_id="G"))
+    driver.apply(open_worker("other/w1", token_id="T"), open_worker("w2", token_id="G"))
     assert claims(driver.apply(EXPIRE)) == []
     driver.apply(open_worker("w3"), open_worker("w4"))
     assert claims(driver.apply(EXPIRE_LEASES)) == [("w3", RUN)]

@@ -20,7 +20,7 @@ from tests.support.statemachine.runs import claims, finish, manual, open_node, r
 from tests.support.statemachine.workers import expire, from_worker, open_worker, renew_workers, worker_token
 
 RUN = manual("A", "1")
-WORKER_TABLES = ("workers", "worker_pools", "free_workers", "ended_sessions")
+WORKER_TABLES = ("workers", "worker_pools", "pool_workers", "free_workers", "ended_sessions")
 
 
 @pytest.fixture
@@ -261,7 +261,7 @@ def test_one_token_can_use_half_of_a_limit(cluster: Driver, monkeypatch: pytest.
 def test_more_tokens_do_not_give_a_team_more_pools(cluster: Driver) -> None:
     names = [f"t{number}" for number in range(TEAM_WORKER_POOLS_MAX + 1)]
     cluster.apply(*(worker_token(name, team="u") for name in names))
-    replies = cluster.apply(*(open_worker(name, token_id=name) for name in names)).replies
+    replies = cluster.apply(*(open_worker(f"u/{name}", token_id=name) for name in names)).replies
     assert [reply.code for reply in replies] == ["ok"] * TEAM_WORKER_POOLS_MAX + ["workers_limit"]
     assert f"limit of {TEAM_WORKER_POOLS_MAX} worker pools" in replies[-1].detail and "--tag" in replies[-1].detail
 

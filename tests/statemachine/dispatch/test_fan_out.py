@@ -152,7 +152,7 @@ def test_only_nodes_with_the_tags_the_target_type_and_the_team_match(cluster: Cl
     open_node(cluster.driver, "n5", slots=0, **web)
     cluster.apply(worker_token("X", team="other"), worker_token("Y", tags={"gpu": "1"}), worker_token("Z"))
     cluster.apply(open_worker("w2", **web), open_worker("w3", kind_slots={"http": 0}, **web))
-    cluster.apply(*(open_worker(f"w{token}", token_id=token, **web) for token in "XYZ"))
+    cluster.apply(*(open_worker(node, token_id=node[-1], **web) for node in ("other/wX", "wY", "wZ")))
     cluster.apply(c.RevokeToken(now_ms=NOW_MS, token_id="Z"))
     cluster.put(run_on={"role": "web"})
     assert claimed_by(cluster.tick()) == sorted(cluster.states()) == ["n3", "w2"]
@@ -267,9 +267,9 @@ def test_run_ends_when_its_worker_is_forgotten(ticked: Cluster) -> None:
     assert (run.state, run.attempt, [attempt.outcome for attempt in run.attempts]) == ("dead", 1, ["lost"])
 
 
-def test_other_team_cannot_get_a_run_by_taking_over_the_worker_id(cluster: Cluster) -> None:
+def test_restricted_token_cannot_get_a_run_by_taking_over_the_worker_id(cluster: Cluster) -> None:
     cluster.put()
-    cluster.apply(renew_workers("w1", draining=True), expire("w1"), worker_token("X", team="other"))
+    cluster.apply(renew_workers("w1", draining=True), expire("w1"), worker_token("X", tags={"gpu": "1"}))
     cluster.tick()
     taken = cluster.apply(open_worker("w1", 2, token_id="X"))
     assert (taken.reply.code, claims(taken), cluster.states()["w1"]) == ("ok", [], "dead")
@@ -594,6 +594,25 @@ def test_team_at_its_limit_waits_without_delaying_others(
     cluster.finish(*NODES)
     cluster.wait(1)
     assert sorted(cluster.states(manual("A", "x"))) == list(NODES)
+
+
+@pytest.mark.parametrize(
+    ("token", "session"),
+    [({"team": "a"}, {}), ({"tags": {"gpu": "1"}}, {}), ({}, {"kind_slots": {"http": 0}})],
+    ids=["another team", "required tag", "target type"],
+)
+def test_team_is_charged_only_for_matching_nodes(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, token: dict[str, Any], session: dict[str, Any]
+) -> None:
+    monkeypatch.setattr(fan_out, "TEAM_FAN_OUT_PER_S_MAX", len(NODES))
+    others = [f"a/x{number}" if "team" in token else f"a{number}" for number in range(20)]
+    open_node(cluster.driver, "m1", kind_slots={"http": 0})
+    opened = cluster.apply(worker_token("X", **token), *(open_worker(one, token_id="X", **session) for one in others))
+    assert {reply.code for reply in opened.replies} == {"ok"}
+    cluster.apply(*map(expire, others[::2]))
+    cluster.put()
+    assert claimed_by(cluster.tick()) == list(NODES)
+    assert cluster.driver.run(TICK).fan_out.step is None
 
 
 def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

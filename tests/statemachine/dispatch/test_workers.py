@@ -90,9 +90,9 @@ def test_selector_reaches_only_matching_workers_including_those_that_join_later(
 
 
 def test_token_of_a_team_gets_only_its_runs(cluster: Driver) -> None:
-    cluster.apply(worker_token("U", team="u"), open_worker("w1", token_id="U"), put_job("B", team="u", target=HTTP))
+    cluster.apply(worker_token("U", team="u"), open_worker("u/w1", token_id="U"), put_job("B", team="u", target=HTTP))
     assert nodes(start_runs(cluster, 1)) == []
-    assert nodes(start_runs(cluster, 1, "B")) == ["w1"]
+    assert nodes(start_runs(cluster, 1, "B")) == ["u/w1"]
 
 
 def test_token_with_tags_gets_only_runs_that_ask_for_them(cluster: Driver) -> None:

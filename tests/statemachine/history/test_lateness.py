@@ -15,6 +15,7 @@ from statemachine.model.records import AttemptOutcome, Notification, RunState, T
 from statemachine.protocol import commands as c
 from statemachine.store.tables import LATE_KEY
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick
+from tests.support.statemachine.workers import open_worker, worker_token
 
 NOTIFY = Notify(on=("late",), url="http://u", late_s=60)
 MINUTE_LATER_MS = NOW_MS + 60_000
@@ -125,6 +126,7 @@ def test_a_retry_that_no_node_can_run_follows_a_change_of_run_on(driver: Driver)
     driver.apply(c.Finish(run_id=run_id, token=1, outcome=AttemptOutcome.FAILED, **times))
     driver.apply(replace(open_session("n1", 2, slots=9, ahead=9), tags={"host": "new"}))
     driver.apply(c.Release(now_ms=NOW_MS, run_id=run_id, token=1))
+    driver.apply(worker_token(team="other"), open_worker("other/w1", tags={"host": "old"}))
     driver.put("A", version=2, run_on={"host": "new"}, priority=9)
     driver.apply(c.RenewSession(now_ms=NOW_MS + 2000, node="n1", incarnation=2, renewal=1))
     invariants.check(driver)

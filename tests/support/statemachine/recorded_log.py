@@ -169,6 +169,8 @@ def _structs() -> Iterator[Any]:
 
 def _describe(annotation: Any, version: int, newer_values: set[str]) -> str:
     """Describe a type in a way that does not depend on the Python version."""
+    if annotation == c.SessionNode and version < 5:  # `decode_command` rejects the additional values.
+        annotation = c.NodeId
     origin, arguments = get_origin(annotation), get_args(annotation)
     if origin is Annotated:
         metas = [meta for meta in arguments[1:] if isinstance(meta, msgspec.Meta)]

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import Token
+from statemachine.model.workers import name_of
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from tests.support.statemachine.driver import NOW_MS, open_session
@@ -32,7 +33,7 @@ def open_worker(
     node: str, incarnation: int = 1, *, token_id: str = TOKEN_ID, now_ms: int = NOW_MS, **fields: Any
 ) -> c.WorkerRequest:
     """Return the command that opens a worker's session, by default with two slots."""
-    command = open_session(node, incarnation, now_ms=now_ms, slots=2, ahead=2)
+    command = open_session(name_of(node), incarnation, now_ms=now_ms, slots=2, ahead=2)
     return from_worker(node, replace(command, **({"version_max": VERSION_MAX} | fields)), token_id, now_ms)
 
 
