@@ -1,7 +1,7 @@
 """Run logs in the log store (S3): background upload with at-least-once delivery, reads and deletion.
 
-The queue is a directory of hard links, so a queued log survives a crash and local eviction. If the queue overflows, the
-oldest log is dropped and counted.
+The queue is a directory of hard links, so a queued log survives a crash and local eviction. Teams take turns. If the
+queue overflows, the oldest log of the team with the most is dropped and counted.
 """
 
 from __future__ import annotations
@@ -49,7 +49,9 @@ class LogStore:
         self._store = store
         self._folder = folder
         self._queue_length_max = queue_length_max
-        self._queue: deque[str] = deque()
+        self._queues: dict[str, deque[str]] = {}
+        """Non-empty queues by team, in order of turn. The logs of a previous process have no team."""
+        self._queued = 0
         self._pending: set[str] = set()
         """Names of queued and uploading logs. Prevents a duplicate if the start-up scan finds a log being added."""
         self._changed = asyncio.Event()
@@ -57,14 +59,14 @@ class LogStore:
         self._idle = asyncio.Event()
         self._idle.set()
 
-    async def add(self, attempts: Sequence[tuple[str, int]]) -> None:
-        """Queue stored logs for upload, given as (run ID, attempt) pairs."""
-        names = await asyncio.to_thread(lambda: [self._link(*attempt) for attempt in attempts])
-        for name in names:
+    async def add(self, attempts: Sequence[tuple[str, int, str]]) -> None:
+        """Queue stored logs for upload, given as (run ID, attempt, team)."""
+        names = await asyncio.to_thread(lambda: [self._link(run_id, attempt) for run_id, attempt, _ in attempts])
+        for name, (_, _, team) in zip(names, attempts, strict=True):
             if name is None:
                 self._dropped += 1
             else:
-                self._push(name)
+                self._push(name, team)
 
     def _link(self, run_id: str, attempt: int) -> str | None:
         try:
@@ -76,7 +78,7 @@ class LogStore:
     async def run(self) -> None:
         """Upload queued logs until cancelled, including those that a previous process queued."""
         for name in await asyncio.to_thread(self._folder.queued_uploads):
-            self._push(name)
+            self._push(name, "")
         async with asyncio.TaskGroup() as group:
             for _ in range(UPLOAD_CONCURRENCY):
                 group.create_task(self._upload_loop())
@@ -105,33 +107,43 @@ class LogStore:
         waiting = len(self._pending)
         return UploadStats(uploaded=self._uploaded, failed=self._failed, dropped=self._dropped, waiting=waiting)
 
-    def _push(self, name: str) -> None:
+    def _push(self, name: str, team: str) -> None:
         if name in self._pending:
             return
         self._pending.add(name)
-        self._queue.append(name)
-        if len(self._queue) > self._queue_length_max:
+        self._queues.setdefault(team, deque()).append(name)
+        self._queued += 1
+        if self._queued > self._queue_length_max:
             self._dropped += 1
-            oldest = self._queue.popleft()
+            oldest = self._pop(max(self._queues, key=lambda one: len(self._queues[one])))
             self._pending.remove(oldest)
             self._folder.dequeue_upload(oldest)
         self._idle.clear()
         self._changed.set()
 
+    def _pop(self, team: str) -> str:
+        """Take a team's oldest log, and move the team to the end of the order."""
+        queue = self._queues.pop(team)
+        if len(queue) > 1:
+            self._queues[team] = queue
+        self._queued -= 1
+        return queue.popleft()
+
     async def _upload_loop(self) -> None:
         retry_after_s = RETRY_AFTER_S
         while True:
-            while not self._queue:
+            while not self._queues:
                 self._changed.clear()
                 await self._changed.wait()
-            name = self._queue.popleft()
+            name = self._pop(team := next(iter(self._queues)))
             if await self._upload(name):
                 self._pending.remove(name)
                 retry_after_s = RETRY_AFTER_S
                 if not self._pending:
                     self._idle.set()
             else:
-                self._queue.appendleft(name)
+                self._queues.setdefault(team, deque()).appendleft(name)
+                self._queued += 1
                 await asyncio.sleep(retry_after_s)
                 retry_after_s = min(retry_after_s * 2, RETRY_AFTER_MAX_S)
 

@@ -112,7 +112,7 @@ class RunLogs:
             self._on_lost([live.run_id], error)
         else:
             live.files.remove()
-            await self._on_stored([(live.run_id, live.attempt)], upload)
+            await self._on_stored([(live.run_id, live.attempt, live.team)], upload)
         self._discard_live(live)
 
     async def _write_small(self, batch: Sequence[LiveLog]) -> None:
@@ -124,7 +124,7 @@ class RunLogs:
         except OSError as error:
             self._on_lost([live.run_id for live in lives], error)
         else:
-            await self._on_stored([(live.run_id, live.attempt) for live in lives])
+            await self._on_stored([(live.run_id, live.attempt, live.team) for live in lives])
         for live in lives:
             self._discard_live(live)
 
@@ -138,7 +138,7 @@ class RunLogs:
         if self._live.get((live.run_id, live.attempt)) is live:
             del self._live[live.run_id, live.attempt]
 
-    async def _on_stored(self, attempts: Sequence[tuple[str, int]], upload: bool = True) -> None:
+    async def _on_stored(self, attempts: Sequence[tuple[str, int, str]], upload: bool = True) -> None:
         if upload and self._remote is not None:
             await self._remote.add(attempts)
         self._maybe_evict()
@@ -216,7 +216,7 @@ class RunLogs:
         `is_replayed` tells, by run ID and attempt, whether an executor writes the whole output again. It may block.
         """
         if recovered := await asyncio.to_thread(self._recover, is_replayed):
-            await self._on_stored(recovered)
+            await self._on_stored([(run_id, attempt, "") for run_id, attempt in recovered])
 
     def _recover(self, is_replayed: Callable[[str, int], bool]) -> list[tuple[str, int]]:
         recovered = []

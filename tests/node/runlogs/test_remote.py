@@ -79,8 +79,8 @@ async def test_log_queued_twice_is_uploaded_once(tmp_path: Path, store: MemorySt
     folder = LogFolder(tmp_path / "logs", bytes_max=10**9)
     folder.write(run_id(1), 1, ONE)
     archive = LogStore(store, folder)
-    await archive.add([(run_id(1), 1)])
-    await archive.add([(run_id(1), 1)])
+    await archive.add([(run_id(1), 1, "t")])
+    await archive.add([(run_id(1), 1, "t")])
     assert archive.stats.waiting == 1
 
 
@@ -124,9 +124,32 @@ async def test_queue_overflow_drops_and_counts_the_oldest_upload(tmp_path: Path,
     archive = LogStore(store, folder, queue_length_max=2)
     for number in range(3):
         folder.write(run_id(number), 1, ONE)
-        await archive.add([(run_id(number), 1)])
+        await archive.add([(run_id(number), 1, "t")])
     assert archive.stats == UploadStats(dropped=1, waiting=2)
     assert folder.queued_uploads() == [f"{run_id(number)}.1.log.gz" for number in (1, 2)]
+
+
+async def test_a_team_that_floods_the_queue_drops_only_its_own_uploads(tmp_path: Path, store: MemoryStore) -> None:
+    folder = LogFolder(tmp_path / "logs", bytes_max=10**9)
+    archive = LogStore(store, folder, queue_length_max=4)
+    for number, team in enumerate(["blue", *["red"] * 7, "green"]):
+        folder.write(run_id(number), 1, ONE)
+        await archive.add([(run_id(number), 1, team)])
+    assert folder.queued_uploads() == [f"{run_id(number)}.1.log.gz" for number in (0, 6, 7, 8)]
+
+
+async def test_teams_take_turns_at_uploading(
+    tmp_path: Path, store: MemoryStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(remote, "UPLOAD_CONCURRENCY", 1)
+    logs = opened(tmp_path, store)
+    for number, team in enumerate(["red", "red", "red", "blue"]):
+        (live := logs.open(run_id(number), 1, team)).write(b"one")
+        logs.close(live)
+    await logs.flush()
+    async with uploading(logs):
+        pass
+    assert list(store.objects) == [key(number) for number in (0, 3, 1, 2)]
 
 
 async def test_archived_log_is_readable_and_deleted_with_its_run(tmp_path: Path, store: MemoryStore) -> None:
