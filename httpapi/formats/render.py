@@ -286,6 +286,6 @@ def caller(record: Caller) -> Json:
     return _fill(responses.CallerResponse, record)
 
 
-def audit_entry(record: AuditEntry) -> Json:
+def audit_entry(record: AuditEntry, removed_after: int = 0) -> Json:
     renamed = {"caller": record.caller_id, "caller_name": record.caller, "outcome": record.code}
-    return _fill(responses.AuditResponse, record, **renamed)
+    return _fill(responses.AuditResponse, record, **renamed, removed_after=removed_after)

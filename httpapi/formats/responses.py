@@ -494,6 +494,9 @@ class AuditResponse(ResponseBody, frozen=True, kw_only=True):
     version_before: Annotated[int | None, doc("Previous version, or null if the object was new or is unversioned.")]
     version_after: Annotated[int | None, doc("New version, or null if the object was deleted or is unversioned.")]
     outcome: Annotated[str, doc("`ok`, `existing` for a repeated request, or the error code.")]
+    removed_after: Annotated[
+        int, doc("Number of entries like this one, by the same caller later that day, that were removed as overflow.")
+    ]
 
 
 class AuditPageResponse(PageResponse[AuditResponse], frozen=True, kw_only=True):

@@ -120,9 +120,11 @@ async def list_entries(
 ) -> web.Response:
     """List audit log entries.
 
-    Lists every requested change that the cluster applied or rejected, newest first. Entries are kept for about 400
-    days, up to 100,000, and do not include request bodies. A short or empty page can still have a `next_cursor`.
+    Lists every requested change that the cluster applied or rejected, newest first. Entries do not include request
+    bodies. They are kept for 400 days, except for the overflow of bulk changes, which `removed_after` counts. A short
+    or empty page can still have a `next_cursor`.
     """
     team = scopes.team_filter(team)
     where = AuditFilter(team=team, caller_id=caller_id, verb=verb, about=about, from_ms=from_ms, to_ms=to_ms)
-    return page_response(await api.audit.list(where=where, **page), render.audit_entry)
+    found = await api.audit.list(where=where, **page)
+    return page_response(found, lambda entry: render.audit_entry(entry, entry.removed_after))

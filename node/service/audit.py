@@ -6,16 +6,22 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Unpack
 
+from msgspec.structs import asdict
+
 from node.interface.paging import Page, PageOptions
 from node.service.core.base import BaseService
-from node.service.core.paging import encode_cursor, invalid_cursor
-from statemachine.model.limits import INT_MAX
-from statemachine.model.records import (
-    AuditEntry,
-)
+from node.service.core.paging import encode_cursor, in_turns, invalid_cursor
+from statemachine.model.limits import AUDIT_OVERFLOW_MAX, INT_MAX
+from statemachine.model.records import AuditEntry
 
-SCAN_MAX = 10_000
-"""Entries scanned per page, so a selective filter yields short pages."""
+SCAN_MAX = 4 * AUDIT_OVERFLOW_MAX
+"""Entries scanned per page, in about a second. A filter finds an entry behind a flood on its first page."""
+
+
+class AuditView(AuditEntry, frozen=True, kw_only=True):
+    """An audit entry, and the number of later ones by the same caller and of the same kind that were removed."""
+
+    removed_after: int = 0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -46,19 +52,20 @@ ANY_CHANGE = AuditFilter()
 class Audit(BaseService):
     """The audit log."""
 
-    async def list(self, *, where: AuditFilter = ANY_CHANGE, **page: Unpack[PageOptions]) -> Page[AuditEntry]:
+    async def list(self, *, where: AuditFilter = ANY_CHANGE, **page: Unpack[PageOptions]) -> Page[AuditView]:
         """List entries, newest first. A short or empty page can still have a next cursor."""
         index, before, limit = await self._reads.start_page("audit", page)
         if before is not None and not before.isdigit():
             raise invalid_cursor()
-        items: list[AuditEntry] = []
+        items: list[AuditView] = []
         last = None
-        with self._reads.open_at(index) as (view, read):
-            for entry in islice(view.audit_entries(INT_MAX if before is None else int(before)), SCAN_MAX):
+        async with self._reads.scan_at(index) as (view, read):
+            entries = view.audit_entries(INT_MAX if before is None else int(before))
+            async for entry in in_turns(islice(entries, SCAN_MAX)):
                 if len(items) == limit:
                     break
                 last = entry.number
                 if where.fits(entry):
-                    items.append(entry)
+                    items.append(AuditView(**asdict(entry), removed_after=view.audit_removed_after(entry.number)))
             more = last is not None and next(view.audit_entries(last), None) is not None
         return Page(items=items, next_cursor=encode_cursor("audit", str(last)) if more else None, read=read)

@@ -1,24 +1,15 @@
-"""The audit log: apply a user's command and record it in the same transaction.
-
-The log is bounded by age and size. Each new entry removes at most AUDIT_PRUNE_MAX old ones, so its cost is constant.
-"""
+"""The audit log: apply a user's command and record it in the same transaction."""
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from itertools import islice
 from typing import NamedTuple
 
+from statemachine.access.audit_retention import retain
 from statemachine.access.grants import requires_tokens
 from statemachine.access.secrets import secret_of
 from statemachine.access.tokens import find_token
-from statemachine.model.fair_share import within_share
 from statemachine.model.limits import (
-    AUDIT_ENTRIES_MAX,
-    AUDIT_KEPT_MS,
-    AUDIT_PRUNE_MAX,
-    AUDIT_TEAM_MIN,
     CALENDAR_NAME_LENGTH_MAX,
     JOB_ID_LENGTH_MAX,
     NAME_LENGTH_MAX,
@@ -30,15 +21,13 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import (
     Undecodable,
     command_version,
-    decode_audit_entry,
     decode_backfill,
     decode_calendar,
     decode_command,
     encode_all,
 )
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import U64, team_prefix
-from statemachine.store.usage import add_to_count, count_of
+from statemachine.store.keys import U64
 
 Handle = Callable[[ApplyContext, c.Command], c.Reply]
 
@@ -74,14 +63,11 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     reply = handle(ctx, inner)
     ctx.caller = None
     if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
-        _append(ctx, command, "put_job", list(map(_create_action, inner.creates, reply.replies)))
-        _prune_own(ctx, command.caller_team, len(reply.replies))
-        _prune(ctx, command.caller_team, AUDIT_PRUNE_MAX * len(reply.replies))
+        _append(ctx, command, "put_job", list(map(_create_action, inner.creates, reply.replies)), is_batch=True)
     else:
         verb = inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag)
         about, version = _created_id(reply) or before.about[:NAME_LENGTH_MAX], _subject(ctx, inner).version
         _append(ctx, command, verb, [(about, before.name, before.team, before.version, version, reply.code)])
-        _prune(ctx, command.caller_team, AUDIT_PRUNE_MAX)
     return reply
 
 
@@ -91,8 +77,10 @@ def _create_action(create: c.PutJob, reply: c.JobReply) -> _Action:
     return about, job.name, job.team, None, 1 if reply.code == "ok" else None, reply.code
 
 
-def _append(ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[_Action]) -> None:
-    tables, now_ms, team, first = ctx.tables, ctx.now_ms, team_prefix(command.caller_team or ""), _next_number(ctx)
+def _append(
+    ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[_Action], *, is_batch: bool = False
+) -> None:
+    now_ms, first = ctx.now_ms, _next_number(ctx)
     entries = [
         AuditEntry(
             number=number,
@@ -113,9 +101,8 @@ def _append(ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[
         for number, (about, name, owner, before, after, code) in enumerate(actions, first)
     ]
     keys = list(map(U64.pack, range(first, first + len(actions))))
-    ctx.transaction.insert_all(keys, encode_all(entries), db=tables.audit)
-    ctx.transaction.insert_all([team + key for key in keys], [b""] * len(keys), db=tables.audit_by_team)
-    add_to_count(ctx.transaction, tables.audit_counts, command.caller_team, len(actions))
+    ctx.transaction.insert_all(keys, encode_all(entries), db=ctx.tables.audit)
+    retain(ctx, entries, is_batch=is_batch)
 
 
 def note_action(ctx: ApplyContext, command: c.NoteAction) -> c.PlainReply:
@@ -217,55 +204,3 @@ def _secret(ctx: ApplyContext, team: str, name: str) -> _Subject:
 def _next_number(ctx: ApplyContext) -> int:
     cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     return int(U64.unpack(cursor.key())[0]) + 1 if cursor.last() else 1
-
-
-def _team_key(entry: AuditEntry) -> bytes:
-    return team_prefix(entry.caller_team or "") + U64.pack(entry.number)
-
-
-def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
-    """Remove up to `limit` entries that exceed the team's share, without decoding them as `_prune` does."""
-    held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
-    used = ctx.transaction.count(ctx.tables.audit)
-    if excess := bisect_left(range(limit), True, key=lambda gone: _is_within_share(team, held - gone, used - gone)):
-        own = ctx.transaction.rows(team_prefix(team or ""), db=ctx.tables.audit_by_team)
-        keys = [key for key, _ in islice(own, excess)]
-        ctx.transaction.delete_all([key[-U64.size :] for key in keys], db=ctx.tables.audit)
-        ctx.transaction.delete_all(keys, db=ctx.tables.audit_by_team)
-        add_to_count(ctx.transaction, ctx.tables.audit_counts, team, -excess)
-
-
-def _is_within_share(team: str | None, held: int, used: int) -> bool:
-    return held <= AUDIT_TEAM_MIN or within_share(
-        held=held, used=used, capacity=AUDIT_ENTRIES_MAX, use_reserve=team is None
-    )
-
-
-def _prune(ctx: ApplyContext, team: str | None, limit: int) -> None:
-    """Remove up to `limit` old entries after `team` added some. The newest entry is never removed."""
-    for _ in range(limit):
-        entry = _next_to_prune(ctx, team)
-        if entry is None:
-            return
-        ctx.transaction.delete(U64.pack(entry.number), db=ctx.tables.audit)
-        ctx.transaction.delete(_team_key(entry), db=ctx.tables.audit_by_team)
-        add_to_count(ctx.transaction, ctx.tables.audit_counts, entry.caller_team, -1)
-
-
-def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
-    """Return the next audit entry to delete, or None.
-
-    A team that exceeds its share of the log loses its own oldest entry, so it cannot push out other teams' entries.
-    """
-    cursor = ctx.transaction.cursor(db=ctx.tables.audit)
-    cursor.first()
-    oldest = decode_audit_entry(cursor.value())
-    if oldest.at_ms <= ctx.age_cutoff_ms(AUDIT_KEPT_MS):
-        return oldest
-    held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
-    used = ctx.transaction.count(ctx.tables.audit)
-    if _is_within_share(team, held, used):
-        return oldest if used > AUDIT_ENTRIES_MAX else None
-    own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)
-    own.set_range(team_prefix(team or ""))
-    return decode_audit_entry(ctx.transaction.get(own.key()[-U64.size :], db=ctx.tables.audit))

@@ -23,10 +23,14 @@ TEAMS_MAX = 10_000
 WEIGHT_MAX = 1000
 TOKENS_MAX = 10_000
 """API tokens in the cluster."""
-AUDIT_TEAM_MIN = 1_000
-"""A team's share of the audit log is never smaller than this."""
-AUDIT_ENTRIES_MAX = 200_000
-"""About 20 MB."""
+AUDIT_DAILY_MAX = 2_000
+"""Entries that a series of the audit log may add per day and that only age removes. One caller gets half."""
+AUDIT_CALLER_DAILY_MIN, AUDIT_CALLERS_MAX = 10, 256
+"""The part of a series' allowance that a caller gets whatever the others have used, and the callers that get any."""
+AUDIT_OVERFLOW_MAX = 50_000
+"""The newest entries beyond its allowance that a series keeps: about 10 MB."""
+AUDIT_ENTRIES_MAX, AUDIT_TEAM_MIN = 200_000, 1_000
+"""At cluster version 4, the size of the audit log and the smallest share of a team."""
 AUDIT_KEPT_MS = 400 * 24 * 3600 * 1000
 """A year, plus time to review it."""
 AUDIT_PRUNE_MAX = 2

@@ -587,7 +587,7 @@ class AuditEntry(Record, frozen=True, kw_only=True):
     code: str = "ok"
     """"ok", or the error code."""
     caller_team: str | None = None
-    """The team whose share of the audit log this entry uses; None for cluster-wide callers."""
+    """The team of the caller's token; None for cluster-wide callers."""
 
 
 Role = Literal["viewer", "operator", "editor", "admin"]

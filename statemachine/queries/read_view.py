@@ -699,6 +699,15 @@ class ReadView:
         rows = self._transaction.rows_before(b"", U64.pack(before), db=self._tables.audit)
         return (decode_audit_entry(value) for _, value in rows)
 
+    def audit_entries_after(self, number: int) -> Iterator[AuditEntry]:
+        """Yield audit entries numbered above `number`, oldest first."""
+        rows = self._transaction.rows(b"", U64.pack(number + 1), db=self._tables.audit)
+        return (decode_audit_entry(value) for _, value in rows)
+
+    def audit_removed_after(self, number: int) -> int:
+        """Return how many entries like this one, by its caller and on its day, were removed as overflow."""
+        return self._transaction.number(U64.pack(number), self._tables.audit_removed)
+
     # History, retention and repair
 
     def job_stats(self, job_id: str) -> JobStats:

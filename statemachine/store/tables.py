@@ -137,8 +137,11 @@ class Tables:
     secrets: Any  # team \0 name → Secret
     secret_keys: Any  # encryption key fingerprint \0 → number of secrets
     audit: Any  # sequence number → AuditEntry
-    audit_by_team: Any  # caller's team \0 number → nothing
-    audit_counts: Any  # caller's team \0 → number of its audit entries
+    audit_series: Any  # digests of owner, kind → AuditSeries (access/audit_retention.py)
+    audit_overflow: Any  # key of audit_series, number → number of the caller's last entry within the allowance, or 0
+    audit_removed: Any  # that last number → how many of those overflow entries were removed
+    audit_by_team: Any  # caller's team \0 number → nothing: entries written at cluster version 4
+    audit_counts: Any  # caller's team \0 → number of its rows in audit_by_team
     rotation: Any  # need → the key of `waiting` at which its scan resumes (queue_scan.py); see also worker_ring.py
 
 

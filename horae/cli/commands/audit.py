@@ -55,7 +55,9 @@ def _table(page: Json) -> str:
 
 def _row(item: Json) -> Sequence[Any]:
     before, after = ("-" if item[name] is None else item[name] for name in ("version_before", "version_after"))
+    removed = item.get("removed_after")  # A node of 0.4.0 does not report it.
+    outcome = item["outcome"] + (f" (+{removed:,} removed)" if removed else "")
     return (
         *(item["at"], item["caller_name"], item["verb"], item["name"] or item["about"], item["team"]),
-        *(f"{before} → {after}", item["outcome"], item["address"], item["caller"]),
+        *(f"{before} → {after}", outcome, item["address"], item["caller"]),
     )

@@ -52,7 +52,7 @@ function showEntries(page, verbs) {
     columns: [
       { title: "Time", class: "column-time", cell: (entry) => timeElement(entry.at) },
       { title: "Caller", class: "column-list column-caller", cell: callerCell },
-      { title: "Action", class: "column-time", cell: (entry) => words(entry.verb) },
+      { title: "Action", class: "column-time", cell: actionCell },
       { title: "Subject", class: "column-list", cell: subjectCell },
       { title: "Version", class: "column-time", cell: versionCell },
       { title: "Outcome", cell: ({ outcome }) => badge(["ok", "existing"].includes(outcome) ? "succeeded" : "failed", words(outcome)) },
@@ -63,6 +63,10 @@ function showEntries(page, verbs) {
 
 function callerCell(entry) {
   return [link("/ui/audit", { caller: entry.caller }, entry.caller_name), soft(entry.address)];
+}
+
+function actionCell({ verb, removed_after: removed }) {
+  return removed ? [words(verb), soft(`and ${removed.toLocaleString("en-US")} more, removed`)] : words(verb);
 }
 
 function subjectCell(entry) {

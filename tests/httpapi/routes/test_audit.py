@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.middleware.authorization import Access
 from node.interface.access import AUDIT_VERBS
+from statemachine.access import audit_retention
 from statemachine.protocol import commands
 from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
@@ -28,6 +30,7 @@ async def test_change_is_recorded_with_its_caller(api: TestClient) -> None:
         "version_before": None,
         "version_after": 1,
         "outcome": "ok",
+        "removed_after": 0,
     }
     for nothing in ("caller=T9", "verb=delete_team", "about=blue", "team=blue", "to=2020-01-01T00:00:00Z"):
         assert (await (await api.get(f"/v1/audit?{nothing}")).json())["items"] == []
@@ -63,3 +66,20 @@ async def test_about_matches_a_job_by_name(api: TestClient, backend: Backend) ->
     backend.audit_put_job("B", name="hourly")
     found = await (await api.get("/v1/audit?about=nightly")).json()
     assert [entry["about"] for entry in found["items"]] == ["A"]
+
+
+async def test_failed_authentication_adds_no_entry(backend: Backend) -> None:
+    async with serve(backend, access=Access(requires_tokens=True)) as api:
+        admin = await backend.auth("admin")
+        for status, headers in ((401, {"Authorization": "Bearer hor_wrong"}), (403, await backend.auth("viewer"))):
+            assert (await api.put("/v1/teams/red", json={}, headers=headers)).status == status
+        assert (await (await api.get("/v1/audit", headers=admin)).json())["items"] == []
+
+
+async def test_removed_overflow_is_counted(api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit_retention, "AUDIT_DAILY_MAX", 0)
+    monkeypatch.setattr(audit_retention, "AUDIT_OVERFLOW_MAX", 1)
+    for _ in range(15):
+        backend.audit(commands.NoteAction(now_ms=NOW_MS, verb="backup"))
+    items = (await (await api.get("/v1/audit?limit=3")).json())["items"]
+    assert [(item["number"], item["removed_after"]) for item in items] == [(15, 0), (10, 4), (9, 0)]

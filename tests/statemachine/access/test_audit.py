@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
-from statemachine.access import audit
 from statemachine.model import limits
 from statemachine.model.records import AuditEntry, Calendar, Secret, Team, Token
 from statemachine.protocol import commands as c
@@ -128,13 +125,6 @@ def test_a_nested_or_undecodable_command_is_rejected_and_not_recorded(driver: Dr
     assert entries(driver) == []
 
 
-def test_the_oldest_entries_are_pruned_at_the_size_limit(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(audit, "AUDIT_ENTRIES_MAX", 2)
-    for number in range(5):
-        audited(driver, c.NoteAction(now_ms=NOW_MS, verb=f"v{number}"))
-    assert [(entry.number, entry.verb) for entry in entries(driver)] == [(5, "v4"), (4, "v3")]
-
-
 def test_expired_entries_are_pruned_two_at_a_time(driver: Driver) -> None:
     for _ in range(3):
         audited(driver, c.NoteAction(now_ms=NOW_MS, verb="old"))
@@ -154,13 +144,3 @@ def test_entries_are_listed_newest_first(driver: Driver) -> None:
 def test_entries_do_not_contain_job_args(driver: Driver) -> None:
     audited(driver, put_job("A", args=b'"hunter2"'))
     assert b"hunter2" not in b"".join(driver.table("audit").values())
-
-
-def test_a_team_cannot_erase_the_entries_of_others(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(audit, "AUDIT_ENTRIES_MAX", 16)
-    monkeypatch.setattr(audit, "AUDIT_TEAM_MIN", 2)
-    note = encode_command(c.NoteAction(now_ms=NOW_MS, verb="note"))
-    for team in [None, "blue", *["red"] * 40]:
-        driver.apply(c.Audited(now_ms=NOW_MS, caller_id="T", caller="ci", address="", command=note, caller_team=team))
-    assert [entry.number for entry in entries(driver)] == [42, 41, 40, 39, 38, 2, 1]
-    assert len(driver.table("audit_by_team")) == 7

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from statemachine.access import audit
 from statemachine.jobs.crud import SCANNED_AHEAD_MAX_MS
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
 from statemachine.model.records import Team
@@ -71,18 +70,6 @@ def test_an_update_is_rejected(driver: Driver) -> None:
     with driver.read_view() as view:
         assert [(job.job_id, job.version) for job in view.jobs()] == [("A", 1)]
         assert [(entry.verb, entry.code) for entry in view.audit_entries()] == [("create_jobs", "malformed")]
-
-
-def test_a_team_loses_only_its_own_audit_entries(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(audit, "AUDIT_ENTRIES_MAX", 16)
-    monkeypatch.setattr(audit, "AUDIT_TEAM_MIN", 1)
-    driver.apply(audited(put_job("other"), team="other"))
-    for batch in "AB":
-        driver.apply(audited(create_jobs(*(put_job(f"{batch}{number}") for number in range(10)))))
-    with driver.read_view() as view:
-        assert [entry.about for entry in view.audit_entries()] == ["B9", "B8", "B7", "B6", "B5", "B4", "other"]
-    assert len(driver.table("audit_by_team")) == 7
-    assert [int.from_bytes(count) for count in driver.table("audit_counts").values()] == [1, 6]
 
 
 def test_the_owner_is_told_the_earliest_first_tick(owned: Driver) -> None:

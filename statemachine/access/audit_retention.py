@@ -1,0 +1,190 @@
+"""Keep the audit log bounded without letting a flood of requests remove other entries.
+
+Entries form *series*: one per owner (the caller's team, or the caller if it has none), operation and result. The first
+entries of each day are removed only by age. The rest are the series' *overflow*, of which the newest are kept. No limit
+is shared between series, so a flood can remove only entries of its own kind that came after the day's allowance.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from itertools import islice
+
+import msgspec
+
+from statemachine.model.cluster_version import since
+from statemachine.model.fair_share import within_share
+from statemachine.model.history_files import DAY_MS
+from statemachine.model.limits import (
+    AUDIT_CALLER_DAILY_MIN,
+    AUDIT_CALLERS_MAX,
+    AUDIT_DAILY_MAX,
+    AUDIT_ENTRIES_MAX,
+    AUDIT_KEPT_MS,
+    AUDIT_OVERFLOW_MAX,
+    AUDIT_PRUNE_MAX,
+    AUDIT_TEAM_MIN,
+)
+from statemachine.model.records import AuditEntry
+from statemachine.protocol.codec import decode_audit_entry, decoder_of, encode
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import U64, pair_key, team_prefix
+from statemachine.store.usage import add_to_count, count_of
+
+
+@since(5)
+class AuditSeries(msgspec.Struct, array_like=True):
+    """The state of one series. It is deleted with the series' newest entry."""
+
+    newest: int = 0
+    overflow: int = 0
+    """The number of rows in `audit_overflow`."""
+    day: int = 0
+    callers: dict[str, tuple[int, int]] = {}
+    """By caller ID, the entries of `day` that were within the allowance: their count, and the number of the last."""
+
+    def allowance(self, caller_id: str) -> int:
+        """Return how many more entries the caller may add today: as many as leave it no more than remains free."""
+        if caller_id not in self.callers and len(self.callers) >= AUDIT_CALLERS_MAX:
+            return 0
+        held = self.callers.get(caller_id, (0, 0))[0]
+        free = AUDIT_DAILY_MAX - sum(count for count, _ in self.callers.values())
+        return max((free - held) // 2, AUDIT_CALLER_DAILY_MIN - held, 0)
+
+
+_decode_series = decoder_of(AuditSeries)
+
+
+def retain(ctx: ApplyContext, entries: Sequence[AuditEntry], *, is_batch: bool) -> None:
+    """Account for the stored entries of one command, and remove a few old ones for each. The newest always stays."""
+    if ctx.version < 5:
+        _retain_by_share(ctx, entries, is_batch=is_batch)
+        return
+    # The entries of a command differ only in their subject and their result.
+    by_result: defaultdict[bool, list[AuditEntry]] = defaultdict(list)
+    for entry in entries:
+        by_result[entry.code == "ok"].append(entry)
+    for alike in by_result.values():
+        _add_to_series(ctx, alike)
+    for _ in range(AUDIT_PRUNE_MAX * len(entries)):
+        if not _is_expired(ctx, oldest := _oldest(ctx)):
+            break
+        _expire(ctx, oldest)
+
+
+def _series_key(entry: AuditEntry) -> bytes:
+    owner = f"caller {entry.caller_id}" if entry.caller_team is None else f"team {entry.caller_team}"
+    is_create = entry.verb == "put_job" and entry.version_before is None
+    return pair_key(owner, f"{'create_job' if is_create else entry.verb} {'ok' if entry.code == 'ok' else 'rejected'}")
+
+
+def _add_to_series(ctx: ApplyContext, entries: Sequence[AuditEntry]) -> None:
+    transaction, tables, first = ctx.transaction, ctx.tables, entries[0]
+    key, day = _series_key(first), first.at_ms // DAY_MS
+    series = transaction.read(key, tables.audit_series, _decode_series) or AuditSeries()
+    if series.day not in (day, day + 1):  # Around midnight, the proposers' clocks disagree about the day.
+        series.day, series.callers = day, {}
+    held, last = series.callers.get(first.caller_id, (0, 0))
+    if allowed := min(series.allowance(first.caller_id), len(entries)):
+        last = entries[allowed - 1].number
+        series.callers[first.caller_id] = held + allowed, last
+    if overflow := [key + U64.pack(entry.number) for entry in entries[allowed:]]:
+        transaction.insert_all(overflow, [U64.pack(last)] * len(overflow), db=tables.audit_overflow)
+        series.overflow += len(overflow)
+    if series.overflow > AUDIT_OVERFLOW_MAX:
+        _remove_overflow(ctx, key, series.overflow - AUDIT_OVERFLOW_MAX)
+        series.overflow = AUDIT_OVERFLOW_MAX
+    series.newest = entries[-1].number
+    transaction.put(key, encode(series), db=tables.audit_series)
+
+
+def _remove_overflow(ctx: ApplyContext, series_key: bytes, count: int) -> None:
+    """Remove the oldest overflow of a series. Count each entry under its caller's last one within the allowance."""
+    transaction, tables = ctx.transaction, ctx.tables
+    rows = dict(islice(transaction.rows(series_key, db=tables.audit_overflow), count))
+    transaction.delete_all([key[-U64.size :] for key in rows], db=tables.audit)
+    transaction.delete_all(rows, db=tables.audit_overflow)
+    for last, removed in Counter(rows.values()).items():
+        if transaction.get(last, db=tables.audit) is not None:
+            total = transaction.number(last, tables.audit_removed) + removed
+            transaction.put(last, U64.pack(total), db=tables.audit_removed)
+
+
+def _oldest(ctx: ApplyContext) -> AuditEntry:
+    cursor = ctx.transaction.cursor(db=ctx.tables.audit)
+    cursor.first()
+    return decode_audit_entry(cursor.value())
+
+
+def _is_expired(ctx: ApplyContext, entry: AuditEntry) -> bool:
+    return entry.at_ms <= ctx.age_cutoff_ms(AUDIT_KEPT_MS)
+
+
+def _expire(ctx: ApplyContext, entry: AuditEntry) -> None:
+    """Remove an entry and every row that refers to it."""
+    transaction, tables, number, key = ctx.transaction, ctx.tables, U64.pack(entry.number), _series_key(entry)
+    _remove(ctx, entry)
+    transaction.delete(number, db=tables.audit_removed)
+    series = transaction.read(key, tables.audit_series, _decode_series) or AuditSeries()
+    was_overflow = transaction.delete(key + number, db=tables.audit_overflow)
+    if series.newest == entry.number:
+        transaction.delete(key, db=tables.audit_series)
+    elif was_overflow:
+        series.overflow -= 1
+        transaction.put(key, encode(series), db=tables.audit_series)
+
+
+def _remove(ctx: ApplyContext, entry: AuditEntry) -> None:
+    """Remove an entry, and its place in its team's share if it was written at cluster version 4."""
+    number = U64.pack(entry.number)
+    ctx.transaction.delete(number, db=ctx.tables.audit)
+    if ctx.transaction.delete(team_prefix(entry.caller_team or "") + number, db=ctx.tables.audit_by_team):
+        add_to_count(ctx.transaction, ctx.tables.audit_counts, entry.caller_team, -1)
+
+
+# Cluster version 4: teams share one limit, and a team that exceeds its share loses its oldest entries.
+
+
+def _retain_by_share(ctx: ApplyContext, entries: Sequence[AuditEntry], *, is_batch: bool) -> None:
+    team = entries[0].caller_team
+    keys = [team_prefix(team or "") + U64.pack(entry.number) for entry in entries]
+    ctx.transaction.insert_all(keys, [b""] * len(keys), db=ctx.tables.audit_by_team)
+    add_to_count(ctx.transaction, ctx.tables.audit_counts, team, len(keys))
+    if is_batch:
+        _prune_own(ctx, team, len(keys))
+    for _ in range(AUDIT_PRUNE_MAX * len(keys)):
+        if (entry := _next_to_prune(ctx, team)) is None:
+            break
+        _remove(ctx, entry)
+
+
+def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
+    """Remove up to `limit` entries that exceed the team's share, without decoding them."""
+    held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
+    used = ctx.transaction.count(ctx.tables.audit)
+    if excess := bisect_left(range(limit), True, key=lambda gone: _is_within_share(team, held - gone, used - gone)):
+        own = ctx.transaction.rows(team_prefix(team or ""), db=ctx.tables.audit_by_team)
+        keys = [key for key, _ in islice(own, excess)]
+        ctx.transaction.delete_all([key[-U64.size :] for key in keys], db=ctx.tables.audit)
+        ctx.transaction.delete_all(keys, db=ctx.tables.audit_by_team)
+        add_to_count(ctx.transaction, ctx.tables.audit_counts, team, -excess)
+
+
+def _is_within_share(team: str | None, held: int, used: int) -> bool:
+    return held <= AUDIT_TEAM_MIN or within_share(
+        held=held, used=used, capacity=AUDIT_ENTRIES_MAX, use_reserve=team is None
+    )
+
+
+def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
+    if _is_expired(ctx, oldest := _oldest(ctx)):
+        return oldest
+    held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
+    used = ctx.transaction.count(ctx.tables.audit)
+    if _is_within_share(team, held, used):
+        return oldest if used > AUDIT_ENTRIES_MAX else None
+    own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)
+    own.set_range(team_prefix(team or ""))
+    return decode_audit_entry(ctx.transaction.get(own.key()[-U64.size :], db=ctx.tables.audit))
