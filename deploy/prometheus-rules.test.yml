@@ -117,3 +117,23 @@ tests:
       - eval_time: 150s
         alertname: HoraeJobsQuarantined
         exp_alerts: []
+  - interval: 1m
+    input_series:
+      - {series: 'horae_audit_stream_lag_seconds{job="horae", instance="a"}', values: "0 30 90 0"}
+      - {series: 'horae_audit_stream_missed_total{job="horae", instance="a"}', values: "0 0 0 7"}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: HoraeAuditStreamStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: horae, instance: a}
+            exp_annotations:
+              summary: a is not writing its audit stream
+      - eval_time: 2m
+        alertname: HoraeAuditStreamGap
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: HoraeAuditStreamGap
+        exp_alerts:
+          - exp_labels: {severity: warning, job: horae, instance: a}
+            exp_annotations:
+              summary: The audit stream of a has a gap

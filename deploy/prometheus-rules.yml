@@ -277,3 +277,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} failed to write run logs"
+      - alert: HoraeAuditStreamStalled
+        expr: horae_audit_stream_lag_seconds{job="horae"} > 60
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not writing its audit stream"
+      - alert: HoraeAuditStreamGap
+        expr: increase(horae_audit_stream_missed_total{job="horae"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The audit stream of {{ $labels.instance }} has a gap"

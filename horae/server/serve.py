@@ -30,6 +30,7 @@ from executor.base.interface import Executor
 from executor.grpc import library as grpc_library
 from executor.http.dialer import Dialer
 from executor.http.webhook import WebhookSender
+from horae.server.audit_stream import AuditStream, check_destination
 from horae.server.bind_policy import open_probes
 from horae.server.execution import (
     StartError,
@@ -107,6 +108,7 @@ def run_node(settings: ServeSettings, on_listening: Callable[[], None] | None = 
     _log_store(settings)
     _archive_bucket(settings)
     _backup_schedule(settings)
+    check_destination(settings.audit_log)
     keys = _key_file(settings)
     tls = NodeTls.of(settings, SystemClock().wall_ms)
     tracer = set_up_process(settings, settings.node_id)
@@ -166,6 +168,7 @@ async def _serve(
         local_workers = LocalWorkers(settings, node.service.tokens)
         node.runtime.add_loop("gateway", local_workers.run)
         node.runtime.add_shutdown_step(local_workers.stop)
+        audit_metrics = _stream_audit_log(stack, settings, node, log, reader)
         app = build_app(
             node.service,
             node=settings.node_id,
@@ -178,7 +181,7 @@ async def _serve(
             requests_per_s=settings.requests_per_s,
             peer_tls=tls.peers,
             certificates=tls.expiry.expiry_times_s,
-            more_metrics=tls.expiry.metrics_text,
+            more_metrics=lambda: tls.expiry.metrics_text() + audit_metrics(),
         )
         await stack.enter_async_context(serving(app, listening, close_s=API_CLOSE_S, tls=tls.listener))
         await _start_grpc(stack, settings, app, tls)
@@ -193,6 +196,19 @@ async def _serve(
         stack.callback(recording.cancel)
         with damage.watching():  # restart at once, without waiting for requests and executors
             await _run_runtime(node, log, stop_requested, notifier)
+
+
+def _stream_audit_log(
+    stack: AsyncExitStack, settings: ServeSettings, node: Node, log: LogClient, reader: StateReader
+) -> Callable[[], bytes]:
+    """Stream the audit log, if configured, until `stack` is closed. Return the source of the stream's metrics."""
+    if settings.audit_log is None:
+        return bytes
+    monotonic = SystemClock().monotonic
+    stream = AuditStream(settings.audit_log, settings.data_dir, reader, lambda: log.status.cluster_id, monotonic)
+    node.runtime.add_loop("audit", stream.run)
+    stack.push_async_callback(stream.close)
+    return stream.metrics_text
 
 
 async def _start_grpc(stack: AsyncExitStack, settings: ServeSettings, app: web.Application, tls: NodeTls) -> None:

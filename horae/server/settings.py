@@ -98,6 +98,7 @@ class ServeSettings(ExecutionSettings):
     backup_keep: int = 48
     requests_per_s: int = REQUESTS_PER_S_DEFAULT
     access_log: bool = False
+    audit_log: Path | None = None
 
     def node_config(self) -> NodeConfig:
         return replace(

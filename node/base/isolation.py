@@ -21,6 +21,7 @@ Component = Literal[
     "run_logs",
     "reaper",
     "backup",
+    "audit",
     "keys",
     "archive",
     "gateway",

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, get_args
 
 from bench.page import performance_files
+from horae.server.audit_stream import NODE_LOG, AuditStream
 from httpapi.openapi import described_routes, document
 from node.base.clock import SystemClock
 from node.base.keyring import KeyStore
@@ -138,7 +139,8 @@ def _exposition(reader: StateReader) -> str:
     metrics.observe_start(5, 0.0)
     expiry = CertificateExpiry(lambda: 0)
     expiry.use(CertificateFile(setting="tls-cert", path=Path("node.pem"), expires_s=1.0))
-    return (metrics.text()[0] + expiry.metrics_text()).decode()
+    audit = AuditStream(NODE_LOG, Path("unused"), reader, str, float)
+    return (metrics.text()[0] + expiry.metrics_text() + audit.metrics_text()).decode()
 
 
 def metrics_page() -> str:

@@ -214,6 +214,11 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
     "is set.",
 )
 @setting("--access-log", is_flag=True, help="Log every API request at info level.")
+@setting(
+    "--audit-log",
+    type=click.Path(dir_okay=False, readable=False, allow_dash=True, path_type=Path),
+    help="File to which this node appends the cluster's audit log as JSON lines, or - for the node's log.",
+)
 def serve(print_config: bool, **options: Any) -> None:
     """Run a cluster node.
 

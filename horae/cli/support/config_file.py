@@ -68,7 +68,7 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
                 f"--config {path}: {misplaced[0]} is inside the table [peers]; move it above that line"
             )
         found[key] = _checked(f"--config {path}: {name}", key, options[key], value)
-        if isinstance(options[key].type, click.Path):
+        if isinstance(kind := options[key].type, click.Path) and not (kind.allow_dash and value == "-"):
             found[key] = str(path.absolute().parent / found[key])
     context.default_map = found
     return path

@@ -49,6 +49,7 @@ requests_per_s = 20
 raft_log_mib = 2
 timeout_scale = 2
 log_mib = 3
+audit_log = "-"
 log_store = "s3://logs/prod"
 log_store_endpoint = "http://127.0.0.1:9000"
 db_max_mib = 100
@@ -114,6 +115,7 @@ def test_every_setting_can_be_in_a_file(served: list[ServeSettings], file: Path)
     assert not same
     assert (settings.peers, settings.tags) == ({"n1": "127.0.0.1:7101", "n2": "127.0.0.1:7102"}, {"zone": "eu"})
     assert (settings.data_dir, settings.keep_days, settings.bootstrap) == (Path("/d"), 7.5, True)
+    assert settings.audit_log == Path("-")
 
 
 def test_precedence_is_flag_then_environment_then_file(served: list[ServeSettings], file: Path) -> None:
