@@ -141,7 +141,7 @@ class AuditStream:
         error, self._writing = self._writing.exception(), None
         if error is not None and not isinstance(error, OSError):
             raise error
-        self._report(error and f"cannot write {error.filename or self._destination}: {error.strerror}")
+        self._report(None if error is None else f"cannot write {error.filename or self._destination}: {error.strerror}")
         return not self._unwritten
 
     def _report(self, problem: str | None) -> None:
@@ -234,9 +234,11 @@ def _in_daemon_thread(work: Callable[[], None]) -> asyncio.Future[None]:
 
     def run() -> None:
         try:
-            future.set_result(work())
+            work()
         except Exception as error:
             future.set_exception(error)
+        else:
+            future.set_result(None)
 
     threading.Thread(target=run, name="audit-stream", daemon=True).start()
     return asyncio.wrap_future(future)

@@ -14,7 +14,7 @@ from node.base.keyring import read_keyring
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import until
 
-JOB = {"team": "red", "schedule": "@yearly", "target": {"type": "noop"}}
+JOB = {"team": "red", "schedule": "@yearly", "tz": "UTC", "target": {"type": "noop"}}
 BATCHES, BATCH_JOBS = 9, 10_000
 
 

@@ -69,9 +69,20 @@ async def test_an_entry_is_one_json_line_without_secrets(member: Member) -> None
     secret = c.PutSecret(now_ms=NOW_MS, secret=Secret(team="t", name="k", sealed=b"hunter2"), expected_version=0)
     await member.record(put_job("A", name="a", args=b'"hunter2"'), secret, put_job("B", name='x\n{"number": 9}'))
     assert json.loads(member.file.read_text().splitlines()[0]) == {
-        "type": "audit", "cluster": "c1", "number": 1, "at": "1970-01-01T00:16:40.000Z", "outcome": "ok",
-        "caller": "T", "caller_name": "ci", "address": "::1", "verb": "put_job", "about": "A", "name": "a",
-        "team": "t", "version_before": None, "version_after": 1,
+        "type": "audit",
+        "cluster": "c1",
+        "number": 1,
+        "at": "1970-01-01T00:16:40.000Z",
+        "outcome": "ok",
+        "caller": "T",
+        "caller_name": "ci",
+        "address": "::1",
+        "verb": "put_job",
+        "about": "A",
+        "name": "a",
+        "team": "t",
+        "version_before": None,
+        "version_after": 1,
     }
     assert numbers(member.file.read_bytes()) == [1, 2, 3]
     assert "hunter2" not in member.file.read_text()
