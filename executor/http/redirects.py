@@ -30,7 +30,7 @@ class RedirectRejected(Exception):
 def redirected(call: HttpCall, status: int, headers: Mapping[str, str], *, allow_link_local: bool) -> HttpCall:
     """Return the request that follows the redirect. Raises RedirectRejected."""
     url = _next_url(call.url, headers.get("Location", ""), allow_link_local)
-    if _becomes_get(status, call.method):
+    if _drops_body(status, call.method):
         call = _without_body(call)
     if url.origin() != call.url.origin():
         call = _for_another_host(call, url)
@@ -63,13 +63,12 @@ def _for_another_host(call: HttpCall, url: URL) -> HttpCall:
     return replace(call, headers=headers, tls=tls, signing_key=None, is_other_host=True)
 
 
-def _becomes_get(status: int, method: str) -> bool:
-    """Return True if the next request is a GET: after a 303, or after a POST that received 301 or 302."""
-    if status in _KEEPS_METHOD:
-        return False
-    return method == "POST" if status != 303 else method not in ("GET", "HEAD")
+def _drops_body(status: int, method: str) -> bool:
+    """Return True if the next request is a GET or HEAD: after a 303, or after a POST that received 301 or 302."""
+    return status == 303 or (method == "POST" and status not in _KEEPS_METHOD)
 
 
 def _without_body(call: HttpCall) -> HttpCall:
     headers = CIMultiDict((name, value) for name, value in call.headers.items() if name.lower() not in _BODY_HEADERS)
-    return replace(call, method="GET", headers=headers, body=None, is_body_secret=False)
+    method = "HEAD" if call.method == "HEAD" else "GET"
+    return replace(call, method=method, headers=headers, body=None, is_body_secret=False)

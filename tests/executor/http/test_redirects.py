@@ -79,7 +79,7 @@ async def test_method_changes_as_in_browsers(
     assert (outcome.kind, outcome.status) == (OutcomeKind.SUCCEEDED, 200)
     (_, sent), (request, body) = recorder.requests
     assert (request.method, request.path, sent) == (then, "/new", b"[1]")
-    keeps_body = then == method
+    keeps_body = then == method and status != 303
     assert body == (b"[1]" if keeps_body else b"")
     assert request.headers.get("Content-Type") == ("text/x" if keeps_body else None)
     assert request.headers.get("Content-Language") == ("en" if keeps_body else None)
