@@ -103,7 +103,7 @@ class Backfills(BaseService):
         if reply.code != "existing":
             expect_ok(reply)
         assert isinstance(reply, BackfillReply) and reply.backfill_id is not None
-        return await read_after_commit("The backfill was started", self.get(reply.backfill_id))
+        return await read_after_commit("The backfill was started", self.get(reply.backfill_id), may_expire=True)
 
     async def get(self, backfill_id: str) -> BackfillView:
         """Return a backfill, or raise NotFound."""

@@ -326,7 +326,7 @@ class Jobs(BaseService):
         reply = await self._proposer.propose(command)
         _check_reply(job_id, reply)
         assert isinstance(reply, RunReply) and reply.run_id is not None
-        return (await read_after_commit("The run was created", self._history.get(reply.run_id)))[0]
+        return (await read_after_commit("The run was created", self._history.get(reply.run_id), may_expire=True))[0]
 
     # --- Changes
 

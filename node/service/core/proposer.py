@@ -15,6 +15,7 @@ from node.interface.errors import (
     FieldError,
     HoraeError,
     Invalid,
+    NotFound,
     OutcomeUnknown,
     Overloaded,
     PreconditionFailed,
@@ -146,13 +147,18 @@ def expect_ok(reply: AnyReply) -> None:
         raise HoraeError(f"The cluster rejected the change: {reply.code}.")
 
 
-async def read_after_commit(done: str, read: Awaitable[T]) -> T:
-    """Read back the result of a committed write. Turn a failure into OutcomeUnknown, since the write did happen."""
+async def read_after_commit(done: str, read: Awaitable[T], *, may_expire: bool = False) -> T:
+    """Read back the result of a committed write. Turn a failure into OutcomeUnknown, since the write did happen.
+
+    With `may_expire`, raise NotFound if the result is gone: an idempotency key can outlive it, and no retry would help.
+    """
     try:
         return await read
     except HoraeError as error:
         if not error.definite:
             raise
+        if may_expire and isinstance(error, NotFound):
+            raise NotFound(f"{done} by an earlier request with this idempotency key, and has since expired.") from None
         raise OutcomeUnknown(f"{done}, but this node could not read the result: {error}") from error
 
 
