@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
-from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Mapping
+from functools import partial
+from math import inf
+from typing import Any
 
-from aiohttp import web
-
-from chaos.fuzz.cluster import MemoryCluster
-from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Span
+from chaos.fuzz import reads
+from chaos.fuzz.access import OUTSIDERS, check_access, sweep
+from chaos.fuzz.api import Api, Response
+from chaos.fuzz.cluster import CLUSTER_SECRET, MemoryCluster
+from chaos.fuzz.definitions import ALL_GRANTS
+from chaos.fuzz.model import FINAL, PROMPT_MS, Exchange, Finding, JobModel, Model, Span, Token
 from chaos.fuzz.scenario import REFERENCE, Json, Step
-from httpapi.app import build_app
+from node.base.access_keys import cluster_token
 from node.base.clock import unix_ms
-from node.service.scheduler import Scheduler
 from statemachine.model.job_spec import DEFINITION_FIELDS
 
 SHUTDOWN_MS = 10_000
@@ -33,61 +35,16 @@ DRAIN_S = 30
 _JOB_PATH = re.compile(r"/v1/jobs/(\w+)(?::(\w+))?")
 
 
-class Response(NamedTuple):
-    status: int
-    body: Any
-    """Decoded JSON, or bytes for other content types."""
-
-    @property
-    def ok(self) -> bool:
-        return self.status < 300
-
-
-class Api:
-    """The HTTP API of one node."""
-
-    def __init__(self, scheduler: Scheduler, node: str) -> None:
-        self._runner = web.AppRunner(build_app(scheduler, node=node, requests_per_s=0), access_log=None)
-
-    async def request(self, method: str, path: str, body: Any, headers: Mapping[str, str]) -> Response:
-        """Send one request. `body` is encoded as JSON unless it is None or bytes."""
-        if self._runner.server is None:
-            await self._runner.setup()
-        assert self._runner.server is not None
-        content = "" if body is None else body.decode() if isinstance(body, bytes) else json.dumps(body)
-        fields = {"Host": "localhost", "Content-Type": "application/json", "Content-Length": len(content), **headers}
-        # With HTTP/1.0 the response is not chunked and ends when the connection closes.
-        lines = [f"{method} {path} HTTP/1.0", *(f"{name}: {value}" for name, value in fields.items()), "", content]
-        handler, connection = self._runner.server(), _Connection()
-        handler.connection_made(connection)
-        handler.data_received("\r\n".join(lines).encode())
-        await connection.closed.wait()
-        handler.connection_lost(None)
-        head, _, payload = connection.received.partition(b"\r\n\r\n")
-        return Response(int(head.split()[1]), json.loads(payload) if re.search(rb"[/+]json", head) else payload)
-
-
-class _Connection(asyncio.Transport):
-    def __init__(self) -> None:
-        super().__init__({"peername": ("127.0.0.1", 1)})
-        self.received = b""
-        self.closed = asyncio.Event()
-
-    def write(self, data: bytes | bytearray | memoryview) -> None:
-        self.received += data
-
-    def is_closing(self) -> bool:
-        return self.closed.is_set()
-
-    def close(self) -> None:
-        self.closed.set()
-
-
 class Failed(Exception):
     """The scenario cannot continue."""
 
     def __init__(self, check: str, detail: str) -> None:
         self.finding = Finding(check, detail)
+
+
+def _require(findings: Iterable[Finding]) -> None:
+    for finding in findings:
+        raise Failed(*finding)
 
 
 class Client:
@@ -99,6 +56,10 @@ class Client:
         self._named: dict[str, JobModel] = {}
         self._apis: dict[tuple[str, int], Api] = {}
         self._history_read_s = 0.0
+        self._halted: dict[str | None, Span] = {}
+        """The requests that drained a node, or with None paused the cluster, and are not undone yet."""
+        self._repeatable: list[tuple[str, Json | None, str, Json]] = []
+        """Path, body, idempotency key and response of each manual run and backfill."""
 
     def play(self, step: Step) -> None:
         """Wait for the time of the step and perform it. Raises Failed."""
@@ -111,16 +72,35 @@ class Client:
             self._model.faults.append(Span(cluster.now_ms, cluster.now_ms + down_ms + RECOVERY_MS))
             for name in step.subject.split(","):
                 (cluster.crash if step.verb == "KILL" else cluster.stop)(name, step.body)
-        elif (path := self._resolve(step.subject)) is not None:
-            self._perform(step.verb, path, step.body)
+        elif step.verb == "WORKER":
+            if (token := self._token(step.subject)) is not None:
+                self._model.workers[step.subject] = token
+                cluster.start_worker(step.subject, token.token_id)
+                cluster.run(0.5)
+        elif step.verb == "SWEEP":
+            self._sweep(step.caller)
+        elif (path := self._resolve(step.subject)) is not None and (token := self._token(step.caller, path)):
+            self._perform(step.verb, path, step.body, token)
 
     def finish(self) -> None:
         """End the scenario: remove quotas and `run_on`, run all jobs briefly, pause them and wait. Raises Failed."""
         cluster, jobs = self._cluster, self._model.jobs.values()
+        for node in list(self._halted):
+            undo = ("/v1/cluster:drain", {"node": node, "undo": True}) if node else ("/v1/cluster:resume", None)
+            self._perform("POST", *undo)
+            self._end_halt(node, cluster.now_ms)
         while self._model.has_fault(cluster.now_ms, cluster.now_ms):
             self._wait_until(cluster.now_s + 1)
+        readers = list(filter(None, map(self._token, (None, "viewer_default"))))
+        _require(reads.check_settings(self._model, self._get))
+        for token in readers:
+            _require(reads.check_job_reads(self._model, token, partial(self._get, token=token)))
+        self._repeat_requests()
         for job in jobs:
-            self._perform("DELETE", f"/v1/teams/{job.current['team']}", None)
+            if self._model.requires_tokens:
+                self._perform("PUT", f"/v1/teams/{job.team}", ALL_GRANTS)
+            else:
+                self._perform("DELETE", f"/v1/teams/{job.team}", None)
             self._perform("PATCH", f"/v1/jobs/{job.job_id}", {"run_on": None})
             self._perform("POST", f"/v1/jobs/{job.job_id}:resume", None)
         self._wait_until(cluster.now_s + OBSERVE_S)
@@ -132,6 +112,49 @@ class Client:
             self._read_histories()
             if all(run["state"] in FINAL for job in jobs for run in job.runs.values()):
                 break
+        for token in readers:
+            _require(reads.check_run_reads(self._model, token, partial(self._get, token=token)))
+
+    def _repeat_requests(self) -> None:
+        """Check that a repeated request returns its first result, and that a stale version changes nothing."""
+        for path, body, key, first in self._repeatable:
+            again, _ = self._send("POST", path, body, {"Idempotency-Key": key})
+            if again.ok and any(again.body.get(name) != first.get(name) for name in ("run_id", "backfill_id")):
+                raise Failed("idempotency", f"POST {path} returned {first}, and then {again.body}")
+        for job in self._model.jobs.values():
+            for verb, body in (("PATCH", {"priority": 1}), ("DELETE", None)) if not job.deleted else ():
+                stale = {"If-Match": f'"{job.current.version + 9}"'}
+                if self._send(verb, f"/v1/jobs/{job.job_id}", body, stale)[0].ok:
+                    raise Failed("version", f"{verb} of job {job.name} ignored If-Match")
+
+    def _token(self, caller: str | None, path: str = "") -> Token | None:
+        """Return the credential of a step's caller for a request, or None if it does not exist."""
+        model = self._model
+        if caller is None and not model.requires_tokens:
+            return Token(name="anonymous", role="admin")
+        if caller is None:
+            text = cluster_token(CLUSTER_SECRET, self._cluster.now_ms // 1000 + 240)
+            return Token(name="cluster-key", role="admin", text=text)
+        if caller not in OUTSIDERS:
+            return next((token for token in reversed(model.tokens) if token.name == caller), None)
+        if caller in ("nobody", "forged"):
+            return Token(
+                name=caller,
+                role=None,
+                text=model.tokens[-1].text[:-4] + "AAAA" if caller == "forged" and model.tokens else "",
+            )
+        for seen in (call.assignment for call in reversed(model.calls)):
+            if seen.completion_token and (not path or (seen.run_id in path) == (caller == "target")):
+                return Token(name=caller, role="completion", text=seen.completion_token, token_id=seen.run_id)
+        return None
+
+    def _sweep(self, caller: str | None) -> None:
+        self._read_histories()
+        with self._cluster.read_view() as view:
+            file = next((file.path.rpartition("/")[2] for file in view.history_files(0, 2**47)), None)
+        if (token := self._token(caller)) is not None:
+            for verb, path, body in sweep(self._model, token, file, self._cluster.now_ms):
+                self._send(verb, path, body, token=token)
 
     def _wait_until(self, at_s: float) -> None:
         cluster = self._cluster
@@ -145,6 +168,9 @@ class Client:
         found = REFERENCE.search(subject)
         if found is None:
             return subject
+        if found[2] == "token":
+            token = self._token(found[1])
+            return None if token is None else subject.replace(found[0], token.token_id)
         job = self._named.get(found[1])
         if job is None:
             return None
@@ -157,28 +183,74 @@ class Client:
             ids = [run["run_id"] for run in self._history(job, f"&state={state}") if kind in ("", run["kind"])]
         return subject.replace(found[0], ids[-1]) if ids else None
 
-    def _perform(self, verb: str, path: str, body: Json | None) -> None:
+    def _perform(self, verb: str, path: str, body: Any, token: Token | None = None) -> None:
         found = _JOB_PATH.fullmatch(path)
         job = self._model.jobs.get(found[1]) if found else None
-        headers = {}
+        key = f"request-{len(self._model.exchanges)}"
+        headers = {"Idempotency-Key": key} if path.endswith((":run", ":backfill")) else {}
         if job is not None:
             self._notice_automatic_changes(job)
             headers["If-Match"] = f'"{job.current.version}"'
-        response, when = self._send(verb, path, body, headers)
+        response, when = self._send(verb, path, body, headers, token)
         if verb == "GET" or not response.ok:
             return
-        self._model.writes.append((int(when.first_ms), path, body or {}))
+        self._model.writes.append((int(when.first_ms), _resource(path, body), body or {}))
+        if "Idempotency-Key" in headers:
+            self._repeatable.append((path, body, key, response.body))
         if found and job is not None:
             self._record(job, found[2] or verb, body or {}, response.body, when)
         elif path.endswith(":cancel") and response.body.get("effective"):
             self._model.cancelled_ms.setdefault(response.body["run_id"], self._cluster.now_ms)
-        elif path == "/v1/jobs" and body is not None and response.body["job_id"] not in self._model.jobs:
-            job = JobModel(job_id=response.body["job_id"], name=body["name"])
-            job.runs_before, job.starts_finished = body.get("runs_used", 0), body.get("finished", False)
-            shown, _ = self._send("GET", f"{path}/{job.job_id}")
-            if shown.ok:  # A one-off may have run and deleted itself already.
-                self._model.jobs[job.job_id] = self._named[job.name] = job
-                job.define(_verified(shown.body, body), when)
+        elif path == "/v1/jobs":
+            self._record_create(body, response.body["job_id"], when)
+        elif path == "/v1/jobs:batch":
+            batch = self._model.exchanges[-1]
+            for line, result in zip(body, map(json.loads, response.body.splitlines()), strict=True):
+                exchange = batch._replace(path="/v1/jobs", body=line, status=result["status"], response=result)
+                _require(check_access(self._model, exchange))
+                if "job_id" in result:
+                    self._record_create(line, result["job_id"], when)
+        elif path == "/v1/tokens":
+            expires_ms = unix_ms(body["expires_at"]) if "expires_at" in body else inf
+            requested = {name: value for name, value in body.items() if name != "expires_at"}
+            issued = {"text": response.body["token"], "token_id": response.body["token_id"]}
+            self._model.tokens.append(Token(**requested, **issued, expires_ms=expires_ms))
+        elif path.startswith("/v1/tokens/"):
+            next(one for one in self._model.tokens if one.token_id in path).role = None
+        elif path == "/v1/cluster:resume" or (path == "/v1/cluster:drain" and body.get("undo")):
+            self._end_halt((body or {}).get("node"), when.first_ms)
+        elif (
+            path in ("/v1/cluster:pause", "/v1/cluster:drain")
+            and (node := (body or {}).get("node")) not in self._halted
+        ):
+            self._halted[node] = Span(when.first_ms, self._cluster.now_ms)
+            self._model.faults.append(Span(when.first_ms, inf))
+
+    def _end_halt(self, node: str | None, at_ms: float) -> None:
+        """Record the end of a drain, or with None of a cluster pause. For the runs, it was like a fault."""
+        if (request := self._halted.pop(node, None)) is not None:
+            faults = self._model.faults
+            faults[faults.index(Span(request.first_ms, inf))] = Span(request.first_ms, at_ms + RECOVERY_MS)
+            # A restart ends a drain.
+            if node is None or self._cluster.nodes[node].started_s * 1000 + self._cluster.epoch_ms < request.first_ms:
+                self._model.halts.append((node, Span(request.last_ms + PROMPT_MS, at_ms)))
+
+    def _record_create(self, body: Json, job_id: str, when: Span) -> None:
+        model = self._model
+        if job_id in model.jobs:
+            return
+        job = JobModel(job_id=job_id, name=body["name"], workers=model.workers)
+        job.runs_before, job.starts_finished = body.get("runs_used", 0), body.get("finished", False)
+        shown, _ = self._send("GET", f"/v1/jobs/{job_id}")
+        if shown.ok:  # A one-off may have run and deleted itself already.
+            job.define(_verified(shown.body, body), when)
+            kept = [one for one in model.jobs.values() if not one.deleted and one.current["after_completion"] == "keep"]
+            limit = model.values(f"/v1/teams/{job.team}", inf, inf)[-1].get("max_jobs") or inf
+            if sum(one.team == job.team for one in kept) >= limit:
+                raise Failed("max-jobs", f"job {job.name} was created beyond its team's limit of {limit}")
+            if model.grants(job.team, body["target"], inf, inf) != {True}:
+                raise Failed("grant", f"job {job.name} was created with a target that its team may not use")
+            model.jobs[job_id] = self._named[job.name] = job
 
     def _record(self, job: JobModel, action: str, body: Json, response: Json, when: Span) -> None:
         """Update the model after a successful write to a job."""
@@ -220,42 +292,59 @@ class Client:
     def _read_histories(self) -> None:
         for job in self._model.jobs.values():
             listed = {run["run_id"]: run for run in self._history(job)}
+            _require(reads.check_history(self._model, job, listed, self._cluster.now_ms))
             job.pruned |= job.runs.keys() - listed.keys()
             job.runs |= listed
         self._history_read_s = self._cluster.now_s
 
-    def _history(self, job: JobModel, query: str = "") -> Iterator[Json]:
-        cursor = ""
+    def _history(self, job: JobModel, query: str = "") -> list[Json]:
+        runs: list[Json] | None = self._get(f"/v1/jobs/{job.job_id}/runs?limit=100{query}")
+        if runs is None and not (job.deleted or job.current["after_completion"] == "delete"):
+            raise Failed("history", f"job {job.name} has no history")
+        return runs or []
+
+    def _get(self, path: str, token: Token | None = None) -> Any:
+        """Return the body, or the items of all pages of a list, or None for 404. Raises Failed for other errors."""
+        items, cursor = [], ""
         while True:
-            (status, page), _ = self._send("GET", f"/v1/jobs/{job.job_id}/runs?limit=100{query}{cursor}")
-            if status == 404 and (job.deleted or job.current["after_completion"] == "delete"):
-                return
+            (status, body), _ = self._send("GET", path + cursor, token=token)
+            if status == 404:
+                return None
             if status != 200:
-                raise Failed("history", f"the history of job {job.name} returned {status}: {page}")
-            yield from page["items"]
-            if page["next_cursor"] is None:
-                return
-            cursor = f"&cursor={page['next_cursor']}"
+                raise Failed("read", f"GET {path} returned {status}: {body}")
+            if not isinstance(body, dict) or "items" not in body:
+                return body
+            items += body["items"]
+            if body["next_cursor"] is None:
+                return items
+            cursor = f"{'&' if '?' in path else '?'}cursor={body['next_cursor']}"
+
+    def _api_of(self, name: str) -> Api | None:
+        server = self._cluster.nodes[name]
+        if server.node is not None and (name, server.incarnation) not in self._apis:
+            self._apis[name, server.incarnation] = Api(server.node.service, name, self._api_of)
+        return None if server.node is None else self._apis[name, server.incarnation]
 
     def _send(
-        self, verb: str, path: str, body: Json | None = None, headers: Mapping[str, str] | None = None
+        self, verb: str, path: str, body: Any = None, headers: Mapping[str, str] = {}, token: Token | None = None
     ) -> tuple[Response, Span]:
         """Return the response, and the time span within which a write must have been committed."""
         cluster = self._cluster
         while cluster.leader is None or len(cluster.serving) < 2 or cluster.now_s < cluster.quorum_since_s + WARM_UP_S:
             cluster.run(0.05)
-        server = min(cluster.serving, key=lambda node: node.started_s)
-        assert server.node is not None
-        key = server.name, server.incarnation
-        if key not in self._apis:
-            self._apis[key] = Api(server.node.service, server.name)
+        api = self._api_of(min(cluster.serving, key=lambda node: node.started_s).name)
+        token = token or self._token(None)
+        assert api is not None and token is not None
+        credential = {"Authorization": f"Bearer {token.text}"} if token.text else {}
         sent_ms = cluster.now_ms
-        response = cluster.wait_for(self._apis[key].request(verb, path, body, headers or {}))
+        response = cluster.wait_for(api.request(verb, path, body, {**headers, **credential}))
         if response is None:
             raise Failed("timeout", f"{verb} {path} got no response")
         is_disturbed = self._model.has_fault(sent_ms, cluster.now_ms)
-        if response.status >= 500 and not (response.status == 503 and is_disturbed):
+        if response.status >= 500 and not (response.status in (502, 503) and is_disturbed):
             raise Failed("server-error", f"{verb} {path} returned {response.status}: {response.body}")
+        self._model.exchanges.append(Exchange(token, verb, path, body, Span(sent_ms, cluster.now_ms), *response))
+        _require(check_access(self._model, self._model.exchanges[-1]))
         commit_ms = cluster.now_ms if is_disturbed else sent_ms + COMMIT_LATENCIES * cluster.latency_s * 1000
         return response, Span(sent_ms, min(cluster.now_ms, commit_ms))
 
@@ -264,12 +353,13 @@ def _verified(shown: Json, requested: Json) -> Json:
     """Return the definition in a response, with its defaults. Raises Failed if it contradicts the request."""
     definition = {name: shown[name] for name in DEFINITION_FIELDS}
     for name, value in definition.items():
-        if not _contains(value, requested.get(name)):
+        if not reads.contains(value, requested.get(name)):
             raise Failed("definition", f"{name} is {value!r}, but the client set it to {requested[name]!r}")
     return definition
 
 
-def _contains(shown: Any, requested: Any) -> bool:
-    if isinstance(requested, dict) and isinstance(shown, dict):
-        return all(_contains(shown.get(name), value) for name, value in requested.items())
-    return requested is None or bool(shown == requested)
+def _resource(path: str, body: Any) -> str:
+    """Return the path under which the model records a write."""
+    if found := re.fullmatch(r"/v1/secrets/(\w+)(?:\?team=(\w+))?", path):
+        return f"/v1/secrets/{found[2] or (body or {}).get('team', 'default')}/{found[1]}"
+    return path

@@ -8,26 +8,30 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
-from chaos.fuzz.target import Receiver
-from chaos.sim.environment.network import NO_PROCESS
+from chaos.fuzz.target import Alerts, Notification, Webhooks
+from chaos.sim.environment.channels import ArchiveTransport, SimulatedChannel
+from chaos.sim.environment.network import NO_PROCESS, Link
 from chaos.sim.environment.virtual_loop import Process, VirtualLoop
 from chaos.sim.hosts.host import SimulatedClock
+from chaos.workload.requests import NodeUnreachable
 from executor.base.interface import Executor
+from node.agent.agent import Agent
 from node.archive.folder import ArchiveFolder
 from node.base.config import NodeConfig
 from node.base.keyring import Keyring, KeyStore
+from node.base.worker_protocol import Channel, ChannelClosed
 from node.composition import Node, NodeDependencies, compose
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
 from node.service.core.base import Identity
+from node.service.scheduler import Scheduler
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import (
-    EVERY_NODE,
     NOTES,
     EventListener,
     Lane,
@@ -48,6 +52,8 @@ CLUSTER_SECRET = b"in-memory cluster"
 ELECTION_S = 1.0
 """Time without a leader after the leader dies."""
 POLL_S = 0.05
+LINK_S = 0.001
+"""Mean latency between nodes, outside the log."""
 CALL_S = 30.0
 """Client request timeout, in virtual seconds."""
 
@@ -57,8 +63,18 @@ T = TypeVar("T")
 class MemoryCluster:
     """An in-memory cluster. Time passes only in `run` and `wait_for`. Call `close` when done."""
 
-    def __init__(self, root: Path, executors: Callable[[str], Mapping[str, Executor]], *, epoch_ms: int) -> None:
-        """`executors` returns the executors of a node by target type. `epoch_ms` is the wall clock at time 0."""
+    cut: frozenset[Link] = frozenset()
+    """The broken links: none."""
+
+    def __init__(
+        self, root: Path, executors: Callable[[str], Mapping[str, Executor]], *, epoch_ms: int, **settings: Any
+    ) -> None:
+        """`executors` returns the executors of a node by target type. `epoch_ms` is the wall clock at time 0.
+
+        `settings` are fields of the members' NodeConfig.
+        """
+        self.settings = settings
+        self.notifications: list[Notification] = []
         self.executors = executors
         self.epoch_ms = epoch_ms
         self.latency_s = 0.002
@@ -74,6 +90,7 @@ class MemoryCluster:
         self.leader: str | None = NAMES[0]
         self.nodes = {name: MemoryNode(name, self) for name in NAMES}
         self._client_process = Process("clients")
+        self._worker_process = Process("workers")
         for node in self.nodes.values():
             node.start()
 
@@ -105,6 +122,41 @@ class MemoryCluster:
     def stop(self, name: str, downtime_s: float) -> None:
         """Drain a node, as with SIGTERM, and restart it `downtime_s` after it exits."""
         self.nodes[name].stop(downtime_s)
+
+    def start_worker(self, name: str, token_id: str) -> None:
+        """Start a stateless worker with the tag `host`. It runs until the cluster is closed."""
+        rng = random.Random(name)
+
+        async def connect(address: str) -> Channel:
+            member = self.nodes[address.partition(":")[0]]
+            if member.node is None:
+                raise ChannelClosed("connection refused")
+            near, far = (
+                SimulatedChannel(self.loop, self, (name, member.name), process, rng, lambda: LINK_S)
+                for process in (self._worker_process, member.process)
+            )
+            near.peer, far.peer = far, near
+            self.loop.create_task(member.node.service.workers.serve(far, token_id), context=member.process.context)
+            return near
+
+        async def work() -> None:
+            await Agent(
+                config=NodeConfig(node=name, http="", raft="", tags={"host": name}),
+                addresses=[f"{member}:80" for member in NAMES],
+                connect=connect,
+                executors=self.executors(name),
+                clock=SimulatedClock(self.loop, self.epoch_ms, rate=1.0, offset_s=0.0, booted_s=1000.0),
+                random=rng.random,
+                version="0",
+            ).run()
+
+        self.loop.create_task(work(), context=self._worker_process.context).add_done_callback(asyncio.Task.result)
+
+    async def call_node(self, name: str, call: Callable[[Scheduler], Awaitable[T]]) -> T:
+        """Call a node's services from another node. Raises NodeUnreachable."""
+        if (node := self.nodes[name].node) is None:
+            raise NodeUnreachable(definite=True)
+        return await call(node.service)
 
     def wait_for(self, request: Coroutine[Any, Any, T]) -> T | None:
         """Let time pass until a client's request has finished. Returns None after CALL_S."""
@@ -145,16 +197,16 @@ class MemoryCluster:
             applied = self.machine.apply(transaction, index=self.index, proposal=proposal)
         for event in applied.events:
             for one in self.nodes.values():
-                if event.topic in (EVERY_NODE, one.name):
-                    one.publish(event.topic, self.index, [event.body])
+                one.publish(event.topic, self.index, [event.body])
         return applied.replies[0]
 
     def close(self) -> None:
-        self._client_process.alive = False
+        self._client_process.alive = self._worker_process.alive = False
         for node in self.nodes.values():
             node.crash(downtime_s=1e9)
             node.close_tasks()
         self._client_process.close_tasks()
+        self._worker_process.close_tasks()
         self.disk.close()
 
 
@@ -174,7 +226,7 @@ class MemoryNode(Proposer):
         """The version that the node reports from its next start."""
         self._cluster = cluster
         self.clock = SimulatedClock(cluster.loop, cluster.epoch_ms, rate=1.0, offset_s=0.0, booted_s=1000.0)
-        self._process = Process(name)
+        self.process = Process(name)
         self._dead: list[Process] = []
         self._listeners: dict[str, list[EventListener]] = {}
         self._status_listeners: list[StatusListener] = []
@@ -186,20 +238,22 @@ class MemoryNode(Proposer):
         self.is_up = True
         self.incarnation += 1
         self.seq = 0
-        self._process = Process(f"{self.name} {self.incarnation}")
+        self.process = Process(f"{self.name} {self.incarnation}")
         self._listeners, self._status_listeners = {}, []
-        self._process.context.run(self._cluster.loop.call_soon, self._boot)
+        self.process.context.run(self._cluster.loop.call_soon, self._boot)
         self._cluster.loop.call_later(ELECTION_S, self._cluster.elect)
 
     def _boot(self) -> None:
         cluster = self._cluster
         dependencies = NodeDependencies(
             archive_folder=ArchiveFolder(cluster.root / f"{self.name}-history"),
+            archive_transport=ArchiveTransport(self.name, cluster, LINK_S, cluster.call_node),
             log=self,
             reader=cluster.reader,
             executors=cluster.executors(self.name),
             logs=RunLogs(LogFolder(cluster.root / self.name, bytes_max=10**9), node=self.name),
-            sender=Receiver(),
+            sender=Webhooks(cluster.notifications, self.clock.wall_ms),
+            alerts=Alerts(cluster.notifications, self.clock.wall_ms),
             clock=self.clock,
             random=random.Random(f"{self.name} {self.incarnation}"),
         )
@@ -209,6 +263,7 @@ class MemoryNode(Proposer):
             raft=f"{self.name}:81",
             tags={"host": self.name},
             keys=KeyStore(Keyring.of_secret(CLUSTER_SECRET)),
+            **cluster.settings,
         )
         identity = Identity(node=self.name, raft_addresses={}, tzdata=self.tzdata)
         self.node = compose(config, dependencies, identity, version="0")
@@ -217,7 +272,7 @@ class MemoryNode(Proposer):
     def stop(self, downtime_s: float) -> None:
         if self.node is not None:
             self.restart_after_s = downtime_s
-            self._cluster.loop.call_soon(self.node.runtime.stop, context=self._process.context)
+            self._cluster.loop.call_soon(self.node.runtime.stop, context=self.process.context)
 
     def _exited(self, runtime: asyncio.Task[None]) -> None:
         runtime.result()
@@ -229,8 +284,8 @@ class MemoryNode(Proposer):
             return
         cluster = self._cluster
         self.is_up, self.node, self.restart_after_s = False, None, None
-        self._process.alive = False
-        self._dead.append(self._process)
+        self.process.kill()
+        self._dead.append(self.process)
         if cluster.leader == self.name or not cluster.has_quorum:
             cluster.leader = None
             cluster.loop.call_later(ELECTION_S, cluster.elect)
@@ -242,11 +297,11 @@ class MemoryNode(Proposer):
 
     def publish(self, topic: str, index: int, bodies: Sequence[bytes]) -> None:
         for listener in self._listeners.get(topic, ()):
-            self._process.context.run(self._cluster.loop.call_soon, listener, index, bodies)
+            self.process.context.run(self._cluster.loop.call_soon, listener, index, bodies)
 
     def publish_status(self) -> None:
         for listener in self._status_listeners:
-            self._process.context.run(self._cluster.loop.call_soon, listener, self.status)
+            self.process.context.run(self._cluster.loop.call_soon, listener, self.status)
 
     # The Log interface
 

@@ -1,24 +1,21 @@
 """Generate a scenario from a seed.
 
 Each seed uses a random subset of the job fields and operations (swarm testing). With fewer features per scenario, they
-interact more often, and the oracle has to accept fewer reasons for a skipped tick.
+interact more often, and the oracle has to accept fewer reasons for a skipped tick. Odd seeds require tokens.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from random import Random
-from typing import Any, get_args
+from typing import Any
 
-from chaos.fuzz.scenario import EPOCH_MS, Json, Step
-from node.base.clock import rfc3339
-from statemachine.model.job_spec import MisfirePolicy, NotifyEvent, OverlapPolicy
+from chaos.fuzz.access import OUTSIDERS
+from chaos.fuzz.cluster import NAMES
+from chaos.fuzz.definitions import ALL_GRANTS, JOB_FIELDS, PROGRESS_FIELDS, START_S, TARGETS, TEAMS, Draw
+from chaos.fuzz.scenario import Json, Step
+from chaos.fuzz.target import CONFIDENTIAL
 from statemachine.model.limits import STAMP_MAX
+from statemachine.model.records import ROLES
 
-START_S = 4
-"""Start time of a scenario's steps, which gives the cluster time to become ready."""
-TEAMS = ("default", "other")
-SECRET = "${secret:key}"
 GAPS_S = (0, 0, 0, 1, 1, 1, 2, 3, 6, 9)
 LONG_GAP_S = 130
 """A gap between steps that is long enough for the default misfire grace to pass and for retention to prune."""
@@ -26,91 +23,6 @@ ALL_NODES_RATE = 0.25
 """The share of scenarios that add `all_nodes` to their theme, because it interacts with every theme."""
 OFFSETS_S = (-0.05, -0.009, -0.005, -0.001, 0, 0.001, 0.004, 0.05, 0.3, 0.5)
 """Offsets of steps from a whole second. Ticks are due on whole seconds, so small offsets race with them."""
-
-
-class Draw(Random):
-    """A source of random values that knows the time of the step being generated."""
-
-    now_s = START_S
-
-    def pick(self, *values: Any) -> Any:
-        return self.choice(values)
-
-    def timestamp(self, earliest_s: int, latest_s: int) -> str:
-        """A time relative to the current step."""
-        return rfc3339(EPOCH_MS + 1000 * (self.now_s + self.randint(earliest_s, latest_s)) + self.pick(0, 0, 0, 1, 500))
-
-
-def _one_of(*values: Any) -> Callable[[Draw], Any]:
-    return lambda draw: draw.choice(values)
-
-
-def _args(draw: Draw) -> Json:
-    """Return args that script the target (see target.py). `n` lets the oracle tell definitions apart."""
-    outcome = draw.pick("succeeded", "succeeded", "failed", "failed", "flaky", "accepted")
-    return {"takes_s": draw.pick(0, 0.02, 0.9, 2.5, 7), "outcome": outcome, "n": draw.randrange(100)}
-
-
-def _notify(draw: Draw) -> Json:
-    events = draw.sample(get_args(NotifyEvent), 3)
-    url = draw.pick("http://receiver.test/", "http://receiver.test/down", f"http://receiver.test/{SECRET}")
-    overdue = {"overdue_s": draw.pick(1, 5)} if "overdue" in events else {}
-    return {"url": url, "on": events, "late_s": draw.pick(0, 2), "silence_s": draw.pick(0, 5)} | overdue
-
-
-JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
-    "name": _one_of("a", "b", "renamed"),
-    "team": _one_of(*TEAMS),
-    "schedule": _one_of(*(f"@every {s}s" for s in (1, 2, 2, 3, 3, 5, 11)), ["@every 2s", "@every 3s"], "* * * * *"),
-    "run_at": lambda draw: draw.timestamp(-6, 9),
-    "tz": _one_of("UTC", "Europe/Berlin", "America/New_York"),
-    "target": _one_of(
-        {"type": "noop"},
-        {"type": "http", "url": "http://target.test/"},
-        {"type": "http", "url": "http://other.test/", "heartbeat_s": 5},
-        {"type": "http", "url": f"http://target.test/{SECRET}"},
-        {"type": "command", "argv": ["/bin/true"]},
-        {"type": "container", "image": "busybox:1"},
-    ),
-    "args": _args,
-    "timeout_s": _one_of(0.001, 1, 5),
-    "max_retries": _one_of(0, 0, 1, 2),
-    "delivery": _one_of("at_least_once", "at_most_once", "at_most_once"),
-    "backoff_base_s": _one_of(0, 0.5, 0.5, 3, 3, 40),
-    "backoff_multiplier": _one_of(1, 3),
-    "backoff_max_s": _one_of(0, 2),
-    "backoff_jitter": _one_of(0, 1),
-    "priority": _one_of(0, 5, 9),
-    "overlap_policy": _one_of(*get_args(OverlapPolicy)),
-    "max_concurrent": _one_of(1, 2),
-    "start_deadline_s": _one_of(0.001, 1, 5),
-    "run_timeout_s": _one_of(0.001, 2, 8),
-    "lease_s": _one_of(10, 15),
-    "kill_grace_s": _one_of(0, 2),
-    "misfire_policy": _one_of(*get_args(MisfirePolicy)),
-    "misfire_grace_s": _one_of(0, 1, 4),
-    "misfire_window_s": _one_of(0, 3, 10),
-    "max_runs": _one_of(1, 2, 3, 8),
-    "exclude_calendars": _one_of([], ["off"], ["off"]),
-    "jitter_s": _one_of(0, 0.5, 4, 20),
-    "dst_gap": _one_of("after", "skip"),
-    "dst_fold": _one_of("default", "first", "both", "last"),
-    "starts_at": lambda draw: draw.timestamp(-5, 9),
-    "ends_at": lambda draw: draw.timestamp(-1, 15),
-    "labels": _one_of({"env": "test"}, {"env": "prod"}),
-    "run_on": _one_of({"host": "n1"}, {"host": "n3"}, {"host": "missing"}),
-    "all_nodes": _one_of(True, True, True, False),
-    "source": _one_of({"name": "crontab:n1:/etc/crontab", "keys": ["a"]}, {"name": "dkron", "keys": ["a", "b"]}),
-    "notify": _notify,
-    "pause_on_failure": _one_of(1, 3),
-    "after_completion": _one_of("keep", "delete", "delete"),
-    "keep_runs": _one_of(1, 3),
-    "keep_days": _one_of(0.00001, 1),
-    "idempotency_key": _one_of("k1", "k2"),
-}
-"""A value generator for each job field. A test fails if a field has no generator."""
-PROGRESS_FIELDS: dict[str, Callable[[Draw], Any]] = {"runs_used": _one_of(1, 2), "finished": _one_of(True)}
-"""The generators of the fields that only a new job can use."""
 PROGRESS_RATE = 0.1
 
 THEMES = (
@@ -120,29 +32,33 @@ THEMES = (
     ("overlap_policy", "max_concurrent", "start_deadline_s", "run_timeout_s", "run_on"),
     ("delivery", "max_retries", "pause_on_failure", "max_runs"),
     ("keep_runs", "keep_days", "jitter_s", "run_at"),
+    ("backoff_multiplier", "backoff_max_s", "backoff_jitter", "timeout_s", "notify"),
+    ("priority", "labels", "source", "notify"),
 )
 """Fields that interact. Each scenario uses one group, and some other fields."""
 
 READS = (
-    "/v1/jobs",
     "/v1/jobs?state=paused&consistency=local",
     "/v1/jobs/{JOB}/runs?state=skipped&limit=2",
-    "/v1/jobs/{JOB}/backfills",
+    "/v1/jobs/{JOB}/explain",
     "/v1/runs?state=dead",
     "/v1/runs/{JOB.queued}",
     "/v1/runs/{JOB.running}/nodes",
+    "/v1/runs/{JOB.running}/log",
     "/v1/schedules:preview?job_id={JOB}",
     "/v1/upcoming",
-    "/v1/calendars",
-    "/v1/calendars/off",
-    "/v1/teams",
-    "/v1/teams/default",
-    "/v1/secrets",
-    "/v1/secrets/key",
-    "/v1/audit",
-    "/v1/cluster",
     "/metrics",
 )
+"""Reads that race with ticks. A sweep sends the others."""
+
+TOKENS: list[Json] = [{"name": role, "role": role} for role in ROLES]
+TOKENS += [{"name": f"{role}_{team}", "role": role, "team": team} for role in ROLES for team in TEAMS]
+WORKER_SCOPES: tuple[Json, ...] = ({}, {"team": "default"}, {"team": "other"}, {"tags": {"pool": "gpu"}})
+SWEEPERS = (*ROLES, *(f"{role}_{team}" for role, team in zip(ROLES, 2 * TEAMS, strict=True)), "w1", "brief", *OUTSIDERS)
+ROUND = 10
+"""Number of consecutive seeds that use every job field and optional action between them."""
+SWEEPS = 3
+"""Callers per scenario that try every operation. Consecutive seeds take the next ones."""
 
 Action = tuple[str, str, Any]
 """Verb, subject and body of a step. JOB in the subject stands for the name of a job."""
@@ -157,36 +73,97 @@ class _Generator:
     def __init__(self, seed: int) -> None:
         self.draw = draw = Draw(seed)
         self.progress_draw = Draw(seed + 1)
-        self.names = draw.pick("a", "abc", "abcde")
-        self.fields = ["schedule", "args", *draw.sample(list(JOB_FIELDS), draw.pick(0, 3, 6, 15))]
-        theme = draw.choice(THEMES)
-        self.fields += 2 * theme
+        self.seed = seed
+        self.uses_tokens = seed % 2 == 1
+        self.names = draw.pick("ab" if self.uses_tokens else "a", "abc", "abcde")
+        self.fields = ["schedule", "args", "target", *draw.sample(list(JOB_FIELDS), draw.pick(0, 3, 6, 15))]
+        self.theme = THEMES[(seed + seed // len(THEMES)) % len(THEMES)]
+        self.fields += 2 * self.theme
+        self.featured = [name for name in list(JOB_FIELDS)[seed % ROUND :: ROUND] if name != "team"]
+        """The fields that this seed uses in any case."""
         if draw.random() < ALL_NODES_RATE:
             self.fields += 3 * ["all_nodes"]
-        self.long_gap_rate = 0.05 if "keep_runs" in theme else 0.002
+        self.workers = ["w1", "w2"][: draw.pick(1, 2)] if seed % 3 == 0 else []
+        self.fields += len(self.workers) * ["run_on"]
+        self.long_gap_rate = 0.05 if "keep_runs" in self.theme else 0.002
+        self.later: list[Step] = []
+        """Steps that follow up on an action."""
 
     def steps(self) -> list[Step]:
         draw = self.draw
         optional = [self.replace, self.create_or_delete, self.run_now, self.cancel, self.redrive, self.complete]
         optional += [self.backfill, self.calendar, self.team, self.secret, self.read, self.fault, self.latency]
+        optional += [self.pause_cluster, self.drain, self.purge, self.token, self.try_out, self.report_later]
+        optional += [self.redrive_team, self.dismiss_team, self.cancel_backfill, self.batch, self.cancel_one_off]
         operations = [self.patch, self.patch, self.pause_or_resume, self.pause_or_resume]
-        operations += draw.sample(optional, draw.randint(2, 8)) + [self.fault] * draw.pick(0, 0, 1)
-        setup = [self.calendar(), self.secret(), *(("POST", "/v1/jobs", self.job(name)) for name in self.names)]
-        steps = [Step(START_S, *action) for action in setup]
+        operations += draw.sample(optional, draw.randint(3, 10)) + [self.fault] * draw.pick(0, 0, 1)
+        featured = optional[self.seed % ROUND :: ROUND]
+        operations += featured
+        steps = [Step(START_S, *action) for action in self.setup()]
         # Idle nodes cost more than requests do, so several jobs share the same stretch of time.
         for _ in range(draw.randint(10, 40) * len(self.names)):
             if draw.random() < 1 / len(self.names):
                 draw.now_s += LONG_GAP_S if draw.random() < self.long_gap_rate else draw.choice(GAPS_S)
-            verb, subject, body = draw.choice(operations)()
-            if "{" not in subject and draw.random() > 1 / len(self.names):
+            self.later = []
+            is_featured = bool(featured)
+            verb, subject, body = (featured.pop() if is_featured else draw.choice(operations))()
+            if "{" not in subject and not is_featured and draw.random() > max(1 / len(self.names), 0.5):
                 continue
             at_s = max(round(draw.now_s + draw.choice(OFFSETS_S), 3), START_S)
-            steps.append(Step(at_s, verb, subject.replace("JOB", draw.choice(self.names)), body))
+            caller = self.caller(subject) if subject.startswith("/") and not is_featured else None
+            steps += [Step(at_s, verb, subject.replace("JOB", draw.choice(self.names)), body, caller), *self.later]
+        first = self.seed // 2 * SWEEPS
+        sweepers = [SWEEPERS[(first + n) % len(SWEEPERS)] for n in range(SWEEPS)] if self.uses_tokens else [None]
+        steps += [
+            Step(draw.randint(draw.now_s // 2, draw.now_s) + START_S, "SWEEP", "api", None, one) for one in sweepers
+        ]
         return sorted(steps, key=lambda step: step.at_s)
+
+    def setup(self) -> list[Action]:
+        draw = self.draw
+        actions = [self.calendar(), *(self.put_secret(name, team) for name in ("key", "cert") for team in TEAMS)]
+        for number, name in enumerate(self.workers or ["w1"]):
+            scope = WORKER_SCOPES[(self.seed // 3 + number) % len(WORKER_SCOPES)]
+            actions.append(("POST", "/v1/tokens", {"name": name, "role": "worker"} | scope))
+        actions += [("WORKER", name, None) for name in self.workers]
+        # Priorities matter only while runs wait.
+        settings: Json = {"max_concurrent": 1} if "priority" in self.theme else {}
+        if self.uses_tokens:
+            settings |= ALL_GRANTS
+            actions += [("POST", "/v1/tokens", token) for token in (*TOKENS, self.brief_token())]
+        actions += [("PUT", f"/v1/teams/{team}", settings) for team in TEAMS if settings]
+        actions += [("POST", "/v1/jobs", self.job(name)) for name in self.names]
+        complete = Draw(self.seed)
+        complete.option_rate = 1
+        target = TARGETS[self.seed % len(TARGETS)](complete)
+        actions.append(("POST", "/v1/jobs", {"name": "once", "run_at": draw.timestamp(1, 1), "target": target}))
+        moved = {"url": f"https://target.test/moved/{complete.pick(302, 303, 307)}/other.test", "body": "text"}
+        fleet = {"name": "fleet", "run_at": complete.timestamp(2, 2), "all_nodes": True}
+        fleet |= {"max_retries": 2, "backoff_base_s": 0.5, "backoff_multiplier": 3}
+        fleet |= {
+            "target": TARGETS[0](complete) | moved,
+            "args": {"outcome": complete.pick("uneven", "uneven", "busy")},
+        }
+        actions.append(("POST", "/v1/jobs", fleet))
+        # A scenario is too short for a change of the clocks, so this job is checked only through its preview.
+        nightly = {"name": "nightly", "schedule": "30 2 * * *", "tz": "Europe/Berlin", "target": {"type": "noop"}}
+        span = {"from": "2026-11-01T00:00:00Z", "to": "2026-11-03T00:00:00Z"}
+        fields = [name for name in self.featured if name not in ("run_at", "starts_at", "ends_at")]
+        actions.append(("POST", "/v1/jobs", self.values(["team", "dst_gap", "dst_fold", "labels", *fields]) | nightly))
+        return [*actions, ("POST", "/v1/jobs/{nightly}:backfill", span)]
+
+    def caller(self, subject: str) -> str | None:
+        draw = self.draw
+        if self.uses_tokens and subject.endswith((":complete", ":heartbeat")):
+            return str(draw.pick("target", "target", "stranger", "operator"))
+        if self.uses_tokens and draw.random() < 0.4:
+            return str(draw.pick("brief", *(token["name"] for token in TOKENS)))
+        return None
 
     def job(self, name: str) -> Json:
         chosen = ["schedule", "max_retries", "backoff_base_s", *(f for f in self.fields if self.draw.random() < 0.4)]
-        body = {"tz": "UTC", "target": {"type": "http", "url": "http://target.test/"}, **self.values(chosen)}
+        chosen += self.featured if name == "a" else []
+        body = {"tz": "UTC", "team": TEAMS[self.names.index(name) % 2], **self.values(["target", *chosen])}
         draw = self.progress_draw
         body |= {field: value(draw) for field, value in PROGRESS_FIELDS.items() if draw.random() < PROGRESS_RATE}
         return {field: value for field, value in body.items() if value is not None} | {"name": name}
@@ -216,6 +193,43 @@ class _Generator:
             return "DELETE", "/v1/jobs/{JOB}", None
         return "POST", "/v1/jobs", self.job(self.draw.choice(self.names))
 
+    def batch(self) -> Action:
+        return "POST", "/v1/jobs:batch", [self.job(self.draw.choice(self.names)) for _ in range(2)]
+
+    def try_out(self) -> Action:
+        """Send the writes that have no effect on jobs and runs."""
+        draw = self.draw
+        actions: list[Action] = [
+            ("POST", "/v1/jobs:validate", self.job(self.names[0])),
+            ("POST", "/v1/notifications:test", {"team": draw.choice(TEAMS), "to": ["test@example.test"]}),
+            ("POST", "/v1/cluster/history:forget", {"dry_run": draw.pick(True, False)}),
+            ("PUT", "/v1/calendars/unused", {"days": ["2026-12-01"]}),
+            ("DELETE", "/v1/calendars/unused", None),
+        ]
+        self.later = [Step(draw.now_s, *action, self.caller(action[1])) for action in actions]
+        return "POST", "/v1/jobs/{JOB}:release", None
+
+    def report_later(self) -> Action:
+        """Create a one-off job whose target accepts the attempt, report on it, and revive it if it dies."""
+        draw, name = self.draw, f"async{self.draw.now_s}"
+        token = {"fence_token": 1}
+        for after_s, state, action, body in (
+            (1, "running", "heartbeat", token),
+            (
+                draw.pick(2, 2, 2, 9),
+                "running",
+                "complete",
+                token | {"outcome": draw.pick("succeeded", "failed", "failed")},
+            ),
+            (10, "dead", "dismiss", None),
+            (11, "dead", "redrive", None),
+        ):
+            path = f"/v1/runs/{{{name}.{state}}}:{action}"
+            self.later.append(Step(draw.now_s + after_s, "POST", path, body, self.caller(path)))
+        target = {"type": "http", "url": "http://target.test/", "heartbeat_s": 5}
+        job = {"name": name, "run_at": draw.timestamp(0, 0), "target": target, "args": {"outcome": "accepted"}}
+        return "POST", "/v1/jobs", job | {"max_retries": 0, "timeout_s": 8}
+
     def overrides(self) -> Json:
         return self.values(self.draw.sample(("args", "overlap_policy"), self.draw.pick(0, 0, 1, 2)))
 
@@ -230,14 +244,21 @@ class _Generator:
         state = self.draw.pick("scheduled", "queued", "claimed", "claimed", "running", "retrying", "succeeded")
         return "POST", f"{self.run_path(state)}:cancel", None
 
+    def cancel_one_off(self) -> Action:
+        """Create a slow one-off job, and cancel its attempt."""
+        draw, name = self.draw, f"slow{self.draw.now_s}"
+        self.later = [Step(draw.now_s + 3, "POST", f"/v1/runs/{{{name}.running}}:cancel")]
+        job = {"name": name, "run_at": draw.timestamp(0, 0), "args": {"takes_s": 7}}
+        return "POST", "/v1/jobs", job | {"target": {"type": "http", "url": "http://target.test/"}}
+
     def redrive(self) -> Action:
-        """Redrive or dismiss dead runs."""
-        choice = self.draw.random()
-        if choice < 0.2:
-            return "POST", "/v1/runs:redrive", {"team": "default"}
-        if choice < 0.3:
-            return "POST", "/v1/runs:dismiss", {"team": "default", "as_of": STAMP_MAX}
-        return "POST", f"{self.run_path('dead')}:{'dismiss' if choice < 0.5 else 'redrive'}", None
+        return "POST", f"{self.run_path('dead')}:{self.draw.pick('dismiss', 'redrive', 'redrive')}", None
+
+    def redrive_team(self) -> Action:
+        return "POST", "/v1/runs:redrive", {"team": self.draw.choice(TEAMS)}
+
+    def dismiss_team(self) -> Action:
+        return "POST", "/v1/runs:dismiss", {"team": self.draw.choice(TEAMS), "as_of": STAMP_MAX}
 
     def complete(self) -> Action:
         token = {"fence_token": self.draw.pick(1, 1, 2)}
@@ -248,10 +269,14 @@ class _Generator:
 
     def backfill(self) -> Action:
         draw = self.draw
-        if draw.random() < 0.25:
-            return "POST", "/v1/backfills/{JOB.backfill}:cancel", None
         span = {"from": draw.timestamp(-15, -6), "to": draw.timestamp(-5, -1), "dry_run": draw.random() < 0.2}
         return "POST", "/v1/jobs/{JOB}:backfill", span | self.overrides()
+
+    def cancel_backfill(self) -> Action:
+        name, at_s = self.draw.choice(self.names), self.draw.now_s + self.draw.pick(1, 2)
+        self.later = [Step(at_s, "POST", f"/v1/backfills/{{{name}.backfill}}:cancel")]
+        span = {"from": self.draw.timestamp(-30, -20), "to": self.draw.timestamp(-5, -1)}
+        return "POST", f"/v1/jobs/{{{name}}}:backfill", span | {"args": {"takes_s": 0.9}, "overlap_policy": "queue_all"}
 
     def calendar(self) -> Action:
         if self.draw.random() < 0.1:
@@ -265,12 +290,40 @@ class _Generator:
         if draw.random() < 0.3:
             return "DELETE", path, None
         limits = {"max_concurrent": draw.pick(None, 1, 2), "max_jobs": draw.pick(None, 1), "weight": draw.pick(1, 5)}
+        limits |= ALL_GRANTS | draw.pick({}, {}, {"target_types": ["http", "grpc"]}, {"namespaces": ["batch"]})
         return "PUT", path, limits | self.values(draw.sample(("notify", "keep_runs", "keep_days"), 1))
 
     def secret(self) -> Action:
+        team = self.draw.choice(TEAMS)
         if self.draw.random() < 0.3:
-            return "DELETE", "/v1/secrets/key", None
-        return "PUT", "/v1/secrets/key", {"value": f"secret-value-{self.draw.randrange(100)}"}
+            return "DELETE", f"/v1/secrets/key?team={team}", None
+        return self.put_secret("key", team)
+
+    def put_secret(self, name: str, team: str) -> Action:
+        value = f"{CONFIDENTIAL}-{name}-of-{team}-{self.draw.randrange(100)}"
+        return "PUT", f"/v1/secrets/{name}", {"value": value, "team": team}
+
+    def brief_token(self) -> Json:
+        return {"name": "brief", "role": "editor", "expires_at": self.draw.timestamp(5, 20)}
+
+    def token(self) -> Action:
+        if self.draw.random() < 0.5:
+            return "DELETE", "/v1/tokens/{brief.token}", None
+        return "POST", "/v1/tokens", self.brief_token() | self.draw.some(team=self.draw.choice(TEAMS))
+
+    def pause_cluster(self) -> Action:
+        self.later = [Step(self.draw.now_s + self.draw.pick(2, 9), "POST", "/v1/cluster:resume")]
+        return "POST", "/v1/cluster:pause", None
+
+    def drain(self) -> Action:
+        node = {"node": self.draw.choice(NAMES)}
+        self.later = [Step(self.draw.now_s + self.draw.pick(2, 9), "POST", "/v1/cluster:drain", node | {"undo": True})]
+        return "POST", "/v1/cluster:drain", node
+
+    def purge(self) -> Action:
+        node = self.draw.choice(NAMES)
+        self.later = [Step(self.draw.now_s + 12, "POST", "/v1/cluster:purge", {"node": node})]
+        return "KILL", node, 16
 
     def read(self) -> Action:
         return "GET", self.draw.choice(READS), None

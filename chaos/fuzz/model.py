@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from math import inf
@@ -10,12 +12,17 @@ from zoneinfo import ZoneInfo
 
 from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.scenario import Json
-from chaos.fuzz.target import Call
+from chaos.fuzz.target import Call, Notification
 from chaos.history.tick_oracle import ticks_of
 from node.base.clock import unix_ms
 from node.cron.schedule import stable_jitter_ms
 
 FINAL = ("succeeded", "dead", "cancelled", "skipped")
+PROMPT_MS = 1_500
+"""A healthy cluster starts a run, or records a result, within this time."""
+AHEAD_MS = 10_000
+"""Ticks are recorded at most this long before they are due."""
+SECRET_REFERENCE = re.compile(r"\$\{secret:(\w+)\}")
 
 
 class Finding(NamedTuple):
@@ -34,6 +41,33 @@ class Span(NamedTuple):
 
 
 @dataclass(kw_only=True)
+class Token:
+    """A credential, as its creator requested it."""
+
+    name: str
+    role: str | None
+    """A token's role, `completion` for the token of an attempt, or None if the credential is invalid."""
+    text: str = ""
+    token_id: str = ""
+    """For a completion token, the ID of its run."""
+    team: str | None = None
+    tags: Json = field(default_factory=dict)
+    expires_ms: float = inf
+
+
+class Exchange(NamedTuple):
+    """A request and its response."""
+
+    token: Token
+    verb: str
+    path: str
+    body: Any
+    when: Span
+    status: int
+    response: Any
+
+
+@dataclass(kw_only=True)
 class Revision:
     """One version of a job. Each update, pause or resume starts a new revision."""
 
@@ -41,6 +75,7 @@ class Revision:
     definition: Json
     """The job's fields, after the client has verified them against its request."""
     jitter_ms: int
+    workers: dict[str, Token]
     started: Span
     """The time span within which this revision was committed."""
     ticks_after: Span
@@ -57,8 +92,14 @@ class Revision:
 
     @property
     def nodes(self) -> list[str]:
-        """The nodes that match `run_on`."""
-        return [name for name in NAMES if self["run_on"] in (None, {}, {"host": name})]
+        """The members that match `run_on`, and the workers that do and whose token allows the job."""
+        wanted = (self["run_on"] or {}).items()
+        return [name for name in NAMES if wanted <= {"host": name}.items()] + [
+            name
+            for name, token in sorted(self.workers.items())
+            if token.team in (None, self["team"])
+            and token.tags.items() <= wanted <= {"host": name, **token.tags}.items()
+        ]
 
     def ticks(self, first_ms: float, last_ms: float) -> set[int]:
         """Return the definition's ticks in a closed interval, computed without the product's schedule code."""
@@ -69,13 +110,16 @@ class Revision:
         if self["ends_at"] is not None:
             last_ms = min(last_ms, unix_ms(self["ends_at"]))
         expressions = [self["schedule"]] if isinstance(self["schedule"], str) else self["schedule"]
-        return ticks_of(expressions, self["tz"], int(first_ms), int(last_ms))
+        return ticks_of(
+            expressions, self["tz"], int(first_ms), int(last_ms), gap=self["dst_gap"], fold=self["dst_fold"]
+        )
 
 
 @dataclass(kw_only=True)
 class JobModel:
     job_id: str
     name: str
+    workers: dict[str, Token]
     revisions: list[Revision] = field(default_factory=list)
     deleted: bool = False
     runs_before: int = 0
@@ -93,6 +137,15 @@ class JobModel:
     @property
     def current(self) -> Revision:
         return self.revisions[-1]
+
+    @property
+    def team(self) -> str:
+        return str(self.current["team"])
+
+    @property
+    def has_overlap_limit(self) -> bool:
+        has_policy = set(self.ever("overlap_policy")) != {"allow"}
+        return has_policy or bool(self.ever("max_concurrent")) or "catch_up" in self.ever("misfire_policy")
 
     def ever(self, name: str) -> list[Any]:
         """Return every non-null value that the client has given to a field."""
@@ -121,6 +174,7 @@ class JobModel:
                 version=len(self.revisions) + 1,
                 definition=definition,
                 jitter_ms=jitter_ms,
+                workers=self.workers,
                 started=when,
                 ticks_after=after,
                 paused=None if before is None else before.paused,
@@ -149,12 +203,20 @@ class JobModel:
 
 @dataclass(kw_only=True)
 class Model:
+    requires_tokens: bool = False
     jobs: dict[str, JobModel] = field(default_factory=dict)
+    tokens: list[Token] = field(default_factory=list)
+    workers: dict[str, Token] = field(default_factory=dict)
+    """The token of each worker, by node ID."""
+    exchanges: list[Exchange] = field(default_factory=list)
+    notifications: list[Notification] = field(default_factory=list)
+    halts: list[tuple[str | None, Span]] = field(default_factory=list)
+    """Spans in which a drained node, or with None the paused cluster, must start nothing."""
     calls: list[Call] = field(default_factory=list)
     faults: list[Span] = field(default_factory=list)
     """Spans from the loss of a node until the cluster must have recovered."""
     writes: list[tuple[int, str, Json]] = field(default_factory=list)
-    """Time, path and body of each successful write."""
+    """Time, path and body of each successful write. The path of a secret is `/v1/secrets/TEAM/NAME`."""
     cancelled_ms: dict[str, int] = field(default_factory=dict)
     """The time at which each run's cancellation was acknowledged as effective, by run ID."""
     end_ms: int = 0
@@ -171,6 +233,36 @@ class Model:
         writes = [(at_ms, body) for at_ms, written, body in self.writes if written == path and at_ms <= last_ms]
         earlier = [body for at_ms, body in writes if at_ms < first_ms]
         return (earlier[-1:] or [{}]) + [body for at_ms, body in writes if at_ms >= first_ms]
+
+    def secrets(self, team: str, name: str, first_ms: float, last_ms: float) -> list[str | None]:
+        """Return every value that a secret had during an interval; None stands for not existing."""
+        return [body.get("value") for body in self.values(f"/v1/secrets/{team}/{name}", first_ms, last_ms)]
+
+    def grants(self, team: str, target: Json, first_ms: float, last_ms: float) -> set[bool]:
+        """Return whether the team may use the target, for each version of its settings during an interval."""
+
+        def is_granted(settings: Json) -> bool:
+            types, namespaces = settings.get("target_types"), settings.get("namespaces")
+            if types is None:
+                types = ["http"] if self.requires_tokens else [target["type"]]
+            if namespaces is None and not self.requires_tokens:
+                namespaces = [target.get("namespace")]
+            return target["type"] in (*types, "noop") and target.get("namespace") in (*(namespaces or ()), None)
+
+        return set(map(is_granted, self.values(f"/v1/teams/{team}", first_ms, last_ms)))
+
+    def may_fail_unsent(self, job: JobModel) -> bool:
+        """Return True if an attempt may have failed without reaching the target, for lack of a secret or a grant."""
+        span = job.revisions[0].started.first_ms, inf
+        names = SECRET_REFERENCE.findall(json.dumps(job.ever("target")))
+        return any(None in self.secrets(job.team, name, *span) for name in names) or any(
+            False in self.grants(job.team, target, *span) for target in job.ever("target")
+        )
+
+    def may_wait(self, job: JobModel, revision: Revision, first_ms: float, last_ms: float) -> bool:
+        """Return True if a quota, the lack of a matching node or another run may have held a run back."""
+        teams = self.values(f"/v1/teams/{job.team}", first_ms - PROMPT_MS, last_ms)
+        return any(team.get("max_concurrent") for team in teams) or not revision.nodes or job.has_overlap_limit
 
     def exclusions(self, revision: Revision, tick_ms: int, first_ms: float, last_ms: float) -> set[bool]:
         """Return whether the tick was excluded, for each version of the job's calendars during an interval."""

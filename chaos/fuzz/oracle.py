@@ -12,16 +12,11 @@ from collections.abc import Iterator
 from itertools import pairwise
 from math import inf
 
-from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Revision
+from chaos.fuzz.model import AHEAD_MS, FINAL, PROMPT_MS, Finding, JobModel, Model, Revision
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
 from node.base.clock import unix_ms
 from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX
-
-PROMPT_MS = 1_500
-"""A healthy cluster starts a run, or records a result, within this time."""
-AHEAD_MS = 10_000
-"""Ticks are recorded at most this long before they are due."""
 
 
 def check_model(model: Model) -> Iterator[Finding]:
@@ -45,8 +40,7 @@ class _JobOracle:
         for run in job.runs.values():
             if run["kind"] == "node":
                 self.node_runs[run["parent_run_id"]].append(run)
-        # An attempt fails without reaching the target if a secret is missing.
-        self.needs_secret = "${secret:" in json.dumps(job.ever("target"))
+        self.may_fail_unsent = model.may_fail_unsent(job)
 
     def findings(self) -> Iterator[Finding]:
         yield from self._check_ticks()
@@ -166,7 +160,7 @@ class _JobOracle:
 
     def _may_count(self, run: Json, since_ms: float, at_ms: float) -> bool:
         if any(
-            self.calls[one["run_id"]] or (one["attempts"] and (self.needs_secret or self._is_disturbed(one)))
+            self.calls[one["run_id"]] or (one["attempts"] and (self.may_fail_unsent or self._is_disturbed(one)))
             for one in self._with_node_runs(run)
         ):
             return self._end_ms(run) >= since_ms
@@ -258,7 +252,7 @@ class _JobOracle:
     def _first_attempt(self, run: Json) -> list[Call]:
         """Return the run's first target call in a list, or an empty list if that call may be a retry or a redrive."""
         calls = self.calls[run["run_id"]][:1]
-        is_retry = calls and self.needs_secret and calls[0].assignment.attempt > 1
+        is_retry = calls and self.may_fail_unsent and calls[0].assignment.attempt > 1
         return [] if is_retry or self._redrives(run) or self._redrives(self._parent_of(run)) else calls
 
     def _check_calls(self, run: Json) -> Iterator[Finding]:
@@ -333,7 +327,7 @@ class _JobOracle:
         if reason == "lost":
             return any(one["delivery"] == "at_most_once" for one in self._origins(run)) and self._is_disturbed(run)
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
-        return self.needs_secret or failures > min(self._retry_limits(run))
+        return self.may_fail_unsent or failures > min(self._retry_limits(run))
 
     def _may_be_cancelled(self, run: Json, reason: str) -> bool:
         if reason == "replaced":
@@ -349,7 +343,7 @@ class _JobOracle:
         if self.calls[run["run_id"]] and not (self._is_disturbed(run) or is_replaced):
             return False
         if reason == "overlap":
-            return self._has_overlap_limit() and self._has_rival(run)
+            return self.job.has_overlap_limit and self._has_rival(run)
         if reason == "deadline":
             deadline_s = revision["start_deadline_s"]
             return deadline_s is not None and end_ms >= tick + deadline_s * 1000
@@ -399,12 +393,7 @@ class _JobOracle:
         if self._is_catching_up(revision) or self._may_be_exhausted(revision, tick):
             return False
         is_ended_by_change = skipped_ms >= revision.ended.first_ms - PROMPT_MS
-        return not (is_ended_by_change and self._may_wait(revision, release_ms, start_ms))
-
-    def _may_wait(self, revision: Revision, first_ms: float, last_ms: float) -> bool:
-        teams = self.model.values(f"/v1/teams/{revision['team']}", first_ms - PROMPT_MS, last_ms)
-        has_quota = any(team.get("max_concurrent") for team in teams)
-        return has_quota or revision["run_on"] == {"host": "missing"} or self._has_overlap_limit()
+        return not (is_ended_by_change and self.model.may_wait(self.job, revision, release_ms, start_ms))
 
     def _may_be_unfinished(self, run: Json) -> bool:
         """Return True if the run may still be waiting for a timer, its target or another run when the scenario ends."""
@@ -415,11 +404,6 @@ class _JobOracle:
         times += [int(call.at_ms + call.assignment.timeout_s * 1000) for call in self.calls[run["run_id"]]]
         is_retried = run["state"] == "claimed" and run["attempts"]
         return max(times) > recent_ms or bool(is_retried)
-
-    def _has_overlap_limit(self) -> bool:
-        job = self.job
-        has_policy = set(job.ever("overlap_policy")) != {"allow"}
-        return has_policy or bool(job.ever("max_concurrent")) or "catch_up" in job.ever("misfire_policy")
 
     def _rivals(self, run: Json) -> list[Json]:
         """Return the other runs that share the run's overlap limit, which is per node for node runs."""

@@ -20,9 +20,12 @@ from chaos.fuzz.cluster import MemoryCluster
 from chaos.fuzz.generate import generate
 from chaos.fuzz.model import Finding, Model
 from chaos.fuzz.oracle import check_model
+from chaos.fuzz.receivers import check_receivers
 from chaos.fuzz.scenario import EPOCH_MS, Step
 from chaos.fuzz.target import scripted_executors
+from chaos.fuzz.timing import check_timing
 from chaos.sim.campaign import MEMORY_DISK
+from chaos.sim.hosts.node import ARCHIVE
 from chaos.sim.parallel import worker_pool
 from chaos.sim.shrinking import shrink
 from node.base.isolation import error_counts
@@ -32,16 +35,19 @@ CHECK_EVERY_STEPS = 4
 SHRINK_TRIES_MAX = 150
 
 
-def run_scenario(steps: Sequence[Step]) -> list[Finding]:
-    """Play a scenario on a new cluster. Returns no findings if it passed. Deterministic."""
-    model = Model()
+def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Finding]:
+    """Play a scenario on a new cluster, and record it in `model`. Returns no findings if it passed. Deterministic."""
+    model = model or Model()
+    model.requires_tokens = any(step.caller for step in steps)
+    settings = {"archive": ARCHIVE, "requires_tokens": model.requires_tokens}
     cluster: MemoryCluster
     executors = partial(scripted_executors, calls=model.calls, now_ms=lambda: cluster.now_ms)
     with (
         TemporaryDirectory(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None) as root,
-        closing(MemoryCluster(Path(root), executors, epoch_ms=EPOCH_MS)) as cluster,
+        closing(MemoryCluster(Path(root), executors, epoch_ms=EPOCH_MS, **settings)) as cluster,
         _logged_errors() as findings,
     ):
+        model.notifications = cluster.notifications
         client = Client(cluster, model)
         try:
             for number, step in enumerate(steps, start=1):
@@ -51,7 +57,7 @@ def run_scenario(steps: Sequence[Step]) -> list[Finding]:
                 if findings:
                     return findings
             client.finish()
-            findings += [*_check_state(cluster), *check_model(model)]
+            findings += [*_check_state(cluster), *check_model(model), *check_receivers(model), *check_timing(model)]
         except Failed as failure:
             findings.append(failure.finding)
         except Exception as error:

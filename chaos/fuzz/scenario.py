@@ -1,16 +1,24 @@
 """Scenarios: timed steps, and the text format in which they are printed, replayed and kept as tests.
 
-One step per line, as `SECONDS VERB SUBJECT [JSON]`. Lines that start with `#` are comments.
+One step per line, as `SECONDS [AS CALLER] VERB SUBJECT [JSON]`. Lines that start with `#` are comments.
 
     6.000 POST /v1/jobs {"name": "a", "schedule": "@every 2s", "target": {"type": "noop"}}
     7.000 POST /v1/jobs/{a}:pause
     8.000 POST /v1/runs/{a.dead}:redrive
     9.000 KILL n1,n2 5
+    9.500 POST /v1/tokens {"name": "ci", "role": "viewer"}
+    9.600 AS ci GET /v1/jobs
 
 `{a}` is the ID of the last job created with the name `a`, `{a.STATE}` its oldest run in that state, `{a.node_STATE}`
-its oldest such node run, and `{a.backfill}` its last backfill. A step that refers to something that does not exist is
-ignored, so any step can be removed.
+its oldest such node run, and `{a.backfill}` its last backfill. `{ci.token}` is the ID of the token `ci`. A step that
+refers to something that does not exist is ignored, so any step can be removed. A list is sent as one line per item.
+
 KILL (SIGKILL) and STOP (SIGTERM) take nodes down for some seconds. `LATENCY log SECONDS` sets the log's latency.
+`WORKER w1` starts a worker with the token of that name; start it before the jobs. `SWEEP api` sends every read of the
+API, and every write that the caller must be refused.
+
+The cluster requires tokens if any step has a caller: a token's name, or one of `access.OUTSIDERS`. The other steps then
+use a bootstrap token.
 """
 
 from __future__ import annotations
@@ -26,8 +34,12 @@ EPOCH_MS = 1_796_083_170_000
 Json = dict[str, Any]
 
 REFERENCE = re.compile(r"\{(\w+)(?:\.(\w+))?\}")
-_REQUEST = re.compile(r"(\d+(?:\.\d+)?) (GET|POST|PUT|PATCH|DELETE) (/\S*)(?: (\{.*))?")
-_FAULT = re.compile(r"(\d+(?:\.\d+)?) (KILL|STOP|LATENCY) ((?<=Y )log|n[123](?:,n[123])*) (\d+(?:\.\d+)?)")
+_START = r"(\d+(?:\.\d+)?) (?:AS (\w+) )?"
+_FORMS = (
+    re.compile(_START + r"(GET|POST|PUT|PATCH|DELETE) (/\S*)(?: ([{\[].*))?"),
+    re.compile(_START + r"(KILL|STOP|LATENCY) ((?<=Y )log|n[123](?:,n[123])*) (\d+(?:\.\d+)?)"),
+    re.compile(_START + r"(WORKER|SWEEP) (\w+)()"),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,17 +50,19 @@ class Step:
     verb: str
     subject: str
     body: Any = None
+    caller: str | None = None
 
     @property
     def job(self) -> str | None:
         """The name of the job that the step creates or refers to."""
-        if found := REFERENCE.search(self.subject):
+        if (found := REFERENCE.search(self.subject)) and found[2] != "token":
             return found[1]
-        return self.body.get("name") if isinstance(self.body, dict) else None
+        return self.body.get("name") if self.subject == "/v1/jobs" and isinstance(self.body, dict) else None
 
     def __str__(self) -> str:
         body = "" if self.body is None else f" {json.dumps(self.body)}"
-        return f"{self.at_s:.3f} {self.verb} {self.subject}{body}"
+        caller = "" if self.caller is None else f" AS {self.caller}"
+        return f"{self.at_s:.3f}{caller} {self.verb} {self.subject}{body}"
 
 
 def parse_scenario(text: str) -> list[Step]:
@@ -57,11 +71,11 @@ def parse_scenario(text: str) -> list[Step]:
     for number, line in enumerate(map(str.strip, text.splitlines()), start=1):
         if not line or line.startswith("#"):
             continue
-        found = _REQUEST.fullmatch(line) or _FAULT.fullmatch(line)
+        found = next(filter(None, (form.fullmatch(line) for form in _FORMS)), None)
         if found is None:
             raise ValueError(f"line {number}: expected SECONDS VERB SUBJECT [JSON], such as `7.5 GET /v1/jobs`")
         try:
-            steps.append(Step(float(found[1]), found[2], found[3], json.loads(found[4] or "null")))
+            steps.append(Step(float(found[1]), found[3], found[4], json.loads(found[5] or "null"), found[2]))
         except ValueError as error:
             raise ValueError(f"line {number}: invalid JSON: {error}") from None
     return steps

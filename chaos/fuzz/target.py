@@ -1,17 +1,51 @@
-"""Scripted targets. They record every call, and behave as the job's args say.
+"""Scripted targets and notification receivers. They record every call, and a target behaves as the job's args say.
 
-`takes_s` is the duration of a call. `outcome` is succeeded (the default), failed, flaky (the first attempt fails), or
-accepted (the target answers 202 and leaves the result to a later request).
+`takes_s` is the duration of a call. `outcome` is succeeded (the default), failed, flaky (the first attempt fails),
+uneven (it fails on n2), busy (a failure with Retry-After), or accepted (the target answers 202 and leaves the result to
+a later request).
+
+HTTP attempts go through the real executor, over connections in memory. The path `/moved/STATUS/HOST` redirects.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
+from math import inf
+from typing import Any, NamedTuple
 
+from executor.base import pacing
 from executor.base.interface import Assignment, Executor, Outcome, OutcomeKind, OutputSink
+from executor.http.auth.oauth2 import TokenCache
+from executor.http.client import ConnectionPacer, HttpClient, Pool
+from executor.http.connection import Connection
+from executor.http.egress import EgressRules
+from executor.http.executor import CONNECTIONS_MAX, HttpExecutor
+from executor.http.urls import Endpoint
+from node.alerts.message import Message
+from node.alerts.sender import AlertSender
+
+STATUSES = {"2xx": (200, 500), "202-204": (204, 200), "202,4xx": (404, 201)}
+"""The status of a success and of a failure, for each value of `success_codes`."""
+RETRY_AFTER_S = 4
+CONFIDENTIAL = "hush"
+"""A part of every secret, which no response of the API may contain."""
+MOVED = re.compile(r"/moved/(\d+)/([\w.]+)")
+
+
+class Request(NamedTuple):
+    """An HTTP request as the server read it."""
+
+    endpoint: Endpoint
+    method: str
+    path: str
+    headers: dict[str, str]
+    """By lowercase name."""
+    body: str
 
 
 @dataclass(slots=True)
@@ -24,12 +58,34 @@ class Call:
     outcome: OutcomeKind | None = None
     duration_ms: float = 0
     """Duration of the call unless it is aborted."""
+    requests: list[Request] = field(default_factory=list)
+    token_request: Request | None = None
+    """The request that obtained the OAuth2 token of the first of `requests`."""
+    reported: OutcomeKind | None = None
+    """The HTTP executor's view of `outcome`."""
+    retry_after_s: float = 0
+    has_output: bool = False
+
+    @property
+    def output(self) -> str:
+        """The output, if the call `has_output`. It echoes a secret, which the run log must mask."""
+        assignment = self.assignment
+        return f"{assignment.run_id} {assignment.attempt} {assignment.target.get('env', {}).get('KEY', '')}"
+
+
+class Notification(NamedTuple):
+    at_ms: int
+    destination: str
+    body: str
+    """The payload of a webhook, or the title of a message for people."""
+    headers: Mapping[str, str] | None = None
 
 
 def scripted_executors(node: str, calls: list[Call], now_ms: Callable[[], int]) -> dict[str, Executor]:
     """Return a node's executor for each target type. All of them append to `calls`."""
-    target = _Target(node, calls, now_ms)
-    return {"http": target, "command": target, "container": target, "noop": _NoopTarget(node, calls, now_ms)}
+    kinds = {"http": _HttpTarget, "kubernetes": _RemoteTarget, "noop": _NoopTarget}
+    kinds |= dict.fromkeys(("command", "container", "grpc"), _Target)
+    return {name: kind(node, calls, now_ms) for name, kind in kinds.items()}
 
 
 class _Target:
@@ -39,24 +95,36 @@ class _Target:
         self._now_ms = now_ms
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        call = Call(assignment, self._node, self._now_ms())
-        self._calls.append(call)
-        script = json.loads(assignment.args) or {}
-        takes_s, outcome = script.get("takes_s", 0), script.get("outcome", "succeeded")
-        duration_s = min(takes_s, assignment.timeout_s)
-        call.duration_ms = duration_s * 1000
-        await asyncio.sleep(duration_s)
-        if takes_s > assignment.timeout_s:
-            outcome = "timed_out"
-        elif outcome == "flaky":
-            outcome = "failed" if assignment.attempt == 1 else "succeeded"
-        elif outcome == "accepted" and assignment.target["type"] != "http":
-            outcome = "succeeded"
-        call.outcome = OutcomeKind(outcome)
-        return Outcome(kind=call.outcome)
+        call = self._start(assignment)
+        await asyncio.sleep(call.duration_ms / 1000)
+        return _end(call, output)
+
+    def _start(self, assignment: Assignment) -> Call:
+        duration_s = min(_script(assignment, self._node)[0], assignment.timeout_s)
+        self._calls.append(Call(assignment, self._node, self._now_ms(), duration_ms=duration_s * 1000))
+        return self._calls[-1]
 
     async def close(self) -> None:
         """Do nothing; there are no resources to release."""
+
+
+def _script(assignment: Assignment, node: str) -> tuple[float, str]:
+    """Return the duration in seconds and the outcome that the args ask for."""
+    script = json.loads(assignment.args) or {}
+    takes_s, outcome = script.get("takes_s", 0), script.get("outcome", "succeeded")
+    if outcome == "flaky":
+        outcome = "failed" if assignment.attempt == 1 else "succeeded"
+    elif outcome == "uneven":
+        outcome = "failed" if node == "n2" else "succeeded"
+    return takes_s, "timed_out" if takes_s > assignment.timeout_s else outcome
+
+
+def _end(call: Call, output: OutputSink) -> Outcome:
+    outcome = _script(call.assignment, call.node)[1]
+    call.outcome = OutcomeKind({"accepted": "succeeded", "busy": "failed"}.get(outcome, outcome))
+    output.write(call.output.encode())
+    call.has_output = True
+    return Outcome(kind=call.outcome)
 
 
 class _NoopTarget(_Target):
@@ -65,8 +133,157 @@ class _NoopTarget(_Target):
         return Outcome(kind=OutcomeKind.SUCCEEDED)
 
 
-class Receiver:
-    """A notification sender that succeeds, except for URLs that end in /down."""
+class _RemoteTarget(_Target):
+    """A RemoteExecutor. Its calls continue without their node, and another node can follow them."""
+
+    _handles = 0
+
+    def new_handle(self, target: Mapping[str, Any], job_name: str) -> str:
+        self._handles += 1
+        return f"{target['namespace']}/{self._node}-{self._now_ms()}-{self._handles}"
+
+    def release(self, run_id: str, handle: str) -> None:
+        """Do nothing; the record of the call is kept."""
+
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        remote = assignment.remote
+        assert remote is not None
+        started = {call.assignment.remote.handle: call for call in self._calls if call.assignment.remote}
+        if remote.handle not in started and not remote.may_create:
+            return Outcome(kind=OutcomeKind.LOST)
+        if remote.handle not in started and remote.stop.is_set():
+            return Outcome(kind=OutcomeKind.CANCELLED)
+        call = started.get(remote.handle) or self._start(assignment)
+        with suppress(TimeoutError):
+            async with asyncio.timeout((call.at_ms + call.duration_ms - self._now_ms()) / 1000):
+                await remote.stop.wait()
+                return Outcome(kind=OutcomeKind.CANCELLED)
+        return _end(call, output)
+
+
+class _HttpTarget(_Target, HttpExecutor):
+    """The real HTTP executor, and the servers that it calls."""
+
+    def __init__(self, node: str, calls: list[Call], now_ms: Callable[[], int]) -> None:
+        _Target.__init__(self, node, calls, now_ms)
+        HttpExecutor.__init__(self)
+        self._client = _MemoryClient(self._respond)
+        self._tokens = TokenCache(self._client)
+        self._running: dict[str, Call] = {}
+        self._token_requests: dict[str, Request] = {}
+
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        pacing._budgets.setdefault(self._client.loop, _UnlimitedBudget())
+        call = self._running[assignment.run_id] = self._start(assignment)
+        outcome = await HttpExecutor.run(self, assignment, output)
+        call.reported = outcome.kind
+        takes_s, scripted = _script(assignment, self._node)
+        if call.requests and MOVED.match(call.requests[-1].path):
+            scripted, call.duration_ms = "failed", 0
+        elif abs(takes_s - assignment.timeout_s) < 0.001 and outcome.kind is OutcomeKind.TIMED_OUT:
+            scripted = "timed_out"  # The response and the timeout coincided.
+        call.outcome = OutcomeKind("failed" if scripted == "busy" else scripted)
+        call.retry_after_s = RETRY_AFTER_S if scripted == "busy" else 0
+        return outcome
+
+    def _respond(self, request: Request) -> tuple[float, str, str]:
+        """Return the delay in seconds, the status with any headers, and the body of the response."""
+        if request.path == "/token":
+            token = f"{CONFIDENTIAL}-token-{len(self._token_requests)}"
+            self._token_requests[f"Bearer {token}"] = request
+            return 0, "200", json.dumps({"access_token": token, "expires_in": 20})
+        if (call := self._running.get(request.headers.get("horae-run-id", ""))) is None:
+            return 0, "400", ""
+        call.requests.append(request)
+        call.token_request = self._token_requests.get(call.requests[0].headers.get("authorization", ""))
+        if moved := MOVED.match(request.path):
+            return 0, f"{moved[1]}\r\nLocation: //{moved[2]}/final", ""
+        takes_s, outcome = _script(call.assignment, call.node)
+        success, failure = STATUSES[call.assignment.target["success_codes"]]
+        special = {"accepted": "202\r\nHorae-Completion: async", "busy": f"503\r\nRetry-After: {RETRY_AFTER_S}"}
+        status = special.get(outcome, str(failure if outcome == "failed" else success))
+        echo = " ".join(request.headers.get(name, "") for name in ("x-key", "authorization"))
+        call.has_output = request.method != "HEAD" and status != "204" and outcome != "timed_out"
+        return takes_s, status, call.output + echo if call.has_output else ""
+
+
+class _UnlimitedBudget(pacing._Budget):
+    """A CPU budget that never runs out. The real one measures real time, which would differ between two runs."""
+
+    def submit(self, stream: pacing.PacedStream) -> None:
+        self._spent_s = -inf
+        super().submit(stream)
+
+
+class _MemoryClient(HttpClient):
+    """A client without sockets or TLS handshakes. The server sees the TLS settings of each connection instead."""
+
+    def __init__(self, respond: Callable[[Request], tuple[float, str, str]]) -> None:
+        super().__init__(EgressRules(), None, CONNECTIONS_MAX)
+        self._respond = respond
+
+    async def _open_plain(self, endpoint: Endpoint) -> Connection:
+        connection = Connection()
+        connection.connection_made(_ServerTransport(endpoint, connection, self._respond))
+        return connection
+
+    async def _open_tls(self, pool: Pool, pacer: ConnectionPacer) -> Connection:
+        return await self._open_plain(pool[1])
+
+
+class _ServerTransport(asyncio.Transport):
+    def __init__(
+        self, endpoint: Endpoint, client: Connection, respond: Callable[[Request], tuple[float, str, str]]
+    ) -> None:
+        super().__init__()
+        self._endpoint = endpoint
+        self._client = client
+        self._respond = respond
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        head, _, body = bytes(data).decode().partition("\r\n\r\n")
+        first, *lines = head.split("\r\n")
+        method, path, _ = first.split()
+        headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
+        delay_s, status, text = self._respond(Request(self._endpoint, method, path, headers, body))
+        response = f"HTTP/1.1 {status}\r\nContent-Length: {len(text)}\r\n\r\n{text}"
+        asyncio.get_running_loop().call_later(delay_s, self._send, response.encode())
+
+    def _send(self, response: bytes) -> None:
+        if self._client.is_open:
+            self._client.data_received(response)
+
+    def get_write_buffer_size(self) -> int:
+        return 0
+
+    def abort(self) -> None:
+        """Do nothing; the client has marked the connection as closed."""
+
+    pause_reading = resume_reading = abort
+
+
+@dataclass(frozen=True)
+class Webhooks:
+    """A webhook sender that succeeds, except for URLs that end in /down."""
+
+    received: list[Notification]
+    now_ms: Callable[[], int]
 
     async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
+        self.received.append(Notification(self.now_ms(), url, body.decode(), headers))
         return "connection refused" if url.endswith("/down") else None
+
+
+class Alerts(AlertSender):
+    """A sender of messages for people that needs no Apprise process."""
+
+    def __init__(self, received: list[Notification], now_ms: Callable[[], int]) -> None:
+        super().__init__()
+        self._received = received
+        self._now_ms = now_ms
+
+    def unavailable(self, destination: str) -> None:
+        return None
+
+    async def send(self, destination: str, message: Message) -> None:
+        self._received.append(Notification(self._now_ms(), destination, message.title))

@@ -17,9 +17,11 @@ _EVERY = re.compile(r"@every (\d+)s")
 _NICKNAMES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *"}
 
 
-def ticks_of(expressions: Sequence[str], tz: str, from_ms: int, until_ms: int) -> set[int]:
-    """Return the ticks in [`from_ms`, `until_ms`], in Unix milliseconds."""
-    return {tick for expression in expressions for tick in _ticks(expression, ZoneInfo(tz), from_ms, until_ms)}
+def ticks_of(
+    expressions: Sequence[str], tz: str, from_ms: int, until_ms: int, *, gap: str = "after", fold: str = "default"
+) -> set[int]:
+    """Return the ticks in [`from_ms`, `until_ms`], in Unix milliseconds, for a job's `dst_gap` and `dst_fold`."""
+    return {tick for one in expressions for tick in _ticks(one, ZoneInfo(tz), from_ms, until_ms, gap, fold)}
 
 
 def period_ms_of(expressions: Sequence[str]) -> int | None:
@@ -28,19 +30,19 @@ def period_ms_of(expressions: Sequence[str]) -> int | None:
     return None if found is None else int(found[1]) * 1000
 
 
-def _ticks(expression: str, zone: ZoneInfo, from_ms: int, until_ms: int) -> Iterator[int]:
+def _ticks(expression: str, zone: ZoneInfo, from_ms: int, until_ms: int, gap: str, fold: str) -> Iterator[int]:
     period_ms = period_ms_of([expression])
     if period_ms is not None:
         yield from range(-(-from_ms // period_ms) * period_ms, until_ms + 1, period_ms)
         return
     fields = _NICKNAMES.get(expression, expression).split()
     wildcard = fields[0].startswith("*") or fields[1].startswith("*")
+    if fold == "default":
+        fold = "both" if wildcard else "first"
     for at_ms in range(-(-from_ms // MINUTE_MS) * MINUTE_MS, until_ms + 1, MINUTE_MS):
         wall = _wall(at_ms, zone)
-        matches = _matches(fields, wall)
-        if not wildcard:
-            matches = (matches and not _is_repeated(at_ms, zone)) or _follows_a_gap(fields, at_ms, zone)
-        if matches:
+        is_moved = not wildcard and gap == "after" and _follows_a_gap(fields, at_ms, zone)
+        if is_moved or (_matches(fields, wall) and _is_chosen(wall, fold)):
             yield at_ms
 
 
@@ -52,9 +54,10 @@ def _naive(at_ms: int, zone: ZoneInfo) -> datetime:
     return _wall(at_ms, zone).replace(tzinfo=None, fold=0)
 
 
-def _is_repeated(at_ms: int, zone: ZoneInfo) -> bool:
-    """Return whether this local time is occurring for the second time, after the clocks went back."""
-    return _wall(at_ms, zone).fold == 1
+def _is_chosen(wall: datetime, fold: str) -> bool:
+    """Return False for the unwanted occurrence of a local time that occurs twice, because the clocks go back."""
+    occurs_twice = wall.replace(fold=0).utcoffset() != wall.replace(fold=1).utcoffset()
+    return not occurs_twice or fold in ("both", "last" if wall.fold else "first")
 
 
 def _follows_a_gap(fields: Sequence[str], at_ms: int, zone: ZoneInfo) -> bool:

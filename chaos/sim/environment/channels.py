@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Set
 from functools import partial
-from typing import Any, cast
+from typing import Any, Protocol, cast
 
-from chaos.sim.environment.network import NO_PROCESS, Link, Network
+from chaos.sim.environment.network import NO_PROCESS, Link
 from chaos.sim.environment.virtual_loop import Process, VirtualLoop
 from chaos.workload.requests import Call, NodeUnreachable
 from node.base.worker_protocol import ChannelClosed
@@ -25,6 +25,13 @@ CONNECT_S = 3.0
 """Time after which a request over a cut link fails."""
 
 
+class Links(Protocol):
+    """The part of a network that these connections use."""
+
+    @property
+    def cut(self) -> Set[Link]: ...
+
+
 class SimulatedChannel:
     """One end of a connection, owned by `process`. It sends over `link`, with a mean latency of `delay_s()`.
 
@@ -34,7 +41,7 @@ class SimulatedChannel:
     def __init__(
         self,
         loop: VirtualLoop,
-        network: Network,
+        network: Links,
         link: Link,
         process: Process,
         rng: random.Random,
@@ -93,9 +100,7 @@ class SimulatedChannel:
 class ArchiveTransport:
     """Sends one node's requests. `call` runs a request in another node's process."""
 
-    def __init__(
-        self, node: str, network: Network, delay_s: float, call: Callable[[str, Call], Awaitable[Any]]
-    ) -> None:
+    def __init__(self, node: str, network: Links, delay_s: float, call: Callable[[str, Call], Awaitable[Any]]) -> None:
         self._node = node
         self._network = network
         self._delay_s = delay_s

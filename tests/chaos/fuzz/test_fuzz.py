@@ -10,14 +10,13 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from chaos.fuzz.generate import JOB_FIELDS, PROGRESS_FIELDS, generate
-from chaos.fuzz.runner import run_scenario, run_seed
+from chaos.fuzz.generate import generate
+from chaos.fuzz.runner import run_scenario
 from chaos.fuzz.scenario import parse_scenario
 from executor.noop import NoopExecutor
 from horae.cli.tools.chaos_fuzz import fuzz
 from node.cron.schedule import Schedule
 from node.policy.misfire import without_recorded
-from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FanOut, Run, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FireSkip
@@ -31,18 +30,9 @@ SCENARIOS = ROOT / "tests" / "chaos" / "scenarios"
 PAUSED_UPDATE = parse_scenario((SCENARIOS / "schedule_changed_while_paused.txt").read_text())
 
 
-def test_every_job_field_has_a_generator() -> None:
-    assert {*JOB_FIELDS, *PROGRESS_FIELDS} == set(JobRequest.__struct_fields__)
-
-
 def test_a_printed_scenario_parses_to_the_same_steps() -> None:
     for seed in range(30):
         assert parse_scenario("\n".join(map(str, generate(seed)))) == generate(seed)
-
-
-@pytest.mark.parametrize("seed", [0, 1, 2, 4])  # Seed 3 takes as long as these together.
-def test_generated_scenario(seed: int) -> None:
-    assert run_seed(seed) == []
 
 
 @pytest.mark.parametrize("path", sorted(SCENARIOS.iterdir()), ids=lambda path: path.stem)

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from statemachine.model.fair_share import admits
-from tests.support.chaos.mutants import MUTANTS, StaleMutant
+from tests.support.chaos.mutants import FUZZ, MUTANTS, ORDINARY, StaleMutant
 from tests.support.chaos.run_mutants import hunt
 from tests.support.paths import ROOT
 
@@ -33,7 +33,7 @@ def test_stale_mutant_is_an_error(change: dict[str, str]) -> None:
 
 def test_make_chaos_runs_the_campaign_of_every_mutant() -> None:
     recipe = (ROOT / "Makefile").read_text().partition("\nchaos:")[2].partition("\n\n")[0]
-    for campaign in {mutant.campaign for mutant in MUTANTS.values()}:
+    for campaign in {mutant.campaign for mutant in MUTANTS.values()} - {FUZZ}:
         assert f"chaos sim --seeds {campaign.seeds}{campaign.options}\n" in recipe
 
 
@@ -63,7 +63,7 @@ def test_lease_workload_catches_mutant(name: str, checker: str) -> None:
 @pytest.mark.long
 def test_absent_tagged_node_catches_ticks_that_ignore_the_misfire_policy() -> None:
     mutant = MUTANTS["absent-node-never-misfires"]
-    mutant = replace(mutant, campaign=replace(mutant.campaign, steps=4, faults=("absent-tagged",)))
+    mutant = replace(mutant, campaign=replace(ORDINARY, steps=4, faults=("absent-tagged",)))
     assert "missed_ticks_follow_policy" in hunt(mutant, seeds=3).checkers
 
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from types import CodeType, FunctionType
+from typing import NamedTuple
 
 from chaos.sim.campaign import STEPS, Campaign
 
@@ -24,6 +25,17 @@ WORKERS = replace(ORDINARY, seeds=8, faults=("worker",))
 KILL_CHAINS = replace(ORDINARY, seeds=8, faults=("kill-chain",))
 
 
+class FuzzCampaign(NamedTuple):
+    """The first seeds of the API fuzzer."""
+
+    seeds: int
+    options: str = " fuzz"
+
+
+FUZZ = FuzzCampaign(seeds=10)
+"""The seeds that tests/chaos/fuzz/test_coverage.py runs."""
+
+
 class StaleMutant(Exception):
     """The code that a mutant edits has changed."""
 
@@ -35,8 +47,8 @@ class Mutant:
     function: str
     old: str
     new: str
-    campaign: Campaign = ORDINARY
-    """The part of `make chaos` that must catch the bug."""
+    campaign: Campaign | FuzzCampaign = ORDINARY
+    """The part of `make chaos`, or the fuzzer's seeds, that must catch the bug."""
 
     def compile(self) -> tuple[FunctionType, CodeType]:
         """Return the function and its mutated code. Raises StaleMutant."""
@@ -195,6 +207,41 @@ MUTANTS: dict[str, Mutant] = {
     "pause-keeps-health": Mutant(
         "statemachine.jobs.pause:put_next_version", "reindex_health(ctx, job, changed)", "pass"
     ),
+    "history-ignores-archive": Mutant(
+        "node.service.search.history:RunHistory._search", "not files or", "True or", FUZZ
+    ),
+    # Teams and tokens
+    "worker-serves-other-teams": Mutant(
+        "statemachine.dispatch.capacity:CapacityWithWorkers._ring", " if pool.team in (None, team)", "", FUZZ
+    ),
+    "worker-token-tags-ignored": Mutant(
+        "statemachine.model.workers:WorkerPool.matches", "self.required_tags.items() <= ", "", FUZZ
+    ),
+    "next-lower-role-accepted": Mutant(
+        "node.interface.access:Caller.may", ">= ROLES.index(role)", ">= ROLES.index(role) - 1", FUZZ
+    ),
+    "backfill-scope-unchecked": Mutant(
+        "httpapi.framework.scopes:backfill", "view.backfill.team", "caller_team()", FUZZ
+    ),
+    "lists-show-other-teams": Mutant(
+        "httpapi.framework.scopes:team_filter", "return caller_team()", "return None", FUZZ
+    ),
+    "token-never-expires": Mutant(
+        "node.service.tokens:Tokens.authenticate", "token.expires_ms <= now_ms", "False", FUZZ
+    ),
+    # What targets receive, and when
+    "parent-ignores-dead-node-run": Mutant(
+        "statemachine.dispatch.fan_out:_end", "elif counts.dead:", "elif counts.dead == counts.total:", FUZZ
+    ),
+    "redirect-keeps-credentials": Mutant(
+        "executor.http.redirects:redirected", "url.origin() != call.url.origin()", "False", FUZZ
+    ),
+    "signature-omits-body": Mutant("executor.http.signing:signature_headers", ".encode() + body", ".encode()", FUZZ),
+    "success-codes-ignored": Mutant(
+        "executor.http.request:build_call", 'target.get("success_codes", "2xx")', '"2xx"', FUZZ
+    ),
+    "backoff-one-step-ahead": Mutant("node.policy.retry:backoff_s", "attempt - 1, 0", "attempt, 0", FUZZ),
+    "retry-after-ignored": Mutant("node.policy.retry:retry_at_ms", "retry_after_s is not None", "False", FUZZ),
     # Requests and replication
     "max-retries-zero-means-default": Mutant(
         "node.policy.validation:admit", "request.max_retries is None", "not request.max_retries"

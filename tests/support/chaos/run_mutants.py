@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+from collections.abc import Iterable
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
 from functools import cache, partial
@@ -12,9 +13,10 @@ from typing import NamedTuple
 import click
 
 from chaos.checkers.verdict import CHECKS
+from chaos.fuzz import runner
 from chaos.sim.campaign import Campaign, run_seed
 from node.base.clock import SystemClock
-from tests.support.chaos.mutants import MUTANTS, Mutant, StaleMutant
+from tests.support.chaos.mutants import MUTANTS, FuzzCampaign, Mutant, StaleMutant
 
 PROGRAMMING_ERRORS = ("NameError", "AttributeError", "TypeError")
 """An edit that raises one of these no longer fits the code around it; that is not a catch."""
@@ -38,14 +40,22 @@ def hunt(mutant: Mutant, seeds: int) -> Result:
     return Result(seed + 1, [])
 
 
-def _failed_checkers(seed: int, campaign: Campaign) -> list[str]:
+def _failed_checkers(seed: int, campaign: Campaign | FuzzCampaign) -> list[str]:
+    if isinstance(campaign, FuzzCampaign):
+        findings = runner.run_seed(seed)
+        _reject_programming_errors(finding.detail for finding in findings)
+        return sorted({finding.check for finding in findings})
     verdict = run_seed(seed, replace(campaign, keep_history=True), SystemClock().monotonic)
     history = verdict.history
     assert history is not None
-    for error in history.errors:
+    _reject_programming_errors(history.errors)
+    return [check.checker.__name__ for check in CHECKS if verdict.violations and any(check.checker(history))]
+
+
+def _reject_programming_errors(errors: Iterable[str]) -> None:
+    for error in errors:
         if any(name in error for name in PROGRAMMING_ERRORS):
             raise StaleMutant(error)
-    return [check.checker.__name__ for check in CHECKS if verdict.violations and any(check.checker(history))]
 
 
 _baseline = cache(_failed_checkers)

@@ -1,0 +1,152 @@
+"""Check that a token reads and changes only what its role and team allow (docs/security.md)."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from itertools import product
+from typing import Any, NamedTuple
+
+from chaos.fuzz.model import Exchange, Finding, JobModel, Model, Token
+from chaos.fuzz.target import CONFIDENTIAL
+from httpapi.app import ROUTE_TABLES
+from httpapi.formats.operations import Operation, operation_of
+from node.base.worker_protocol import CONNECT_PATH
+
+OUTSIDERS = ("nobody", "forged", "target", "stranger")
+"""Callers without an API token. They send nothing, a wrong secret, or the completion token of this or another run."""
+
+_ROLES = ("viewer", "operator", "editor", "admin")
+_RULES = (
+    (r"GET /(healthz|readyz|openapi\.json|docs)", "public", True),
+    (f"GET {CONNECT_PATH}", "worker", True),
+    (r"\w+ /v1/(tokens.*|audit|jobs/\w+:release)", "admin", True),
+    (r"GET /v1/cluster/(snapshot|history/.*)", "admin", False),
+    (r"GET /(metrics|v1/cluster/.*)", "viewer", False),
+    (r"GET .*|POST /v1/jobs:validate", "viewer", True),
+    (r"POST /v1/(jobs/|runs|backfills).*:\w+", "operator", True),
+    (r"\w+ /v1/(jobs|secrets|notifications).*", "editor", True),
+    (r"\w+ /v1/calendars/.*", "editor", False),
+    (r".*", "admin", False),
+)
+"""Requests, their minimum role, and whether a team's token may send them. The first match applies. The rules are not
+derived from the routes, because those are under test."""
+_TEAM = re.compile(r'(?:"team": ?"|team=|/v1/teams/)(\w+)')
+_INVALID = (400, 422)
+"""A request is parsed before its team is checked."""
+_DEFAULT_TEAMS = {"/v1/tokens": None, "/v1/jobs": "default", "/v1/jobs:validate": "default"}
+_UNKNOWN_ID = "0" * 26
+
+
+class Route(NamedTuple):
+    verb: str
+    path: str
+    """With variables, such as `{job_id}`."""
+    operation: Operation | None
+
+
+ROUTES = [
+    Route(route.method, route.path.replace(":[^/:]+", ""), operation_of(route.handler))
+    for table in ROUTE_TABLES
+    for route in table
+    if isinstance(route.path, str) and (operation_of(route.handler) or route.path == CONNECT_PATH)
+]
+"""The operations of the API, without the dashboard's files and the requests between members."""
+
+
+def check_access(model: Model, exchange: Exchange) -> Iterator[Finding]:
+    """Yield a finding if a request was wrongly accepted or refused, or its response reveals too much."""
+    token, verb, path, body, when, status, response = exchange
+    if when.meets(token.expires_ms - 1, token.expires_ms + 1):
+        return
+    text = response.decode(errors="replace") if isinstance(response, bytes) else json.dumps(response)
+    subject = f"{verb} {path} {json.dumps(body)} as {token.name} returned {status}"
+    refusals = _refusals(model, token, verb, path, body, when.first_ms)
+    is_empty = status == 200 and 200 in refusals and not re.search(r'"items": \[\{|event: run|"ticks"', text)
+    if refusals and (status not in refusals or (status == 200 and not is_empty)):
+        yield Finding("access-granted", f"{subject}, not one of {refusals}")
+    is_excused = "target." in text or token.role == "completion"  # The team's grants, or another fencing token.
+    if not refusals and (status == 401 or (status == 403 and not is_excused)):
+        yield Finding("access-refused", f"{subject}: {text}")
+    credentials = [one.text for one in model.tokens]
+    if path != "/v1/cluster/snapshot" and any(secret in text for secret in (CONFIDENTIAL, *credentials)):
+        yield Finding("secret-shown", f"{subject} and a secret: {text[:500]}")
+    is_public = _rule(verb, path)[0] == "public"
+    if token.team and status < 300 and not is_public and (others := _teams_in(model, text) - {token.team}):
+        yield Finding("team-leak", f"{subject} and data of {others}: {text[:500]}")
+
+
+def _rule(verb: str, path: str) -> tuple[str, bool]:
+    request = f"{verb} {path.partition('?')[0]}"
+    return next((role, is_for_teams) for pattern, role, is_for_teams in _RULES if re.fullmatch(pattern, request))
+
+
+def _refusals(model: Model, token: Token, verb: str, path: str, body: Any, at_ms: float) -> tuple[int, ...]:
+    """Return the statuses with which the request must be refused, or none if it is allowed. 200 is an empty list."""
+    role, is_for_teams = _rule(verb, path)
+    if role == "public":
+        return ()
+    if token.name == "anonymous":
+        return (401,) if role == "worker" else ()
+    if token.role == "completion":
+        return () if re.fullmatch(f"/v1/runs/{token.token_id}:(complete|heartbeat)", path) else (401,)
+    if token.role is None or token.expires_ms <= at_ms:
+        return (401,)
+    if token.role != role and (role == "worker" or token.role not in _ROLES[_ROLES.index(role) :]):
+        return (403,)
+    if token.team is None or path == "/v1/jobs:batch":  # The client checks each line as a request of its own.
+        return ()
+    if not is_for_teams:
+        return (403, *_INVALID)
+    if _teams_in(model, path.partition("?")[0]) - {token.team}:
+        return (404, *_INVALID)
+    teams = _teams_in(model, f"{path} {json.dumps(body)}")
+    if verb == "POST" and not teams:
+        teams = {_DEFAULT_TEAMS.get(path, token.team)}
+    if verb in ("PUT", "PATCH") and path.startswith("/v1/jobs/") and teams - {token.team}:
+        return (403, 404, 409, *_INVALID)  # A job cannot move to another team.
+    return (403, 404, *_INVALID, *[200] * (verb == "GET")) if teams - {token.team} else ()
+
+
+def _teams_in(model: Model, text: str) -> set[str | None]:
+    """Return the teams that a text names, or whose IDs it contains. None is the owner of a cluster-wide token."""
+    owners: dict[str, str | None] = {token.token_id: token.team for token in model.tokens if "/v1/tokens/" in text}
+    for job in model.jobs.values():
+        owners |= dict.fromkeys((job.job_id, *(one["backfill_id"] for one in job.backfills)), job.team)
+    return {*_TEAM.findall(text), *(team for key, team in owners.items() if key in text)}
+
+
+def sweep(model: Model, token: Token, history_file: str | None, at_ms: int) -> list[tuple[str, str, Any]]:
+    """Return the verb, path and body of every read, and every write that must be refused, for each team's objects."""
+    ordered = sorted(model.jobs.values(), key=lambda job: (not job.deleted, bool(job.backfills), bool(job.runs)))
+    requests = {}
+    for route, job in product(ROUTES, {job.team: job for job in ordered}.values()):
+        for path, body in _variants(model, route, job, history_file):
+            if route.verb == "GET" or _refusals(model, token, route.verb, path, body, at_ms):
+                requests[repr((route.verb, path, body))] = route.verb, path, body
+    return list(requests.values())
+
+
+def _variants(model: Model, route: Route, job: JobModel, history_file: str | None) -> Iterator[tuple[str, Any]]:
+    """Yield the route's example request, once for each place in which it can name the job or its team."""
+    path = route.path.format(
+        job_id=job.job_id,
+        team=job.team,
+        run_id=min(job.runs, key=lambda run_id: not job.runs[run_id]["attempts"], default=_UNKNOWN_ID),
+        backfill_id=job.backfills[-1]["backfill_id"] if job.backfills else _UNKNOWN_ID,
+        token_id=next((one.token_id for one in model.tokens if one.team == job.team), _UNKNOWN_ID),
+        file_name=history_file or "missing",
+        calendar="off",
+        secret="key",
+    )
+    operation, owner = route.operation or Operation(summary="", tag=""), {"team": job.team, "job_id": job.job_id}
+    path += "".join(f"?{one.name}=n9" for one in operation.parameters if one.required)
+    example = operation.example
+    rest = {name: value for name, value in example.items() if name != "team"} if isinstance(example, dict) else None
+    yield path, rest
+    for name, value in owner.items():
+        if any(one.name == name for one in operation.parameters):
+            yield f"{path}?{name}={value}", rest
+        if rest is not None and operation.body is not None and name in operation.body.__struct_fields__:
+            yield path, {key: item for key, item in rest.items() if key != "to"} | {name: value}

@@ -1,0 +1,189 @@
+"""Check that lists, filters, previews and logs agree with the client's requests and with the jobs' histories."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from math import inf
+from typing import Any
+
+from chaos.fuzz.definitions import SIGNING_KEY, TEAMS
+from chaos.fuzz.model import FINAL, PROMPT_MS, Finding, JobModel, Model, Token
+from chaos.fuzz.scenario import Json, second
+from executor.http.signing import SECRET_MASK
+from node.base.clock import rfc3339, unix_ms
+
+CLOCK_CHANGES = ("2027-03-28T00:00:00Z", "2027-10-31T00:00:00Z")
+"""An hour before the clocks change in Europe."""
+_SHOWN_AS = {SIGNING_KEY: SECRET_MASK, "low": 2, "high": 8}
+
+Get = Callable[[str], Any]
+"""Returns the body of a GET request, with the items of all pages for a list, or None if the request failed."""
+
+
+def contains(shown: Any, requested: Any) -> bool:
+    """Return whether a response has the requested values. It may have defaults for the others."""
+    if isinstance(requested, dict) and isinstance(shown, dict):
+        return all(contains(shown.get(name), value) for name, value in requested.items())
+    if isinstance(requested, list) and isinstance(shown, list):
+        return sorted(shown) == sorted(requested)
+    return requested is None or shown == (
+        _SHOWN_AS.get(requested, requested) if isinstance(requested, str) else requested
+    )
+
+
+def check_history(model: Model, job: JobModel, listed: dict[str, Json], now_ms: int) -> Iterator[Finding]:
+    """Compare a job's history with its last reading. Only retention removes a run, and a success never changes."""
+    rules = _rules(model, job)
+    keep_runs, keep_days = (min(rule.get(name) or inf for rule in rules) for name in ("keep_runs", "keep_days"))
+    for run_id, run in job.runs.items():
+        if run_id not in listed and run_id not in job.pruned:
+            newer = sum(other > run.get("parent_run_id", run_id) for other in listed.keys() | job.runs.keys())
+            ended_ms = unix_ms(run["finished_at"] or run["created_at"])
+            if newer < keep_runs and now_ms - ended_ms < keep_days * 86_400_000:
+                yield Finding("lost-run", f"job {job.name}: the run due at {second(unix_ms(run['due_at']))} is gone")
+        elif run["state"] == "succeeded" and (now := listed.get(run_id, run)) | {"job_name": run["job_name"]} != run:
+            yield Finding("changed-run", f"job {job.name}: {run} became {now}")
+
+
+def _compare(path: str, shown: Iterable[Any], expected: Iterable[Any]) -> Iterator[Finding]:
+    if (seen := Counter(shown)) != (wanted := Counter(expected)):
+        yield Finding("read", f"GET {path} lacks {list(wanted - seen)} and wrongly has {list(seen - wanted)}")
+
+
+def check_job_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
+    """Check the job list's filters and order, and each job's preview. Jobs that can change themselves are left out."""
+    known = {
+        job.job_id: job
+        for job in model.jobs.values()
+        if job.deleted or not (job.current["pause_on_failure"] or job.current["after_completion"] == "delete")
+    }
+    jobs = {key: job.current for key, job in known.items() if not job.deleted and token.team in (None, job.team)}
+    filters: dict[str, Callable[[Any], object]] = {
+        "limit=2": lambda job: True,
+        "sort=next_run_at": lambda job: True,
+        f"team={token.team or 'other'}": lambda job: job["team"] == (token.team or "other"),
+        "name=a": lambda job: job["name"] == "a",
+        "prefix=N": lambda job: job["name"].startswith("n"),
+        "q=E": lambda job: "e" in job["name"],
+        "label=env=prod": lambda job: job["labels"].get("env") == "prod",
+        "label=env&state=active": lambda job: job["labels"] and not job.paused,
+        "state=paused": lambda job: job.paused,
+        "target=http": lambda job: job["target"]["type"] == "http",
+        "source=dkron": lambda job: job["source"] and job["source"]["name"] == "dkron",
+        "calendar=off": lambda job: job["exclude_calendars"],
+    }
+    for query, matches in filters.items():
+        shown = [item["job_id"] for item in get(f"/v1/jobs?{query}") if item["job_id"] in known]
+        yield from _compare(f"/v1/jobs?{query}", shown, (key for key, job in jobs.items() if matches(job)))
+    for order in ("name", "-name"):
+        names = [item["name"] for item in get(f"/v1/jobs?sort={order}&limit=2")]
+        yield from _compare(f"/v1/jobs?sort={order}", enumerate(names), enumerate(sorted(names, reverse="-" in order)))
+    for job_id, job in jobs.items():
+        for start in CLOCK_CHANGES if job["name"] == "nightly" else ():
+            path = f"/v1/schedules:preview?job_id={job_id}&from={start}"
+            first_ms, last_ms = unix_ms(start) + 1, unix_ms(start) + 4 * 3_600_000
+            ticks = [tick for tick in map(unix_ms, get(path)["ticks"]) if tick <= last_ms]
+            yield from _compare(path, ticks, job.ticks(first_ms, last_ms))
+    start_ms = model.exchanges[-1].when.last_ms + 60_000
+    path = f"/v1/upcoming?from={rfc3339(int(start_ms))}&within=10"
+    upcoming = [(one["job_id"], unix_ms(one["due_at"])) for one in get(path) if not one["run_id"]]
+    for job_id, job in jobs.items():
+        if not job["max_runs"] and not job["exclude_calendars"]:
+            first_ms, last_ms = int(start_ms) - job.jitter_ms + 1, int(start_ms) - job.jitter_ms + 9_999
+            ticks = [tick for key, tick in upcoming if key == job_id and first_ms <= tick <= last_ms]
+            yield from _compare(path, ticks, () if job.paused else job.ticks(first_ms, last_ms))
+
+
+def check_run_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
+    """Check the searches for runs, the dead list, statistics and logs, for the jobs whose histories stand still."""
+    known = {
+        job.job_id: job
+        for job in model.jobs.values()
+        if all(run["state"] in FINAL for run in job.runs.values())
+        and not any(rule.get("keep_runs") or rule.get("keep_days") for rule in _rules(model, job))
+    }
+    jobs = [job for job in known.values() if token.team in (None, job.team)]
+    runs = [run for job in jobs for run in job.runs.values()]
+    if not runs:
+        return
+    middle = sorted(run["due_at"] for run in runs)[len(runs) // 2]
+    labelled = [job.job_id for job in jobs if not job.deleted and job.current["labels"].get("env") == "prod"]
+    dismissed = {one["run_id"] for one in get("/v1/runs?state=dead") if one.get("dismissed")}
+
+    def is_in_dead_list(run: Json) -> bool:
+        return run["state"] == "dead" and run["run_id"] not in dismissed and not run.get("nodes", {}).get("total")
+
+    future = f"to={rfc3339(model.end_ms + 86_400_000)}"
+    filters: dict[str, Callable[[Json], object]] = {
+        f"runs?{future}&state=dead,cancelled&limit=7": lambda run: run["state"] in ("dead", "cancelled"),
+        f"runs?{future}&team={token.team or 'other'}": lambda run: run["team"] == (token.team or "other"),
+        f"runs?{future}&label=env=prod": lambda run: run["job_id"] in labelled,
+        f"runs?{future}&node=n2&state=succeeded": lambda run: (
+            run["state"] == "succeeded" and any(attempt["node"] == "n2" for attempt in run["attempts"])
+        ),
+        f"runs?{future}&from={middle}&job_id={jobs[0].job_id}": lambda run: (
+            run["due_at"] >= middle and run["job_id"] == jobs[0].job_id
+        ),
+        f"runs?to={middle}&state=succeeded": lambda run: run["due_at"] < middle and run["state"] == "succeeded",
+        "dead-runs?limit=7": is_in_dead_list,
+    }
+    for query, matches in filters.items():
+        shown = [item["run_id"] for item in get(f"/v1/{query}") if item["job_id"] in known]
+        yield from _compare(f"/v1/{query}", shown, (run["run_id"] for run in runs if matches(run)))
+    groups = [
+        one["job_id"] for one in get("/v1/dead-run-groups") if one["job_id"] in known for _ in range(one["count"])
+    ]
+    yield from _compare("/v1/dead-run-groups", groups, (run["job_id"] for run in runs if is_in_dead_list(run)))
+    for job in jobs:
+        yield from _check_runs_of_job(model, job, get)
+
+
+def _rules(model: Model, job: JobModel) -> list[Json]:
+    """Return every definition and team setting that may have applied to the job."""
+    return [*(one.definition for one in job.revisions), *model.values(f"/v1/teams/{job.team}", -inf, inf)]
+
+
+def _check_runs_of_job(model: Model, job: JobModel, get: Get) -> Iterator[Finding]:
+    runs = list(job.runs.values())
+    is_counted = all(unix_ms(run["finished_at"]) < model.end_ms - 2 * PROMPT_MS for run in runs)
+    if is_counted and (shown := get(f"/v1/jobs/{job.job_id}")):
+        states = (run["state"] for run in runs if run["kind"] != "node")
+        yield from _compare(f"/v1/jobs/{job.job_id} (stats)", Counter(shown["stats"]["runs"]).elements(), states)
+    for parent in [run for run in runs if "nodes" in run][:1]:
+        path = f"/v1/runs/{parent['run_id']}/nodes"
+        node_runs = (run["run_id"] for run in runs if run.get("parent_run_id") == parent["run_id"])
+        yield from _compare(path, (one["run_id"] for one in get(path)), node_runs)
+    calls = [call for call in model.calls if call.assignment.job_id == job.job_id and call.outcome]
+    for call in calls[:1] + calls[-2:]:
+        path, seen = f"/v1/runs/{call.assignment.run_id}", call.assignment
+        yield from _compare(path, [json.dumps(get(path))], [json.dumps(job.runs.get(seen.run_id))])
+        if call.has_output and not model.has_fault(call.at_ms, call.at_ms + call.duration_ms + 2 * PROMPT_MS):
+            words = (get(f"{path}/log?attempt={seen.attempt}") or b"").decode().split()
+            yield from _compare(f"{path}/log?attempt={seen.attempt}", words[:2], call.output.split()[:2])
+
+
+def check_settings(model: Model, get: Get) -> Iterator[Finding]:
+    """Check that teams, calendars, secrets and tokens are as last written, and that the audit log has the changes."""
+    for path in ("/v1/calendars/off", *(f"/v1/teams/{team}" for team in TEAMS)):
+        written, shown = model.values(path, inf, inf)[-1], get(path)
+        if shown and "days" in shown:  # Two consecutive days are shown as a range.
+            shown["days"] = [day for days in shown["days"] for day in days.split("/")]
+        if not (contains(shown, written) if written else not (shown and shown["version"])):
+            yield Finding("read", f"GET {path} returned {shown} after {written} was written")
+    paths = {
+        path for _, path, _ in model.writes if path.startswith("/v1/secrets/") and model.values(path, inf, inf)[-1]
+    }
+    yield from _compare(
+        "/v1/secrets", (f"/v1/secrets/{one['team']}/{one['name']}" for one in get("/v1/secrets")), paths
+    )
+    tokens = [(one["token_id"], one["role"], one["team"]) for one in get("/v1/tokens")]
+    yield from _compare("/v1/tokens", tokens, ((one.token_id, one.role, one.team) for one in model.tokens if one.role))
+    audited = {(one["caller_name"], one["about"]) for one in get("/v1/audit?limit=500") if one["outcome"] == "ok"}
+    for one in model.exchanges:
+        if one.status < 300 and (one.verb in ("PUT", "DELETE") or one.status == 201):
+            created = one.response.get("token_id") or one.response.get("job_id") if one.status == 201 else None
+            about = created or one.path.partition("?")[0].rpartition("/")[2]
+            if ":" not in one.path and (one.token.name, about) not in audited:
+                yield Finding("audit", f"{one.verb} {one.path} by {one.token.name} is not in the audit log")

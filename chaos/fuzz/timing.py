@@ -1,0 +1,136 @@
+"""Check when attempts reached their targets: start delay, deadlines, backoff, timeouts and dispatch order.
+
+Only runs that no fault or request disturbed are checked, and only against fields that did not change meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import pairwise, permutations
+from math import inf
+
+from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Revision
+from chaos.fuzz.scenario import Json, second
+from chaos.fuzz.target import Call
+from node.base.clock import unix_ms
+
+ROUNDING_MS = 5
+
+
+@dataclass(frozen=True)
+class _Run:
+    job: JobModel
+    record: Json
+    calls: list[Call]
+
+    @property
+    def due_ms(self) -> int:
+        return unix_ms(self.record["due_at"])
+
+    @property
+    def start_ms(self) -> int:
+        return self.calls[0].at_ms
+
+    def under(self, *fields: str) -> Revision | None:
+        """Return a revision with the values that these fields had throughout the run, or None if they changed."""
+        first_ms, last_ms = min(self.due_ms, self.start_ms) - PROMPT_MS, self.calls[-1].at_ms
+        first, *rest = (
+            one for one in self.job.revisions if one.started.first_ms <= last_ms and first_ms <= one.ended.last_ms
+        )
+        return first if all(one[name] == first[name] for one in rest for name in fields) else None
+
+    @property
+    def release_ms(self) -> int | None:
+        """The time from which a tick may start, or None unless one revision was in force from then until it started."""
+        for one in self.job.revisions:
+            if one.started.last_ms + PROMPT_MS < self.due_ms and self.start_ms < one.ended.first_ms:
+                return self.due_ms + one.jitter_ms if self.record["kind"] == "scheduled" else None
+        return None
+
+    def __str__(self) -> str:
+        return f"job {self.job.name}: the run due at {second(self.due_ms)}"
+
+
+def check_timing(model: Model) -> Iterator[Finding]:
+    """Yield a finding for each attempt that started or ended too early or too late."""
+    runs = list(_undisturbed_runs(model))
+    for run in runs:
+        for check, detail in (*_check_start(model, run), *_check_retries(model, run), *_check_timeouts(run)):
+            yield Finding(check, f"{run} {detail}")
+    yield from _check_order(runs)
+
+
+def _undisturbed_runs(model: Model) -> Iterator[_Run]:
+    calls = defaultdict(list)
+    for call in model.calls:
+        calls[call.assignment.run_id].append(call)
+    touched = " ".join(path for _, path, _ in model.writes)
+    for job in model.jobs.values():
+        for run_id, record in () if model.may_fail_unsent(job) else job.runs.items():
+            run = _Run(job, record, calls[run_id])
+            is_redriven = record["attempt"] > 1 and "/v1/runs:redrive" in touched
+            if run.calls and not is_redriven and record.get("parent_run_id", run_id) not in touched:
+                end_ms = unix_ms(record["finished_at"]) if record["finished_at"] else inf
+                if not model.has_fault(run.due_ms - AHEAD_MS, end_ms):
+                    yield run
+
+
+def _check_start(model: Model, run: _Run) -> Iterator[Finding]:
+    release_ms = run.release_ms
+    if release_ms is None or (revision := run.under("run_on", "start_deadline_s")) is None:
+        return
+    may_wait = model.may_wait(run.job, revision, release_ms, run.start_ms) or run.job.ever("max_runs")
+    limit_ms = min(inf if may_wait else PROMPT_MS, 1000 * (revision["start_deadline_s"] or inf) + PROMPT_MS)
+    if run.start_ms > release_ms + limit_ms:
+        yield Finding("late-start", f"started at {second(run.start_ms)}")
+
+
+def _check_retries(model: Model, run: _Run) -> Iterator[Finding]:
+    job = run.under("backoff_base_s", "backoff_multiplier", "backoff_max_s", "backoff_jitter", "run_on")
+    for failures, (before, call) in enumerate(pairwise(run.calls)):
+        if job is None or before.outcome not in ("failed", "timed_out"):
+            continue
+        backoff_s = min(job["backoff_base_s"] * job["backoff_multiplier"] ** failures, job["backoff_max_s"])
+        first_ms, last_ms = (
+            before.at_ms + before.duration_ms + 1000 * max(delay_s, before.retry_after_s)
+            for delay_s in (backoff_s, backoff_s * (1 + job["backoff_jitter"]))
+        )
+        is_late = call.at_ms > last_ms + PROMPT_MS and not model.may_wait(run.job, job, before.at_ms, call.at_ms)
+        if is_late or call.at_ms < first_ms - ROUNDING_MS:
+            yield Finding(
+                "backoff", f"was retried at {second(call.at_ms)}, not {second(first_ms)} to {second(last_ms)}"
+            )
+
+
+def _check_timeouts(run: _Run) -> Iterator[Finding]:
+    if (job := run.under("run_timeout_s", "timeout_s", "target")) is None:
+        return
+    deadline_ms = run.start_ms + 1000 * (job["run_timeout_s"] or inf)
+    attempts = {attempt["attempt"]: attempt for attempt in run.record["attempts"]}
+    for call in run.calls:
+        seen = call.assignment
+        if call.at_ms + 1000 * seen.timeout_s > deadline_ms + PROMPT_MS:
+            yield Finding("run-timeout", f"had {seen.timeout_s} s left at {second(call.at_ms)}")
+        if call.outcome == "accepted" and job["run_timeout_s"] is None and seen.attempt in attempts:
+            silent_ms = call.duration_ms + 1000 * (job["target"]["heartbeat_s"] or inf)
+            expiry_ms = call.at_ms + min(1000 * job["timeout_s"], silent_ms)
+            attempt = attempts[seen.attempt]
+            ended_ms = unix_ms(attempt["finished_at"])
+            if attempt["outcome"] == "timed_out" and not -ROUNDING_MS <= ended_ms - expiry_ms <= 2 * PROMPT_MS:
+                yield Finding("async-timeout", f"timed out at {second(ended_ms)}, not {second(expiry_ms)}")
+
+
+def _check_order(runs: list[_Run]) -> Iterator[Finding]:
+    """Check that runs that waited for their team's quota started by priority, and then by release time."""
+    waited = [
+        (run, -job["priority"], release_ms)
+        for run in runs
+        if (release_ms := run.release_ms) is not None and run.start_ms > release_ms + PROMPT_MS
+        if (job := run.under("priority")) and not run.job.has_overlap_limit and not run.job.ever("max_runs")
+    ]
+    for (run, *rank), (other, *other_rank) in permutations(waited, 2):
+        was_waiting = other_rank[1] + PROMPT_MS < run.start_ms < other.start_ms - PROMPT_MS
+        if run.job.team == other.job.team and other_rank < rank and was_waiting:
+            yield Finding("dispatch-order", f"{run} started before {other}")
