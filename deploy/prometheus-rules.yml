@@ -267,6 +267,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Internal errors in {{ $labels.component }}"
+      - alert: HoraeStalls
+        expr: increase(horae_stalls_total{job="horae"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A request or job stalled {{ $labels.instance }}"
       - alert: HoraeRunsHealed
         expr: max by (what) (increase(horae_runs_healed_total{job="horae"}[1h])) > 0
         labels: {severity: info}

@@ -53,7 +53,7 @@ from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import APPLYING_VERSION, Undecodable, command_version, decode_command, encode_reply
 from statemachine.queries.read_view import ReadView
-from statemachine.recovery.quarantine import release_quarantine
+from statemachine.recovery.quarantine import release_quarantine, report_stall
 from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
 from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_tables
 from statemachine.recovery.snapshot import StateCopy, clear_tables, is_complete, write_chunk
@@ -99,6 +99,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.PauseJob: pause_job,
     c.ResumeJob: resume_job,
     c.ReleaseQuarantine: release_quarantine,
+    c.ReportStall: report_stall,
     c.PutCalendar: put_calendar,
     c.DeleteCalendar: delete_calendar,
     c.StartBackfill: start_backfill,

@@ -96,6 +96,8 @@ class Outcome:
     """True if this node could not reach the target, so that the attempt certainly had no effect."""
     finished_ms: int | None = field(default=None, compare=False)
     """When a DurableExecutor's attempt ended: its `started_ms` plus the elapsed time. None means now."""
+    stalled_in: str | None = None
+    """The function in which the watchdog of a supervisor interrupted the attempt, or the processing of its output."""
 
     @classmethod
     def failure(cls, detail: str, *, is_unsent: bool = False) -> Outcome:

@@ -14,6 +14,8 @@ from contextvars import ContextVar
 from typing import TypeVar
 from weakref import WeakKeyDictionary
 
+from executor.base import watchdog
+
 CPU_SHARE = 0.25
 BUDGET_S = 0.01
 """CPU time that all output streams together may use before they yield to the event loop."""
@@ -24,23 +26,49 @@ WAKEUP_S = 0.00002
 SLOWDOWN_MAX = 8
 """A turn is charged for as long as it blocks the event loop, which exceeds its CPU time on a busy machine. The charge
 is capped at this multiple of the CPU time, so that a suspended process does not owe the whole pause."""
+TURN_CHARGE_MAX_S = 0.1
+"""The most that a turn takes from the budget that all teams share. The watchdog pauses a team with longer turns."""
 SLICE_BYTES = 2048
 """Bytes processed between two checks of the elapsed time."""
 
 T = TypeVar("T")
 CURRENT_TEAM: ContextVar[str] = ContextVar("current_team", default="")
 """The team that is charged for the streams that this task creates."""
+CURRENT_RUN: ContextVar[str | None] = ContextVar("current_run", default=None)
+"""The run whose job is quarantined if one of those streams stalls."""
 
 
 class PacedStream:
     """Passes data to `consume` in slices, and calls `on_drained` whenever it has caught up. Neither may raise. The
-    producer must stop reading while `pending` is not empty, and may clear it to discard the rest."""
+    producer must stop reading while `pending` is not empty, and may clear it to discard the rest.
 
-    def __init__(self, consume: Callable[[bytes], None], on_drained: Callable[[], None]) -> None:
+    If the watchdog interrupts `consume`, the pending data is discarded and `on_stalled` is called.
+    """
+
+    def __init__(
+        self, consume: Callable[[bytes], None], on_drained: Callable[[], None], on_stalled: Callable[[Exception], None]
+    ) -> None:
         self.consume = consume
         self.on_drained = on_drained
+        self._on_stalled = on_stalled
         self.pending = bytearray()
         self.team = CURRENT_TEAM.get()
+        self.run_id = CURRENT_RUN.get()
+
+    def write_unpaced(self, data: bytes) -> bool:
+        """Consume `data` at once, outside the budget. Return False instead if it has to wait its turn."""
+        if self.pending or watchdog.pause_s(self.team):
+            return False
+        self.process(data)
+        return True
+
+    def process(self, data: bytes) -> None:
+        """Consume `data` at once, whatever is pending."""
+        try:
+            watchdog.call(self.team, self.run_id, self.consume, data)
+        except watchdog.Stalled as stalled:
+            self.pending.clear()
+            self._on_stalled(stalled)
 
     def write(self, data: bytes) -> None:
         is_queued = bool(self.pending)
@@ -51,7 +79,7 @@ class PacedStream:
 
 
 async def write_paced(data: bytes, consume: Callable[[bytes], None]) -> None:
-    """Pass all of `data` to `consume` within the budget. Raises what `consume` raises."""
+    """Pass all of `data` to `consume` within the budget. Raises what `consume` raises, or Stalled."""
     drained = asyncio.Event()
     errors: list[Exception] = []
 
@@ -62,7 +90,7 @@ async def write_paced(data: bytes, consume: Callable[[bytes], None]) -> None:
         except Exception as error:
             errors.append(error)
 
-    stream = PacedStream(guarded, drained.set)
+    stream = PacedStream(guarded, drained.set, errors.append)
     try:
         stream.write(data)
         await drained.wait()
@@ -93,6 +121,10 @@ class _Budget:
         if self._spent_s < BUDGET_S:
             self._dispatch()
 
+    def _resubmit(self, streams: deque[PacedStream]) -> None:
+        for stream in streams:
+            self.submit(stream)
+
     def _refill(self) -> None:
         self._spent_s, self._refilled_s = 0.0, time.monotonic()
         self._dispatch()
@@ -101,6 +133,9 @@ class _Budget:
         while self._waiting and self._spent_s < BUDGET_S:
             team = next(iter(self._waiting))
             streams = self._waiting.pop(team)
+            if pause_s := watchdog.pause_s(team):
+                asyncio.get_running_loop().call_later(pause_s, self._resubmit, streams)
+                continue
             self._run(streams[0])
             if streams[0].pending:
                 streams.rotate(-1)
@@ -118,9 +153,9 @@ class _Budget:
         while stream.pending and used_s < QUANTUM_S:
             data = bytes(stream.pending[:SLICE_BYTES])
             del stream.pending[:SLICE_BYTES]
-            stream.consume(data)
+            stream.process(data)
             used_s = time.thread_time() - started_s
-        self._spent_s += min(time.monotonic() - entered_s, used_s * SLOWDOWN_MAX) + WAKEUP_S
+        self._spent_s += min(time.monotonic() - entered_s, used_s * SLOWDOWN_MAX, TURN_CHARGE_MAX_S) + WAKEUP_S
 
 
 _budgets: WeakKeyDictionary[asyncio.AbstractEventLoop, _Budget] = WeakKeyDictionary()

@@ -12,7 +12,7 @@ from multidict import CIMultiDict
 
 from executor.base.interface import OutputSink
 from executor.base.masking import MaskedOutput, is_expensive
-from executor.base.pacing import PacedStream
+from executor.base.pacing import CURRENT_RUN, PacedStream
 from executor.http.proxy import Proxy
 from executor.http.tls import TlsStream
 
@@ -53,11 +53,12 @@ class Response:
     If `skips_body` returns True for the status and headers, the body is not read and the connection is closed.
     """
 
-    __slots__ = ("is_requested", "output", "raw_headers", "raw_reason", "skips_body", "status")
+    __slots__ = ("is_requested", "output", "raw_headers", "raw_reason", "run_id", "skips_body", "status")
 
     def __init__(self, output: OutputSink | None, skips_body: Callable[[Response], bool] | None = None) -> None:
         self.output = output
         self.skips_body = skips_body
+        self.run_id = CURRENT_RUN.get()
         self.is_requested = False
         """False as long as no byte of the request can have been sent."""
         self.status = 0
@@ -100,7 +101,7 @@ class Connection(asyncio.Protocol):
         self.on_header = self._headers.__setitem__
         """A parser callback that runs no Python code. The last of several headers with the same name wins."""
         self._parser = self._new_parser()
-        self._stream = PacedStream(self._parse, self._on_drained)
+        self._stream = PacedStream(self._parse, self._on_drained, self._finish)
         self._is_paused = False
         self._is_lost = False
         self._done: asyncio.Future[None] | None = None
@@ -122,6 +123,7 @@ class Connection(asyncio.Protocol):
         if done.cancelled():
             return
         self._response, response.is_requested = response, True
+        self._stream.run_id = response.run_id
         self._is_head_request = request.startswith(b"HEAD ")
         self._is_complete = self._keeps_alive = False
         self._framing_bytes = self._body_bytes = 0
@@ -171,8 +173,7 @@ class Connection(asyncio.Protocol):
             self.close()
             return
         self._unpaced_bytes -= max(len(data), UNPACED_READ_BYTES_MIN)
-        if self._unpaced_bytes >= 0:
-            self._parse(data)
+        if self._unpaced_bytes >= 0 and self._stream.write_unpaced(data):
             return
         self._stream.write(data)
         if self._stream.pending and not self._is_paused:
@@ -311,13 +312,14 @@ class TlsConnection(Connection):
     def __init__(self, tls: TlsStream) -> None:
         super().__init__()
         self._tls = tls
-        self._records = PacedStream(self._decrypt, self._on_decrypted)
+        self._records = PacedStream(self._decrypt, self._on_decrypted, self._finish)
         self._unpaced_tls_bytes = UNPACED_TLS_BYTES_MAX
         self._plaintext = b""
 
     def send(self, request: bytes, response: Response, done: asyncio.Future[None]) -> None:
+        self._records.run_id = response.run_id
         if self._early is not None and self.is_open:
-            self._decrypt(b"")  # Records may have arrived with the end of the handshake.
+            self._records.process(b"")  # Records may have arrived with the end of the handshake.
             self._deliver()
         self._unpaced_tls_bytes = UNPACED_TLS_BYTES_MAX
         super().send(request, response, done)
@@ -328,8 +330,7 @@ class TlsConnection(Connection):
 
     def data_received(self, data: bytes) -> None:
         self._unpaced_tls_bytes -= max(len(data), UNPACED_READ_BYTES_MIN)
-        if self._unpaced_tls_bytes >= 0 and not self._records.pending:
-            self._decrypt(data)
+        if self._unpaced_tls_bytes >= 0 and self._records.write_unpaced(data):
             self._deliver()
         else:
             self._transport.pause_reading()

@@ -12,6 +12,7 @@ from email.utils import parsedate_to_datetime
 from yarl import URL
 
 from executor.base.text import one_line
+from executor.base.watchdog import Stalled
 from executor.http.connection import RequestFailed, Response
 from executor.http.redirects import RedirectRejected
 from executor.http.urls import InvalidUrl, plain_url, resolve_location
@@ -31,7 +32,7 @@ def describe_status(response: Response, url: Callable[[], URL]) -> str:
 def describe_error(error: BaseException) -> str:
     """Describe an error that occurred before the response was complete."""
     match error:
-        case RequestFailed() | RedirectRejected():
+        case RequestFailed() | RedirectRejected() | Stalled():
             return one_line(str(error))
         case InvalidUrl():
             return "the target's url is not valid"

@@ -56,7 +56,7 @@ class Child:
         self._has_exited = False
         self.on_exit: Callable[[int], None] = lambda _: None
         """Receives the command's code if it exits before its descendants."""
-        self._stream = PacedStream(write, self._on_written)
+        self._stream = PacedStream(write, self._on_written, lambda _: self.mute())
         self._rest: asyncio.TimerHandle | None = None
         self.ended = asyncio.Event()
         self.error: str | None = None
@@ -143,11 +143,11 @@ class Child:
         if self._output_end < 0:
             return
         self._close_reader()
-        self._stream.consume(bytes(self._stream.pending))
+        self._stream.process(bytes(self._stream.pending))
         self._stream.pending.clear()
         with contextlib.suppress(BlockingIOError):
             for _ in range(LAST_READS_MAX):
-                self._stream.consume(os.read(self._output_end, READ_BYTES))
+                self._stream.process(os.read(self._output_end, READ_BYTES))
         self._close_output()
 
     def _close_reader(self) -> None:

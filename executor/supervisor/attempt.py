@@ -6,12 +6,13 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import suppress
 from dataclasses import replace
 
+from executor.base import watchdog
 from executor.base.interface import Assignment, Outcome, OutcomeKind, SurvivingAttempt
 from executor.base.masking import MaskedOutput, masked_paced
-from executor.base.pacing import CURRENT_TEAM
+from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
 from executor.process.runner import Progress, Runner
 from executor.supervisor.lease import CHECK_S, boot_time_s, kill_margin_s, lease_grace_s
 from executor.supervisor.output_buffer import OutputBuffer
@@ -31,6 +32,7 @@ class Attempt:
     def __init__(self, start: Start, runner: Runner, renewed_s: Callable[[], float]) -> None:
         self.assignment: Assignment = start.assignment
         self.outcome: Outcome | None = None
+        self.stalled_in: str | None = None
         self._loop = asyncio.get_running_loop()
         self._renewed_s = renewed_s
         self._started_s = boot_time_s()
@@ -71,11 +73,16 @@ class Attempt:
 
     async def _run(self, runner: Runner, team: str) -> Outcome:
         CURRENT_TEAM.set(team)
+        CURRENT_RUN.set(run_id := self.assignment.run_id)
         values = self.assignment.secret_values
         if not values:
             return await runner.run(self.assignment, self._output, self._progress)
-        with closing(MaskedOutput(self._output, values)) as output:
+        output = MaskedOutput(self._output, values)
+        try:
             outcome = await runner.run(self.assignment, output, self._progress)
+        finally:
+            with suppress(watchdog.Stalled):
+                watchdog.call(team, run_id, output.close)
         self._progress.has_exited = True
         return replace(outcome, detail=outcome.detail and await masked_paced(outcome.detail, values))
 
@@ -123,7 +130,7 @@ class Attempt:
         else:
             outcome = self._stopped_as or task.result()
         elapsed_ms = round((boot_time_s() - self._started_s) * 1000)
-        self.outcome = replace(outcome, finished_ms=self.assignment.started_ms + elapsed_ms)
+        self.outcome = replace(outcome, finished_ms=self.assignment.started_ms + elapsed_ms, stalled_in=self.stalled_in)
         self._check_deadlines()
         self._send()
 

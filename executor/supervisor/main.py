@@ -18,6 +18,7 @@ import sys
 import msgspec
 import uvloop
 
+from executor.base import watchdog
 from executor.base.interface import Unavailable
 from executor.base.open_files import set_limit
 from executor.supervisor.server import Supervisor
@@ -54,7 +55,8 @@ async def _supervise(settings: Settings, listener: socket.socket) -> None:
     supervisor = Supervisor(settings)
     for number in STOP_SIGNALS:
         asyncio.get_running_loop().add_signal_handler(number, supervisor.on_stop_signal)
-    await supervisor.serve(listener)
+    with watchdog.watching(supervisor.on_stall):
+        await supervisor.serve(listener)
 
 
 async def _clean_up(settings: Settings, *, has_crashed: bool) -> None:

@@ -9,6 +9,7 @@ import os
 import socket
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
+from executor.base.watchdog import Stall
 from executor.process.runner import Origin
 from executor.supervisor import protocol
 from executor.supervisor.attempt import CANCELLED, Attempt
@@ -53,6 +54,12 @@ class Supervisor:
             server.close()
             reaping.cancel()
             await self._runner.close()
+
+    def on_stall(self, stall: Stall) -> None:
+        """Add the stall to its attempt's outcome, so that the node reports it."""
+        for attempt in self._running:
+            if attempt.assignment.run_id == stall.subject:
+                attempt.stalled_in = stall.function
 
     def on_stop_signal(self) -> None:
         """Exit soon after the attempts have. They keep running, because `pkill horae` is meant for the node."""

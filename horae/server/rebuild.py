@@ -16,7 +16,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from executor.base import open_files
+from executor.base import open_files, watchdog
 from node.base.clock import SystemClock
 from node.base.tasks import until_next
 from node.session.alarms import alarm_of, record_alarm, unrecorded_alarms
@@ -88,6 +88,7 @@ class DamageHandler:
             report_damage(self._data_dir, reason)
         if not self._stop_requested.is_set():
             signal.alarm(0)  # the crash handler's timer would survive the exec
+            watchdog.stop_timer()
             os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # LMDB's data file is not close-on-exec
             open_files.set_limit(open_files.original_limit())
             os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], self._environment)

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING
 import uvloop
 from aiohttp import web
 
+from executor.base import watchdog
 from executor.base.interface import Executor
 from executor.grpc import library as grpc_library
 from executor.http.dialer import Dialer
@@ -165,6 +166,8 @@ async def _serve(
         if tracer is not None:
             stack.push_async_callback(asyncio.to_thread, tracer.close)
         node = _compose(settings, keys, log, reader, executors, sender, alerts, tracer, tls)
+        step_max_s = watchdog.STEP_MAX_S * settings.timeout_scale
+        stack.enter_context(watchdog.watching(node.runtime.worker.report_stall, step_max_s))
         local_workers = LocalWorkers(settings, node.service.tokens)
         node.runtime.add_loop("gateway", local_workers.run)
         node.runtime.add_shutdown_step(local_workers.stop)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 import uvloop
 
+from executor.base import watchdog
 from horae.server.execution import (
     StartError,
     bind_http,
@@ -107,6 +108,7 @@ async def _run(
         connector = WorkerConnector(token, tls=tls, insecure=settings.insecure)
         stack.push_async_callback(connector.close)
         agent = await stack.enter_async_context(open_agent(settings, node, connector, tracer))
+        stack.enter_context(watchdog.watching(agent.worker.report_stall))
 
         def stop() -> None:
             notifier.notify("STOPPING=1")

@@ -84,6 +84,13 @@ class Unexpected(HoraeError):
         super().__init__(f"{Unexpected.__doc__} Id: {self.occurrence}")
 
 
+class Interrupted(HoraeError):
+    """The request stalled the node and was interrupted. Send a smaller one, and report this as a bug in Horae."""
+
+    status = 500
+    definite = False
+
+
 class PeerUnreachable(HoraeError):
     """The node that holds the requested data is unreachable."""
 

@@ -17,7 +17,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from httpapi.formats import render
 from httpapi.formats.decode import build
-from httpapi.formats.problem import TooSlow, Unexpected, problem, unreadable_body
+from httpapi.formats.problem import Interrupted, TooSlow, Unexpected, problem, unreadable_body
 from httpapi.framework.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
 from httpapi.framework.scopes import check_team
 from httpapi.framework.time_slices import SLICE_S, TimeSlices
@@ -117,6 +117,7 @@ class Batch:
         self._capacity = asyncio.Semaphore(GROUPS_IN_FLIGHT_MAX)
         self._group = _Group(is_open=False)
         self._writing = 0
+        self._lines_read = 0
         self._results: asyncio.Queue[Awaitable[list[Json]] | None] = asyncio.Queue()
         self._tasks: set[asyncio.Task[Any]] = set()
 
@@ -125,12 +126,8 @@ class Batch:
 
         Reading never waits for the consumer, because a client that sends everything before it reads would deadlock.
         """
-
-        async def read() -> None:
-            await self._slices.run(self._read(lines))
-
         # Not a TaskGroup: it would wrap the GeneratorExit that closes this generator in an exception group.
-        reading = self._start(read())
+        reading = self._start(self._read(lines))
         try:
             while (pending := await self._results.get()) is not None:
                 yield await pending
@@ -148,18 +145,23 @@ class Batch:
         return task
 
     async def _read(self, lines: AsyncIterator[bytes]) -> None:
-        number, clock = 0, asyncio.get_running_loop().time
-        turn_ends_s = clock() + TURN_S
         try:
-            async for line in lines:
-                is_blank = not line.strip()
-                if number >= BATCH_LINES_MAX + (TRAILING_BLANKS_MAX if is_blank else 0):
-                    raise TooLarge(
-                        f"More than {BATCH_LINES_MAX} lines; send this line and the rest in another request."
-                    )
-                number += 1
-                if is_blank:
-                    continue
+            await self._slices.run(self._read_lines(lines))
+        except HoraeError as error:
+            await self._open_group()
+            self._group.lines[self._lines_read + 1] = error  # the first line that was not processed
+        finally:
+            self._group.is_due.set()
+            self._results.put_nowait(None)
+
+    async def _read_lines(self, lines: AsyncIterator[bytes]) -> None:
+        clock = asyncio.get_running_loop().time
+        turn_ends_s = clock() + TURN_S
+        async for line in lines:
+            is_blank, number = not line.strip(), self._lines_read + 1
+            if number > BATCH_LINES_MAX + (TRAILING_BLANKS_MAX if is_blank else 0):
+                raise TooLarge(f"More than {BATCH_LINES_MAX} lines; send this line and the rest in another request.")
+            if not is_blank:
                 if clock() >= turn_ends_s:
                     await asyncio.sleep(0)
                     turn_ends_s = clock() + TURN_S
@@ -170,12 +172,7 @@ class Batch:
                         turn_ends_s = clock() + TURN_S
                 self._group.lines[number] = self._prepare(number, line)
                 self._group.size += len(line)
-        except HoraeError as error:
-            await self._open_group()
-            self._group.lines[number + 1] = error  # the first line that was not processed
-        finally:
-            self._group.is_due.set()
-            self._results.put_nowait(None)
+            self._lines_read = number
 
     def _has_capacity_for(self, line: bytes) -> bool:
         group = self._group
@@ -208,6 +205,8 @@ class Batch:
         self._writing += 1
         try:
             return await self._slices.run(self._create(group.lines))
+        except Interrupted as error:
+            return [_result(number, error) for number in group.lines]
         finally:
             self._writing -= 1
             self._capacity.release()

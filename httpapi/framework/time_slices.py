@@ -17,14 +17,18 @@ from typing import Any, TypeVar
 
 from aiohttp import web
 
+from executor.base import watchdog
+from httpapi.formats.problem import Interrupted
 from node.interface.shared_limit import TENANT, Tenant
 
 T = TypeVar("T")
 
 SLICE_S = 0.02
-"""Handler time per loop iteration. A step cannot be interrupted, so the last one may overrun."""
+"""Handler time per loop iteration. The last step may overrun it, up to the watchdog's limit."""
 PENALTY_MAX_S = 0.5
-"""If a handler blocks for longer than a slice, its tenant is paused for the same time, up to this limit."""
+"""If a handler blocks for longer than a slice, its tenant is paused for the same time, up to this limit, or for as
+long as the watchdog requires.
+"""
 WAKEUPS_MAX = 128
 """Maximum waiting handlers woken per slice. Any that the slice has no time for keep their place in the queue."""
 
@@ -47,7 +51,10 @@ class TimeSlices:
 
     @types.coroutine
     def run(self, work: Awaitable[T]) -> Generator[Any, None, T]:
-        """Await `work`, charging its CPU time to the current tenant. Tasks that `work` creates are not covered."""
+        """Await `work`, charging its CPU time to the current tenant. Tasks that `work` creates are not covered.
+
+        Raises Interrupted if a step stalls.
+        """
         tenant, steps, clock = TENANT.get(), work.__await__(), asyncio.get_running_loop().time
         error: BaseException | None = None
         while True:
@@ -58,10 +65,12 @@ class TimeSlices:
                     error = cancelled
             started_s = clock()
             try:
-                awaited = steps.send(None) if error is None else steps.throw(error)
+                awaited = watchdog.call(tenant.name, None, steps.send if error is None else steps.throw, error)
             except StopIteration as stop:
                 result: T = stop.value
                 return result
+            except watchdog.Stalled:
+                raise Interrupted from None
             finally:
                 error = None
                 self._charge(tenant, clock() - started_s)
@@ -96,7 +105,8 @@ class TimeSlices:
         self._spent_s += seconds
         if seconds > SLICE_S:
             account.is_suspended = True
-            asyncio.get_running_loop().call_later(min(seconds, PENALTY_MAX_S), self._resume, account)
+            pause_s = max(min(seconds, PENALTY_MAX_S), watchdog.pause_s(tenant.name))
+            asyncio.get_running_loop().call_later(pause_s, self._resume, account)
         self._schedule()
 
     def _resume(self, account: _Account) -> None:

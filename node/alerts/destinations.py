@@ -52,9 +52,10 @@ COMMON_PARAMETERS = ("user", "pass", "password", "verify")
 SCHEMES = tuple(scheme for service in SERVICES for scheme in service.schemes)
 
 _ADDRESS = re.compile(r"\w[\w.+=-]{0,63}@[a-z0-9]([a-z0-9.-]{0,200}[a-z0-9])?", re.ASCII | re.IGNORECASE)
-_URL = re.compile(r"(?P<scheme>[a-z]+)://(?=.)(?P<host>[^/?#:@]*)[^?]*(\?(?P<query>.*))?")
+_URL = re.compile(r"(?P<scheme>[a-z]++)://(?=.)(?P<host>[^/?#:@]*+)[^?]*+(\?(?P<query>.*+))?")
 _MASK = re.compile(r"[a-z]+://\*{8}[0-9a-f]{8}")
-_PASSWORD = re.compile(r":[^/?]*@|[?&;]pass(word)?=[^&;]*", re.IGNORECASE)
+_PASSWORD_PARAMETER = re.compile(r"[?&;]pass(word)?=[^&;]*", re.IGNORECASE)
+_PASSWORD = re.compile(r"(?<![^/?])([^/?:]*+):[^/?]*@")
 _PATH = r"[^/?]+/+[^/?]"
 _USER = r"[^/?]+@[^/?]|.*[?&;]user="
 _REQUIRED_PARTS = {
@@ -65,7 +66,7 @@ _REQUIRED_PARTS = {
     "gchat": (rf"{_PATH}|.*[?&;]token=", "a space, a key and a token", "gchat://SPACE/KEY/TOKEN"),
     "mmost": (_PATH, "a server and a token", "mmosts://HOST/TOKEN"),
     "tgram": (r".*\d(:|%3[aA])[\w-]", "a bot token", "tgram://123456:TOKEN/CHAT_ID"),
-    "ntfy": (r"[^/?]+(/[^/?]|.*[?&;](to=|mode=cloud))", "a server and a topic", "ntfys://ntfy.sh/TOPIC"),
+    "ntfy": (r"[^/?]+/[^/?]|[^/?].*[?&;](to=|mode=cloud)", "a server and a topic", "ntfys://ntfy.sh/TOPIC"),
     "gotify": (_PATH, "a server and a token", "gotifys://HOST/TOKEN"),
     "pover": (_USER, "a user key and a token", "pover://USER_KEY@TOKEN"),
 }
@@ -93,7 +94,8 @@ def masked(destination: str) -> str:
     scheme, separator, rest = destination.partition("://")
     if not separator or is_masked(destination):
         return destination
-    return f"{scheme}://********{hashlib.sha256(_PASSWORD.sub('', rest).encode()).hexdigest()[:8]}"
+    public = _PASSWORD.sub(r"\1", _PASSWORD_PARAMETER.sub("", rest))
+    return f"{scheme}://********{hashlib.sha256(public.encode()).hexdigest()[:8]}"
 
 
 def unmasked(destinations: Iterable[str], stored: Sequence[str]) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Literal, get_args
 
+from executor.base.watchdog import Stalled
 from statemachine.store.errors import is_local_error
 
 Component = Literal[
@@ -44,6 +45,8 @@ def contain(component: Component, subject: str, error: Exception) -> None:
     """
     if is_local_error(error) and not isinstance(error, OSError):
         raise error
+    if isinstance(error, Stalled):  # The watchdog has logged and counted it.
+        return
     error_counts[component] += 1
     count = error_counts[component]
     if count <= LOGGED_IN_FULL or count % LOGGED_IN_FULL == 0:

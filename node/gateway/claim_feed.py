@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from executor.base import watchdog
 from node.base.worker_protocol import Assigned, Update
 from node.worker.assignment import Callbacks
 from node.worker.target_secrets import TargetSecrets
@@ -92,6 +93,8 @@ class ClaimFeed:
         for run_id in list(islice(self._changed, UPDATE_CLAIMS_MAX)):
             del self._changed[run_id]
             run = view.run(run_id)
+            if run is not None and run_id not in self._sent and watchdog.pause_s(run.team):
+                continue  # `reconcile` finds it again.
             if run is not None and self._own(session) is not None and (claim := self._assign(view, run)) is not None:
                 self._sent[run_id] = _Sent(run.token, run.session, run.job_id, run.stop is not None)
                 assigned.append(claim)
@@ -130,9 +133,14 @@ class ClaimFeed:
         team, key = view.team(run.team), parse_run_id(run.run_id) if run.kind is RunKind.BACKFILL else None
         denial = view.missing_grant(job)
         needs_secrets = denial is None and job.version == run.job_version and _REFERENCE in _encode(job.target)
-        secrets, errors = (
-            self._secrets.referenced(view, job.team, msgspec.to_builtins(job.target)) if needs_secrets else ({}, {})
-        )
+        secrets: dict[str, str] = {}
+        errors: dict[str, str] = {}
+        try:
+            if needs_secrets:
+                target = msgspec.to_builtins(job.target)
+                secrets, errors = watchdog.call(job.team, run.run_id, self._secrets.referenced, view, job.team, target)
+        except watchdog.Stalled as stalled:
+            denial = str(stalled)
         return Assigned(
             run=replace(run, args=view.node_run_args(run.run_id)) if run.kind is RunKind.NODE else run,
             job=replace(job, notify=None),  # It may hold a signing key that only the leader needs.

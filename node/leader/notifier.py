@@ -14,7 +14,8 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
-from executor.base.pacing import CURRENT_TEAM
+from executor.base import watchdog
+from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
@@ -129,9 +130,14 @@ class Notifier:
     async def _deliver(self, message: Sequence[Notification]) -> None:
         first = message[0]
         CURRENT_TEAM.set(first.team)
+        CURRENT_RUN.set(first.run_id)
+        is_final = False
         try:
             try:
-                error = await (self._delivery.send_digest(message) if message[1:] else self._delivery.send(first))
+                sending = self._delivery.send_digest(message) if message[1:] else self._delivery.send(first)
+                error = await watchdog.run(first.team, first.run_id, sending)
+            except watchdog.Stalled as stalled:
+                error, is_final = str(stalled), True  # A retry would stall the next leader too.
             except Exception as unexpected:
                 contain("notification", f"job {first.job_id}", unexpected)
                 error = "internal error; see the node's log"  # Counts as a failed try.
@@ -139,16 +145,19 @@ class Notifier:
                 fields = {"run_id": first.run_id, "job_id": first.job_id}
                 name = digest_id(message) if message[1:] else message_id(first)
                 logger.warning("failed to deliver notification %s: %s", name, error, extra=fields)
-            await asyncio.gather(*(self._report(_key_of(notification), error) for notification in message))
+            await asyncio.gather(*(self._report(_key_of(one), error, is_final=is_final) for one in message))
         finally:
             del self._slots[_key_of(first)]
             self._in_progress.difference_update(map(_key_of, message))
 
-    async def _report(self, key: OutboxKey, error: str | None) -> None:
+    async def _report(self, key: OutboxKey, error: str | None, *, is_final: bool) -> None:
         """Commit the result. If that fails, the notification stays in the outbox and is sent again."""
         at_ms, number = key
         reason = None if error is None else error[:DETAIL_LENGTH_MAX]
-        command = ReportNotification(now_ms=self._clock.wall_ms(), at_ms=at_ms, number=number, error=reason)
+        with self._reader.read_view() as view:
+            is_final &= view.cluster_version() >= 5
+        now_ms = self._clock.wall_ms()
+        command = ReportNotification(now_ms=now_ms, at_ms=at_ms, number=number, error=reason, is_final=is_final)
         try:
             await commit(self._log, command, self._config.propose_timeout_s)
         except LogError as failure:

@@ -12,7 +12,9 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
+from executor.base import watchdog
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
@@ -140,9 +142,12 @@ class TickScan:
                     misdated.setdefault(job_id, []).append(run)
                 is_suspect = run is None or run.due_ms > now_ms + FIRE_AHEAD_MAX_MS
                 if (is_new or (is_suspect and job_id not in items)) and (job := view.job(job_id)) is not None:
-                    runs = misdated.get(job_id, ())
-                    items[job_id] = check_next_tick(view, job, now_ms, rules_agree=rules_agree, misdated=runs)
-                    found += items[job_id] is not None
+                    if watchdog.pause_s(job.team):
+                        self._again.append(subject)
+                    else:
+                        check = partial(check_next_tick, rules_agree=rules_agree, misdated=misdated.get(job_id, ()))
+                        items[job_id] = watchdog.call(job.team, job_id, check, view, job, now_ms)
+                        found += items[job_id] is not None
             except Exception as error:
                 contain("schedule", f"job {job_id}", error)
             if found == RESCHEDULE_ITEMS_MAX or self._monotonic() >= deadline_s:

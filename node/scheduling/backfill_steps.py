@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from itertools import zip_longest
 
+from executor.base import watchdog
 from node.base.isolation import contain
 from node.policy.misfire import next_allowed
 from node.policy.plans import Plan, PlanCache
@@ -84,10 +85,10 @@ class BackfillSteps:
         self, now_ms: int, view: ReadView, backfill: Backfill, owned: Mapping[int, int]
     ) -> StepBackfill | None:
         epoch = owned.get(bucket_of(backfill.job_id))
-        if epoch is None or backfill.backfill_id in self._waits:
+        if epoch is None or backfill.backfill_id in self._waits or watchdog.pause_s(backfill.team):
             return None
         try:
-            due_ms, next_ms, version = self._next(view, backfill)
+            due_ms, next_ms, version = watchdog.call(backfill.team, backfill.job_id, self._next, view, backfill)
         except Exception as error:
             contain("backfill", f"backfill {backfill.backfill_id}", error)
             self._waits[backfill.backfill_id] = now_ms + ERROR_DELAY_MS

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
+from executor.base import watchdog
 from node.base.config import COVER_MS, NodeConfig
 from node.base.isolation import contain
 from node.base.proposals import BATCH_EVERY_MS
@@ -410,40 +411,44 @@ class Ticker:
         return items
 
     def _maybe_item(
-        self,
-        now_ms: int,
-        horizon_ms: int,
-        view: ReadView,
-        tick: DueTick,
-        epoch: int,
-        memo: Memo,
+        self, now_ms: int, horizon_ms: int, view: ReadView, tick: DueTick, epoch: int, memo: Memo
     ) -> FireItem | None:
-        self._pending[tick.job_id, tick.version, tick.due_ms] = None
+        """Return the tick's item. After an error, or while its team is paused, the tick is tried again later."""
+        key = tick.job_id, tick.version, tick.due_ms
+        if pause_s := watchdog.pause_s(tick.team):
+            self._pending[key] = now_ms + round(pause_s * 1000)
+            return None
+        self._pending[key] = None
         try:
-            plan = self._plans.plan(view, tick.job_id, tick.version)
-            if plan is None:
-                del self._pending[tick.job_id, tick.version, tick.due_ms]  # a newer version may have the same next tick
-                return None
-            if max(tick.due_ms, plan.job.updated_ms) <= self.scheduling.skip_until_ms:
-                account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
-            elif self._must_defer(view, plan):
-                self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + BACKLOG_MS
-                self._on_deferred()
-                return None
-            elif self._is_late_from_backlog(view, plan, tick.due_ms):
-                # Fire only this tick, as if it were on time. The job's later ticks then have a run before them.
-                account = _account(plan, tick.due_ms, tick.due_ms, tick.due_ms, 1, memo)
-            else:
-                runs_max = BACKLOG_FIRE_RUNS_MAX if self._has_backlog else FIRE_RUNS_MAX
-                account = _account(plan, tick.due_ms, self._past_ms, _cover_until_ms(tick, horizon_ms), runs_max, memo)
-            skips = account.skips
-            if skips and tick.version > 1:
-                recorded_ms = view.recorded_ticks(tick.job_id, tick.due_ms)
-                skips = tuple([without_recorded(plan.ticks, skip, recorded_ms) for skip in skips])
+            return watchdog.call(tick.team, tick.job_id, self._item, now_ms, horizon_ms, view, tick, epoch, memo)
         except Exception as error:
             contain("schedule", f"job {tick.job_id}", error)
-            self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + ERROR_DELAY_MS
+            self._pending[key] = now_ms + ERROR_DELAY_MS
             return None
+
+    def _item(
+        self, now_ms: int, horizon_ms: int, view: ReadView, tick: DueTick, epoch: int, memo: Memo
+    ) -> FireItem | None:
+        plan = self._plans.plan(view, tick.job_id, tick.version)
+        if plan is None:
+            del self._pending[tick.job_id, tick.version, tick.due_ms]  # a newer version may have the same next tick
+            return None
+        if max(tick.due_ms, plan.job.updated_ms) <= self.scheduling.skip_until_ms:
+            account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
+        elif self._must_defer(view, plan):
+            self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + BACKLOG_MS
+            self._on_deferred()
+            return None
+        elif self._is_late_from_backlog(view, plan, tick.due_ms):
+            # Fire only this tick, as if it were on time. The job's later ticks then have a run before them.
+            account = _account(plan, tick.due_ms, tick.due_ms, tick.due_ms, 1, memo)
+        else:
+            runs_max = BACKLOG_FIRE_RUNS_MAX if self._has_backlog else FIRE_RUNS_MAX
+            account = _account(plan, tick.due_ms, self._past_ms, _cover_until_ms(tick, horizon_ms), runs_max, memo)
+        skips = account.skips
+        if skips and tick.version > 1:
+            recorded_ms = view.recorded_ticks(tick.job_id, tick.due_ms)
+            skips = tuple([without_recorded(plan.ticks, skip, recorded_ms) for skip in skips])
         if any(run.catch_up for run in account.runs):
             self._catching_up.add(tick.job_id)
         return FireItem(

@@ -16,6 +16,7 @@ from itertools import accumulate, islice
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
+from executor.base import watchdog
 from node.base.clock import Clock
 from node.base.isolation import error_counts
 from node.base.keyring import KeyStore
@@ -130,6 +131,8 @@ class AttemptMetrics:
         yield GaugeMetricFamily("horae_claims_waiting", text, value=self._waiting())
         up = {kind: float(is_up) for kind, is_up in self._executors_up().items()}
         yield _labelled(GaugeMetricFamily, "horae_executor_up", "1 if this node can run the target type.", "kind", up)
+        text = "Stalls of this node's event loop. The log names the team and the job."
+        yield CounterMetricFamily("horae_stalls", text, value=watchdog.stall_count())
 
 
 class Metrics(AttemptMetrics):

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, Protocol
 
 import msgspec
 
+from executor.base import watchdog
 from executor.base.interface import Assignment, Executor, PreparingExecutor, Remote
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
@@ -194,7 +196,7 @@ class AttemptBuilder:
 
     def build(self, view: WorkerView, claim: RunClaimed) -> ClaimedAttempt | None:
         """Return the attempt for a claim, or None if its job version is no longer stored."""
-        definition = self._definition(view, claim.job_id, claim.job_version)
+        definition = self._definition(view, claim)
         if definition is None:
             return None
         definition.used_ms = claim.release_ms
@@ -226,7 +228,8 @@ class AttemptBuilder:
             if definition.used_ms <= now_ms - DEFINITION_KEPT_MS:
                 self._cached_bytes -= self._definitions.pop(key).size_bytes
 
-    def _definition(self, view: WorkerView, job_id: str, version: int) -> Definition | None:
+    def _definition(self, view: WorkerView, claim: RunClaimed) -> Definition | None:
+        job_id, version = claim.job_id, claim.job_version
         cached = self._definitions.get((job_id, version))
         if cached is not None and self._is_current(cached):
             self._definitions.move_to_end((job_id, version))
@@ -234,7 +237,7 @@ class AttemptBuilder:
         job = view.job_version(job_id, version) if cached is None else cached.job
         if job is None:
             return None
-        definition = self._definitions[job_id, version] = self._define(job)
+        definition = self._definitions[job_id, version] = self._define(job, claim.run_id)
         self._cached_bytes += definition.size_bytes - (0 if cached is None else cached.size_bytes)
         while self._cached_bytes > DEFINITION_BYTES_MAX:
             self._cached_bytes -= self._definitions.popitem(last=False)[1].size_bytes
@@ -245,20 +248,26 @@ class AttemptBuilder:
             return not definition.needs_secrets
         return self._secrets.is_current(definition.job.team, definition.resolved)
 
-    def _define(self, job: Job) -> Definition:
+    def _define(self, job: Job, run_id: str) -> Definition:
         target = msgspec.to_builtins(job.target)
         size_bytes = DEFINITION_OVERHEAD_BYTES + 2 * len(encode(job))
         definition = Definition(job=job, target=target, needs_secrets=b"${" in _pack(target), size_bytes=size_bytes)
+        if not watchdog.pause_s(job.team):
+            with suppress(watchdog.Stalled):  # An attempt that is not prepared does this work itself.
+                watchdog.call(job.team, run_id, self._prepare, definition)
+        return definition
+
+    def _prepare(self, definition: Definition) -> None:
+        job, target = definition.job, definition.target
         if definition.needs_secrets:
             try:
                 definition.resolved = self._secrets.resolve(job.team, target)
             except (SecretMissing, ValueError):  # The attempt reports it, unless it is corrected by then.
-                return definition
+                return
             target = definition.resolved.target
             definition.size_bytes += 3 * len(_pack(target)) + SECRET_OVERHEAD_BYTES * len(definition.resolved.names)
         if (executor := self._preparing.get(definition.kind)) is not None:
             definition.prepared = executor.prepare(target, job.args)
-        return definition
 
 
 def _args_override(view: WorkerView, claim: RunClaimed) -> bytes | None:

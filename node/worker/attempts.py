@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 from msgspec.structs import replace
 
+from executor.base import watchdog
 from executor.base.interface import (
     Assignment,
     DurableExecutor,
@@ -35,7 +36,7 @@ from executor.base.interface import (
     RemoteExecutor,
 )
 from executor.base.masking import MaskedOutput
-from executor.base.pacing import CURRENT_TEAM
+from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
 from executor.registry import describe_missing
 from node.base.clock import Clock
 from node.base.isolation import contain
@@ -454,6 +455,8 @@ class Attempts:
             return  # The process is exiting. Its next start continues the attempt and its log.
         finished_ms = self._clock.wall_ms()
         if outcome is not None and is_durable:
+            if outcome.stalled_in is not None:
+                watchdog.report(watchdog.Stall(attempt.team, attempt.claim.run_id, outcome.stalled_in))
             finished_ms = outcome.finished_ms or finished_ms
             if outcome.kind in (OutcomeKind.LOST, OutcomeKind.CANCELLED):  # An earlier start may have stopped it.
                 cause = "lease_expired" if outcome.kind is OutcomeKind.LOST else "node_shutdown"
@@ -484,9 +487,19 @@ class Attempts:
         if denial is not None:
             return Outcome(kind=OutcomeKind.FAILED, detail=denial)
         CURRENT_TEAM.set(attempt.team)
+        CURRENT_RUN.set(assignment.run_id)
+        if watchdog.pause_s(attempt.team) and assignment.on_queued is not None:
+            assignment.on_queued(True)
+            await watchdog.wait(attempt.team)
+            assignment.on_queued(False)
         if attempt.definition.needs_secrets:
-            return await self._run_with_secrets(attempt, assignment, output)
-        return await self._executors[attempt.kind].run(assignment, output)
+            work = self._run_with_secrets(attempt, assignment, output)
+        else:
+            work = self._executors[attempt.kind].run(assignment, output)
+        try:
+            return await watchdog.run(attempt.team, assignment.run_id, work)
+        except watchdog.Stalled as stalled:
+            return Outcome.failure(str(stalled))
 
     async def _run_with_secrets(self, attempt: ClaimedAttempt, assignment: Assignment, output: OutputSink) -> Outcome:
         executor, resolved, prepared = self._executors[attempt.kind], attempt.definition.resolved, assignment.prepared

@@ -23,7 +23,7 @@ from raftlog.base.errors import LogClosed, LogError
 from raftlog.base.interface import Lane, Proposer
 from statemachine.model.fair_share import within_share
 from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, Start, Withdraw
+from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, ReportStall, Start, Withdraw
 
 RETRY_AFTER_S = 0.5
 REPORTS_IN_FLIGHT_MAX = 2_048
@@ -46,7 +46,7 @@ BULK_HOLD_MS = 10_000
 
 logger = logging.getLogger(__name__)
 
-Report = Finish | Start | Withdraw | Abandon | Detach
+Report = Finish | Start | Withdraw | Abandon | Detach | ReportStall
 OnResponse = Callable[[Report, AnyReply], None]
 _Item = tuple[Report, bytes, OnResponse]
 

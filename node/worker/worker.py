@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor, Outcome, OutcomeKind, Remote
+from executor.base.watchdog import Stall
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
@@ -57,9 +58,9 @@ from node.worker.timers import (
 from node.worker.view import WorkerSource
 from raftlog.base.interface import Proposer
 from statemachine.model.job_spec import TIMEOUT_S_MAX, has_concurrency_limit
-from statemachine.model.limits import STALL_MIN_MS
+from statemachine.model.limits import DETAIL_LENGTH_MAX, STALL_MIN_MS
 from statemachine.model.records import Job, Session, SkipReason, Team
-from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, Start, Withdraw
+from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, ReportStall, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import kind_of_lane
 
@@ -208,6 +209,13 @@ class Worker:
         if not self._keeper.shutting_down:
             self._timer_events.append(ShuttingDown(on=False))
         self.on_session_event(SetDraining(on=on))
+
+    def report_stall(self, stall: Stall) -> None:
+        """Quarantine the job whose work stalled this node, so that it stalls no other."""
+        if stall.subject is not None and self._cluster_version() >= 5:
+            reason = f"stalled node {self._config.node} in {stall.function}"[:DETAIL_LENGTH_MAX]
+            report = ReportStall(now_ms=self._clock.wall_ms(), run_id=stall.subject, reason=reason)
+            self._reporter.report(report, lambda report, reply: None, stall.tenant)
 
     def on_session_event(self, event: SessionEvent) -> None:
         self._session_events.append(event)
@@ -563,6 +571,7 @@ class Worker:
             self.attempts.release(attempt)
 
     def _on_response(self, report: Report, reply: AnyReply) -> None:
+        assert not isinstance(report, ReportStall)
         if reply.code != "ok":
             message, kind = "%s report for run %s was rejected: %s", type(report).__name__
             logger.debug(message, kind, report.run_id, reply.code, extra={"run_id": report.run_id})

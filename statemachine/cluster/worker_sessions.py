@@ -31,7 +31,7 @@ from statemachine.model.limits import (
     WORKER_POOLS_MAX,
     WORKERS_MAX,
 )
-from statemachine.model.records import DISCONNECTED, Run, Token
+from statemachine.model.records import DISCONNECTED, FINAL_STATES, Run, Token
 from statemachine.model.targets import KubernetesTarget, target_types_at
 from statemachine.model.workers import WorkerPool, WorkerSession, may_hold, name_of, worker_id
 from statemachine.protocol import commands as c
@@ -79,6 +79,11 @@ def worker_request(
             return c.PlainReply(code="fenced")
         if run is not None and (_exceeds_job_limits(ctx, run, command) or _names_foreign_job(ctx, run, command)):
             return _MALFORMED
+        return handle(ctx, command)
+    if isinstance(command, c.ReportStall):
+        run = ctx.run(command.run_id)
+        if run is None or run.node != request.node or run.state in FINAL_STATES or not may_hold(token, run):
+            return c.PlainReply(code="fenced")
         return handle(ctx, command)
     if isinstance(command, c.ExpireSession) and command.node == name:
         return handle(ctx, replace(command, node=request.node))

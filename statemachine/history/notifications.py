@@ -147,7 +147,7 @@ def report_notification(ctx: ApplyContext, command: ReportNotification) -> Plain
     notification = decode_notification(value)
     ctx.transaction.delete(key, db=ctx.tables.outbox)
     tries = notification.tries + 1
-    if command.error is None or tries == NOTIFICATION_TRIES_MAX:
+    if command.error is None or command.is_final or tries == NOTIFICATION_TRIES_MAX:
         ctx.count("notifications_sent" if command.error is None else "notifications_failed")
         _store_counts(ctx, notification.team, read_outbox(ctx.transaction, ctx.tables)[0], -1)
         _record_result(ctx, notification, command.error, None)

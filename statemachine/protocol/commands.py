@@ -309,6 +309,14 @@ class ReleaseQuarantine(Command, frozen=True, kw_only=True, tag="release_quarant
     job_id: JobId
 
 
+@since(5)
+class ReportStall(Command, frozen=True, kw_only=True, tag="report_stall"):
+    """Quarantine a job whose work stalled a node. A member may send the job's id as `run_id`."""
+
+    run_id: RunId
+    reason: Reason
+
+
 class JobReply(Reply, frozen=True, kw_only=True, tag="job"):
     """code: ok | existing | idempotency_conflict | name_taken | version_conflict | unknown_job | jobs_limit |
     runs_active | clock_off."""
@@ -941,6 +949,8 @@ class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notific
     at_ms: TimeMs
     number: Count
     error: Reason | None = None
+    is_final: Annotated[bool, since(5)] = False
+    """True if the notification must not be tried again."""
 
 
 class PruneItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
@@ -1067,6 +1077,7 @@ AnyCommand = (
     | PauseJob
     | ResumeJob
     | ReleaseQuarantine
+    | ReportStall
     | PutCalendar
     | DeleteCalendar
     | StartBackfill

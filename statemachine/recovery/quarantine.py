@@ -1,4 +1,4 @@
-"""Quarantine: take a job out of service after it triggered a bug in the state machine.
+"""Quarantine: take a job out of service after it triggered a bug in the state machine, or stalled a node.
 
 A quarantined job fires no ticks and accepts no changes except release and delete. Dispatched attempts may finish. Its
 other unfinished runs end `dead` when a batch operation reaches them, and can be redriven after the release.
@@ -9,12 +9,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from statemachine.model.records import Job, Quarantine
-from statemachine.protocol.commands import JobReply, ReleaseQuarantine
+from statemachine.protocol.commands import JobReply, PlainReply, ReleaseQuarantine, ReportStall
+from statemachine.runs.overlap import abort_parked
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health
-from statemachine.store.keys import bucket_of, due_key
+from statemachine.store.keys import bucket_of, due_key, job_id_of
 from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, set_next_due
 
 
@@ -38,6 +39,17 @@ def unschedule(ctx: ApplyContext, job_id: str) -> None:
     due_ms = None if job is None else next_tick(ctx.transaction, ctx.tables, job)
     if due_ms is not None:
         ctx.transaction.delete(due_key(due_ms, bucket_of(job_id), job_id), db=ctx.tables.due)
+
+
+def report_stall(ctx: ApplyContext, command: ReportStall) -> PlainReply:
+    """Quarantine the job of a stall, unless it has been deleted. Idempotent."""
+    job = ctx.job(job_id_of(command.run_id))
+    if job is None or job.deleted_ms is not None:
+        return PlainReply(code="unknown_job")
+    if quarantine_job(ctx, job.job_id, command.reason):
+        unschedule(ctx, job.job_id)
+        abort_parked(ctx, job.job_id)
+    return PlainReply()
 
 
 def release_quarantine(ctx: ApplyContext, command: ReleaseQuarantine) -> JobReply:

@@ -75,7 +75,7 @@ async def test_the_pause_after_a_turn_grows_on_a_busy_machine(blocked_s: float, 
         clock.monotonic.return_value, clock.thread_time.return_value = blocked_s, 0.02
 
     with patch.object(pacing, "time", clock), patch.object(pacing, "asyncio") as scheduler:
-        pacing.PacedStream(consume, lambda: None).write(b"x")
+        pacing.PacedStream(consume, lambda: None, lambda _: None).write(b"x")
     assert scheduler.get_running_loop().call_later.call_args.args[0] == pytest.approx(delay_s, abs=0.0005)
 
 

@@ -57,6 +57,23 @@ def test_worker_runs_a_job_and_leaves(cluster: Driver) -> None:
     assert not worker(cluster).live
 
 
+def test_worker_can_quarantine_only_the_job_of_a_run_that_it_holds(cluster: Driver) -> None:
+    def report(node: str, run_id: str) -> str:
+        return str(cluster.apply(from_worker(node, c.ReportStall(now_ms=NOW_MS, run_id=run_id, reason="f"))).reply.code)
+
+    for command in (
+        run_now("A", "0"),
+        from_worker("w1", finish(manual("A", "0"))),
+        run_now("A", "1"),
+        open_worker("w2"),
+    ):
+        cluster.apply(command)
+    assert [report("w2", RUN), report("w1", "A"), report("w1", manual("A", "0"))] == ["fenced"] * 3
+    assert report("w1", RUN) == "ok"
+    assert cluster.apply(run_now("A", "2")).reply.code == "quarantined"
+    cluster.apply(c.ReleaseQuarantine(now_ms=NOW_MS, job_id="A"))
+
+
 def test_timeout_scale_lasts_as_long_as_the_session_record(cluster: Driver) -> None:
     def scales() -> list[int]:
         with cluster.read_view() as view:

@@ -56,6 +56,17 @@ def test_delivery_backs_off_for_hours_and_then_gives_up(owned: Driver) -> None:
     assert report(owned, notification) == "unknown_notification"
 
 
+def test_a_final_failure_is_not_retried(owned: Driver) -> None:
+    die(owned, "A")
+    owned.renew(renewal=1)
+    [notification] = pending(owned)
+    key = {"at_ms": notification.next_ms, "number": notification.number}
+    owned.apply(c.ReportNotification(now_ms=NOW_MS, **key, error="stalled", is_final=True))
+    assert pending(owned) == []
+    with owned.read_view() as view:
+        assert view.counters().notifications_failed == 1
+
+
 def test_an_unreachable_receiver_fills_only_its_teams_share(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(notifications, "OUTBOX_TEAM_MAX", 2)
     for job_id in "ABC":

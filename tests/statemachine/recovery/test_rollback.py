@@ -276,3 +276,23 @@ def test_a_failed_entry_is_compacted_once_every_member_reports_it(machine: Drive
         assert unreplayable() is None
         machine.apply(c.RenewSession(now_ms=NOW_MS, node=node, incarnation=1, renewal=1, commands_failed=1))
     assert (unreplayable(), unreplayable(after=failed)) == (failed, None)
+
+
+@pytest.mark.parametrize("subject", ["BAD", BAD_RUN])
+def test_a_stall_quarantines_its_job_until_it_is_released(machine: Driver, subject: str) -> None:
+    machine.apply(FIRE_ALL)
+    stall = c.ReportStall(now_ms=NOW_MS, run_id=subject, reason="stalled node n1 in f")
+    assert [reply.code for reply in machine.apply(stall, stall).replies] == ["ok", "ok"]
+    assert not [key for key in machine.table("due") if b"BAD" in key]
+    with machine.read_view() as view:
+        assert view.job("BAD").quarantine.reason == stall.reason
+    assert machine.apply(finish("BAD")).reply.code == "ok"
+    release_and_check(machine)
+    assert [key for key in machine.table("due") if b"BAD" in key]
+
+
+def test_a_stall_of_a_deleted_job_quarantines_nothing(machine: Driver) -> None:
+    machine.apply(FIRE_ALL, c.DeleteJob(now_ms=NOW_MS, job_id="BAD"))
+    for subject in (BAD_RUN, "MISSING"):
+        assert machine.apply(c.ReportStall(now_ms=NOW_MS, run_id=subject, reason="")).reply.code == "unknown_job"
+    assert quarantined(machine) == []

@@ -22,6 +22,7 @@ COMMANDS: list[c.Command] = [
     c.CreateJobs(now_ms=1, creates=(put_job(key="k:1"), put_job("B"))),
     c.DeleteJob(now_ms=1, job_id="A"),
     c.ReleaseQuarantine(now_ms=1, job_id="A"),
+    c.ReportStall(now_ms=1, run_id="A", reason="stalled"),
     c.PauseJob(now_ms=1, job_id="A", reason="why", expected_version=1, idempotency_key="k"),
     c.ResumeJob(now_ms=1, job_id="A", expected_version=2, first_due_ms=9, skip=skipped(5, 8, 3, "paused")),
     c.StartBackfill(now_ms=1, backfill_id="b", job_id="A", from_ms=1, to_ms=9, args=b"1", idempotency_key="k"),
