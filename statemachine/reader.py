@@ -49,7 +49,11 @@ class StateReader:
         """
         with self._state.recording_damage(), self._environment.begin() as raw:
             transaction = self._state.active(raw)
-            yield ReadView(transaction, transaction.tables)
+            try:
+                yield ReadView(transaction, transaction.tables)
+            finally:
+                # An ended transaction keeps its reader slot until it is freed, and waiting coroutines keep their views.
+                transaction.raw = None
 
     def commit_id(self) -> int:
         """Return a number that changes with every commit. It is much cheaper than a view."""

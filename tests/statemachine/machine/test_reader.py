@@ -10,7 +10,7 @@ import pytest
 
 from statemachine.machine import Machine
 from statemachine.reader import StateMissing, StateReader
-from statemachine.store.tables import open_environment
+from statemachine.store.tables import READERS_MAX, open_environment
 from tests.support.paths import ROOT
 from tests.support.statemachine.driver import Driver
 
@@ -54,6 +54,15 @@ def test_a_read_view_does_not_see_uncommitted_writes(driver: Driver) -> None:
         driver.machine.apply(transaction, index=1, proposal=None)
         with driver.read_view() as view:
             assert view.applied_index() == 0
+
+
+def test_closed_views_that_are_still_referenced_use_no_reader_slot(tmp_path: Path) -> None:
+    with open_environment(str(tmp_path)) as environment:
+        Machine(environment)
+        reader, views = StateReader(environment), []
+        for _ in range(2 * READERS_MAX):
+            with reader.read_view() as view:
+                views.append(view)
 
 
 def test_a_reader_opens_a_path_itself_and_closes_it(tmp_path: Path) -> None:
