@@ -74,8 +74,9 @@ class Client:
                 (cluster.crash if step.verb == "KILL" else cluster.stop)(name, step.body)
         elif step.verb == "WORKER":
             if (token := self._token(step.subject)) is not None:
-                self._model.workers[step.subject] = token
-                cluster.start_worker(step.subject, token.token_id)
+                node = f"{token.team}/{step.subject}" if token.team else step.subject
+                self._model.workers[node] = token
+                cluster.start_worker(node, token.token_id)
                 cluster.run(0.5)
         elif step.verb == "SWEEP":
             self._sweep(step.caller)

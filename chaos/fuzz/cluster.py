@@ -123,8 +123,9 @@ class MemoryCluster:
         """Drain a node, as with SIGTERM, and restart it `downtime_s` after it exits."""
         self.nodes[name].stop(downtime_s)
 
-    def start_worker(self, name: str, token_id: str) -> None:
-        """Start a stateless worker with the tag `host`. It runs until the cluster is closed."""
+    def start_worker(self, node: str, token_id: str) -> None:
+        """Start the stateless worker NAME or TEAM/NAME, with the tag `host=NAME`. It runs until the cluster closes."""
+        name = node.rpartition("/")[2]
         rng = random.Random(name)
 
         async def connect(address: str) -> Channel:
@@ -144,7 +145,7 @@ class MemoryCluster:
                 config=NodeConfig(node=name, http="", raft="", tags={"host": name}),
                 addresses=[f"{member}:80" for member in NAMES],
                 connect=connect,
-                executors=self.executors(name),
+                executors=self.executors(node),
                 clock=SimulatedClock(self.loop, self.epoch_ms, rate=1.0, offset_s=0.0, booted_s=1000.0),
                 random=rng.random,
                 version="0",

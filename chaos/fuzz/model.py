@@ -95,10 +95,10 @@ class Revision:
         """The members that match `run_on`, and the workers that do and whose token allows the job."""
         wanted = (self["run_on"] or {}).items()
         return [name for name in NAMES if wanted <= {"host": name}.items()] + [
-            name
-            for name, token in sorted(self.workers.items())
+            node
+            for node, token in sorted(self.workers.items())
             if token.team in (None, self["team"])
-            and token.tags.items() <= wanted <= {"host": name, **token.tags}.items()
+            and token.tags.items() <= wanted <= {"host": node.rpartition("/")[2], **token.tags}.items()
         ]
 
     def ticks(self, first_ms: float, last_ms: float) -> set[int]:

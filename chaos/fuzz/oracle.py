@@ -201,7 +201,7 @@ class _JobOracle:
     def _check_parent(self, run: Json) -> Iterator[Finding]:
         node_runs, revision = self.node_runs.get(run["run_id"], []), self._revision_of(run)
         nodes, states = sorted(one["node"] for one in node_runs), {one["state"] for one in node_runs}
-        if not revision["all_nodes"] or nodes != revision.nodes:
+        if not revision["all_nodes"] or nodes != sorted(revision.nodes):
             yield Finding("node-runs", f"has node runs on {nodes}, which version {revision.version} does not imply")
         # An ordinary run becomes a parent if it is redriven or redelivered after `all_nodes` was set.
         if self.calls[run["run_id"]] and not (self._redrives(run) or self._is_disturbed(run)):
