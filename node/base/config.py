@@ -38,6 +38,8 @@ REQUESTS_PER_S_MAX = 1_000_000
 SHUTDOWN_TIMEOUT_S_DEFAULT = 20.0
 """With the other shutdown steps, this fits in the 30 s after which Kubernetes sends SIGKILL."""
 SHUTDOWN_TIMEOUT_S_MAX = DAY_S
+WARM_UP_MS = 15_000
+"""Time before their release at which an executor learns of attempts. Opening hundreds of connections takes seconds."""
 COVER_MS = 2_500
 """Ticks up to this far beyond the look-ahead are fired along with a due tick of the same job. A job that runs every
 second then needs one Fire item every few seconds instead of one per tick.

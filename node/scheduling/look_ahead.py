@@ -7,9 +7,9 @@ is opened as much earlier as it takes this cluster to fire it and everything tha
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
-from node.base.config import ClusterSettings
+from node.base.config import WARM_UP_MS, ClusterSettings
 from statemachine.model.limits import fire_ahead_max_ms
 from statemachine.queries.read_view import ReadView
 
@@ -22,6 +22,8 @@ MID_SECOND_MS = 500
 """Ticks are due at whole seconds. Under load, firing begins half a second later, after that second's starts."""
 MARGIN = 2
 """Factor on the time that firing should take. The rate falls as a burst fills the tables, and other load varies."""
+WARM_UP_EACH_MS = 2
+"""Time per tick for opening a burst's connections. Up to 2,500 ticks need no more than the ordinary look-ahead."""
 LIMIT_MARGIN_MS = 30_000
 """Distance kept from the state machine's limit on early firing, for COVER_MS and clock skew."""
 ASSUMED_TICKS_PER_S = 1_000
@@ -71,11 +73,14 @@ class LookAhead:
         """Return whether a tick at this time may be fired now."""
         return due_ms <= self.horizon_ms or due_ms - due_ms % 1000 in self.bursts
 
-    def advance(self, now_ms: int, view: ReadView, extra_delay_s: float = 0.0) -> None:
-        """Update `horizon_ms` and `bursts`. `extra_delay_s` is the time that slow disks and links may add to a Fire."""
+    def advance(self, now_ms: int, view: ReadView, owned: Collection[int], extra_delay_s: float = 0.0) -> None:
+        """Update `horizon_ms` and `bursts` for the owner of these buckets.
+
+        `extra_delay_s` is the time that slow disks and links may add to a Fire.
+        """
         reach_ms = self._reach_ms + round(extra_delay_s * 1000)
         if now_ms >= self._next_probe_ms:
-            self._probe(now_ms, view, reach_ms)
+            self._probe(now_ms, view, owned, reach_ms)
         self.horizon_ms = max(self.horizon_ms, now_ms + reach_ms + self._is_busy * MID_SECOND_MS)
         self.bursts = {
             second_ms: self._probed_ms
@@ -83,10 +88,10 @@ class LookAhead:
             if opens_ms <= now_ms and second_ms + 999 > self.horizon_ms
         }
 
-    def _probe(self, now_ms: int, view: ReadView, reach_ms: int) -> None:
-        """Decide when each burst opens, so that its last tick is claimed as early as a single one."""
+    def _probe(self, now_ms: int, view: ReadView, owned: Collection[int], reach_ms: int) -> None:
+        """Decide when each burst opens, so that its last tick is claimed in time for the nodes to open connections."""
         reach_max_ms = fire_ahead_max_ms(view.cluster_version()) - LIMIT_MARGIN_MS
-        counts, rows = view.due_counts(now_ms, now_ms + reach_max_ms)
+        counts, rows = view.due_counts(now_ms, now_ms + reach_max_ms, owned)
         self._probed_ms, self._next_probe_ms = now_ms, now_ms + max(PROBE_EVERY_MS, rows // PROBE_ROWS_PER_MS)
         # An open burst stays open, because the sample can miss the ticks that are left.
         opens_ms = {at_ms: self._opens_ms[at_ms] for at_ms in self.bursts if at_ms in self._opens_ms}
@@ -94,6 +99,7 @@ class LookAhead:
         for second_ms, count in counts.items():
             ticks += count
             if count >= BURST_TICKS_MIN:
-                lead_ms = int(reach_ms + MARGIN * self.rate.duration_ms(ticks)) // 1000 * 1000 + MID_SECOND_MS
+                ready_ms = max(reach_ms, min(count * WARM_UP_EACH_MS, WARM_UP_MS))
+                lead_ms = int(ready_ms + MARGIN * self.rate.duration_ms(ticks)) // 1000 * 1000 + MID_SECOND_MS
                 opens_ms.setdefault(second_ms, second_ms - min(lead_ms, reach_max_ms))
         self._opens_ms, self._is_busy = dict(sorted(opens_ms.items())), bool(opens_ms)

@@ -324,7 +324,7 @@ class Ticker:
         self._rejected &= self._releasing.keys()
 
     def _fires(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> list[Fire]:
-        self._look_ahead.advance(now_ms, view, self.extra_delay_s)
+        self._look_ahead.advance(now_ms, view, owned, self.extra_delay_s)
         if not owned:
             self._timed_from_ms = None
             return []

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from itertools import islice
 
 from executor.base.interface import Executor, PreparingExecutor
+from node.base.config import WARM_UP_MS
 from node.base.isolation import contain
 from node.worker.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
 from node.worker.backlog import Slots
@@ -22,8 +23,6 @@ PREFETCHED_BYTES_MAX = 256 * 1024 * 1024
 """Memory of the prefetched attempts: about 90,000 plain callbacks, or 40,000 with secrets and 1 KB of args."""
 SLICE_MAX = 128
 """Claims that are prefetched per step: a few milliseconds of work."""
-WARM_UP_MS = 15_000
-"""Time before their release at which an executor learns of attempts. Opening hundreds of connections takes seconds."""
 WARM_UP_CLAIMS_MIN = 8
 """Claims of one team and release time that are worth a warm-up."""
 WARM_UP_EVERY_MS = 250

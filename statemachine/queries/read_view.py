@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from functools import cache
 from heapq import merge
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
@@ -159,9 +159,7 @@ DuePlace = tuple[int, int, str]
 """The key of a row in `due`, `timers` or `deadlines`: (at_ms, bucket, job id or run id)."""
 
 SAMPLED_BUCKETS = 16
-"""Number of buckets sampled to estimate the size of a burst. Jobs are hashed to buckets, so any sample works. Ticks
-fire in bucket order, so the last buckets are used: in the first, a partly fired burst would look finished.
-"""
+"""Number of buckets sampled to estimate the size of a burst. Jobs are hashed to buckets, so any sample works."""
 SAMPLED_INSTANTS = 4
 """Due times sampled per second. The first is the whole second, at which all ticks of schedules are due."""
 _UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
@@ -341,16 +339,22 @@ class ReadView:
             entry = decode(value)
             yield DueTick._make((*place, entry.version, entry.team))
 
-    def due_counts(self, from_ms: int, until_ms: int) -> tuple[dict[int, int], int]:
+    def due_counts(self, from_ms: int, until_ms: int, owned: Collection[int]) -> tuple[dict[int, int], int]:
         """Estimate the ticks in each second that has any, keyed by its start, in order. Also return the rows read.
 
         Only a few buckets and instants of each second are read, so that a burst of 100,000 costs about 1,600 reads.
+        The sample is the last consecutive `owned` buckets, because a burst looks finished in fired ones:
+        other nodes may fire theirs earlier, and each fires in bucket order.
         """
+        ordered = sorted(owned, reverse=True)
+        spans = zip(ordered[SAMPLED_BUCKETS - 1 :], ordered, strict=False)
+        start = next((low for low, high in spans if high - low < SAMPLED_BUCKETS), BUCKETS - SAMPLED_BUCKETS)
         counts: dict[int, int] = {}
         at_ms, table, rows, instants = from_ms - 1, self._tables.due, 0, 0
         while (first := next(self._until(table, until_ms, 1, (at_ms, BUCKETS, "")), None)) is not None:
             at_ms = first[0][0]
-            sampled = sum(1 for _ in self._until(table, at_ms, None, (at_ms, BUCKETS - SAMPLED_BUCKETS, "")))
+            sample = self._until(table, at_ms, None, (at_ms, start, ""))
+            sampled = sum(1 for _ in takewhile(lambda row: row[0][1] < start + SAMPLED_BUCKETS, sample))
             second_ms, rows = at_ms - at_ms % 1000, rows + 2 + sampled
             instants = instants + 1 if second_ms in counts else 1
             counts[second_ms] = counts.get(second_ms, 0) + max(sampled * BUCKETS // SAMPLED_BUCKETS, 1)

@@ -14,7 +14,7 @@ DUE_MS = BEGIN_MS + 700_000
 
 
 def view_of(counts: dict[int, int], version: int = 5) -> Any:
-    def due_counts(from_ms: int, until_ms: int) -> tuple[dict[int, int], int]:
+    def due_counts(from_ms: int, until_ms: int, owned: object) -> tuple[dict[int, int], int]:
         return {at_ms: count for at_ms, count in counts.items() if from_ms <= at_ms <= until_ms}, 0
 
     return SimpleNamespace(due_counts=due_counts, cluster_version=lambda: version)
@@ -25,13 +25,21 @@ def lead_s(look_ahead: LookAhead, view: Any) -> float:
     now_ms = BEGIN_MS
     while not look_ahead.covers(DUE_MS):
         now_ms += 500
-        look_ahead.advance(now_ms, view)
+        look_ahead.advance(now_ms, view, ())
     return (DUE_MS - now_ms) / 1000
 
 
 @pytest.mark.parametrize(
     ("ticks", "ticks_per_s", "expected_s"),
-    [(499, None, 5), (10_000, None, 25.5), (100_000, None, 205.5), (100_000, 5000, 45.5), (300_000, 5000, 125.5)],
+    [
+        (499, None, 5),
+        (1000, None, 7.5),
+        (10_000, None, 35.5),
+        (10_000, 50_000, 15.5),
+        (100_000, None, 215.5),
+        (100_000, 5000, 55.5),
+        (300_000, 5000, 135.5),
+    ],
 )
 def test_a_burst_opens_in_proportion_to_its_size_and_the_rate(
     ticks: int, ticks_per_s: int | None, expected_s: float
@@ -53,6 +61,6 @@ def test_a_burst_allows_for_the_ticks_before_it() -> None:
 
 def test_an_open_burst_stays_open_if_it_looks_fired_and_opens_no_other_second() -> None:
     counts, look_ahead = {BEGIN_MS + 30_000: 100_000}, LookAhead(CLUSTER)
-    look_ahead.advance(BEGIN_MS, view_of(counts))
-    look_ahead.advance(BEGIN_MS + 10_000, view_of({}))
+    look_ahead.advance(BEGIN_MS, view_of(counts), ())
+    look_ahead.advance(BEGIN_MS + 10_000, view_of({}), ())
     assert [look_ahead.covers(BEGIN_MS + ms) for ms in (29_999, 30_000, 30_999, 31_000)] == [False, True, True, False]

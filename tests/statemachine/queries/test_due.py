@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+import pytest
+
 from statemachine.model.records import BUCKETS
 from statemachine.store.keys import bucket_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
@@ -23,19 +27,19 @@ def test_burst_size_is_estimated_from_a_sample_of_buckets(driver: Driver) -> Non
     driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS) for number in range(6000)])
     driver.apply(put_job("later", first_due_ms=DUE_MS + 1500), put_job("toolate", first_due_ms=DUE_MS + 10_000))
     with driver.read_view() as view:
-        counts, rows = view.due_counts(DUE_MS, DUE_MS + 9_000)
+        counts, rows = view.due_counts(DUE_MS, DUE_MS + 9_000, range(BUCKETS))
         assert set(counts) == {DUE_MS, DUE_MS + 1000}
         assert 3000 < counts[DUE_MS] < 12_000
         assert counts[DUE_MS + 1000] >= 1
         assert rows < 200
-        assert view.due_counts(DUE_MS + 1, DUE_MS + 1400) == ({}, 0)
+        assert view.due_counts(DUE_MS + 1, DUE_MS + 1400, ()) == ({}, 0)
 
 
 def test_many_distinct_due_times_are_estimated_and_do_not_hide_a_later_burst(driver: Driver) -> None:
     driver.apply(*[put_job(f"once{number}", first_due_ms=DUE_MS + number) for number in range(3000)])
     driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS + 3000) for number in range(3000)])
     with driver.read_view() as view:
-        counts, rows = view.due_counts(DUE_MS, DUE_MS + 9_000)
+        counts, rows = view.due_counts(DUE_MS, DUE_MS + 9_000, range(BUCKETS))
         assert (counts[DUE_MS], counts[DUE_MS + 3000] > 1500, rows < 200) == (1000, True, True)
 
 
@@ -44,7 +48,7 @@ def test_partly_fired_burst_is_still_detected(driver: Driver) -> None:
     names = [f"J{number}" for number in range(6000)]
     driver.apply(*[put_job(name, first_due_ms=DUE_MS) for name in names if bucket_of(name) >= BUCKETS // 2])
     with driver.read_view() as view:
-        counts, _ = view.due_counts(DUE_MS, DUE_MS + 9_000)
+        counts, _ = view.due_counts(DUE_MS, DUE_MS + 9_000, range(BUCKETS))
         assert counts[DUE_MS] > 3000
 
 
@@ -61,3 +65,12 @@ def test_owned_buckets_are_listed_with_their_epochs(owned: Driver) -> None:
     with owned.read_view() as view:
         assert view.owned_buckets("n1") == dict.fromkeys(range(BUCKETS), 1)
         assert view.owned_buckets("n2") == {}
+
+
+@pytest.mark.parametrize("owned", [range(342), range(342, 683), [*range(5, 300), 1023], [*range(40), *range(600, 610)]])
+def test_burst_is_detected_after_the_other_nodes_have_fired_their_ticks(driver: Driver, owned: Sequence[int]) -> None:
+    names = [f"J{number}" for number in range(6000)]
+    driver.apply(*[put_job(name, first_due_ms=DUE_MS) for name in names if bucket_of(name) in owned])
+    with driver.read_view() as view:
+        counts, _ = view.due_counts(DUE_MS, DUE_MS + 9_000, owned)
+        assert 4000 < counts[DUE_MS] < 8000

@@ -84,7 +84,7 @@ class State:
     def timers_until(self, horizon_ms: int, after: DuePlace | None = None) -> list[TimerDue]:
         return sorted(timer for timer in self.timers if timer.at_ms <= horizon_ms and timer[:3] > (after or ()))
 
-    def due_counts(self, from_ms: int, until_ms: int) -> tuple[dict[int, int], int]:
+    def due_counts(self, from_ms: int, until_ms: int, owned: object) -> tuple[dict[int, int], int]:
         times_ms = sorted(tick.due_ms for tick in self.due.values() if from_ms <= tick.due_ms <= until_ms)
         return Counter(at_ms - at_ms % 1000 for at_ms in times_ms), 0
 
