@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
-from aiohttp import ClientError, WSMessage, WSMsgType
+from aiohttp import ClientError, WSMessage, WSMsgType, web
+from aiohttp._websocket.reader import WebSocketDataQueue
+from aiohttp.http import WebSocketReader, WebSocketWriter
 
-from node.base.worker_protocol import ChannelClosed
+from node.base.worker_protocol import WORKER_FRAME_BYTES_MAX, ChannelClosed
+
+READ_AHEAD_BYTES = 4 * 1024
+"""Half of the data that is parsed ahead of the handler, outside its time slices. A message counts 128 bytes extra."""
 
 
 class WebSocket(Protocol):
@@ -16,6 +22,21 @@ class WebSocket(Protocol):
     async def send_bytes(self, data: bytes) -> None: ...
 
     async def receive(self) -> WSMessage: ...
+
+
+class WorkerSocket(web.WebSocketResponse):
+    """The member's end of a worker's WebSocket. aiohttp alone would parse 4,000 tiny messages ahead of the handler."""
+
+    def __init__(self) -> None:
+        # Compression would let a small frame cost much time, and pongs would be written without back-pressure.
+        super().__init__(compress=False, autoping=False, autoclose=False)
+
+    def _post_start(self, request: web.BaseRequest, protocol: str | None, writer: WebSocketWriter) -> None:
+        self._ws_protocol, self._writer = protocol, writer
+        self._reader = WebSocketDataQueue(request.protocol, READ_AHEAD_BYTES, loop=asyncio.get_running_loop())
+        self._parser = WebSocketReader(self._reader, WORKER_FRAME_BYTES_MAX, compress=False, decode_text=False)
+        request.protocol.set_parser(self._parser)
+        request.protocol.keep_alive(False)
 
 
 class WebSocketChannel:

@@ -22,7 +22,7 @@ from httpapi.formats.responses import (
     ResumePreviewResponse,
     WorkerPageResponse,
 )
-from httpapi.formats.websocket import WebSocketChannel
+from httpapi.formats.websocket import WebSocketChannel, WorkerSocket
 from httpapi.framework import parameters, scopes
 from httpapi.framework.forwarding import ARCHIVE_PEER_PATH, ARCHIVE_REQUEST_HEADER, FORWARDED_HEADER, PEERS
 from httpapi.framework.parameters import (
@@ -39,7 +39,7 @@ from httpapi.framework.respond import (
 )
 from httpapi.framework.routing import Routes
 from httpapi.framework.scopes import visible_status
-from node.base.worker_protocol import CONNECT_PATH, WORKER_FRAME_BYTES_MAX
+from node.base.worker_protocol import CONNECT_PATH
 from node.interface.access import CALLER
 from node.interface.errors import Malformed, NotFound, Unavailable
 from node.interface.paging import Consistency
@@ -322,8 +322,7 @@ async def archive_peer(api: Scheduler, request: web.Request) -> web.StreamRespon
 async def connect_worker(api: Scheduler, request: web.Request) -> web.StreamResponse:
     """Connect a stateless worker. The protocol is internal (node/base/worker_protocol.py)."""
     caller, transport = CALLER.get(), request.transport
-    # Compression would let a small frame cost much time, and pongs would be written without back-pressure.
-    socket = web.WebSocketResponse(max_msg_size=WORKER_FRAME_BYTES_MAX, compress=False, autoping=False, autoclose=False)
+    socket = WorkerSocket()
     if caller is None or transport is None or not socket.can_prepare(request):
         raise Malformed("This path accepts only WebSocket connections from `horae worker`.")
     try:

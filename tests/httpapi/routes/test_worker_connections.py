@@ -6,13 +6,17 @@ import logging
 import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any, cast
 
 import pytest
+from aiohttp import web
 
 from httpapi.app import build_app
 from httpapi.client.worker_channel import WorkerConnector
+from httpapi.formats.websocket import WorkerSocket
 from httpapi.server import serving
 from node.base.worker_protocol import (
+    CONNECT_PATH,
     PROTOCOL_VERSION,
     WORKER_FRAME_BYTES_MAX,
     ChannelClosed,
@@ -61,6 +65,28 @@ async def test_an_oversized_frame_closes_the_connection(url: str, connector: Wor
     assert b"welcome" in await greet(WORKER_FRAME_BYTES_MAX - 100)
     with pytest.raises(ChannelClosed):
         await greet(WORKER_FRAME_BYTES_MAX)
+
+
+async def test_few_frames_are_parsed_ahead_of_the_handler(connector: WorkerConnector) -> None:
+    parsed_ahead: list[int] = []
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        await (websocket := WorkerSocket()).prepare(request)
+        for _ in range(5000):
+            await websocket.receive()
+            parsed_ahead.append(len(cast("Any", websocket)._reader._buffer))
+        await websocket.send_bytes(b"done")
+        return websocket
+
+    (app := web.Application()).router.add_get(CONNECT_PATH, handle)
+    listening = socket.create_server(("127.0.0.1", 0))
+    async with serving(app, listening, close_s=0.1):
+        channel = await connector.connect(f"http://127.0.0.1:{listening.getsockname()[1]}")
+        for _ in range(5000):
+            await channel.send(b"")
+        assert await channel.receive() == b"done"
+        channel.close()
+    assert 0 < max(parsed_ahead) < 100
 
 
 async def test_only_a_worker_token_connects_even_if_the_api_is_open(member: Member, url: str) -> None:
