@@ -19,6 +19,8 @@ _AUTHORITY = re.compile(
 """Brackets only around an IPv6 address, and no backslash: URL libraries disagree about anything else."""
 _HOST = re.compile(r"(?=.{1,254}\Z)([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
 """The syntax of a host name in ASCII."""
+_LONG_HOST = re.compile(r"[^/?#]*+//(?:[^/?#@]*+@)*+[^/?#]{300}")
+"""Checked before yarl sees a URL, because the time to encode an international host name is quadratic."""
 _SPACE_OR_CONTROL = re.compile(r"[\x00-\x20\x7f]")
 ENDPOINTS_SHARED_MAX = 1024
 
@@ -55,6 +57,7 @@ def parse_url(text: str) -> URL:
         raise InvalidUrl("must start with http:// or https://")
     if not _AUTHORITY.match(text):
         raise InvalidUrl("is not a valid URL; check host and port, and percent-encode the user name and password")
+    _check_host_length(text)
     try:
         url = URL(text)
         has_host = url.host and url.port  # yarl validates lazily
@@ -68,8 +71,14 @@ def parse_url(text: str) -> URL:
     return url
 
 
+def _check_host_length(text: str) -> None:
+    if _LONG_HOST.match(text):
+        raise InvalidUrl("has an invalid host name; it must have at most 253 characters")
+
+
 def resolve_location(base: URL, location: str) -> URL:
     """Resolve a Location header, without its credentials and fragment. Raises InvalidUrl."""
+    _check_host_length(location)
     try:
         text = urljoin(str(base), str(URL(location)))  # URL.join would unescape the path of `base`
     except (ValueError, IndexError):

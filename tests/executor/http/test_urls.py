@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from executor.base.secret_refs import expand
 from executor.http.redirects import RedirectRejected, redirected
 from executor.http.request import build_call
-from executor.http.urls import parse_url, plain_url
+from executor.http.urls import InvalidUrl, parse_url, plain_url, resolve_location
 from executor.registry import check_target
 from statemachine.model.targets import HttpTarget
 
@@ -47,3 +47,16 @@ def test_valid_url_is_usable_everywhere(url: str, secret: str, location: str) ->
         assert (other.raw_host, other.port) == (call.url.raw_host, call.url.port)
     with suppress(RedirectRejected):
         plain_url(redirected(call, 307, {"Location": location}, allow_link_local=False).url)
+
+
+@pytest.mark.parametrize("start", ["http://", "https://user:p@ss@", "//"])
+def test_a_long_international_host_is_rejected_before_it_is_encoded(start: str) -> None:
+    url = start + "".join(map(chr, range(0x4E00, 0x4E00 + 400)))
+    with pytest.raises(InvalidUrl, match="253"):
+        resolve_location(parse_url("http://a.example/"), url)
+    with pytest.raises(InvalidUrl, match="253"):
+        parse_url(url if start != "//" else f"http:{url}")
+
+
+def test_long_credentials_and_paths_do_not_count_as_the_host() -> None:
+    assert parse_url(f"http://{'u' * 400}:{'p' * 400}@a.example/{'x' * 400}//{'y' * 400}").host == "a.example"
