@@ -26,7 +26,7 @@ from node.interface.errors import (
     Unavailable,
     UpgradeRequired,
 )
-from node.interface.shared_limit import SharedLimit
+from node.interface.shared_limit import TENANT, SharedLimit
 from raftlog.base import errors as log_errors
 from raftlog.base.interface import Lane, Log
 from statemachine.access.grants import denied_field
@@ -69,8 +69,8 @@ class Proposer:
             data = encode_command(_with_caller(command))
             deadline_s = self._clock.monotonic() + WRITE_TIMEOUT_S
             async with self._client_lane.wait_and_hold(len(data)) if lane is Lane.CLIENT else nullcontext():
-                timeout_s = deadline_s - self._clock.monotonic()
-                reply = decode_reply(await self._log.propose(data, lane=lane, timeout_s=timeout_s))
+                timeout_s, flow = deadline_s - self._clock.monotonic(), TENANT.get().name
+                reply = decode_reply(await self._log.propose(data, lane=lane, flow=flow, timeout_s=timeout_s))
         except log_errors.LogError as error:
             raise _translated(error, self._log.status.describe_slow_disks()) from error
         if reply.code == "internal_error":

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from node.interface.errors import DiskFull, OutcomeUnknown, Overloaded, TooLarge, Unavailable
+from node.interface.shared_limit import TENANT, Tenant
 from raftlog.base import errors as log_errors
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
@@ -43,3 +46,11 @@ async def test_failed_read_after_commit_is_an_unknown_outcome(
     with pytest.raises(OutcomeUnknown) as raised:
         await (idle.service.jobs.delete(job_id) if change == "delete" else idle.service.jobs.run_now(job_id))
     assert not raised.value.definite
+
+
+async def test_each_tenant_has_its_own_flow_in_the_log(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idle.log, "propose", propose := AsyncMock(wraps=idle.log.propose))
+    for name in "av":
+        TENANT.set(Tenant(name))
+        await idle.service.jobs.run_now((await idle.service.jobs.create(job_request(name=name))).job_id)
+    assert {"a", "v"} <= {call.kwargs.get("flow") for call in propose.call_args_list}
