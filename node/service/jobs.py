@@ -20,6 +20,7 @@ from node.interface.errors import (
     HoraeError,
     Invalid,
     NotFound,
+    Overloaded,
     PreconditionFailed,
     Quarantined,
     TooLarge,
@@ -324,6 +325,8 @@ class Jobs(BaseService):
             body_digest=request_digest("run", job_id=job_id, args=own_args, overlap_policy=overlap_policy),
         )
         reply = await self._proposer.propose(command)
+        if reply.code == "backlog":
+            raise Overloaded("Too many runs of this team are being replaced at once. Retry shortly.")
         _check_reply(job_id, reply)
         assert isinstance(reply, RunReply) and reply.run_id is not None
         return (await read_after_commit("The run was created", self._history.get(reply.run_id), may_expire=True))[0]

@@ -21,7 +21,7 @@ from statemachine.history.rollup import roll_up
 from statemachine.history.stalls import scan_stalls
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
 from statemachine.model.records import DISCONNECTED, Session
-from statemachine.model.workers import WorkerSession
+from statemachine.model.workers import WorkerSession, team_of
 from statemachine.protocol.commands import (
     REAP_SLICE_MAX,
     CreateToken,
@@ -36,6 +36,7 @@ from statemachine.protocol.commands import (
 )
 from statemachine.protocol.events import SessionEnded, SessionRenewed
 from statemachine.runs.losses import revoke_claim
+from statemachine.runs.overlap import resume_postponed
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import session_prefix
 from statemachine.store.sessions import NodeState, put_timeout_scale
@@ -126,9 +127,10 @@ def run_maintenance(ctx: ApplyContext) -> None:
         scan_stalls(ctx)
         check_alerts(ctx)
         sample_queue(ctx)
+        resume_postponed(ctx)
     else:
         slices = [partial(roll_up, limit=RECOVERY_ROLLUP_MAX)] * (ROLLUP_MAX // RECOVERY_ROLLUP_MAX)
-        ctx.deferred += [*slices, scan_late_runs, scan_stalls, check_alerts, sample_queue]
+        ctx.deferred += [*slices, scan_late_runs, scan_stalls, check_alerts, sample_queue, resume_postponed]
 
 
 def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:
@@ -188,6 +190,9 @@ def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
         return False
     run_ids = claimed_run_ids(ctx, prefix)
     for run in claimed_runs(ctx, prefix, run_ids):
+        if not ctx.has_bulk_budget(team_of(node)):  # Nodes without a team share one.
+            return True
+        ctx.charge_bulk(team_of(node), run)
         if run.attempt_lease is None:
             revoke_claim(ctx, run)
         else:

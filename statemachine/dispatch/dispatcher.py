@@ -88,7 +88,8 @@ class _Team:
         self.blocked: set[bytes] = set()
         """Needs (lanes.py) for which the team was denied a slot. Its later runs with these needs must wait too."""
         self.discarded = 0
-        """Runs skipped or moved in this apply. They count as load, so that one team cannot use up the budget."""
+        """Runs skipped or moved in this apply, and the extra weight of large ones. They count as load, so that one team
+        cannot use up the budget."""
 
     def is_full(self, *, ahead: bool) -> bool:
         """Return whether the team's `max_concurrent` is used up. Future runs may use half; the rest is for due runs."""
@@ -153,7 +154,9 @@ class _Dispatcher:
         for run_id in ctx.each(list(islice(run_ids, DISPATCH_MAX // 2))):
             run = self._load(run_id)
             if run.state is RunState.QUEUED and not run.parked and is_superseded(ctx, run):
-                self._runs_left -= 1
+                if self._runs_left <= DISPATCH_MAX // 2:
+                    continue
+                self._runs_left -= 1 + ctx.extra_weight(run)
                 supersede(ctx, run)
 
     # Finding candidates
@@ -263,7 +266,7 @@ class _Dispatcher:
             key = ctx.waiting.first_from(key) or b""
             if not key.startswith(prefix):
                 return
-            if not (is_burst and has_left and self._runs_left) or team.heads:
+            if not (is_burst and has_left and self._runs_left > 0) or team.heads:
                 heappush(team.heads, self._head(key, prefix, need, self._capacity_for(key)))
                 return
 
@@ -286,6 +289,9 @@ class _Dispatcher:
                 node = capacity.choose(run, team, owner, ahead=ahead)
             if node is None:
                 return False
+        if run.args or run.attempts or run.run_on:  # Only these can make it large.
+            self._runs_left -= (extra := ctx.extra_weight(run))
+            team.discarded += extra
         if skip_if_obsolete(ctx, run) or (run.kind is _NODE and end_if_unmatched(ctx, run)):
             pass
         elif may_move and (lane := waiting_fields(ctx, run)["lane"]) != run.lane:

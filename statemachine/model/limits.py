@@ -200,6 +200,12 @@ its node behind long attempts.
 """
 DISPATCH_MAX = 2048
 """Runs claimed, skipped or moved per apply: about 30 ms."""
+RUN_WEIGHT_BYTES = 1024
+"""Each time this size, a run counts as one more run in DISPATCH_MAX and BULK_RUNS_MAX: every change rewrites it."""
+BULK_RUNS_MAX = 1024
+"""Parked runs and claims of ended sessions that one apply changes per team. The rest wait for a later apply."""
+POSTPONED_SCOPES_MAX = 256
+"""Scopes with such parked runs that one maintenance step continues with."""
 FAN_OUT_MAX = 256
 """Nodes for which one apply creates, cancels or redrives a node run: about 30 ms with their dispatch."""
 FAN_OUT_TEAMS_MAX = 16

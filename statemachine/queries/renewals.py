@@ -13,7 +13,7 @@ from statemachine.model.records import Session
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import LANE_END, PINNED_START, node_digest, split_waiting_key
 from statemachine.store.rollup_queue import backlog_of, oldest_ms
-from statemachine.store.tables import Tables
+from statemachine.store.tables import POSTPONED_KEY, Tables
 from statemachine.store.version_history import read_history
 
 HEARTBEATS_VERSION = 5
@@ -63,7 +63,7 @@ class Renewals:
         transaction, tables = self._transaction, self._tables
         if self._is_rollup_due(now_ms) or transaction.count(tables.fan_outs):
             return True
-        if next(due_alerts(transaction, tables, now_ms), None) is not None:
+        if next(due_alerts(transaction, tables, now_ms), None) or transaction.has_prefix(POSTPONED_KEY, db=tables.meta):
             return True
         return transaction.count(tables.waiting) > LATE_ROWS_MAX or any(
             now_ms - split_waiting_key(key)[2] < STUCK_AFTER_MS for key, _ in transaction.cursor(db=tables.waiting)

@@ -2,7 +2,8 @@
 
 A run of any kind is active from its release until it finishes, including retry delays and lost sessions. Blocked runs
 are parked in release order. Whatever ends an active run promotes parked ones in the same apply, so a crash cannot block
-a job, and a job with parked runs always has an active run. See early_release.py for ticks of idle jobs.
+a job. A scope with parked runs therefore has an active run, or is recorded as postponed because its team has used up
+the apply's budget. See early_release.py for ticks of idle jobs.
 
 For an `all_nodes` job, all this applies to each node separately: a *scope* is a job, or a job on one node.
 """
@@ -18,7 +19,7 @@ from msgspec.structs import replace
 from statemachine.misfires import SUPERSEDED, can_catch_up, has_no_node, is_missed, may_misfire, misfire_reason
 from statemachine.model.health import REPLACED, WAITING, WAITING_DETAIL
 from statemachine.model.job_spec import OverlapPolicy, concurrency_limit, has_concurrency_limit
-from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
+from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX, POSTPONED_SCOPES_MAX
 from statemachine.model.records import FINAL_STATES, FanOut, Job, JobError, Run, RunKind, RunState, SkipReason, Wait
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
@@ -51,7 +52,7 @@ from statemachine.store.keys import (
     scope_prefixes,
 )
 from statemachine.store.schedule_cursor import is_over_budget, newest_runs
-from statemachine.store.tables import Tables
+from statemachine.store.tables import POSTPONED_KEY, Tables
 
 USUAL_FACTOR = 2
 """A run may take this many times as long as the last successful one, so that routine overlaps are not reported."""
@@ -138,6 +139,18 @@ def promote_freed(ctx: ApplyContext) -> None:
     ctx.freed.clear()
 
 
+def resume_postponed(ctx: ApplyContext) -> None:
+    """Add the scopes that have been postponed for longest to `ctx.freed`."""
+    for key, _ in list(islice(ctx.transaction.rows(POSTPONED_KEY, db=ctx.tables.meta), POSTPONED_SCOPES_MAX)):
+        ctx.transaction.delete(key, db=ctx.tables.meta)
+        ctx.freed.add(key[len(POSTPONED_KEY) + U64.size :].decode())
+
+
+def _postpone(ctx: ApplyContext, scope: str) -> None:
+    """Leave the scope's parked runs to a later maintenance step."""
+    ctx.transaction.put(POSTPONED_KEY + U64.pack(ctx.now_ms) + scope.encode(), b"", db=ctx.tables.meta)
+
+
 def _job_id_of(scope: str) -> str:
     return scope.partition("@")[0]
 
@@ -151,9 +164,15 @@ def _node_scopes(ctx: ApplyContext, job_id: str) -> Iterator[str]:
 def abort_parked(ctx: ApplyContext, job_id: str) -> None:
     """Abort the parked runs of a quarantined job."""
     for key in list(parked_keys_of_job(ctx, job_id)):
+        run_id = key.partition(SEPARATOR)[2][U64.size :].decode()
+        if (run := ctx.run(run_id)) is not None:
+            if not ctx.has_bulk_budget(run.team):
+                _postpone(ctx, job_id)
+                return
+            ctx.charge_bulk(run.team, run)
         ctx.items += 1
         ctx.transaction.delete(key, db=ctx.tables.parked)
-        abort_run(ctx, key.partition(SEPARATOR)[2][U64.size :].decode())
+        abort_run(ctx, run_id)
 
 
 def parked_keys_of_job(ctx: ApplyContext, job_id: str) -> Iterator[bytes]:
@@ -265,11 +284,13 @@ def _park(ctx: ApplyContext, run: Run, blockers: _Blockers) -> None:
 def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None:
     """Skip the parked runs, stop enough active runs to free a slot, and park the new run until they end."""
     for run_id in list(parked_ids(ctx, overlap_scope(run))):
-        skip(ctx, _existing(ctx, run_id), f"{SkipReason.OVERLAP.value}: {run.run_id}")
+        ctx.charge_bulk(job.team, parked := _existing(ctx, run_id))
+        skip(ctx, parked, f"{SkipReason.OVERLAP.value}: {run.run_id}")
     remaining = [run_id for run_id in map(_active_id, blockers.active) if not ctx.is_stopping(run_id)]
     surplus = len(remaining) + 1 - (concurrency_limit(job, "replace") or 1)
     for run_id in remaining[: max(surplus, 0)]:
-        stop(ctx, _existing(ctx, run_id), f"{REPLACED}: {run.run_id}")
+        ctx.charge_bulk(job.team, active := _existing(ctx, run_id))
+        stop(ctx, active, f"{REPLACED}: {run.run_id}")
     _park(ctx, run, blockers)
 
 
@@ -278,10 +299,15 @@ def _promote(ctx: ApplyContext, scope: str) -> None:
     blockers = None
     while (run_id := next(parked_ids(ctx, scope), None)) is not None:
         run, job = _existing(ctx, run_id), ctx.job(_job_id_of(scope))
+        if not ctx.has_bulk_budget(run.team):
+            _postpone(ctx, scope)
+            return
         if job is None or is_superseded(ctx, run):
             supersede(ctx, run)
+            ctx.charge_bulk(run.team, run)
             continue
         if apply_misfire_policy(ctx, job, run):
+            ctx.charge_bulk(run.team, run)
             continue
         blockers = blockers or _blockers_of(ctx, scope)
         if not _may_start(run, concurrency_limit(job, run.overlap_policy or job.overlap_policy), blockers):
@@ -289,6 +315,7 @@ def _promote(ctx: ApplyContext, scope: str) -> None:
         # Time spent parked does not count as lateness.
         fields = {"release_ms": max(run.release_ms, ctx.now_ms)} | backfill_deadline_fields(ctx, job, run)
         activate(ctx, change(ctx, run, Transition.PROMOTE, parked=False, **fields))
+        ctx.charge_bulk(run.team, run)
         blockers.active.append(active_key(run))
         blockers = blockers._replace(is_catching_up=blockers.is_catching_up or run.catch_up)
 

@@ -67,6 +67,8 @@ def run_now(ctx: ApplyContext, command: RunNow) -> Reply:
     if ctx.run(run_id) is None:
         if ctx.is_clock_skewed(command.now_ms):
             return RunReply(code="clock_off")
+        if command.overlap_policy == "replace" and not ctx.has_bulk_budget(job.team):
+            return RunReply(code="backlog")  # It may end every parked run, which cannot be postponed.
         key = RunKey(command.now_ms, job.job_id, RunKind.MANUAL, command.nonce)
         ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
         apply_overlap_policy(ctx, create(ctx, _manual_run(job, run_id, command)))

@@ -13,7 +13,7 @@ import msgspec
 
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
 from statemachine.model.job_spec import Notify
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS, OUTAGE_MIN_MS
+from statemachine.model.limits import BULK_RUNS_MAX, CLOCK_SKEW_MAX_MS, OUTAGE_MIN_MS, RUN_WEIGHT_BYTES
 from statemachine.model.records import (
     BucketOwner,
     ClaimCounts,
@@ -116,6 +116,7 @@ class ApplyContext:
         """Jobs that were changed or deleted; their waiting runs may be superseded."""
         self.history_reads: dict[str, int] = {}
         """Runs loaded to search job histories, by team (schedule_cursor.py)."""
+        self._bulk_runs: dict[str, int] = {}
         self._stopping: dict[str, bool] = {}
         self._jobs: dict[str, Job | None] = {}
         self._runs: dict[str, Run] = {}
@@ -147,6 +148,20 @@ class ApplyContext:
             return False
         key = job_id_of(subject).encode()
         return bool(key) and self.transaction.get(key, db=self.tables.quarantine) is not None
+
+    # Bounded work
+
+    def extra_weight(self, run: Run) -> int:
+        """Return how many further runs a large one counts as in the limits of an apply."""
+        return len(encode_run(run)) // RUN_WEIGHT_BYTES if self.version >= 5 else 0
+
+    def charge_bulk(self, team: str, run: Run) -> None:
+        """Count a run that a command changes among many. One apply can contain a thousand such commands."""
+        self._bulk_runs[team] = self._bulk_runs.get(team, 0) + 1 + self.extra_weight(run)
+
+    def has_bulk_budget(self, team: str) -> bool:
+        """Return whether the team has been charged less than BULK_RUNS_MAX in this apply."""
+        return self._bulk_runs.get(team, 0) < BULK_RUNS_MAX or self.version < 5
 
     # Time
 

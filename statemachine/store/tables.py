@@ -52,6 +52,8 @@ LATE_PINNED_KEY = b"late_pinned"
 UNINDEXED_RUN_KEY = b"unindexed_run"
 VERSIONS_KEY = b"cluster_versions"
 QUEUE_SAMPLED_KEY = b"queue_sampled"
+POSTPONED_KEY = b"postponed/"
+"""Followed by a time and a scope whose parked runs exceeded the budget of an apply (runs/overlap.py)."""
 STALLS_KEY = b"stalls/"
 """Followed by the name of a table: the key at which history/stalls.py continues."""
 

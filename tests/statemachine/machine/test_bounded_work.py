@@ -9,14 +9,19 @@ import pytest
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.model.limits import OVERLAP_SCAN_MIN
+from statemachine.model.limits import BULK_RUNS_MAX, DISPATCH_MAX, OVERLAP_SCAN_MIN
 from statemachine.model.records import AttemptOutcome, RunState
+from statemachine.protocol import commands as c
 from statemachine.store import schedule_cursor
-from statemachine.store.tables import COUNTERS_KEY
-from tests.support.statemachine.driver import NOW_MS, Driver
-from tests.support.statemachine.runs import claims, finish, manual, run_now
+from statemachine.store.keys import parked_key
+from statemachine.store.tables import COUNTERS_KEY, POSTPONED_KEY
+from tests.support.statemachine.driver import NOW_MS, Driver, put_job, scratch_driver
+from tests.support.statemachine.runs import claims, finish, manual, open_node, run_now, teams_of
+from tests.support.statemachine.workers import expire, from_worker, open_worker, worker_token
 
 RUNS = 200
+LARGE_ARGS, LARGE_WEIGHT = b'"%s"' % (b"x" * 63 * 1024), 64
+LARGE_RUNS = 40
 
 
 def spy(monkeypatch: pytest.MonkeyPatch, name: str) -> Mock:
@@ -85,3 +90,94 @@ def test_the_counters_row_does_not_grow_with_the_teams(large: Driver) -> None:
         sizes.add(len(large.table("meta")[COUNTERS_KEY]))
     assert len(sizes) == 1
     invariants.check(large)
+
+
+def add_large_runs(driver: Driver, job_id: str, **fields: object) -> None:
+    driver.put(job_id, **fields)
+    driver.apply(*(replace(run_now(job_id, f"{number}"), args=LARGE_ARGS) for number in range(LARGE_RUNS)))
+
+
+def has_maintenance(driver: Driver) -> bool:
+    with driver.read_view() as view:
+        return view.renewals().has_maintenance(NOW_MS)
+
+
+RELEASES_OF_PARKED_RUNS = {
+    "delete": lambda job_id: c.DeleteJob(now_ms=NOW_MS, job_id=job_id),
+    "pause": lambda job_id: c.PauseJob(now_ms=NOW_MS, job_id=job_id),
+    "update": lambda job_id: put_job(job_id, team=job_id[0], version=2),
+    "quarantine": lambda job_id: c.ReportStall(now_ms=NOW_MS, run_id=job_id, reason="stalled"),
+}
+
+
+@pytest.mark.parametrize("change", RELEASES_OF_PARKED_RUNS)
+def test_parked_runs_beyond_a_team_s_budget_wait_for_maintenance(large: Driver, change: str) -> None:
+    for job_id in ("a1", "a2"):
+        add_large_runs(large, job_id, team="a", overlap_policy="queue_all")
+    large.put("v1", team="v", overlap_policy="queue_all")
+    start(large, "v1", 3)
+    large.apply(*map(RELEASES_OF_PARKED_RUNS[change], ("a1", "a2", "v1")))
+    assert len(large.table("parked")) == 2 * (LARGE_RUNS - 1) - BULK_RUNS_MAX // LARGE_WEIGHT
+    for renewal in range(1, 5):
+        assert has_maintenance(large)
+        large.renew(renewal=renewal)
+    assert large.table("parked") == {}
+    assert not any(key.startswith(POSTPONED_KEY) for key in large.table("meta"))
+    invariants.check(large)
+
+
+def test_version_4_changes_all_parked_runs_at_once() -> None:
+    with scratch_driver(4) as driver:
+        driver.open()
+        add_large_runs(driver, "A", overlap_policy="queue_all")
+        driver.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+        assert driver.table("parked") == {}
+
+
+def test_replacing_runs_is_rejected_beyond_the_budget(large: Driver) -> None:
+    for job_id in "AB":
+        add_large_runs(large, job_id, overlap_policy="queue_all")
+    first, second = (replace(run_now(job_id, "new"), overlap_policy="replace") for job_id in "AB")
+    assert [reply.code for reply in large.apply(first, second).replies] == ["ok", "backlog"]
+    assert large.apply(second).reply.code == "ok"
+
+
+def test_large_runs_are_dispatched_a_few_at_a_time_after_other_teams(driver: Driver) -> None:
+    open_node(driver, slots=0)
+    add_large_runs(driver, "A", team="a")
+    driver.put("V", team="v")
+    start(driver, "V", 100)
+    teams = teams_of(driver, open_node(driver, "n2", slots=1000))
+    assert teams.count("v") == 100
+    assert 0 < teams.count("a") <= DISPATCH_MAX // LARGE_WEIGHT
+    driver.renew(renewal=1)
+    assert driver.table("waiting") == {}
+
+
+def test_large_waiting_runs_of_deleted_jobs_are_skipped_a_few_at_a_time(large: Driver) -> None:
+    add_large_runs(large, "A", run_on={"no": "node"})
+    outcome = large.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+    assert len(outcome.changes) == DISPATCH_MAX // 2 // LARGE_WEIGHT
+
+
+def test_the_claims_of_a_team_s_ended_sessions_share_a_budget(driver: Driver) -> None:
+    open_node(driver, slots=0)
+    driver.apply(worker_token(team="t"), *(open_worker(node, slots=100) for node in ("t/w1", "t/w2")))
+    add_large_runs(driver, "A")
+    driver.renew(renewal=1)
+    assert len(driver.table("claims")) == LARGE_RUNS
+    outcome = driver.apply(*(from_worker(f"t/{name}", expire(name)) for name in ("w1", "w2")))
+    assert outcome.replies == [c.SessionReply(remaining=True)] * 2
+    assert len(driver.table("claims")) == LARGE_RUNS - BULK_RUNS_MAX // LARGE_WEIGHT
+    for node in ("t/w1", "t/w2") * 2:
+        driver.apply(expire(node))
+    assert driver.table("claims") == driver.table("ended_sessions") == {}
+    invariants.check(driver)
+
+
+def test_a_quarantine_removes_a_parked_row_without_a_run(large: Driver) -> None:
+    large.put("A")
+    with large.machine.begin(write=True) as transaction:
+        transaction.put(parked_key("A", NOW_MS, manual("A", "gone")), b"", db=transaction.tables.parked)
+    large.apply(c.ReportStall(now_ms=NOW_MS, run_id="A", reason="stalled"))
+    assert large.table("parked") == {}
