@@ -9,9 +9,9 @@ from functools import partial
 from math import inf
 from typing import Any
 
-from chaos.fuzz import reads
-from chaos.fuzz.access import OUTSIDERS, check_access, sweep
 from chaos.fuzz.api import Api, Response
+from chaos.fuzz.checks import reads
+from chaos.fuzz.checks.access import OUTSIDERS, check_access, sweep
 from chaos.fuzz.cluster import CLUSTER_SECRET, MemoryCluster
 from chaos.fuzz.definitions import ALL_GRANTS
 from chaos.fuzz.model import FINAL, PROMPT_MS, Exchange, Finding, JobModel, Model, Span, Token
@@ -19,6 +19,8 @@ from chaos.fuzz.scenario import REFERENCE, Json, Step
 from node.base.access_keys import cluster_token
 from node.base.clock import unix_ms
 from statemachine.model.job_spec import DEFINITION_FIELDS
+from statemachine.model.records import AttemptOutcome
+from statemachine.protocol.commands import Command, Finish, ReportStall
 
 SHUTDOWN_MS = 10_000
 RECOVERY_MS = 10_000
@@ -60,6 +62,8 @@ class Client:
         """The requests that drained a node, or with None paused the cluster, and are not undone yet."""
         self._repeatable: list[tuple[str, Json | None, str, Json]] = []
         """Path, body, idempotency key and response of each manual run and backfill."""
+        self._keyed: dict[str, Json] = {}
+        """The body of each create with an `idempotency_key`, by job ID."""
 
     def play(self, step: Step) -> None:
         """Wait for the time of the step and perform it. Raises Failed."""
@@ -78,6 +82,13 @@ class Client:
                 self._model.workers[node] = token
                 cluster.start_worker(node, token.token_id)
                 cluster.run(0.5)
+        elif step.verb == "IMPOSTOR":
+            if (token := self._token(step.subject)) is not None and token.team is not None:
+                self._report_foreign_runs(token)
+        elif step.verb == "STALL":
+            if (job := self._named.get(step.subject)) is not None and not job.is_quarantined:
+                job.quarantines.append(Span(cluster.now_ms, inf))
+                cluster.report_stall(job.team, job.job_id)
         elif step.verb == "SWEEP":
             self._sweep(step.caller)
         elif (path := self._resolve(step.subject)) is not None and (token := self._token(step.caller, path)):
@@ -90,6 +101,9 @@ class Client:
             undo = ("/v1/cluster:drain", {"node": node, "undo": True}) if node else ("/v1/cluster:resume", None)
             self._perform("POST", *undo)
             self._end_halt(node, cluster.now_ms)
+        for job in jobs:
+            if job.is_quarantined:
+                self._perform("POST", f"/v1/jobs/{job.job_id}:release", None)
         while self._model.has_fault(cluster.now_ms, cluster.now_ms):
             self._wait_until(cluster.now_s + 1)
         readers = list(filter(None, map(self._token, (None, "viewer_default"))))
@@ -116,6 +130,21 @@ class Client:
         for token in readers:
             _require(reads.check_run_reads(self._model, token, partial(self._get, token=token)))
 
+    def _report_foreign_runs(self, token: Token) -> None:
+        """Check that a team's worker can use its name, and cannot report the last attempt of a foreign job."""
+        model, now_ms = self._model, self._cluster.now_ms
+        reports: list[Command] = []
+        for seen in {call.assignment.job_id: call.assignment for call in model.calls}.values():
+            if (job := model.jobs.get(seen.job_id)) is not None and job.team != token.team:
+                times: Json = {"now_ms": now_ms, "started_ms": seen.started_ms, "finished_ms": now_ms}
+                reports += [
+                    ReportStall(now_ms=now_ms, run_id=seen.run_id, reason="forged"),
+                    Finish(run_id=seen.run_id, token=seen.fence_token, outcome=AttemptOutcome.SUCCEEDED, **times),
+                ]
+        codes = self._cluster.wait_for(self._cluster.send_as_worker(token.name, token.token_id, reports))
+        if not codes or codes[0] != "ok" or "ok" in codes[1:]:
+            raise Failed("impostor", f"the session and the forged reports of worker {token.name} returned {codes}")
+
     def _repeat_requests(self) -> None:
         """Check that a repeated request returns its first result, and that a stale version changes nothing."""
         for path, body, key, first in self._repeatable:
@@ -123,6 +152,10 @@ class Client:
             if again.ok and any(again.body.get(name) != first.get(name) for name in ("run_id", "backfill_id")):
                 raise Failed("idempotency", f"POST {path} returned {first}, and then {again.body}")
         for job in self._model.jobs.values():
+            if job.job_id in self._keyed and not job.deleted and set(job.ever("after_completion")) == {"keep"}:
+                again, _ = self._send("POST", "/v1/jobs", self._keyed[job.job_id])
+                if again.status == 409 or (again.ok and again.body["job_id"] != job.job_id):
+                    raise Failed("idempotency", f"repeating the creation of job {job.name} returned {again.body}")
             for verb, body in (("PATCH", {"priority": 1}), ("DELETE", None)) if not job.deleted else ():
                 stale = {"If-Match": f'"{job.current.version + 9}"'}
                 if self._send(verb, f"/v1/jobs/{job.job_id}", body, stale)[0].ok:
@@ -188,7 +221,7 @@ class Client:
         found = _JOB_PATH.fullmatch(path)
         job = self._model.jobs.get(found[1]) if found else None
         key = f"request-{len(self._model.exchanges)}"
-        headers = {"Idempotency-Key": key} if path.endswith((":run", ":backfill")) else {}
+        headers = {"Idempotency-Key": key} if path.endswith((":run", ":backfill", ":batch")) else {}
         if job is not None:
             self._notice_automatic_changes(job)
             headers["If-Match"] = f'"{job.current.version}"'
@@ -196,7 +229,7 @@ class Client:
         if verb == "GET" or not response.ok:
             return
         self._model.writes.append((int(when.first_ms), _resource(path, body), body or {}))
-        if "Idempotency-Key" in headers:
+        if "Idempotency-Key" in headers and job is not None:
             self._repeatable.append((path, body, key, response.body))
         if found and job is not None:
             self._record(job, found[2] or verb, body or {}, response.body, when)
@@ -252,6 +285,8 @@ class Client:
             if model.grants(job.team, body["target"], inf, inf) != {True}:
                 raise Failed("grant", f"job {job.name} was created with a target that its team may not use")
             model.jobs[job_id] = self._named[job.name] = job
+            if "idempotency_key" in body:
+                self._keyed[job_id] = body
 
     def _record(self, job: JobModel, action: str, body: Json, response: Json, when: Span) -> None:
         """Update the model after a successful write to a job."""
@@ -263,6 +298,8 @@ class Client:
             job.pause(when)
         elif action == "resume" and job.current.paused is not None:
             job.resume(when, body.get("from", "now"))
+        elif action == "release" and job.is_quarantined:
+            job.quarantines[-1] = Span(job.quarantines[-1].first_ms, when.last_ms)
         elif action == "DELETE":
             job.delete(when)
         elif action == "run":
@@ -280,15 +317,16 @@ class Client:
             return
         (status, shown), when = self._send("GET", f"/v1/jobs/{job.job_id}")
         current = job.current
+        state = "quarantined" if job.is_quarantined else "paused" if current.paused else "active"
         if status == 404 and current["after_completion"] == "delete":
             job.delete(when)
         elif status == 200 and shown["state"] == "paused" and current.paused is None and current["pause_on_failure"]:
             # `paused_at` is when the pause was proposed. An outage may have delayed its commit.
             paused_ms = unix_ms(shown["paused_at"])
             is_delayed = self._model.has_fault(paused_ms, paused_ms)
-            job.pause(Span(paused_ms, when.last_ms if is_delayed else paused_ms + 100))
-        elif status != 200 or (shown["version"], shown["state"] == "active") != (current.version, not current.paused):
-            raise Failed("unrequested-change", f"job {job.name} should be at version {current.version}: {shown}")
+            job.pause(Span(paused_ms, when.last_ms if is_delayed else paused_ms + 100), is_automatic=True)
+        elif status != 200 or (shown["version"], shown["state"]) != (current.version, state):
+            raise Failed("unrequested-change", f"job {job.name} should be {state}, version {current.version}: {shown}")
 
     def _read_histories(self) -> None:
         for job in self._model.jobs.values():

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
@@ -20,8 +20,10 @@ from chaos.sim.environment.virtual_loop import Process, VirtualLoop
 from chaos.sim.hosts.host import SimulatedClock
 from chaos.workload.requests import NodeUnreachable
 from executor.base.interface import Executor
+from executor.base.watchdog import Stall
 from node.agent.agent import Agent
 from node.archive.folder import ArchiveFolder
+from node.base import worker_protocol as wire
 from node.base.config import NodeConfig
 from node.base.keyring import Keyring, KeyStore
 from node.base.worker_protocol import Channel, ChannelClosed
@@ -44,6 +46,9 @@ from raftlog.base.interface import (
 )
 from raftlog.storage.disk import LmdbDisk
 from statemachine.machine import Machine
+from statemachine.model.cluster_version import VERSION_MAX
+from statemachine.protocol.codec import decode_reply, encode_command
+from statemachine.protocol.commands import Command, OpenSession
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
@@ -129,16 +134,7 @@ class MemoryCluster:
         rng = random.Random(name)
 
         async def connect(address: str) -> Channel:
-            member = self.nodes[address.partition(":")[0]]
-            if member.node is None:
-                raise ChannelClosed("connection refused")
-            near, far = (
-                SimulatedChannel(self.loop, self, (name, member.name), process, rng, lambda: LINK_S)
-                for process in (self._worker_process, member.process)
-            )
-            near.peer, far.peer = far, near
-            self.loop.create_task(member.node.service.workers.serve(far, token_id), context=member.process.context)
-            return near
+            return self._connect(name, token_id, self.nodes[address.partition(":")[0]], self._worker_process, rng)
 
         async def work() -> None:
             await Agent(
@@ -152,6 +148,45 @@ class MemoryCluster:
             ).run()
 
         self.loop.create_task(work(), context=self._worker_process.context).add_done_callback(asyncio.Task.result)
+
+    def _connect(self, name: str, token_id: str, member: MemoryNode, process: Process, rng: random.Random) -> Channel:
+        """Return a worker's channel to a member's gateway. Raises ChannelClosed if the member is down."""
+        if member.node is None:
+            raise ChannelClosed("connection refused")
+        near, far = (
+            SimulatedChannel(self.loop, self, (name, member.name), one, rng, lambda: LINK_S)
+            for one in (process, member.process)
+        )
+        near.peer, far.peer = far, near
+        self.loop.create_task(member.node.service.workers.serve(far, token_id), context=member.process.context)
+        return near
+
+    async def send_as_worker(self, name: str, token_id: str, commands: Sequence[Command]) -> list[str]:
+        """Open a worker's session and send commands. Return the code of each reply, or none if it is rejected."""
+        channel = self._connect(name, token_id, self.serving[0], self._client_process, random.Random(name))
+        fields: dict[str, Any] = {"http": "", "raft": "", "version": "0", "tzdata": "t", "version_max": VERSION_MAX}
+        session = OpenSession(now_ms=self.now_ms, node=name, incarnation=self.index, slots=1, ahead=1, **fields)
+        codes: list[str] = []
+        with closing(channel):
+            await channel.send(wire.encode_frame(wire.Hello(protocol=wire.PROTOCOL_VERSION, node=name)))
+            if isinstance(wire.decode_greeting(await channel.receive()), wire.Rejected):
+                return codes
+            for number, command in enumerate((session, *commands)):
+                request = wire.Propose(request_id=number, command=encode_command(command))
+                await channel.send(wire.encode_frame([request]))
+                while len(codes) == number:
+                    messages = wire.decode_gateway_frame(await channel.receive())
+                    replies = [one.reply for one in messages if isinstance(one, wire.Response)]
+                    codes += ["unknown" if reply is None else decode_reply(reply).code for reply in replies]
+        return codes
+
+    def report_stall(self, team: str, job_id: str) -> None:
+        """Report a job's stall from a member, as its watchdog would. No step takes CPU time on a virtual clock."""
+        member = self.serving[0]
+        assert member.node is not None
+        stall = Stall(team, job_id, "scenario")
+        self.loop.call_soon(member.node.runtime.worker.report_stall, stall, context=member.process.context)
+        self.run(0.2)
 
     async def call_node(self, name: str, call: Callable[[Scheduler], Awaitable[T]]) -> T:
         """Call a node's services from another node. Raises NodeUnreachable."""

@@ -1,14 +1,16 @@
 """Generate a scenario from a seed.
 
 Each seed uses a random subset of the job fields and operations (swarm testing). With fewer features per scenario, they
-interact more often, and the oracle has to accept fewer reasons for a skipped tick. Odd seeds require tokens.
+interact more often, and the oracle has to accept fewer reasons for a skipped tick. Every second scenario requires
+tokens.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from chaos.fuzz.access import OUTSIDERS
+from chaos.fuzz.boundaries import boundary_scenario
+from chaos.fuzz.checks.access import OUTSIDERS
 from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.definitions import ALL_GRANTS, JOB_FIELDS, PROGRESS_FIELDS, START_S, TARGETS, TEAMS, Draw
 from chaos.fuzz.scenario import Json, Step
@@ -65,8 +67,9 @@ Action = tuple[str, str, Any]
 
 
 def generate(seed: int) -> list[Step]:
-    """Return the scenario of a seed. Deterministic."""
-    return _Generator(seed).steps()
+    """Return the scenario of a seed. One with the settings at their limits follows each round. Deterministic."""
+    rounds, place = divmod(seed, ROUND + 1)
+    return boundary_scenario(seed) if place == ROUND else _Generator(rounds * ROUND + place).steps()
 
 
 class _Generator:

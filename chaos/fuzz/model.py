@@ -86,6 +86,8 @@ class Revision:
     fenced_ms: float = inf
     """The time at which a later change was acknowledged as effective."""
     resumed_from: str | None = None
+    is_automatic: bool = False
+    """True if the job paused itself."""
 
     def __getitem__(self, name: str) -> Any:
         return self.definition[name]
@@ -133,6 +135,12 @@ class JobModel:
     backfills: list[Json] = field(default_factory=list)
     overrides: list[Json] = field(default_factory=list)
     """Request bodies of manual runs and backfills."""
+    quarantines: list[Span] = field(default_factory=list)
+    """Spans from the report of a stall until the job's release."""
+
+    @property
+    def is_quarantined(self) -> bool:
+        return bool(self.quarantines) and self.quarantines[-1].last_ms == inf
 
     @property
     def current(self) -> Revision:
@@ -181,11 +189,11 @@ class JobModel:
             )
         )
 
-    def pause(self, when: Span) -> None:
-        self._continue(when, paused=when, resumed_from=None)
+    def pause(self, when: Span, *, is_automatic: bool = False) -> None:
+        self._continue(when, paused=when, resumed_from=None, is_automatic=is_automatic)
 
     def resume(self, when: Span, resumed_from: str) -> None:
-        self._continue(when, paused=None, resumed_from=resumed_from)
+        self._continue(when, paused=None, resumed_from=resumed_from, is_automatic=False)
 
     def delete(self, when: Span) -> None:
         self.current.ended, self.deleted = when, True

@@ -15,15 +15,16 @@ from tempfile import TemporaryDirectory
 from typing import get_args
 
 from chaos.fuzz import invariants
+from chaos.fuzz.checks.oracle import check_model
+from chaos.fuzz.checks.policies import check_policies
+from chaos.fuzz.checks.receivers import check_receivers
+from chaos.fuzz.checks.timing import check_timing
 from chaos.fuzz.client import Client, Failed
 from chaos.fuzz.cluster import MemoryCluster
 from chaos.fuzz.generate import generate
 from chaos.fuzz.model import Finding, Model
-from chaos.fuzz.oracle import check_model
-from chaos.fuzz.receivers import check_receivers
 from chaos.fuzz.scenario import EPOCH_MS, Step
 from chaos.fuzz.target import scripted_executors
-from chaos.fuzz.timing import check_timing
 from chaos.sim.campaign import MEMORY_DISK
 from chaos.sim.hosts.node import ARCHIVE
 from chaos.sim.parallel import worker_pool
@@ -57,7 +58,9 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
                 if findings:
                     return findings
             client.finish()
-            findings += [*_check_state(cluster), *check_model(model), *check_receivers(model), *check_timing(model)]
+            findings += _check_state(cluster)
+            for check in (check_model, check_receivers, check_timing, check_policies):
+                findings += check(model)
         except Failed as failure:
             findings.append(failure.finding)
         except Exception as error:

@@ -14,8 +14,9 @@ its oldest such node run, and `{a.backfill}` its last backfill. `{ci.token}` is 
 refers to something that does not exist is ignored, so any step can be removed. A list is sent as one line per item.
 
 KILL (SIGKILL) and STOP (SIGTERM) take nodes down for some seconds. `LATENCY log SECONDS` sets the log's latency.
-`WORKER w1` starts a worker with the token of that name; start it before the jobs. `SWEEP api` sends every read of the
-API, and every write that the caller must be refused.
+`WORKER w1` starts a worker with the newest token of that name; start it before the jobs. `IMPOSTOR w1` connects like
+that worker, and reports the runs of other teams. `STALL a` reports that the job `a` has stalled a node. `SWEEP api`
+sends every read of the API, and every write that the caller must be refused.
 
 The cluster requires tokens if any step has a caller: a token's name, or one of `access.OUTSIDERS`. The other steps then
 use a bootstrap token.
@@ -38,7 +39,7 @@ _START = r"(\d+(?:\.\d+)?) (?:AS (\w+) )?"
 _FORMS = (
     re.compile(_START + r"(GET|POST|PUT|PATCH|DELETE) (/\S*)(?: ([{\[].*))?"),
     re.compile(_START + r"(KILL|STOP|LATENCY) ((?<=Y )log|n[123](?:,n[123])*) (\d+(?:\.\d+)?)"),
-    re.compile(_START + r"(WORKER|SWEEP) (\w+)()"),
+    re.compile(_START + r"(WORKER|IMPOSTOR|STALL|SWEEP) (\w+)()"),
 )
 
 
@@ -55,6 +56,8 @@ class Step:
     @property
     def job(self) -> str | None:
         """The name of the job that the step creates or refers to."""
+        if self.verb == "STALL":
+            return self.subject
         if (found := REFERENCE.search(self.subject)) and found[2] != "token":
             return found[1]
         return self.body.get("name") if self.subject == "/v1/jobs" and isinstance(self.body, dict) else None

@@ -34,7 +34,7 @@ STATUSES = {"2xx": (200, 500), "202-204": (204, 200), "202,4xx": (404, 201)}
 RETRY_AFTER_S = 4
 CONFIDENTIAL = "hush"
 """A part of every secret, which no response of the API may contain."""
-MOVED = re.compile(r"/moved/(\d+)/([\w.]+)")
+MOVED = re.compile(r"/moved/(\d+)/([\w.:]+)")
 
 
 class Request(NamedTuple):
@@ -46,6 +46,12 @@ class Request(NamedTuple):
     headers: dict[str, str]
     """By lowercase name."""
     body: str
+
+    @property
+    def authority(self) -> str:
+        """The host of the connection, with its port unless that is the scheme's default."""
+        host, port = self.endpoint.host, self.endpoint.port
+        return host if port == (443 if self.endpoint.is_tls else 80) else f"{host}:{port}"
 
 
 @dataclass(slots=True)

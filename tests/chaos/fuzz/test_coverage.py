@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from msgspec import inspect
 
-from chaos.fuzz.access import ROUTES
+from chaos.fuzz.checks.access import ROUTES
 from chaos.fuzz.generate import generate
 from chaos.fuzz.model import Model, Token
 from chaos.fuzz.runner import run_scenario

@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import pytest
 
-from statemachine.model.fair_share import admits
-from tests.support.chaos.mutants import FUZZ, MUTANTS, ORDINARY, StaleMutant
+from statemachine.model.fair_share import admits, headroom
+from tests.support.chaos.mutants import FUZZ, MUTANTS, ORDINARY, Mutant, StaleMutant
 from tests.support.chaos.run_mutants import hunt
 from tests.support.paths import ROOT
 
@@ -41,6 +41,13 @@ def test_mutant_affects_existing_imports_and_is_removed_afterwards() -> None:
     with MUTANTS["no-headroom"].planted():
         assert admits(100, 99, 99, 1)
     assert not admits(100, 99, 99, 1)
+
+
+def test_cached_results_neither_hide_a_mutant_nor_outlive_it() -> None:
+    assert headroom(100) > 0
+    with Mutant("statemachine.model.fair_share:headroom.__wrapped__", "return ", "return 0 and ").planted():
+        assert headroom(100) == 0
+    assert headroom(100) > 0
 
 
 @pytest.mark.long

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import inspect
 import pkgutil
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import _lru_cache_wrapper
 from types import CodeType, FunctionType
 from typing import NamedTuple
 
@@ -32,7 +34,7 @@ class FuzzCampaign(NamedTuple):
     options: str = " fuzz"
 
 
-FUZZ = FuzzCampaign(seeds=10)
+FUZZ = FuzzCampaign(seeds=11)
 """The seeds that tests/chaos/fuzz/test_coverage.py runs."""
 
 
@@ -71,10 +73,21 @@ class Mutant:
         """Swap the function's code in this process, so that every existing reference to it has the bug."""
         function, code = self.compile()
         original, function.__code__ = function.__code__, code
+        _clear_caches()
         try:
             yield
         finally:
             function.__code__ = original
+            _clear_caches()
+
+
+def _clear_caches() -> None:
+    """Empty the product's function caches. An earlier result would hide a bug, or keep it after its removal."""
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("node.", "statemachine.", "executor.", "httpapi.")):
+            for value in list(vars(module).values()):
+                if isinstance(value, _lru_cache_wrapper):
+                    value.cache_clear()
 
 
 MUTANTS: dict[str, Mutant] = {
@@ -217,6 +230,18 @@ MUTANTS: dict[str, Mutant] = {
     "worker-token-tags-ignored": Mutant(
         "statemachine.model.workers:WorkerPool.matches", "self.required_tags.items() <= ", "", FUZZ
     ),
+    "worker-id-has-no-team": Mutant(
+        "statemachine.model.workers:worker_id", "token.team is None or version < 5", "True", FUZZ
+    ),
+    "worker-quarantines-other-teams": Mutant(
+        "statemachine.cluster.worker_sessions:worker_request",
+        "run.node != request.node or run.state in FINAL_STATES or not may_hold(token, run)",
+        "run.state in FINAL_STATES",
+        FUZZ,
+    ),
+    "release-loses-schedule": Mutant(
+        "statemachine.recovery.quarantine:release_quarantine", "due_ms is not None", "False", FUZZ
+    ),
     "next-lower-role-accepted": Mutant(
         "node.interface.access:Caller.may", ">= ROLES.index(role)", ">= ROLES.index(role) - 1", FUZZ
     ),
@@ -242,6 +267,97 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "backoff-one-step-ahead": Mutant("node.policy.retry:backoff_s", "attempt - 1, 0", "attempt, 0", FUZZ),
     "retry-after-ignored": Mutant("node.policy.retry:retry_at_ms", "retry_after_s is not None", "False", FUZZ),
+    # The promises of settings, chosen by someone who had not seen the checkers
+    "wildcard-schedule-runs-once-in-fold": Mutant(
+        "node.cron.search:CronTicks.__init__",
+        'fold if fold != "default" else "both" if pattern.wildcard else "first"',
+        'fold if fold != "default" else "first"',
+        FUZZ,
+    ),
+    "calendar-time-zone-ignored": Mutant(
+        "node.policy.excluded_days:ExcludedDays.__init__",
+        "zone_info(calendar.tz or tz)",
+        "zone_info(tz or calendar.tz)",
+        FUZZ,
+    ),
+    "ends-at-is-exclusive": Mutant(
+        "node.cron.schedule:Schedule.next", "tick_ms > self._ends_ms", "tick_ms >= self._ends_ms", FUZZ
+    ),
+    "max-runs-counts-skipped-ticks": Mutant(
+        "statemachine.runs.max_runs:refund",
+        "budget.budget_id != run.budget_id",
+        "budget.budget_id == run.budget_id",
+        FUZZ,
+    ),
+    "backoff-maximum-caps-only-the-base": Mutant(
+        "node.policy.retry:backoff_s",
+        "min(job.backoff_base_s * job.backoff_multiplier**exponent, job.backoff_max_s)",
+        "min(job.backoff_base_s, job.backoff_max_s) * job.backoff_multiplier**exponent",
+        FUZZ,
+    ),
+    "replace-stops-one-run-too-few": Mutant(
+        "statemachine.runs.overlap:_replace", "len(remaining) + 1 - (", "len(remaining) - (", FUZZ
+    ),
+    "run-once-ignores-misfire-window": Mutant(
+        "node.policy.misfire:_missed_run", "run_ms is None or run_ms < oldest_ms", "run_ms is None", FUZZ
+    ),
+    "run-timeout-restarts-with-each-retry": Mutant(
+        "statemachine.runs.deadlines:end_by_ms", "run.end_by_ms is not None or job is None", "job is None", FUZZ
+    ),
+    "heartbeats-extend-past-timeout": Mutant(
+        "statemachine.runs.attempts:heartbeat",
+        "min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms)",
+        "ctx.now_ms + lease.heartbeat_ms",
+        FUZZ,
+    ),
+    "backfill-runs-use-job-overlap-policy": Mutant(
+        "statemachine.jobs.backfills:_create_run",
+        'backfill.overlap_policy or (None if job.overlap_policy == "allow" else "queue_all")',
+        "backfill.overlap_policy",
+        FUZZ,
+    ),
+    "redrive-gets-no-retries": Mutant(
+        "statemachine.runs.redrive:restart", "attempt_policy(job, run.attempt + 1)", "attempt_policy(job)", FUZZ
+    ),
+    "pause-on-failure-count-survives-resume": Mutant(
+        "statemachine.jobs.post_run:_maybe_pause",
+        "stats.consecutive_failures - stats.failures_answered < failures_max",
+        "stats.consecutive_failures < failures_max",
+        FUZZ,
+    ),
+    "run-on-matches-any-tag": Mutant(
+        "statemachine.store.ready_queue:Topology._resolve", "set.intersection(", "set.union(", FUZZ
+    ),
+    "all-nodes-parent-hides-dead-node-run": Mutant(
+        "statemachine.dispatch.fan_out:_end", "elif counts.dead:", "elif counts.dead and not counts.succeeded:", FUZZ
+    ),
+    "team-token-revokes-cluster-token": Mutant(
+        "statemachine.access.tokens:revoke_token",
+        "command.team not in (None, token.team)",
+        "token.team not in (None, command.team)",
+        FUZZ,
+    ),
+    "updated-secret-is-not-used": Mutant(
+        "node.worker.target_secrets:StepSecrets.clear", "        self._values.clear()\n", "", FUZZ
+    ),
+    "redirect-to-another-port-keeps-headers": Mutant(
+        "executor.http.redirects:redirected", "url.origin() != call.url.origin()", "url.host != call.url.host", FUZZ
+    ),
+    "batch-key-overrides-line-key": Mutant(
+        "httpapi.framework.batch:Batch._prepare",
+        'job.idempotency_key or (None if self._key is None else f"{self._key}:{number}")',
+        'job.idempotency_key if self._key is None else f"{self._key}:{number}"',
+        FUZZ,
+    ),
+    "job-list-page-drops-one-job": Mutant(
+        "node.service.search.job_listing:find_jobs", "found.place = last", "found.place = position", FUZZ
+    ),
+    "dead-threshold-counts-attempts": Mutant(
+        "statemachine.history.notifications:_end_events",
+        "stats.consecutive_failures >= notify.threshold",
+        "stats.failed_attempts >= notify.threshold",
+        FUZZ,
+    ),
     # Requests and replication
     "max-retries-zero-means-default": Mutant(
         "node.policy.validation:admit", "request.max_retries is None", "not request.max_retries"

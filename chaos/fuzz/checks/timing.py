@@ -57,7 +57,7 @@ def check_timing(model: Model) -> Iterator[Finding]:
     """Yield a finding for each attempt that started or ended too early or too late."""
     runs = list(_undisturbed_runs(model))
     for run in runs:
-        for check, detail in (*_check_start(model, run), *_check_retries(model, run), *_check_timeouts(run)):
+        for check, detail in (*_check_start(model, run), *_check_retries(model, run), *_check_timeouts(model, run)):
             yield Finding(check, f"{run} {detail}")
     yield from _check_order(runs)
 
@@ -66,9 +66,9 @@ def _undisturbed_runs(model: Model) -> Iterator[_Run]:
     calls = defaultdict(list)
     for call in model.calls:
         calls[call.assignment.run_id].append(call)
-    touched = " ".join(path for _, path, _ in model.writes)
+    touched = " ".join(path for _, path, _ in model.writes if not path.endswith(":heartbeat"))
     for job in model.jobs.values():
-        for run_id, record in () if model.may_fail_unsent(job) else job.runs.items():
+        for run_id, record in () if model.may_fail_unsent(job) or job.quarantines else job.runs.items():
             run = _Run(job, record, calls[run_id])
             is_redriven = record["attempt"] > 1 and "/v1/runs:redrive" in touched
             if run.calls and not is_redriven and record.get("parent_run_id", run_id) not in touched:
@@ -104,7 +104,7 @@ def _check_retries(model: Model, run: _Run) -> Iterator[Finding]:
             )
 
 
-def _check_timeouts(run: _Run) -> Iterator[Finding]:
+def _check_timeouts(model: Model, run: _Run) -> Iterator[Finding]:
     if (job := run.under("run_timeout_s", "timeout_s", "target")) is None:
         return
     deadline_ms = run.start_ms + 1000 * (job["run_timeout_s"] or inf)
@@ -114,10 +114,12 @@ def _check_timeouts(run: _Run) -> Iterator[Finding]:
         if call.at_ms + 1000 * seen.timeout_s > deadline_ms + PROMPT_MS:
             yield Finding("run-timeout", f"had {seen.timeout_s} s left at {second(call.at_ms)}")
         if call.outcome == "accepted" and job["run_timeout_s"] is None and seen.attempt in attempts:
-            silent_ms = call.duration_ms + 1000 * (job["target"]["heartbeat_s"] or inf)
-            expiry_ms = call.at_ms + min(1000 * job["timeout_s"], silent_ms)
             attempt = attempts[seen.attempt]
             ended_ms = unix_ms(attempt["finished_at"])
+            path = f"/v1/runs/{seen.run_id}:heartbeat"
+            beats = [at_ms for at_ms, written, _ in model.writes if written == path and at_ms < ended_ms]
+            silent_ms = max([call.at_ms + call.duration_ms, *beats]) + 1000 * (job["target"]["heartbeat_s"] or inf)
+            expiry_ms = min(call.at_ms + 1000 * job["timeout_s"], silent_ms)
             if attempt["outcome"] == "timed_out" and not -ROUNDING_MS <= ended_ms - expiry_ms <= 2 * PROMPT_MS:
                 yield Finding("async-timeout", f"timed out at {second(ended_ms)}, not {second(expiry_ms)}")
 

@@ -75,6 +75,8 @@ def _check_call(model: Model, job: JobModel, call: Call) -> Iterator[Finding]:
         yield Finding("grant", "has a target that the team may not use")
     if any(node in (None, call.node) and span.meets(call.at_ms, call.at_ms) for node, span in model.halts):
         yield Finding("halted", "started during a cluster pause or on a drained node")
+    if any(span.first_ms + AHEAD_MS < call.at_ms < span.last_ms - PROMPT_MS for span in job.quarantines):
+        yield Finding("quarantine", "started while the job was quarantined")
     if target["type"] == "http" and call.outcome is not None:
         if call.reported is not call.outcome:
             yield Finding("http-outcome", f"{call.outcome} at the server, but the executor reported {call.reported}")
@@ -107,14 +109,14 @@ def _check_requests(call: Call, target: Json, has_secret_body: bool) -> Iterator
             method, body = "HEAD" if method == "HEAD" else "GET", None
         if moved[2] == url.netloc or not (body and has_secret_body):
             hops.append((moved[2], method, "/final", body))
-    seen = [(one.endpoint.host, one.method, one.path, one.body or None) for one in call.requests]
+    seen = [(one.authority, one.method, one.path, one.body or None) for one in call.requests]
     if seen != hops:
         yield f"sent {seen}, not {hops}"
         return
     for request in call.requests:
-        is_own = request.endpoint.host == url.netloc
+        is_own = request.authority == url.netloc
         expected = _headers(call, target, request, is_own) | {"content-type": content_type if request.body else None}
-        expected |= {"host": request.endpoint.host, "content-length": str(len(request.body)) if request.body else None}
+        expected |= {"host": request.authority, "content-length": str(len(request.body)) if request.body else None}
         if wrong := {name: value for name, value in expected.items() if request.headers.get(name) != value}:
             yield f"sent the headers {request.headers}, not {wrong}"
         if is_own != ("horae-callback-urls" in request.headers):

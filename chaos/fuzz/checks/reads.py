@@ -16,6 +16,7 @@ from node.base.clock import rfc3339, unix_ms
 
 CLOCK_CHANGES = ("2027-03-28T00:00:00Z", "2027-10-31T00:00:00Z")
 """An hour before the clocks change in Europe."""
+PREVIEW_TICKS = 10
 _SHOWN_AS = {SIGNING_KEY: SECRET_MASK, "low": 2, "high": 8}
 
 Get = Callable[[str], Any]
@@ -40,7 +41,7 @@ def check_history(model: Model, job: JobModel, listed: dict[str, Json], now_ms: 
     for run_id, run in job.runs.items():
         if run_id not in listed and run_id not in job.pruned:
             newer = sum(other > run.get("parent_run_id", run_id) for other in listed.keys() | job.runs.keys())
-            ended_ms = unix_ms(run["finished_at"] or run["created_at"])
+            ended_ms = unix_ms(run["finished_at"] or run["due_at"])
             if newer < keep_runs and now_ms - ended_ms < keep_days * 86_400_000:
                 yield Finding("lost-run", f"job {job.name}: the run due at {second(unix_ms(run['due_at']))} is gone")
         elif run["state"] == "succeeded" and (now := listed.get(run_id, run)) | {"job_name": run["job_name"]} != run:
@@ -72,7 +73,7 @@ def check_job_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
         "state=paused": lambda job: job.paused,
         "target=http": lambda job: job["target"]["type"] == "http",
         "source=dkron": lambda job: job["source"] and job["source"]["name"] == "dkron",
-        "calendar=off": lambda job: job["exclude_calendars"],
+        "calendar=off": lambda job: "off" in job["exclude_calendars"],
     }
     for query, matches in filters.items():
         shown = [item["job_id"] for item in get(f"/v1/jobs?{query}") if item["job_id"] in known]
@@ -81,11 +82,12 @@ def check_job_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
         names = [item["name"] for item in get(f"/v1/jobs?sort={order}&limit=2")]
         yield from _compare(f"/v1/jobs?sort={order}", enumerate(names), enumerate(sorted(names, reverse="-" in order)))
     for job_id, job in jobs.items():
-        for start in CLOCK_CHANGES if job["name"] == "nightly" else ():
+        for start in CLOCK_CHANGES:
             path = f"/v1/schedules:preview?job_id={job_id}&from={start}"
             first_ms, last_ms = unix_ms(start) + 1, unix_ms(start) + 4 * 3_600_000
-            ticks = [tick for tick in map(unix_ms, get(path)["ticks"]) if tick <= last_ms]
-            yield from _compare(path, ticks, job.ticks(first_ms, last_ms))
+            if 0 < len(expected := job.ticks(first_ms, last_ms)) < PREVIEW_TICKS:
+                ticks = [tick for tick in map(unix_ms, get(path)["ticks"]) if tick <= last_ms]
+                yield from _compare(path, ticks, expected)
     start_ms = model.exchanges[-1].when.last_ms + 60_000
     path = f"/v1/upcoming?from={rfc3339(int(start_ms))}&within=10"
     upcoming = [(one["job_id"], unix_ms(one["due_at"])) for one in get(path) if not one["run_id"]]

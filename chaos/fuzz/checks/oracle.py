@@ -324,6 +324,8 @@ class _JobOracle:
         if reason == "node_unavailable":
             is_unmatched = self._redrives(run) and run["node"] not in self._revision_of(run).nodes
             return run["kind"] == "node" and (is_unmatched or self._is_disturbed(run))
+        if reason == "quarantined":
+            return any(span.meets(self._end_ms(run), self._end_ms(run)) for span in self.job.quarantines)
         if reason == "lost":
             return any(one["delivery"] == "at_most_once" for one in self._origins(run)) and self._is_disturbed(run)
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
@@ -452,7 +454,8 @@ class _JobOracle:
         return any(self.model.requested(f"/v1/runs/{one['run_id']}:{action}") for one in (run, self._parent_of(run)))
 
     def _is_disturbed(self, run: Json) -> bool:
-        return self.model.has_fault(unix_ms(run["due_at"]) - AHEAD_MS, self._end_ms(run))
+        span = unix_ms(run["due_at"]) - AHEAD_MS, self._end_ms(run)
+        return self.model.has_fault(*span) or any(one.meets(*span) for one in self.job.quarantines)
 
     def _end_ms(self, run: Json) -> int:
         return unix_ms(run["finished_at"]) if run["state"] in FINAL else self.model.end_ms

@@ -145,6 +145,9 @@ def _variants(model: Model, route: Route, job: JobModel, history_file: str | Non
     example = operation.example
     rest = {name: value for name, value in example.items() if name != "team"} if isinstance(example, dict) else None
     yield path, rest
+    if "{token_id}" in route.path:  # A cluster-wide token belongs to no job's team.
+        token_id = next((one.token_id for one in model.tokens if one.team is None and one.role), _UNKNOWN_ID)
+        yield route.path.format(token_id=token_id), rest
     for name, value in owner.items():
         if any(one.name == name for one in operation.parameters):
             yield f"{path}?{name}={value}", rest

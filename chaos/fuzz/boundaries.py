@@ -1,0 +1,126 @@
+"""Generate the scenario in which each setting reaches its limit.
+
+Random jobs rarely do: another setting, an update or a fault usually decides first, and excuses the result. Here each
+job has only the settings of one promise, nothing disturbs it, and the seed draws the values. The checkers are the same.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, get_args
+
+from chaos.fuzz.definitions import SECRET, START_S, Draw
+from chaos.fuzz.scenario import EPOCH_MS, Json, Step
+from chaos.fuzz.target import CONFIDENTIAL
+from node.base.clock import rfc3339
+from statemachine.model.job_spec import OverlapPolicy
+
+HTTP = {"type": "http", "url": "http://target.test/"}
+FAILING = {"args": {"outcome": "failed"}, "backoff_base_s": 0.5, "backoff_jitter": 0}
+END_S = 32
+"""Just after midnight UTC, at which calendars change."""
+
+
+def boundary_scenario(seed: int) -> list[Step]:
+    """Return the scenario of a seed. Deterministic."""
+    draw = Draw(seed)
+    steps = [step for group in GROUPS for step in group(draw)]
+    return sorted([*steps, Step(END_S, "SWEEP", "api")], key=lambda step: step.at_s)
+
+
+def _at(second: float) -> str:
+    return rfc3339(EPOCH_MS + round(1000 * second))
+
+
+def _job(name: str, **fields: Any) -> Step:
+    """Return the creation of a job, after the workers have started. Without a schedule, it runs once at second 8."""
+    when = {"tz": "UTC"} if "schedule" in fields else {"run_at": _at(8)}
+    return Step(START_S + 1, "POST", "/v1/jobs", {"name": name, "target": HTTP, "max_retries": 0} | when | fields)
+
+
+def _every(period_s: int, first_s: int, last_s: int) -> Json:
+    return {"schedule": f"@every {period_s}s", "starts_at": _at(first_s), "ends_at": _at(last_s)}
+
+
+def _schedules(draw: Draw) -> Iterator[Step]:
+    yield _job("bounded", **_every(2, draw.pick(8, 10), draw.pick(12, 14)))
+    yield _job("wildcard", schedule=draw.pick("*/30 * * * *", "15 * * * *"), tz="Europe/Berlin")
+    day = draw.pick("2026-11-30", "2026-12-01")
+    for name, zone in (("zoned", "UTC"), ("zoneless", None)):
+        yield Step(START_S, "PUT", f"/v1/calendars/{name}", {"days": [day], "tz": zone})
+        yield _job(name, **_every(2, 26, 32), tz=draw.pick("Europe/Berlin", "Asia/Tokyo"), exclude_calendars=[name])
+
+
+def _misfires(draw: Draw) -> Iterator[Step]:
+    """Miss a tick that is older than the misfire window, and one that is not."""
+    for policy in ("skip", "run_once", "catch_up"):
+        for age, window_s in (("old", draw.pick(2, 3)), ("new", 20)):
+            name, misfire = f"{policy}_{age}", {"misfire_policy": policy, "misfire_window_s": window_s}
+            yield _job(name, **_every(2, 10, 12), **misfire, misfire_grace_s=1)
+            yield Step(START_S + 1, "POST", f"/v1/jobs/{{{name}}}:pause")
+            yield Step(21, "POST", f"/v1/jobs/{{{name}}}:resume", {"from": "paused_at"})
+
+
+def _overlaps(draw: Draw) -> Iterator[Step]:
+    for policy in get_args(OverlapPolicy):
+        yield _job(policy, **_every(2, 8, 12), overlap_policy=policy, args={"takes_s": draw.pick(4.5, 5.5)})
+    yield _job("limited", **_every(1, 8, 20), overlap_policy="skip", max_runs=draw.pick(2, 3), args={"takes_s": 2.5})
+    yield _job("refilled", **_every(2, 0, 8), overlap_policy=draw.pick("skip", "queue_one"), args={"takes_s": 0.9})
+    yield Step(10, "POST", "/v1/jobs/{refilled}:backfill", {"from": _at(0), "to": _at(5)})
+
+
+def _failures(draw: Draw) -> Iterator[Step]:
+    yield _job("capped", **FAILING, max_retries=3, backoff_multiplier=draw.pick(3, 4), backoff_max_s=draw.pick(1, 2))
+    yield _job("deadline", **FAILING, max_retries=14, backoff_multiplier=1, run_timeout_s=draw.pick(3, 4))
+    yield _job("redriven", **FAILING, max_retries=draw.pick(1, 2))
+    yield Step(15, "POST", "/v1/runs/{redriven.dead}:redrive")
+    yield _job("pausing", **FAILING, **_every(2, 8, 30), pause_on_failure=draw.pick(2, 3))
+    yield Step(19, "POST", "/v1/jobs/{pausing}:resume")
+    notify = {"url": "http://receiver.test/", "on": ["dead", "failed"], "threshold": draw.pick(2, 3)}
+    yield _job("notifying", **FAILING, **_every(4, 8, 20), max_retries=2, notify=notify)
+    yield _job("beating", target=HTTP | {"heartbeat_s": 5}, args={"outcome": "accepted"}, timeout_s=draw.pick(8, 9))
+    for at_s in (10, 12, 15, 18):
+        yield Step(at_s, "POST", "/v1/runs/{beating.running}:heartbeat", {"fence_token": 1})
+
+
+def _requests(draw: Draw) -> Iterator[Step]:
+    for at_s in (START_S, draw.pick(11, 13)):
+        yield Step(at_s, "PUT", "/v1/secrets/key", {"value": f"{CONFIDENTIAL}-{at_s}"})
+    private = HTTP | {"headers": {"X-Key": SECRET}}
+    yield _job("rotated", **_every(1, 8, 17), target=private, run_on={"host": "n2"})
+    for number, origin in enumerate(("target.test", "target.test:8080", "other.test")):
+        url = f"http://target.test/moved/{draw.pick(302, 307)}/{origin}"
+        yield _job(f"moved{number}", target=private | {"url": url, "follow_redirects": True})
+    lines = [_job("keyed", idempotency_key="line").body, _job("unkeyed").body]
+    yield Step(START_S + 1, "POST", "/v1/jobs:batch", lines)
+
+
+def _workers(draw: Draw) -> Iterator[Step]:
+    """Start workers of two teams with the same name, and let a third team's worker report their runs."""
+    scopes: list[tuple[str, Json]] = [("w1", {"team": "default"}), ("w1", {"team": "other"})]
+    for name, scope in (*scopes, ("w2", {"tags": {"pool": "gpu"}})):
+        yield Step(START_S, "POST", "/v1/tokens", {"name": name, "role": "worker"} | scope)
+        yield Step(START_S, "WORKER", name)
+    for host in ("w2", "n1"):
+        yield _job(f"gpu_{host}", run_on={"host": host, "pool": "gpu"})
+    yield _job("slow", run_on={"host": "w1"}, args={"takes_s": 7})
+    yield _job("detached", run_on={"host": "w1"}, team="other", args={"outcome": "accepted"}, timeout_s=8)
+    yield Step(9, "POST", "/v1/tokens", {"name": "w1", "role": "worker", "team": "hostile"})
+    yield Step(draw.pick(10.5, 12.5), "IMPOSTOR", "w1")
+
+
+def _stalls(draw: Draw) -> Iterator[Step]:
+    yield _job("stalling", **_every(2, 8, 30), overlap_policy=draw.pick("allow", "queue_all"), args={"takes_s": 0.9})
+    yield Step(draw.pick(8.5, 9.5), "STALL", "stalling")
+    yield Step(26, "POST", "/v1/jobs/{stalling}:release")
+
+
+GROUPS: tuple[Callable[[Draw], Iterator[Step]], ...] = (
+    _schedules,
+    _misfires,
+    _overlaps,
+    _failures,
+    _requests,
+    _workers,
+    _stalls,
+)

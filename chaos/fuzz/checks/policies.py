@@ -1,0 +1,148 @@
+"""Check the exact effect of each policy on the jobs whose definition never changed (docs/policies.md).
+
+The oracle accepts any result that some version of a job justifies. With one version, and no fault during a run, a
+policy allows only one result.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import pairwise
+from math import inf
+
+from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model
+from chaos.fuzz.scenario import Json, second
+from chaos.fuzz.target import Call
+from node.base.clock import unix_ms
+
+ROLLUP_MS = 3 * PROMPT_MS
+"""A run's result affects its job within this time."""
+
+
+def check_policies(model: Model) -> Iterator[Finding]:
+    """Yield a finding for each run or pause that contradicts its job's policies."""
+    for job in model.jobs.values():
+        # The end of a scenario removes `run_on`, which no check here depends on.
+        first, *rest = (one.definition | {"run_on": None} for one in job.revisions)
+        is_plain = not (job.quarantines or first["all_nodes"] or model.may_fail_unsent(job))
+        if is_plain and all(one == first for one in rest):
+            for check, detail in _Policies(model, job).findings():
+                yield Finding(check, f"job {job.name}: {detail}")
+
+
+class _Policies:
+    def __init__(self, model: Model, job: JobModel) -> None:
+        self.model = model
+        self.job = job
+        self.settings = job.revisions[0]
+        self.calls: defaultdict[str, list[Call]] = defaultdict(list)
+        for call in model.calls:
+            self.calls[call.assignment.run_id].append(call)
+
+    def findings(self) -> Iterator[Finding]:
+        yield from self._check_pauses()
+        for run in self.job.runs.values():
+            due_ms = unix_ms(run["due_at"])
+            if run["finished_at"] and not self.model.has_fault(due_ms - AHEAD_MS, unix_ms(run["finished_at"])):
+                for check, detail in (*self._check_attempts(run), *self._check_overlap(run), *self._check_misfire(run)):
+                    yield Finding(check, f"the {run['kind']} run due at {second(due_ms)} {detail}")
+
+    def _release_ms(self, tick: Json) -> int:
+        return unix_ms(tick["due_at"]) + self.settings.jitter_ms
+
+    def _check_attempts(self, run: Json) -> Iterator[Finding]:
+        """Check that a dead run had all its retries, and had them again after each redrive."""
+        path, calls = f"/v1/runs/{run['run_id']}", self.calls[run["run_id"]]
+        if run["state"] != "dead" or self.settings["run_timeout_s"] or self.model.requested("/v1/runs:redrive"):
+            return
+        expected = (1 + self.settings["max_retries"]) * (1 + len(self.model.requested(f"{path}:redrive")))
+        if len(calls) != expected and not self.model.requested(f"{path}:complete"):
+            yield Finding("attempts", f"died after {len(calls)} calls, not {expected}")
+
+    def _check_overlap(self, run: Json) -> Iterator[Finding]:
+        """Check the concurrency limit, that `replace` stops a run, and that a backfill's runs wait for their turn."""
+        policy = self.settings["overlap_policy"]
+        if any("overlap_policy" in body for body in self.job.overrides):
+            return
+        if run["kind"] == "backfill" and (run["reason"] or "").startswith("overlap") and policy != "replace":
+            yield Finding("backfill-overlap", "was skipped instead of queued")
+        limit = self.settings["max_concurrent"] or (inf if policy == "allow" else 1)
+        others = [one for one in self.job.runs.values() if one is not run]
+        for call in self.calls[run["run_id"]]:
+            active = sum(
+                one.outcome is not None and one.at_ms <= call.at_ms < one.at_ms + one.duration_ms - 1
+                for other in others
+                if other["state"] != "cancelled"
+                for one in self.calls[other["run_id"]]
+            )
+            if active >= limit:
+                yield Finding("overlap", f"started at {second(call.at_ms)} beside {active} runs")
+            # After a pause or a resume, a tick may not be due at its release time.
+            replacing = sum(
+                call.at_ms < self._release_ms(one) < end_ms
+                and not any(later.started.meets(call.at_ms, end_ms) for later in self.job.revisions)
+                for end_ms in [call.at_ms + call.duration_ms - PROMPT_MS]
+                for one in others
+                if one["kind"] == "scheduled"
+                and (self.calls[one["run_id"]] or (one["reason"] or "").startswith("overlap"))
+            )
+            is_in_order = self.settings["misfire_policy"] == "catch_up" or self.job.backfills
+            if policy == "replace" and not is_in_order and call.outcome is not None and replacing >= limit:
+                yield Finding("not-replaced", f"ran on although {replacing} newer ticks were due")
+
+    def _check_misfire(self, run: Json) -> Iterator[Finding]:
+        """Check a tick that was due during a pause, and so was missed until the job was resumed from that pause."""
+        release_ms, settings = self._release_ms(run), self.settings
+        resumes = [
+            after.started
+            for before, after in pairwise(self.job.revisions)
+            if before.paused and after.resumed_from == "paused_at" and not after.paused
+            if before.paused.last_ms + PROMPT_MS < release_ms < after.started.first_ms
+            if after.ended.first_ms > after.started.last_ms + ROLLUP_MS
+            if not self.model.has_fault(release_ms, after.started.last_ms + ROLLUP_MS)
+        ]
+        if run["kind"] != "scheduled" or not resumes:
+            return
+        policy, window_s = settings["misfire_policy"], settings["misfire_window_s"]
+        limit_s = 0 if policy == "skip" else inf if window_s is None else window_s
+        last_ms = release_ms + 1000 * max(limit_s, settings["misfire_grace_s"])
+        if self.calls[run["run_id"]] and resumes[0].first_ms > last_ms + PROMPT_MS:
+            yield Finding("misfire", f"ran although it was missed until {second(resumes[0].first_ms)}")
+        # A range must run its latest tick, unless `run_once` has a later one.
+        latest_ms = unix_ms(run.get("until_at") or run["due_at"])
+        is_owed = policy == "catch_up" or not settings.ticks(latest_ms + 1, resumes[0].last_ms + PROMPT_MS)
+        is_recent = resumes[0].last_ms + PROMPT_MS < last_ms + latest_ms - unix_ms(run["due_at"])
+        may_wait = settings["run_on"] or settings["max_runs"] or (policy == "catch_up" and run.get("count", 1) > 1)
+        is_by_next_pause = unix_ms(run["finished_at"]) > resumes[0].last_ms + PROMPT_MS
+        reasons = ("misfire",) if is_by_next_pause else ("misfire", "paused")
+        if (run["reason"] or "").startswith(reasons) and is_owed and is_recent and not may_wait:
+            yield Finding("misfire", f"was skipped although the job was resumed at {second(resumes[0].last_ms)}")
+
+    def _check_pauses(self) -> Iterator[Finding]:
+        """Check that the job paused itself after `pause_on_failure` dead runs since its last resume, and not before."""
+        limit, revisions = self.settings["pause_on_failure"], self.job.revisions
+        redrives = [path for _, path, _ in self.model.writes if path.endswith(":redrive")]
+        is_redriven = any(path == "/v1/runs:redrive" or self.job.job_id in path for path in redrives)
+        if limit is None or self.job.pruned or is_redriven:
+            return
+        results = sorted(
+            (unix_ms(run["finished_at"]), run["state"], run["kind"])
+            for run in self.job.runs.values()
+            if run["state"] in ("succeeded", "dead")
+        )
+        since_ms = -inf
+        for revision, following in pairwise(revisions):
+            if revision.paused:
+                since_ms = following.started.first_ms
+                continue
+            ended = revision.ended
+            if self.model.has_fault(since_ms - ROLLUP_MS, ended.last_ms):
+                continue
+            dead = sum(since_ms - ROLLUP_MS <= at_ms <= ended.last_ms for at_ms, state, _ in results if state == "dead")
+            if following.is_automatic and dead < limit:
+                yield Finding("early-pause", f"paused itself at {second(ended.last_ms)} after {dead} dead runs")
+            certain = (one for one in results if since_ms + PROMPT_MS < one[0] < ended.first_ms - ROLLUP_MS)
+            streak = "".join("x" if (state, kind) == ("dead", "scheduled") else " " for _, state, kind in certain)
+            if limit * "x" in streak and self.settings["after_completion"] == "keep":
+                yield Finding("missed-pause", f"was active until {second(ended.first_ms)} despite {limit} dead runs")
