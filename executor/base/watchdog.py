@@ -33,7 +33,7 @@ SAMPLE_CHARGE_MAX_S = 0.125
 UNATTRIBUTED_S = 1.5
 """CPU time of one iteration after which the stack is logged, although no tenant's step is running."""
 STACK_FRAMES_MAX = 20
-_MESSAGE = "interrupted, because processing this job's data stalled the node"
+STALLED_DETAIL = "interrupted, because processing this job's data stalled the node"
 _IMPORTER = "<frozen importlib._bootstrap>"
 
 T = TypeVar("T")
@@ -57,7 +57,7 @@ class _Interrupt(BaseException):
 
     def for_caller(self) -> BaseException:
         """Return the exception that the calling `call` or `run` must raise. A nested one passes the interrupt on."""
-        return Stalled(_MESSAGE) if self.args[0] is sys._getframe(1) else self
+        return Stalled(STALLED_DETAIL) if self.args[0] is sys._getframe(1) else self
 
 
 class _State:

@@ -187,8 +187,8 @@ async def drain(api: Scheduler, request: web.Request, body: DrainBody) -> web.Re
     address = gateway or addresses.get(body.node)
     if address is None:
         raise NotFound(
-            f"There is no live node {shorten(body.node)!r}. See `horae cluster status`. If the node holds runs and its "
-            "machine is off, release them with `horae cluster purge`."
+            f"There is no live node {shorten(body.node)!r}. See `horae cluster status` and `horae cluster workers`. If "
+            "the node holds runs and its machine is off, release them with `horae cluster purge`."
         )
     unreachable = f"Node {body.node} is not responding."
     return await peers.request("POST", address, request.path, body=msgspec.json.encode(body), unreachable=unreachable)

@@ -12,6 +12,7 @@ import msgspec
 
 from executor.base.sandbox import SANDBOX_MARKER
 from executor.base.secret_refs import expand
+from executor.base.watchdog import STALLED_DETAIL
 from node.explain.evidence import Evidence, duration, instant, sentence
 from node.explain.interruptions import interruptions_between
 from node.interface.explanations import Finding, FindingCode
@@ -31,6 +32,7 @@ _DETAILS: tuple[tuple[re.Pattern[str], FindingCode, str], ...] = tuple(
     for pattern, code, remedy in (
         (r"team \S+ has no secret ", "missing_secret", "Make sure that the secret exists."),
         (r"team \S+ may not use \S+ (targets|namespace)", "target_not_granted", "Make sure that the team may use it."),
+        (re.escape(STALLED_DETAIL), "attempt_failed", "Have an admin search that node's log for the stall."),
         (r"cannot resolve ", "dns_error", "Correct the target's host name, or its DNS record."),
         (r"cannot connect to \S+ Connection refused", "connection_refused", "Start the service, or correct its port."),
         (r"cannot connect to ", "connection_error", "Check the route and the firewall between node and target."),

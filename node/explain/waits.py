@@ -130,6 +130,8 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
             return remedy, [f"horae team set {job.team} --max-concurrent {max(2 * wait.used, wait.used + 1)}"]
         case "nodes_draining":
             return "Have an admin end the drain.", [f"horae cluster drain {wait.about.partition(',')[0]} --undo"]
+        case "nodes_unavailable" if not wait.about:
+            return "Start another worker, or have an admin check the workers' states.", ["horae cluster workers"]
         case "slow_target":
             return "Fix the target or raise the job's timeout. Attempts that succeed in time lift the limit.", [running]
         case "slots_reserved" | "no_free_slot":

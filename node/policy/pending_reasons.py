@@ -70,6 +70,8 @@ def describe_wait(wait: Wait, team: str) -> str:
     about, kind = wait.about, wait.target_type
     where = f" with the tags {about}" if about else ""
     holder = f"node {about} has no slot for team {team}" if about else f"team {team} holds {wait.used} slots"
+    # A worker pool's totals do not tell why its workers are unavailable.
+    unavailable = f"{about}: not renewing, or clock skew" if about else "workers: draining, not renewing, or clock skew"
     return {
         "overlap": f"run {about} has not finished" if about else "another run of the job has not finished",
         "no_matching_node": f"no live node has the tags {about}" if about else "no node is live",
@@ -77,7 +79,7 @@ def describe_wait(wait: Wait, team: str) -> str:
         "target_type_down": f"no live node{where} can run targets of type {kind} at the moment",
         "team_quota": f"team {team} has reached its max_concurrent limit of {wait.limit}, with {wait.used} in progress",
         "nodes_draining": f"no node that can run it takes runs (draining: {about})",
-        "nodes_unavailable": f"no node that can run it takes runs ({about or 'workers'}: not renewing, or clock skew)",
+        "nodes_unavailable": f"no node that can run it takes runs ({unavailable})",
         "node_unavailable": f"node {about}",
         "slow_target": f"the target times out often and has used up its share of the slots ({wait.limit})",
         "slots_reserved": f"{holder}; {_HEADROOM}",

@@ -233,7 +233,7 @@ class Cluster(BaseService):
         """
         session = await self._session_of(node)
         if session is None:
-            raise NotFound(f"There is no node {node!r}. See `horae cluster status`.")
+            raise NotFound(f"There is no node {node!r}. See `horae cluster status` and `horae cluster workers`.")
         if session.live:
             raise Conflict(
                 f"Node {node} has a live session. If it is running, use `horae cluster drain {node}`. If it has just "
@@ -298,10 +298,18 @@ class Cluster(BaseService):
         return await self._change_member(node, raft)
 
     async def remove_member(self, node: str) -> Sequence[str]:
-        """Remove another voter and return the members. Raise NotFound for an unknown node, or as `add_member` does."""
+        """Remove another voter and return the members. Raise NotFound for an unknown node or a worker.
+
+        Other errors are those of `add_member`.
+        """
         session, members = await self._session_of(node), self._log.status.members
         if session is None and node not in members:
             raise NotFound(f"There is no node {node!r}; the members are {', '.join(members)}.")
+        if isinstance(session, WorkerSession) and node not in members:
+            raise NotFound(
+                f"Node {node} is a worker, not a member. To remove it, stop it or run "
+                f"`horae token revoke {session.token_id}`, which disconnects all workers with that token."
+            )
         if node in members:
             await self._archive.check_removal(node)
         await self._proposer.audit("remove_member", node)

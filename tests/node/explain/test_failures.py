@@ -6,9 +6,11 @@ import ssl
 from pathlib import Path
 from typing import Any
 
+import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from executor.base.watchdog import STALLED_DETAIL, Stalled
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget
 from tests.support.certificates import Authority
@@ -44,3 +46,15 @@ async def test_each_kind_of_http_failure_is_told_apart(live: LiveNode, sink: Sin
         assert run.attempts[0].detail in only.message and only.commands[-1] == f"horae run redrive {run.run_id}"
         assert only.attempt == (1 if code == "http_status" else None)
     await untrusted.close()
+
+
+async def test_stalled_attempt_points_to_the_log(live: LiveNode, sink: Sink, monkeypatch: pytest.MonkeyPatch) -> None:
+    def stall(*arguments: object, **options: object) -> None:
+        raise Stalled(STALLED_DETAIL)
+
+    monkeypatch.setattr("executor.http.executor.build_call", stall)
+    await live.wait_for_session()
+    job = await live.service.jobs.create(job_request("stalls", target=HttpTarget(url=sink.url), max_retries=0))
+    await live.wait_for_run(await live.service.jobs.run_now(job.job_id), RunState.DEAD)
+    found, _ = await live.service.explanations.explain(job.job_id)
+    assert any("log for the stall" in (finding.remedy or "") for finding in found.findings), found

@@ -19,6 +19,7 @@ from tests.support.httpapi.backend import NOW_MS, TICK_MS
 from tests.support.httpapi.threaded import Server
 from tests.support.paths import ROOT
 from tests.support.planted_bugs import plant_bug
+from tests.support.statemachine.workers import open_worker, renew_workers, worker_token
 
 HTTP = {"type": "http", "url": "http://a.example/"}
 
@@ -174,6 +175,16 @@ def test_capacity_causes(horae: Horae, server: Server) -> None:
     assert "n2" in explain(horae, "--run", waiting)["nodes_unavailable"]["message"]
     renew(server, draining=True)
     assert explain(horae, "--run", waiting)["nodes_draining"]["commands"] == ["horae cluster drain n2 --undo"]
+
+
+def test_drained_worker_is_not_reported_as_broken(horae: Horae, server: Server) -> None:
+    server.backend.create_job(target=HTTP)
+    server.backend.apply(worker_token(now_ms=NOW_MS))
+    server.backend.apply(open_worker("w1", now_ms=NOW_MS))
+    server.backend.apply(renew_workers("w1", now_ms=NOW_MS, draining=True))
+    finding = explain(horae, "--run", run_now(horae))["nodes_unavailable"]
+    assert "draining" in finding["message"]
+    assert finding["commands"] == ["horae cluster workers"]
 
 
 def test_slot_reserve_and_slow_target_limit(horae: Horae, server: Server) -> None:

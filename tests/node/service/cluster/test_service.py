@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from node.base.clock import SystemClock
@@ -11,6 +13,7 @@ from raftlog.base import errors as log_errors
 from raftlog.base.interface import Damage
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
+from tests.support.node.remote_workers import open_member
 
 
 async def test_only_node_cannot_be_drained(live: LiveNode) -> None:
@@ -18,6 +21,13 @@ async def test_only_node_cannot_be_drained(live: LiveNode) -> None:
     with pytest.raises(Conflict):
         await live.service.cluster.drain()
     assert not (await live.service.cluster.drain(undo=True)).draining
+
+
+async def test_removing_a_worker_as_a_member_is_rejected(tmp_path: Path) -> None:
+    async with open_member(tmp_path) as member:
+        await member.start_worker("w1")
+        with pytest.raises(NotFound, match=f"is a worker.*horae token revoke {member.token_id}"):
+            await member.api.cluster.remove_member("w1")
 
 
 async def test_status_includes_members_without_a_session(idle: LiveNode) -> None:
