@@ -114,6 +114,7 @@ class ProblemHandler(web.RequestHandler):
         no_log: Any = None  # The middleware logs requests, and aiohttp's type hints do not allow None.
         super().__init__(manager, loop=asyncio.get_running_loop(), access_log=no_log, read_bufsize=READ_BUFFER_BYTES)
         self._connections = connections
+        self._deferred = b""
         self._head_bytes = 0
         self._last_body = EMPTY_PAYLOAD
 
@@ -129,6 +130,29 @@ class ProblemHandler(web.RequestHandler):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
+        """Parse `data` now, or stop reading until this connection's turn. Thousands can become readable at once."""
+        if not data:  # aiohttp resumes its parser from a handler, which has a time slice.
+            self._parse(data)
+        elif self._connections.may_parse and not self._deferred:
+            self._connections.parse(self._parse, data)
+        else:
+            if not self._deferred:
+                self._connections.defer(self._tracked, self._parse_deferred)
+            self._deferred += data
+            self._pause_transport_reading()
+
+    def _resume_transport_reading(self) -> None:
+        if not self._deferred:
+            super()._resume_transport_reading()
+
+    def _parse_deferred(self) -> None:
+        data, self._deferred = self._deferred, b""
+        if self.transport is not None:
+            self._connections.parse(self._parse, data)
+        if not (self._reading_paused or self._buffer_paused):
+            self._resume_transport_reading()
+
+    def _parse(self, data: bytes) -> None:
         """Parse `data`. Close the connection if it exceeds HEAD_BYTES_MAX or PIPELINED_MAX."""
         if self._payload_parser is not None:  # A WebSocket, which limits its own frames.
             super().data_received(data)

@@ -1,15 +1,19 @@
-"""Bound open connections, so that clients cannot use up the node's file descriptors."""
+"""Bound open connections and the parsing of their data, so that clients cannot use up file descriptors or the loop."""
 
 from __future__ import annotations
 
 import asyncio
 import resource
+from collections import deque
+from collections.abc import Callable
 
 from aiohttp import web
 
 from node.interface.shared_limit import UNAUTHENTICATED, Tenant
 
 CONNECTIONS_MAX = 4_096
+PARSING_S = 0.02
+"""Time for parsing received data per loop iteration. A read of tiny frames or chunks costs about a millisecond."""
 
 
 class Connections:
@@ -24,6 +28,10 @@ class Connections:
         self._capacity = min(CONNECTIONS_MAX, descriptors // 2)
         self._tenants: dict[asyncio.Transport, Tenant] = {}
         self._by_tenant: dict[Tenant, dict[asyncio.Transport, None]] = {}
+        self._deferred: dict[Tenant, deque[Callable[[], None]]] = {}
+        """The first tenant is served next."""
+        self._parsing_s = 0.0
+        self._is_scheduled = False
 
     def add(self, transport: asyncio.Transport) -> None:
         """Track a new connection, closing another one if the limit is reached."""
@@ -47,6 +55,39 @@ class Connections:
             del self._by_tenant[tenant][transport]
             if not self._by_tenant[tenant]:
                 del self._by_tenant[tenant]
+
+    @property
+    def may_parse(self) -> bool:
+        """True if this iteration of the event loop has time left for `parse`."""
+        return self._parsing_s < PARSING_S
+
+    def parse(self, parser: Callable[[bytes], None], data: bytes) -> None:
+        """Call `parser` and count its time."""
+        self._schedule()
+        clock = asyncio.get_running_loop().time
+        started_s = clock()
+        parser(data)
+        self._parsing_s += clock() - started_s
+
+    def defer(self, transport: asyncio.Transport, callback: Callable[[], None]) -> None:
+        """Call `callback` in a later iteration, when it `may_parse`. Tenants take turns."""
+        self._deferred.setdefault(self._tenants.get(transport, UNAUTHENTICATED), deque()).append(callback)
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._start_iteration)
+
+    def _start_iteration(self) -> None:
+        self._is_scheduled, self._parsing_s = False, 0.0
+        while self._deferred and self.may_parse:
+            self._schedule()
+            callbacks = self._deferred.pop(tenant := next(iter(self._deferred)))
+            callback = callbacks.popleft()
+            if callbacks:
+                self._deferred[tenant] = callbacks
+            callback()
 
     def _insert(self, transport: asyncio.Transport, tenant: Tenant) -> None:
         self._tenants[transport] = tenant

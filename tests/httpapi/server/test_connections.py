@@ -8,6 +8,8 @@ import socket
 import tracemalloc
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from functools import partial
+from unittest.mock import Mock
 
 import aiohttp
 import pytest
@@ -15,6 +17,7 @@ import uvloop
 from aiohttp import web
 
 from httpapi.framework.time_slices import TimeSlices
+from httpapi.middleware import connections
 from httpapi.middleware.core import problems
 from httpapi.middleware.request_limits import BODY_MEMORY_BYTES, bounded
 from httpapi.server import ACCEPTS_MAX, HEAD_BYTES_MAX, PIPELINED_MAX, Listener, serving
@@ -161,3 +164,29 @@ async def test_a_request_may_be_pipelined_behind_a_large_body() -> None:
     async with running() as server:
         stream = await server.send(post + SMALL)
         assert [await status_of(stream), await status_of(stream)] == [200, 200]
+
+
+async def test_tenants_take_turns_to_parse_in_separate_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "PARSING_S", 1e-12)
+    tracked, parsed = connections.Connections(), list[bytes]()
+    for name in "aaav":
+        tracked.add(transport := Mock())
+        tracked.assign(transport, shared_limit.Tenant(name))
+        tracked.defer(transport, partial(tracked.parse, parsed.append, name.encode()))
+    for count in range(1, 5):
+        await asyncio.sleep(0)
+        assert b"".join(parsed) == b"avaa"[:count]
+
+
+async def test_reads_beyond_the_time_for_parsing_are_deferred_and_complete(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "PARSING_S", 1e-12)
+    deferred = Mock(wraps=connections.Connections.defer)
+    monkeypatch.setattr(connections.Connections, "defer", lambda *arguments: deferred(*arguments))
+    chunked = b"POST /1 HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" + b"64\r\n%s\r\n" % bytes(100) * 2000
+    async with running() as server:
+        streams = [await server.send(b"") for _ in range(8)]
+        for request in (chunked + b"0\r\n\r\n", SMALL):
+            for _, writer in streams:
+                writer.write(request)
+            assert [await status_of(stream) for stream in streams] == [200] * 8
+    assert deferred.call_count >= 7
