@@ -88,7 +88,7 @@ chaos-short-sim: $(DEV)  # Low priority, because only the real cluster has deadl
 chaos-short-live: $(DEV)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)
 
-mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (about 8 CPU minutes)
+mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (about 12 CPU minutes)
 	$(VENV)/bin/python -m tests.support.chaos.run_mutants
 
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (15 minutes)

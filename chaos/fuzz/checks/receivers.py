@@ -224,10 +224,13 @@ def _settings(model: Model, job: JobModel, until_ms: int) -> list[Json]:
 def _describes(notify: Json, seen: Notification, event: Any) -> bool:
     assert seen.headers is not None
     name, data = event["type"].partition(".")[2], event["data"]
+    events = {*notify["on"], *(["overdue"] if notify.get("overdue_s") else [])}
+    if events - {"overdue"} == {"dead", "recovered"}:  # The default list also reports a job that has stopped.
+        events.add("unhealthy")
     return bool(
         seen.destination == notify["url"]
         and seen.headers.get("webhook-signature") == _signature(notify.get("signing_secret"), seen.headers, seen.body)
-        and (name in notify["on"] or (name == "overdue" and notify.get("overdue_s")))
+        and name in events
         and (name != "dead" or data["consecutive_failures"] >= notify.get("threshold", 1))
         and (name != "late" or data["late_s"] >= notify["late_s"])
     )

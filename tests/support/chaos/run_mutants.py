@@ -30,14 +30,17 @@ class Result(NamedTuple):
 
 
 def hunt(mutant: Mutant, seeds: int) -> Result:
-    """Run seeds 0, 1, ... until one fails. Raises StaleMutant, or AssertionError if it fails without the mutant too."""
-    for seed in range(min(seeds, mutant.campaign.seeds)):
+    """Run the first seeds until one fails. Raises StaleMutant, or AssertionError if it fails without the mutant too."""
+    order = list(range(min(seeds, mutant.campaign.seeds)))
+    if isinstance(mutant.campaign, FuzzCampaign):  # The last one has the settings at their limits, and catches most.
+        order.insert(0, order.pop())
+    for tried, seed in enumerate(order, start=1):
         with mutant.planted():
             checkers = _failed_checkers(seed, mutant.campaign)
         if checkers:
             assert not _baseline(seed, mutant.campaign), f"seed {seed} fails without a mutant; fix that first"
-            return Result(seed + 1, checkers)
-    return Result(seed + 1, [])
+            return Result(tried, checkers)
+    return Result(len(order), [])
 
 
 def _failed_checkers(seed: int, campaign: Campaign | FuzzCampaign) -> list[str]:
