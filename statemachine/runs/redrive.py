@@ -12,6 +12,7 @@ from statemachine.access.grants import missing_grant
 from statemachine.model.records import FanOut, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import PlainReply, Redrive, Reply
+from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change
 from statemachine.runs.misdated import ready_ms
 from statemachine.runs.overlap import apply_overlap_policy, is_backlog_full
@@ -59,6 +60,7 @@ def _reopen(ctx: ApplyContext, parent: Run, fan_out: FanOut) -> None:
 
 def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
     """Restart a dead run under the job's current version, and apply the overlap policy."""
+    attempt = _next_attempt(ctx, run)
     scheduled = change(
         ctx,
         run,
@@ -67,8 +69,8 @@ def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
         job_version=job.version,
         priority=job.priority,
         reason=None,
-        attempt=run.attempt + 1,
-        **attempt_policy(job, run.attempt + 1),
+        attempt=attempt,
+        **attempt_policy(job, attempt),
         retries=run.retries + 1,
         losses=0,
         release_ms=max(ready_ms(ctx, run), ctx.now_ms),
@@ -83,3 +85,11 @@ def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
         fan_out=None,
     )
     apply_overlap_policy(ctx, scheduled)
+
+
+def _next_attempt(ctx: ApplyContext, run: Run) -> int:
+    """Return the number of a dead run's next attempt. The number of an attempt that never started is reused."""
+    # A quarantine ends a claimed attempt without recording it, although its target may have been called.
+    if ctx.version < 5 or (run.reason == QUARANTINED and run.claimed_ms is not None):
+        return run.attempt + 1
+    return run.attempts[-1].attempt + 1 if run.attempts else 1

@@ -169,6 +169,7 @@ def test_tick_without_a_matching_node_is_dead_and_can_be_redriven(cluster: Clust
     assert cluster.result() == ("dead", "no_matching_node")
     open_node(cluster.driver, "n3", tags={"role": "web"})
     assert claimed_by(cluster.apply(redrive(TICK))) == ["n3"]
+    assert cluster.driver.run(node_run_id(TICK, "n3")).attempt == 1
 
 
 def test_removed_member_is_no_longer_expected(cluster: Cluster) -> None:
@@ -257,6 +258,8 @@ def test_run_on_a_node_that_has_long_been_down_is_dead_at_once(cluster: Cluster)
     cluster.wait(7)
     cluster.tick()
     assert cluster.states() == {"n1": "claimed", "n2": "claimed", "w1": "dead"}
+    cluster.apply(redrive(node_run_id(TICK, "w1")))
+    assert cluster.driver.run(node_run_id(TICK, "w1")).attempt == 1
 
 
 def test_run_ends_when_its_worker_is_forgotten(ticked: Cluster) -> None:
@@ -490,6 +493,9 @@ def test_quarantine_ends_the_parent_and_its_waiting_node_runs(
     cluster.wait(2)
     cluster.finish("n1", "w1", parent=parent)
     assert cluster.result(parent) == cluster.result(node_run_id(parent, "n2")) == ("dead", "quarantined")
+    cluster.apply(c.ReleaseQuarantine(now_ms=NOW_MS, job_id="BAD"), redrive(node_run_id(parent, "n2")))
+    redriven = cluster.driver.run(node_run_id(parent, "n2"))
+    assert (redriven.retries, redriven.attempt) == (1, 1)
 
 
 def test_node_run_can_finish_after_its_parent_is_gone(ticked: Cluster) -> None:

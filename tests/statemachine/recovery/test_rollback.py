@@ -107,6 +107,7 @@ def test_a_result_that_cannot_be_recorded_frees_its_slot(machine: Driver, plant:
     release_and_check(machine)
     machine.apply(c.Redrive(now_ms=NOW_MS, run_id=BAD_RUN))
     assert machine.run(BAD_RUN).token == 2
+    assert machine.run(BAD_RUN).attempt == 2  # The target saw attempt 1, although it has no record.
 
 
 def test_a_run_that_cannot_be_announced_quarantines_only_its_job(machine: Driver, plant: Plant) -> None:

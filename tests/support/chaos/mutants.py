@@ -160,9 +160,7 @@ MUTANTS: dict[str, Mutant] = {
     "change-effective-too-early": Mutant(
         "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
     ),
-    "redrive-repeats-attempt": Mutant(
-        "statemachine.runs.redrive:restart", "attempt=run.attempt + 1,", "attempt=run.attempt,"
-    ),
+    "redrive-repeats-attempt": Mutant("statemachine.runs.redrive:restart", "attempt=attempt,", "attempt=run.attempt,"),
     "cancel-lost-on-finish": Mutant(
         "statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=reason))", "run)"
     ),
@@ -317,7 +315,7 @@ MUTANTS: dict[str, Mutant] = {
         FUZZ,
     ),
     "redrive-gets-no-retries": Mutant(
-        "statemachine.runs.redrive:restart", "attempt_policy(job, run.attempt + 1)", "attempt_policy(job)", FUZZ
+        "statemachine.runs.redrive:restart", "attempt_policy(job, attempt)", "attempt_policy(job)", FUZZ
     ),
     "pause-on-failure-count-survives-resume": Mutant(
         "statemachine.jobs.post_run:_maybe_pause",
