@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 
-from executor.base.interface import Executor
+from executor.base.interface import Executor, Outcome, OutcomeKind
 from executor.base.owner import Owner
 from executor.base.secret_refs import (
     FieldError,
@@ -18,6 +18,7 @@ from executor.base.secret_refs import (
     reference_errors,
     with_placeholders,
 )
+from executor.base.status_codes import EXIT_CODES, GRPC_CODES, HTTP_STATUSES, CodeSyntax, parse_codes
 from executor.grpc import library as grpc_library
 from executor.grpc.executor import CALLS_MAX, GrpcExecutor
 from executor.grpc.validation import check_grpc
@@ -32,6 +33,8 @@ from executor.process.validation import check_command, check_container
 from executor.supervisor.client import SupervisedExecutor
 from executor.supervisor.settings import Settings
 
+NO_CODES = "none"
+"""The value of `no_retry_codes` that lists nothing."""
 _PLACEHOLDER_KEY = "x" * 32
 VALID_TARGETS_MAX = 512
 VALID_TARGET_BYTES_MAX = 8 * 1024
@@ -42,6 +45,8 @@ _valid_targets: set[tuple[bytes, bool]] = set()
 class Registration(NamedTuple):
     check: Callable[[Mapping[str, Any], bool], Iterable[FieldError]]
     """Validator, called with the target and `allow_link_local`."""
+    codes: CodeSyntax = EXIT_CODES
+    """The syntax of the target's `no_retry_codes`, which list values of `Outcome.status`."""
     setting: str | None = None
     """The node setting that enables this type, if it is off by default."""
     extra: str | None = None
@@ -51,13 +56,13 @@ class Registration(NamedTuple):
 
 
 REGISTRY = {
-    "http": Registration(check_http),
+    "http": Registration(check_http, HTTP_STATUSES),
     "container": Registration(
         lambda target, _: check_container(target), setting="docker_socket", slots_max=CONTAINERS_MAX
     ),
     "command": Registration(lambda target, _: check_command(target), setting="allow_commands"),
     "kubernetes": Registration(lambda target, _: check_kubernetes(target), setting="kubernetes"),
-    "grpc": Registration(check_grpc, extra="grpc", slots_max=CALLS_MAX),
+    "grpc": Registration(check_grpc, GRPC_CODES, extra="grpc", slots_max=CALLS_MAX),
     "noop": Registration(lambda target, _: ()),
 }
 
@@ -128,12 +133,31 @@ def check_target(target: Mapping[str, Any], *, allow_link_local: bool = False) -
         errors = list((dict(credential_errors(target)) | dict(reference_errors(target))).items())
         target = _as_expanded(target)
     paths = {path for path, _ in errors}
-    errors += [error for error in registration.check(target, allow_link_local) if error[0] not in paths]
+    found = (*registration.check(target, allow_link_local), *_check_no_retry_codes(target))
+    errors += [error for error in found if error[0] not in paths]
     if not errors and len(text) <= VALID_TARGET_BYTES_MAX:
         if len(_valid_targets) >= VALID_TARGETS_MAX:
             _valid_targets.clear()
         _valid_targets.add(key)
     return errors
+
+
+def _no_retry_codes(target: Mapping[str, Any]) -> frozenset[int]:
+    text = target.get("no_retry_codes")
+    return frozenset() if text in (None, NO_CODES) else parse_codes(text, REGISTRY[target["type"]].codes)
+
+
+def _check_no_retry_codes(target: Mapping[str, Any]) -> Iterator[FieldError]:
+    try:
+        _no_retry_codes(target)
+    except ValueError as error:
+        yield "target.no_retry_codes", f"{error}. To retry every failure, write {NO_CODES}"
+
+
+def has_no_retry_code(target: Mapping[str, Any], outcome: Outcome) -> bool:
+    """Return whether an attempt failed with a status of its target that is in the valid target's `no_retry_codes`."""
+    is_answer = outcome.kind is OutcomeKind.FAILED and not (outcome.is_unsent or outcome.is_status_foreign)
+    return is_answer and outcome.status in _no_retry_codes(target)
 
 
 def _as_expanded(target: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -59,7 +59,7 @@ from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_ta
 from statemachine.recovery.snapshot import StateCopy, clear_tables, is_complete, write_chunk
 from statemachine.repair.handler import repair
 from statemachine.runs.abort import QUARANTINED
-from statemachine.runs.attempts import OK, abandon, complete, detach, finish, heartbeat, start, withdraw
+from statemachine.runs.attempts import OK, abandon, complete, detach, finish, finish_final, heartbeat, start, withdraw
 from statemachine.runs.cancel import cancel_run
 from statemachine.runs.deadlines import deadline
 from statemachine.runs.overlap import promote_freed
@@ -110,6 +110,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Release: release,
     c.Start: start,
     c.Finish: finish,
+    c.FinishFinal: finish_final,
     c.FinishUnsent: finish_unsent,
     c.Withdraw: withdraw,
     c.Abandon: abandon,

@@ -51,6 +51,16 @@ class _Claim:
     start_committed: bool = False
     is_retried: bool = False
     """True if the run was released again after a backoff."""
+    completes_without_retry: bool = False
+    """True if the target sent a completion with `retry: false`."""
+
+    @property
+    def is_refused(self) -> bool:
+        """True if the accepted result is a failure for which the target refused a retry."""
+        if isinstance(self.report, Completed):
+            return self.completes_without_retry
+        is_answered = isinstance(self.report, Finished) and self.report.status is not None
+        return is_answered and self.call_end is not None and self.call_end.refuses_retry
 
     @property
     def is_unsent(self) -> bool:
@@ -79,8 +89,8 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
     """Check that a run is dead only after 1 + `max_retries` calls failed or timed out at the target.
 
     An attempt that sent nothing counts only if no other node could have tried.
-    A run may die earlier if it lost ten attempts, lost an `at_most_once` attempt whose start was committed, or exceeded
-    the job's `run_timeout_s`.
+    A run may die earlier if it lost ten attempts, lost an `at_most_once` attempt whose start was committed, exceeded
+    the job's `run_timeout_s`, or if its target refused a retry.
     """
     last_cycles = {cycle.run_id: cycle for cycle in _cycles(history)}
     requested = requested_definitions(history)
@@ -95,7 +105,7 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
         timeout_s = min(definition.timeout_s for definition in definitions)
         failures = sum(not claim.is_lost and _has_failed(history, claim, timeout_s) for claim in cycle.claims)
         failures += sum(other is None for _, other in _unsent_claims(history, cycle))
-        if failures < budget and not _may_end_lost(cycle):
+        if failures < budget and not _may_end_lost(cycle) and not any(claim.is_refused for claim in cycle.claims):
             calls = sum(claim.call is not None for claim in cycle.claims)
             message = (
                 f"run {run.run_id} is dead ({run.reason}) after {failures} of {budget} allowed failures; "
@@ -168,6 +178,22 @@ def retries_stay_within_budget(history: History) -> Iterator[Violation]:
             yield Violation("at-least-once", message)
 
 
+def refused_runs_are_not_retried(history: History) -> Iterator[Violation]:
+    """Check that only a redrive starts a run again after its target refused a retry."""
+    for cycle in _cycles(history):
+        for claim in cycle.claims[:-1]:
+            if claim.is_refused:
+                message = (
+                    f"run {cycle.run_id} was retried, although its target refused with token {claim.claimed.token}"
+                )
+                yield Violation("at-least-once", message)
+
+
+def refused_retries(history: History) -> int:
+    """Count the attempts whose target refused a retry."""
+    return sum(claim.is_refused for cycle in _cycles(history) for claim in cycle.claims)
+
+
 def at_most_once_is_not_repeated(history: History) -> Iterator[Violation]:
     """Check that an `at_most_once` call whose result was lost is never repeated."""
     for cycle in _cycles(history):
@@ -229,12 +255,14 @@ def _cycles(history: History) -> Iterator[_Cycle]:
     requested = requested_definitions(history)
     calls = {(call.run_id, call.token): call for call in history.calls}
     ends = {(end.run_id, end.token): end for end in history.call_ends}
+    refusals = {(one.subject, one.token) for one in history.operations if one.refuses_retry}
     claims: defaultdict[str, dict[int, _Claim]] = defaultdict(dict)
     cycles: dict[str, _Cycle] = {}
     for entry in history.truth:
         match entry:
             case Claimed(run_id=run_id, token=token) if entry.job_id in requested:
                 claim = _Claim(claimed=entry, call=calls.get((run_id, token)), call_end=ends.get((run_id, token)))
+                claim.completes_without_retry = (run_id, token) in refusals
                 claims[run_id][token] = claim
                 cycles.setdefault(run_id, _Cycle(run_id=run_id, definitions=requested[entry.job_id])).claims.append(
                     claim

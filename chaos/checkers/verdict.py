@@ -192,6 +192,7 @@ CHECKS: tuple[Check, ...] = (
     Check("at-least-once", delivery.dead_runs_used_their_retries, _runs(RunState.DEAD), "dead runs"),
     Check("at-least-once", delivery.unsent_attempts_move_on, delivery.unsent_attempts, "unsent attempts"),
     Check("at-least-once", delivery.retries_stay_within_budget, _calls, "target calls"),
+    Check("at-least-once", delivery.refused_runs_are_not_retried, delivery.refused_retries, "refused retries"),
     Check("at-least-once", delivery.at_most_once_is_not_repeated, delivery.at_most_once_calls, "at_most_once calls"),
     Check("at-least-once", attempts.successes_match_target, _runs(RunState.SUCCEEDED), "successful runs"),
     Check("at-least-once", attempts.attempts_are_sequential, _runs(), "stored runs"),

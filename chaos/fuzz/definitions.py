@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, get_args
 
 from chaos.fuzz.scenario import EPOCH_MS, Json
-from chaos.fuzz.target import CONFIDENTIAL, STATUSES
+from chaos.fuzz.target import CONFIDENTIAL, NO_RETRY_CODES, NO_RETRY_STATUSES, STATUSES
 from node.base.clock import rfc3339
 from statemachine.model.job_spec import MisfirePolicy, NotifyEvent, OverlapPolicy
 from statemachine.model.targets import TARGET_TYPES
@@ -47,6 +47,7 @@ def _one_of(*values: Any) -> Callable[[Draw], Any]:
 def _args(draw: Draw) -> Json:
     """Return args that script the target (see target.py). `n` lets the oracle tell definitions apart."""
     outcome = draw.pick("succeeded", "succeeded", "succeeded", "failed", "failed", "busy", "flaky", "accepted")
+    outcome = draw.pick(outcome, "never", "gone") if outcome == "failed" else outcome
     return {"takes_s": draw.pick(0, 0.02, 0.9, 2.5, 7), "outcome": outcome, "n": draw.randrange(100)}
 
 
@@ -77,6 +78,7 @@ def _http(draw: Draw) -> Json:
         headers={"X-Env": "test", "X-Key": SECRET} | draw.some(Accept="text/csv"),
         body=draw.pick("text", f"key={SECRET}"),
         success_codes=draw.choice(list(STATUSES)),
+        no_retry_codes=draw.choice(list(filter(None, NO_RETRY_STATUSES))),
         follow_redirects=True,
         signing_secret=draw.pick(SIGNING_KEY, SECRET),
         heartbeat_s=5,
@@ -87,7 +89,9 @@ def _http(draw: Draw) -> Json:
 
 
 def _command(draw: Draw) -> Json:
-    limits = draw.some(memory_mb=64, cpu_s=5, open_files=32, user="batch", allow_daemons=True)
+    limits = draw.some(
+        memory_mb=64, cpu_s=5, open_files=32, user="batch", allow_daemons=True, no_retry_codes=NO_RETRY_CODES
+    )
     return (
         {"type": "command", "argv": ["/bin/true"]} | limits | draw.some(env={"KEY": SECRET}, cwd="/srv", stdin=SECRET)
     )
@@ -96,20 +100,31 @@ def _command(draw: Draw) -> Json:
 def _container(draw: Draw) -> Json:
     image = draw.some(pull="always", registry_auth=f"robot:{SECRET}", entrypoint=["/bin/sh"], command=["-c", "true"])
     limits = draw.some(cpu=0.5, memory_mb=64, network="none", user="1000", workdir="/srv", mounts=["data:/data:ro"])
-    return {"type": "container", "image": "busybox:1"} | image | limits | draw.some(env={"KEY": SECRET})
+    return (
+        {"type": "container", "image": "busybox:1"}
+        | image
+        | limits
+        | draw.some(env={"KEY": SECRET}, no_retry_codes=NO_RETRY_CODES)
+    )
 
 
 def _grpc(draw: Draw) -> Json:
     descriptors = b64encode(b"\n\x09\n\x07a.proto").decode()
     options = draw.some(request=f'{{"key": "{SECRET}"}}', metadata={"key": SECRET}, descriptor_set=descriptors)
     security = draw.some(tls=_tls(draw)) or {"plaintext": True}
-    return {"type": "grpc", "address": "target.test:443", "rpc": "a.Jobs/Run"} | options | security
+    return (
+        {"type": "grpc", "address": "target.test:443", "rpc": "a.Jobs/Run"}
+        | options
+        | security
+        | draw.some(no_retry_codes=NO_RETRY_CODES)
+    )
 
 
 def _kubernetes(draw: Draw) -> Json:
     pod = {"restartPolicy": "Never", "containers": [{"name": "main", "image": "busybox:1"}]}
     template = {"spec": {"template": {"spec": pod}}}
-    return {"type": "kubernetes", "namespace": draw.pick("batch", "batch", "web"), "job_template": template}
+    target = {"type": "kubernetes", "namespace": draw.pick("batch", "batch", "web"), "job_template": template}
+    return target | draw.some(no_retry_codes=NO_RETRY_CODES)
 
 
 TARGETS = (_http, _command, _container, _grpc, _kubernetes, _one_of({"type": "noop"}))

@@ -222,7 +222,7 @@ class _Generator:
                 draw.pick(2, 2, 2, 9),
                 "running",
                 "complete",
-                token | {"outcome": draw.pick("succeeded", "failed", "failed")},
+                token | {"outcome": draw.pick("succeeded", "failed", "failed")} | draw.some(retry=False),
             ),
             (10, "dead", "dismiss", None),
             (11, "dead", "redrive", None),
@@ -268,7 +268,11 @@ class _Generator:
         if self.draw.random() < 0.3:
             return "POST", f"{self.run_path('running')}:heartbeat", token
         outcome = self.draw.pick("succeeded", "failed")
-        return "POST", f"{self.run_path('running')}:complete", token | {"outcome": outcome}
+        return (
+            "POST",
+            f"{self.run_path('running')}:complete",
+            token | {"outcome": outcome} | self.draw.some(retry=False),
+        )
 
     def backfill(self) -> Action:
         draw = self.draw

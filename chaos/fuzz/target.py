@@ -1,8 +1,8 @@
 """Scripted targets and notification receivers. They record every call, and a target behaves as the job's args say.
 
 `takes_s` is the duration of a call. `outcome` is succeeded (the default), failed, flaky (the first attempt fails),
-uneven (it fails on n2), busy (a failure with Retry-After), or accepted (the target answers 202 and leaves the result to
-a later request).
+uneven (it fails on n2), busy (a failure with Retry-After), never (one with Horae-Retry), gone (one with status 410), or
+accepted (the target answers 202 and leaves the result to a later request).
 
 HTTP attempts go through the real executor, over connections in memory. The path `/moved/STATUS/HOST` redirects.
 """
@@ -31,6 +31,11 @@ from node.alerts.sender import AlertSender
 
 STATUSES = {"2xx": (200, 500), "202-204": (204, 200), "202,4xx": (404, 201)}
 """The status of a success and of a failure, for each value of `success_codes`."""
+NO_RETRY_STATUSES = {None: {410}, "410": {410}, "none": set(), "200-201,5xx": {200, 201, 500, 503}}
+"""The failures that each value of an HTTP target's `no_retry_codes` lists."""
+FAILURE_CODES = {"failed": 1, "busy": 1, "never": 3, "gone": 3}
+"""The exit code or gRPC status code of each scripted failure."""
+NO_RETRY_CODES = "2-3"
 RETRY_AFTER_S = 4
 CONFIDENTIAL = "hush"
 """A part of every secret, which no response of the API may contain."""
@@ -70,6 +75,7 @@ class Call:
     reported: OutcomeKind | None = None
     """The HTTP executor's view of `outcome`."""
     retry_after_s: float = 0
+    refuses_retry: bool = False
     has_output: bool = False
 
     @property
@@ -127,10 +133,12 @@ def _script(assignment: Assignment, node: str) -> tuple[float, str]:
 
 def _end(call: Call, output: OutputSink) -> Outcome:
     outcome = _script(call.assignment, call.node)[1]
-    call.outcome = OutcomeKind({"accepted": "succeeded", "busy": "failed"}.get(outcome, outcome))
+    code = FAILURE_CODES.get(outcome)
+    call.outcome = OutcomeKind("failed" if code else "succeeded" if outcome == "accepted" else outcome)
+    call.refuses_retry = code == 3 and call.assignment.target["no_retry_codes"] == NO_RETRY_CODES
     output.write(call.output.encode())
     call.has_output = True
-    return Outcome(kind=call.outcome)
+    return Outcome(kind=call.outcome, status=code)
 
 
 class _NoopTarget(_Target):
@@ -188,7 +196,8 @@ class _HttpTarget(_Target, HttpExecutor):
             scripted, call.duration_ms = "failed", 0
         elif abs(takes_s - assignment.timeout_s) < 0.001 and outcome.kind is OutcomeKind.TIMED_OUT:
             scripted = "timed_out"  # The response and the timeout coincided.
-        call.outcome = OutcomeKind("failed" if scripted == "busy" else scripted)
+        call.outcome = OutcomeKind("failed" if scripted in FAILURE_CODES else scripted)
+        call.refuses_retry &= scripted in FAILURE_CODES
         call.retry_after_s = RETRY_AFTER_S if scripted == "busy" else 0
         return outcome
 
@@ -207,7 +216,10 @@ class _HttpTarget(_Target, HttpExecutor):
         takes_s, outcome = _script(call.assignment, call.node)
         success, failure = STATUSES[call.assignment.target["success_codes"]]
         special = {"accepted": "202\r\nHorae-Completion: async", "busy": f"503\r\nRetry-After: {RETRY_AFTER_S}"}
+        special |= {"never": f"{failure}\r\nHorae-Retry: never", "gone": str(failure if success == 404 else 410)}
         status = special.get(outcome, str(failure if outcome == "failed" else success))
+        listed = NO_RETRY_STATUSES[call.assignment.target["no_retry_codes"]]
+        call.refuses_retry = outcome == "never" or int(status[:3]) in listed
         echo = " ".join(request.headers.get(name, "") for name in ("x-key", "authorization"))
         call.has_output = request.method != "HEAD" and status != "204" and outcome != "timed_out"
         return takes_s, status, call.output + echo if call.has_output else ""

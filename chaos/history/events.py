@@ -102,6 +102,8 @@ class Operation:
     """create, update: the definition that the client sent."""
     job_id: str | None = None
     """run_now, backfill: the job to run."""
+    refuses_retry: bool = False
+    """complete: True if the target sent `retry: false`."""
     local: bool = False
     """True for a read with consistency=local."""
     next_ms: int | None = None
@@ -267,6 +269,8 @@ class Finished:
     at_s: float | None = None
     is_unsent: bool = False
     """True if the node reported that it could not reach the target."""
+    status: int | None = None
+    """The status of the response that the node received, if any."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -449,6 +453,8 @@ class TargetCallEnd:
     run_id: str
     token: int
     outcome: str
+    refuses_retry: bool = False
+    """True if the target failed with status 410 or `Horae-Retry: never`."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -21,7 +21,7 @@ from aiohttp import web
 from chaos.history.events import TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail
 from chaos.workload.hostile import INTERIM
-from chaos.workload.jobs import call_duration_s
+from chaos.workload.jobs import REFUSAL_SHARE, call_duration_s
 from node.base.clock import SystemClock
 
 ENTRY = "from chaos.live.sink import main; main()"
@@ -128,13 +128,24 @@ class Sink:
         )
         self._record.write(Line(call=call))
         how: Literal["succeeded", "failed", "killed"] = "killed"
+        rng, response = random.Random(f"{self._seed} {run} {token}"), None
         try:
-            how = await self._act(request, random.Random(f"{self._seed} {run} {token}"))
+            how = await self._act(request, rng)
+            if how == "failed" and request.match_info["script"] == "failing" and rng.random() < 2 * REFUSAL_SHARE:
+                never = web.Response(status=FAILED, headers={"Horae-Retry": "never"})
+                response = rng.choice([web.Response(status=410), never])
         finally:
-            end = TargetCallEnd(at_s=self._clock.monotonic(), node=peer, run_id=run, token=token, outcome=how)
+            end = TargetCallEnd(
+                at_s=self._clock.monotonic(),
+                node=peer,
+                run_id=run,
+                token=token,
+                outcome=how,
+                refuses_retry=response is not None,
+            )
             self._record.write(Line(end=end))
         await self._record.wait_on_disk()
-        return web.Response(status=SUCCEEDED if how == "succeeded" else FAILED)
+        return web.Response(status=SUCCEEDED if how == "succeeded" else FAILED) if response is None else response
 
     async def _act(self, request: web.Request, rng: random.Random) -> Literal["succeeded", "failed"]:
         script = request.match_info["script"]

@@ -217,6 +217,7 @@ def _of_command(
                 outcome=outcome,
                 code=reply.code,
                 is_unsent=isinstance(command, c.FinishUnsent),
+                status=command.status if isinstance(command, c.Finish) else None,
             )
         ]
     if isinstance(command, c.Start) and reply.code == "ok":

@@ -1,7 +1,7 @@
 """Asynchronous targets, which respond with 202 and complete the attempt later through a node that the request named.
 
-Each attempt is a separate client. Most report success once. Others report failure, stay silent, report after the
-timeout, report twice, or report before the 202 is sent.
+Each attempt is a separate client. Most report success once. Others report failure, with or without a retry,
+stay silent, report after the timeout, report twice, or report before the 202 is sent.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from node.interface.runs import Completion, CompletionOutcome
 DONE, FAILED, SILENT, LATE, DOUBLED, EARLY = "done", "failed", "silent", "late", "doubled", "early"
 BEHAVIOURS = (DONE, DONE, DONE, FAILED, SILENT, LATE, DOUBLED, EARLY)
 WORK_S = (0.05, 2.5)
+REFUSES_AFTER_S = 1.5
+"""A target that fails after this much work refuses a retry."""
 LATE_S = (0.5, 6.0)
 """Bounds on the time by which a late completion misses the timeout."""
 HEARTBEAT_EVERY_S = 1.5
@@ -37,12 +39,14 @@ async def finish_attempt(requests: Requests, run_id: str, token: int, timeout_s:
     else:
         await asyncio.sleep(work_s)
     outcome: CompletionOutcome = "failed" if behaviour == FAILED else "succeeded"
-    await _complete(requests, run_id, token, outcome)
+    await _complete(requests, run_id, token, outcome, retry=behaviour != FAILED or work_s < REFUSES_AFTER_S)
     if behaviour == DOUBLED:
         await _complete(requests, run_id, token, rng.choice([outcome, OTHER[outcome]]))
 
 
-async def _complete(requests: Requests, run_id: str, token: int, outcome: CompletionOutcome) -> None:
-    completion = Completion(outcome=outcome, detail="chaos")
+async def _complete(
+    requests: Requests, run_id: str, token: int, outcome: CompletionOutcome, *, retry: bool = True
+) -> None:
+    completion = Completion(outcome=outcome, detail="chaos", retry=retry)
     call = lambda scheduler: scheduler.runs.complete(run_id, token=token, completion=completion)  # noqa: E731
-    await requests.repeat("complete", call, subject=run_id, token=token, outcome=outcome)
+    await requests.repeat("complete", call, subject=run_id, token=token, outcome=outcome, refuses_retry=not retry)

@@ -19,6 +19,8 @@ PERIODS_S = (1, 2, 3, 5)
 LATER = "later"
 """Script of a target that responds with 202 and completes the attempt later."""
 SCRIPTS = ("quick", "quick", "slow", "hang", "failing", "deadly", LATER, LATER)
+REFUSAL_SHARE = 0.1
+"""Fraction of the failures of /failing that answer 410, and also the fraction that sends `Horae-Retry: never`."""
 ATTEMPT_S = 4.0
 """Attempt timeout."""
 COMMANDS_S = {"slow": "1.5", "hang": "1.1", "failing": "0.05"}

@@ -92,6 +92,10 @@ class Outcome:
     """A one-line explanation. Never contains a secret or a traceback."""
     retry_after_s: float | None = None
     """The delay that the target requested before a retry. The retry policy caps it."""
+    refuses_retry: bool = False
+    """True if the target's response asked that the run is not retried."""
+    is_status_foreign: bool = False
+    """True if `status` may not be the target's final answer: it may come from the node's proxy, or from a redirect."""
     is_unsent: bool = False
     """True if this node could not reach the target, so that the attempt certainly had no effect."""
     finished_ms: int | None = field(default=None, compare=False)

@@ -53,7 +53,16 @@ class Response:
     If `skips_body` returns True for the status and headers, the body is not read and the connection is closed.
     """
 
-    __slots__ = ("is_requested", "output", "raw_headers", "raw_reason", "run_id", "skips_body", "status")
+    __slots__ = (
+        "is_forwarded",
+        "is_requested",
+        "output",
+        "raw_headers",
+        "raw_reason",
+        "run_id",
+        "skips_body",
+        "status",
+    )
 
     def __init__(self, output: OutputSink | None, skips_body: Callable[[Response], bool] | None = None) -> None:
         self.output = output
@@ -61,6 +70,8 @@ class Response:
         self.run_id = CURRENT_RUN.get()
         self.is_requested = False
         """False as long as no byte of the request can have been sent."""
+        self.is_forwarded = False
+        """True if the request went through the node's proxy without a tunnel, so that the proxy may have answered."""
         self.status = 0
         """0 until the headers of the final response have arrived."""
         self.raw_reason = b""
@@ -375,6 +386,7 @@ class ProxyConnection(Connection):
         self._masked: MaskedOutput | None = None
 
     def send(self, request: bytes, response: Response, done: asyncio.Future[None]) -> None:
+        response.is_forwarded = True
         if self._proxy.credentials is not None and response.output is not None:
             # The error pages of some proxies repeat the request's headers.
             response.output = self._masked = MaskedOutput(response.output, [self._proxy.credentials])

@@ -23,11 +23,13 @@ from executor.http.connection import ConnectFailed, Response, StaleConnection
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRejected, redirected
-from executor.http.request import ACCEPTED, HttpCall, PreparedCall, build_call, is_accepted
+from executor.http.request import ACCEPTED, HttpCall, PreparedCall, build_call, is_accepted, refuses_retry
 from executor.http.resolver import Resolver
 
 CONNECTIONS_MAX = 512
 """Default limit on concurrent attempts, below the usual limit of 1,024 file descriptors."""
+_PROXY_STATUSES = frozenset({400, 401, 403, 407, 408, 429, *range(500, 600)})
+"""The statuses of a forward proxy's own error pages, which look like responses of the target."""
 
 
 class HttpExecutor:
@@ -233,10 +235,17 @@ class _Attempt:
         return response.status == ACCEPTED and ACCEPTED in self._prepared.success and is_accepted(response.headers)
 
     def _outcome(self, kind: OutcomeKind, detail: str | None, *, is_unsent: bool = False) -> Outcome:
-        status = self.response.status
-        wait_s = retry_after_s(status, self.response.headers)
+        status, headers = self.response.status, self.response.headers
         return Outcome(
-            kind=kind, status=status or self._status, detail=detail, retry_after_s=wait_s, is_unsent=is_unsent
+            kind=kind,
+            status=status or self._status,
+            detail=detail,
+            retry_after_s=retry_after_s(status, headers),
+            refuses_retry=bool(status) and refuses_retry(headers),
+            is_status_foreign=(self.response.is_forwarded and status in _PROXY_STATUSES)
+            if status
+            else bool(self._status),
+            is_unsent=is_unsent,
         )
 
 

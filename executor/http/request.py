@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -17,6 +16,7 @@ from yarl import URL
 
 from executor.base.interface import Assignment
 from executor.base.secret_refs import BODY_IS_SECRET
+from executor.base.status_codes import parse_codes
 from executor.http.signing import signature_headers, signing_key
 from executor.http.tls import TlsSettings, tls_settings
 from executor.http.urls import Endpoint, endpoint_of, parse_url, split_credentials
@@ -38,17 +38,11 @@ CLOSE = "Connection: close\r\n"
 ACCEPTED = 202
 COMPLETION_HEADER = "Horae-Completion"
 COMPLETES_LATER = "async"
+RETRY_HEADER = "Horae-Retry"
 NO_ARGS = b"null"
 
 _TOKEN = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
-SUCCESS_CODES_CHARS_MAX = 200
-STATUS_MIN, STATUS_MAX = 100, 599
-
-_CLASS = re.compile(r"([1-5])xx", re.IGNORECASE)
-_CODE = re.compile(r"\d{3}")
-_RANGE = re.compile(r"(\d{3})\s*-\s*(\d{3})")
-_FORMS = "write codes (200), ranges (200-299) or classes (2xx), separated by commas"
 
 
 class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -150,7 +144,7 @@ def build_call(target: Mapping[str, Any], args: bytes) -> HttpCall:
         private=(frozenset(map(str.lower, own)) | PRIVATE_HEADERS) - {"content-type"} if own else PRIVATE_HEADERS,
         body=body,
         is_body_secret=bool(target.get(BODY_IS_SECRET, False)),
-        success=parse_success_codes(target.get("success_codes", "2xx")),
+        success=parse_codes(target.get("success_codes", "2xx")),
         verify_tls=bool(target.get("verify_tls", True)),
         tls=tls_settings(target),
         follow_redirects=bool(target.get("follow_redirects", False)),
@@ -201,6 +195,11 @@ def is_accepted(headers: Mapping[str, str]) -> bool:
     return headers.get(COMPLETION_HEADER, "").lower() == COMPLETES_LATER
 
 
+def refuses_retry(headers: Mapping[str, str]) -> bool:
+    """Return True if the headers of a response ask that a failed attempt is not retried."""
+    return headers.get(RETRY_HEADER, "").lower() == "never"
+
+
 def header_error(name: str, value: str) -> str | None:
     """Return why a job may not send this header, or None if it may."""
     if not _TOKEN.fullmatch(name):
@@ -232,32 +231,3 @@ def _headers(own: Mapping[str, Any], content_type: str | None) -> CIMultiDict[st
             raise ValueError(f"header {name!r} {problem}")
         headers[name] = value
     return headers
-
-
-@lru_cache(maxsize=1024)
-def parse_success_codes(text: str) -> frozenset[int]:
-    """Return the statuses in a list such as `2xx` or `200-299,304`. Raises ValueError with a suggestion."""
-    if len(text) > SUCCESS_CODES_CHARS_MAX:
-        raise ValueError(f"is longer than {SUCCESS_CODES_CHARS_MAX} characters")
-    if not text.strip():
-        raise ValueError(f"is empty; {_FORMS}")
-    return frozenset(code for item in text.split(",") for code in _parse_codes(item.strip()))
-
-
-def _parse_codes(item: str) -> range:
-    if match := _CLASS.fullmatch(item):
-        first = int(match[1]) * 100
-        return range(first, first + 100)
-    if _CODE.fullmatch(item):
-        return _status_range(int(item), int(item), item)
-    if match := _RANGE.fullmatch(item):
-        return _status_range(int(match[1]), int(match[2]), item)
-    raise ValueError(f"{item!r} is not a status, range or class; {_FORMS}")
-
-
-def _status_range(first: int, last: int, item: str) -> range:
-    if not STATUS_MIN <= first <= STATUS_MAX or not STATUS_MIN <= last <= STATUS_MAX:
-        raise ValueError(f"{item!r} is outside {STATUS_MIN}-{STATUS_MAX}")
-    if first > last:
-        raise ValueError(f"{item!r} is backwards; write {last}-{first}")
-    return range(first, last + 1)

@@ -7,9 +7,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from executor.base.secret_refs import FieldError
+from executor.base.status_codes import parse_codes
 from executor.http.auth.aws import check_aws
 from executor.http.auth.oauth2 import check_oauth2
-from executor.http.request import METHODS, header_error, parse_success_codes
+from executor.http.request import METHODS, header_error
 from executor.http.signing import HEADER_PREFIX, signing_key
 from executor.http.tls import check_tls, tls_settings
 from executor.http.urls import parse_url, split_credentials, url_error
@@ -51,7 +52,7 @@ def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[Fi
     if body is not None and len(body.encode()) > BODY_BYTES_MAX:
         yield "target.body", f"is longer than {BODY_BYTES_MAX} bytes"
     try:
-        parse_success_codes(target.get("success_codes", "2xx"))
+        parse_codes(target.get("success_codes", "2xx"))
     except ValueError as error:
         yield "target.success_codes", str(error)
 

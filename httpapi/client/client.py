@@ -402,12 +402,14 @@ class Client:
         outcome: str,
         detail: str | None = None,
         output: str | None = None,
+        retry: bool | None = None,
     ) -> Json:
         """Report the outcome ("succeeded" or "failed") of an attempt on behalf of its target, and return the run.
 
-        `output` becomes the attempt's log. The request fails with 409 if the fencing token is no longer current.
+        `output` becomes the attempt's log, and `retry=False` makes a failure end the run.
+        The request fails with 409 if the fencing token is no longer current.
         """
-        body = _without_none(fence_token=fence_token, outcome=outcome, detail=detail, output=output)
+        body = _without_none(fence_token=fence_token, outcome=outcome, detail=detail, output=output, retry=retry)
         return await self._json("POST", path_of("runs", run_id, ":complete"), body=body)
 
     async def heartbeat_run(self, run_id: str, *, fence_token: int, progress: str | None = None) -> Json:

@@ -66,6 +66,7 @@ class CompleteBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     outcome: Annotated[CompletionOutcome, doc("Result of the attempt.")]
     detail: Annotated[str | None, doc("Details of the result.")] = None
     output: Annotated[str | None, doc("Text to store as the attempt's log.")] = None
+    retry: Annotated[bool, doc("If false, a failed run is dead at once, although it may have retries left.")] = True
 
 
 class HeartbeatBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -199,7 +200,7 @@ async def complete(api: Scheduler, run_id: str, body: CompleteBody, _key: Idempo
     """
     _check_attempt(body.fence_token)
     output = None if body.output is None else body.output.encode("utf-8", "replace")
-    completion = Completion(outcome=body.outcome, detail=on_one_line(body.detail), output=output)
+    completion = Completion(outcome=body.outcome, detail=on_one_line(body.detail), output=output, retry=body.retry)
     return run_response(api, await api.runs.complete(run_id, token=body.fence_token, completion=completion))
 
 

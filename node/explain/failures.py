@@ -17,7 +17,7 @@ from node.explain.evidence import Evidence, duration, instant, sentence
 from node.explain.interruptions import interruptions_between
 from node.interface.explanations import Finding, FindingCode
 from statemachine.model.job_spec import TIMEOUT_S_MAX
-from statemachine.model.records import Attempt, AttemptOutcome, Run, Secret
+from statemachine.model.records import NOT_RETRYABLE, Attempt, AttemptOutcome, Run, Secret
 from statemachine.store.ready_queue import target_name
 
 _VERBS = {
@@ -58,6 +58,10 @@ def why_dead(evidence: Evidence, run: Run) -> list[Finding]:
         # The run timeout also cuts the last attempt short, so a higher attempt timeout would not help.
         found = [replace(one, remedy=None, commands=()) if one.code == "timeout" else one for one in found]
         found.append(_run_timeout(evidence, run))
+    elif code == NOT_RETRYABLE:
+        remedy = "To retry such failures, change that list." if "no_retry_codes" in detail else "Fix the cause."
+        message = f"The run was not retried, because {detail}."
+        found.append(Finding(code="not_retryable", severity="error", message=message, remedy=remedy))
     elif code == "quarantined":
         at_ms = run.finished_ms or run.due_ms
         periods = [one for one in interruptions_between(evidence, at_ms, at_ms) if one.code == "quarantined"]

@@ -72,6 +72,8 @@ class Completion:
     outcome: CompletionOutcome
     detail: str | None = None
     output: bytes | None = None
+    retry: bool = True
+    """False if a failure ends the run, although it may have retries left."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -37,6 +37,7 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import Job, TimeField
+from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT, HttpTarget
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
 DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
@@ -116,6 +117,16 @@ def admit(
         first_due_ms=first_due_ms,
         ticks_after_ms=since_ms if first_due_ms is None or first_due_ms > since_ms else first_due_ms - 1,
     )
+
+
+def with_no_retry_default(job: Job, before: Job | None) -> Job:
+    """Return the admitted job with the default `no_retry_codes`, unless it replaces an HTTP job that predates them."""
+    target = job.target
+    if not isinstance(target, HttpTarget) or target.no_retry_codes is not None:
+        return job
+    if before is not None and isinstance(before.target, HttpTarget) and before.target.no_retry_codes is None:
+        return job
+    return msgspec.structs.replace(job, target=msgspec.structs.replace(target, no_retry_codes=HTTP_NO_RETRY_DEFAULT))
 
 
 def local_times_of(request: JobRequest, job: Job, before: Job | None) -> dict[TimeField, str]:

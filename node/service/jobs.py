@@ -47,7 +47,7 @@ from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, make_plan, spec_of
 from node.policy.resume_point import resume_point, skipped_range
-from node.policy.validation import Before, admit, has_same_ticks, local_times_of, parse_args
+from node.policy.validation import Before, admit, has_same_ticks, local_times_of, parse_args, with_no_retry_default
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.create_groups import CreateGroups
 from node.service.core.idempotency import request_digest
@@ -111,6 +111,7 @@ class Jobs(BaseService):
         super().__init__(deps)
         self._history = history
         self._create_groups = CreateGroups(self._propose_together)
+        self._cluster_version = 0
 
     # --- Reads
 
@@ -232,10 +233,15 @@ class Jobs(BaseService):
         if job.notify is not None:
             stored = None if before is None else before.job.notify
             job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
-        if local_times := local_times_of(request, job, None if before is None else before.job):
+        if self._cluster_version < 5:  # It never falls.
             with self._reads.open_at(0) as (view, _):
-                job = replace(job, local_times=local_times) if view.cluster_version() >= 5 else job
-        return job
+                self._cluster_version = view.cluster_version()
+        if 0 < self._cluster_version < 5:  # A cluster without a version is new.
+            return job
+        replaced = None if before is None else before.job
+        if local_times := local_times_of(request, job, replaced):
+            job = replace(job, local_times=local_times)
+        return with_no_retry_default(job, replaced)
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
         """Create up to CREATED_JOBS_MAX jobs in one write. Return what `create` would return or raise for each."""

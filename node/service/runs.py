@@ -256,6 +256,7 @@ class Runs(BaseService):
             retry_at_ms=await self._retry_at_ms(run_id, now_ms) if completion.outcome == "failed" else None,
             log_node=None if output is None else node,
             log_bytes=None if output is None else len(output),
+            retry=completion.retry or completion.outcome != "failed",
         )
         await self._report(command, token)
         run, _ = await read_after_commit("The attempt was completed", self.get(run_id))

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 import msgspec
 
 from executor.base.interface import Outcome, OutcomeKind
+from executor.registry import has_no_retry_code
 from node.base.isolation import contain
 from node.policy.retry import backoff_s, retry_at_ms
 from node.worker.assignment import ClaimedAttempt
 from node.worker.buffered_log import BufferedLog
 from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import AttemptOutcome
-from statemachine.protocol.commands import Detach, Finish, FinishUnsent
+from statemachine.protocol.commands import Detach, Finish, FinishFinal, FinishUnsent
 from statemachine.protocol.events import RunClaimed
 
 INTERNAL_ERROR = Outcome(kind=OutcomeKind.FAILED, detail="internal error; see the node's log")
@@ -62,12 +64,12 @@ def report_of(
     finished_ms: int,
     log_bytes: int | None,
     random: Callable[[], float],
-    may_reroute: bool = False,
+    cluster_version: Callable[[], int],
 ) -> Finish | Detach:
     """Build the report for an attempt: Detach if the target completes it asynchronously, otherwise Finish.
 
     A Detach has the remaining timeout, and the backoff to apply if the target never reports. A Finish proposes a retry
-    time; the state machine decides whether to retry. `may_reroute` selects FinishUnsent.
+    time; the state machine decides whether to retry. `cluster_version` is only called for a failure that needs it.
     """
     job = attempt.definition.job
     if outcome.kind is OutcomeKind.ACCEPTED:
@@ -84,7 +86,7 @@ def report_of(
             log_bytes=log_bytes,
         )
     retries = outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT)
-    return (FinishUnsent if may_reroute else Finish)(
+    return (_failure_report(attempt, outcome, cluster_version) if retries else Finish)(
         now_ms=finished_ms,
         run_id=attempt.claim.run_id,
         token=attempt.claim.token,
@@ -104,6 +106,17 @@ def report_of(
         else None,
         log_bytes=log_bytes,
     )
+
+
+def _failure_report(
+    attempt: ClaimedAttempt, outcome: Outcome, cluster_version: Callable[[], int]
+) -> Callable[..., Finish]:
+    """Return the constructor of the report for an attempt that failed or timed out."""
+    if has_no_retry_code(attempt.definition.target, outcome):  # Such a job implies cluster version 5.
+        return partial(FinishFinal, by="code")
+    if (outcome.refuses_retry or outcome.is_unsent) and cluster_version() >= 5:
+        return partial(FinishFinal, by="header") if outcome.refuses_retry else FinishUnsent
+    return Finish
 
 
 def internal_error_report(claim: RunClaimed, now_ms: int) -> Finish:

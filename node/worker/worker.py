@@ -546,7 +546,7 @@ class Worker:
                 finished_ms=finished_ms,
                 log_bytes=log.close(),
                 random=self._random,
-                may_reroute=outcome.is_unsent and self._cluster_version() >= 5,
+                cluster_version=self._cluster_version,
             )
             on_response = self._on_response if attempt.remote is None else partial(self._on_remote_result, attempt)
             self._reporter.report(report, on_response, claim.team)

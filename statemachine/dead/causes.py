@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from statemachine.model.records import SAMPLE_LENGTH_MAX, DeadRun, Run
+from statemachine.model.records import NOT_RETRYABLE, SAMPLE_LENGTH_MAX, DeadRun, Run
 
 OTHER = "other error"
 
@@ -65,6 +65,8 @@ def cause_of(run: Run) -> str:
 def error_of(run: Run) -> str:
     """Return the detail of the attempt that ended the run, or else the run's reason."""
     last = run.attempts[-1] if run.attempts else None
+    if last is not None and last.detail and str(run.reason).startswith(NOT_RETRYABLE):
+        return f"{last.detail} ({run.reason})"
     return (last.detail if last is not None and last.outcome == run.reason else None) or str(run.reason)
 
 

@@ -65,6 +65,8 @@ class SkipReason(StrEnum):
 
 
 SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
+NOT_RETRYABLE = "not_retryable"
+"""The reason of a dead run whose target refused a retry."""
 
 
 class RunKind(StrEnum):

@@ -112,6 +112,13 @@ class Aws(msgspec.Struct, frozen=True, kw_only=True):
 
 
 TlsField = Annotated[Tls | None, doc("Custom CA and client certificate.", "TLS"), OMIT_DEFAULT]
+NoRetryExitCodes = Annotated[
+    str | None,
+    doc("Exit codes that end the run without a retry, such as 2,64-78.", "Exit codes not to retry", max_length=64),
+    since(5),
+]
+HTTP_NO_RETRY_DEFAULT = "410"
+"""The `no_retry_codes` of a new HTTP job. Other client errors, such as 400, 401 and 404, also occur during deploys."""
 
 
 class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
@@ -147,6 +154,16 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
     success_codes: Annotated[
         str, doc("Status codes that count as success, such as 2xx or 200-204,304.", "Success codes", max_length=64)
     ] = "2xx"
+    no_retry_codes: Annotated[
+        str | None,
+        doc(
+            "Status codes that end the run without a retry, such as 410,422 or `none`. Defaults to "
+            f"{HTTP_NO_RETRY_DEFAULT}, except in jobs created before release 0.5.",
+            "Status codes not to retry",
+            max_length=64,
+        ),
+        since(5),
+    ] = None
     verify_tls: Annotated[bool, doc("Verify the server's TLS certificate.", "Verify TLS certificates")] = True
     tls: TlsField = None
     oauth2: Annotated[OAuth2 | None, doc("Send an OAuth2 access token.", "OAuth2"), OMIT_DEFAULT] = None
@@ -236,6 +253,7 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
         ),
         OMIT_DEFAULT,
     ] = None
+    no_retry_codes: NoRetryExitCodes = None
 
     def destination(self) -> str:
         return f"image {self.image}"
@@ -291,6 +309,7 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
         ),
         OMIT_DEFAULT,
     ] = False
+    no_retry_codes: NoRetryExitCodes = None
 
     def destination(self) -> str:
         return f"program {''.join(self.argv[:1])}"
@@ -311,6 +330,7 @@ class KubernetesTarget(BaseTarget, frozen=True, kw_only=True, tag="kubernetes"):
         dict[str, Any],
         doc("The Job's `metadata` and `spec`, as in the `jobTemplate` of a CronJob.", "Job template", max_entries=8),
     ]
+    no_retry_codes: NoRetryExitCodes = None
 
     def __repr__(self) -> str:
         """Omit the template, whose variables may be confidential."""
@@ -345,6 +365,15 @@ class GrpcTarget(BaseTarget, frozen=True, kw_only=True, tag="grpc"):
     ] = None
     plaintext: Annotated[bool, doc("Connect without TLS.", "Plaintext")] = False
     tls: TlsField = None
+    no_retry_codes: Annotated[
+        str | None,
+        doc(
+            "Status codes that end the run without a retry, such as INVALID_ARGUMENT,NOT_FOUND.",
+            "Status codes not to retry",
+            max_length=200,
+        ),
+        since(5),
+    ] = None
 
     def destination(self) -> str:
         return f"host {self.address.lower()}"

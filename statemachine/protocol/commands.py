@@ -539,6 +539,13 @@ class FinishUnsent(Finish, frozen=True, kw_only=True, tag="finish_unsent"):
     """Report an attempt that failed or timed out before anything was sent. Another node may try without a retry."""
 
 
+@since(5)
+class FinishFinal(Finish, frozen=True, kw_only=True, tag="finish_final"):
+    """Report a failed attempt whose target refused a retry, by a response header or a code in `no_retry_codes`."""
+
+    by: Literal["header", "code"]
+
+
 class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
     """Return an unstarted claim. The run is queued again if `reason` is None, and otherwise skipped."""
 
@@ -588,7 +595,7 @@ class Complete(Command, frozen=True, kw_only=True, tag="complete"):
     """Report an attempt's result on behalf of its target, through any node. It may arrive before the Detach.
 
     A repeat with the same token and outcome succeeds. `retry_at_ms` works as in Finish. `log_bytes` is the size of the
-    target's output, which `log_node` stores in place of the initial response.
+    target's output, which `log_node` stores in place of the initial response. A failure without `retry` ends the run.
     """
 
     run_id: RunId
@@ -598,6 +605,7 @@ class Complete(Command, frozen=True, kw_only=True, tag="complete"):
     retry_at_ms: TimeMs | None = None
     log_node: NodeId | None = None
     log_bytes: Count | None = None
+    retry: Annotated[bool, since(5)] = True
 
 
 class LeaseReply(Reply, frozen=True, kw_only=True, tag="lease"):
@@ -1089,6 +1097,7 @@ AnyCommand = (
     | Start
     | Finish
     | FinishUnsent
+    | FinishFinal
     | Withdraw
     | Abandon
     | Detach

@@ -28,6 +28,7 @@ from statemachine.model.limits import (
 )
 from statemachine.model.records import (
     DISCONNECTED,
+    NOT_RETRYABLE,
     SKIP_REASONS,
     Attempt,
     AttemptOutcome,
@@ -43,6 +44,7 @@ from statemachine.protocol.commands import (
     Complete,
     Detach,
     Finish,
+    FinishFinal,
     FinishUnsent,
     Heartbeat,
     LeaseReply,
@@ -95,8 +97,16 @@ def _commit_start(ctx: ApplyContext, run: Run, command: Start) -> Reply:
     return OK
 
 
-def finish(ctx: ApplyContext, command: Finish) -> Reply:
-    """Record an attempt's result, then end the run or schedule a retry."""
+def finish_final(ctx: ApplyContext, command: FinishFinal) -> Reply:
+    """Record a failed attempt, and end the run although it may have retries left."""
+    if command.outcome not in (AttemptOutcome.FAILED, _TIMED_OUT):
+        return PlainReply(code="malformed", detail="outcome must be failed or timed_out")
+    by_code = f"{command.status} is in no_retry_codes"
+    return finish(ctx, command, "the target sent Horae-Retry: never" if command.by == "header" else by_code)
+
+
+def finish(ctx: ApplyContext, command: Finish, refusal: str | None = None) -> Reply:
+    """Record an attempt's result, then end the run or schedule a retry. `refusal` is as in `end_attempt`."""
     if command.outcome in _NOT_REPORTED:
         return PlainReply(code="malformed", detail=f"a node cannot report the outcome {command.outcome}")
     run = held_run(ctx, command, _SUCCEED)
@@ -113,6 +123,7 @@ def finish(ctx: ApplyContext, command: Finish) -> Reply:
         run,
         attempt_of(run, command, started_ms, finished_ms),
         retry_at_ms=retry_at_ms(ctx, command),
+        refusal=refusal,
         started_ms=started_ms,
         log_bytes=command.log_bytes,
     )
@@ -164,8 +175,10 @@ def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms:
         ctx.targets.add(job.team, name, IN_TIME_POINTS)
 
 
-def end_attempt(ctx: ApplyContext, run: Run, attempt: Attempt, *, retry_at_ms: int, **fields: Any) -> None:
-    """Append a finished attempt, then end the run or schedule a retry."""
+def end_attempt(
+    ctx: ApplyContext, run: Run, attempt: Attempt, *, retry_at_ms: int, refusal: str | None = None, **fields: Any
+) -> None:
+    """Append a finished attempt, then end the run or schedule a retry. `refusal` says how the target refused one."""
     fields["attempts"], fields["finished_ms"] = with_attempt(run, attempt), attempt.finished_ms
     if run.stop is not None:
         end_stopped(ctx, run, **fields)
@@ -173,6 +186,8 @@ def end_attempt(ctx: ApplyContext, run: Run, attempt: Attempt, *, retry_at_ms: i
         change(ctx, run, _SUCCEED, **fields)
     elif attempt.outcome is AttemptOutcome.CANCELLED:
         change(ctx, run, Transition.CANCEL, reason=attempt.outcome.value, **fields)
+    elif refusal is not None:
+        change(ctx, run, Transition.EXHAUST, reason=f"{NOT_RETRYABLE}: {refusal}", **fields)
     elif run.attempt < run.attempts_max and is_past_run_timeout(run, retry_at_ms):
         change(ctx, run, Transition.EXHAUST, reason=RUN_TIMEOUT, **fields)
     elif run.attempt < run.attempts_max:
@@ -329,7 +344,8 @@ def complete(ctx: ApplyContext, command: Complete) -> Reply:
     attempt = _detached_attempt(ctx, run, command.outcome, detail, token=command.token, log_node=command.log_node)
     attempt = msgspec.structs.replace(attempt, log_bytes=command.log_bytes)
     log_bytes = run.log_bytes if command.log_bytes is None else command.log_bytes
-    end_attempt(ctx, run, attempt, retry_at_ms=retry_at_ms(ctx, command), log_bytes=log_bytes)
+    refusal = None if command.retry else "the target reported retry: false"
+    end_attempt(ctx, run, attempt, retry_at_ms=retry_at_ms(ctx, command), refusal=refusal, log_bytes=log_bytes)
     return OK
 
 

@@ -275,6 +275,8 @@ class _JobOracle:
             return
         if len(calls) > 1 + max(self._retry_limits(run)) or any(c.outcome == "succeeded" for c in calls[:-1]):
             yield Finding("extra-attempt", f"was called {len(calls)} times")
+        if any(call.refuses_retry for call in calls[:-1]):
+            yield Finding("refused-retry", "was retried, although its target refused that")
 
     def _permits(self, revision: Revision, run: Json, call: Call) -> bool:
         seen, tick = call.assignment, unix_ms(call.assignment.due_at)
@@ -328,6 +330,10 @@ class _JobOracle:
             return any(span.meets(self._end_ms(run), self._end_ms(run)) for span in self.job.quarantines)
         if reason == "lost":
             return any(one["delivery"] == "at_most_once" for one in self._origins(run)) and self._is_disturbed(run)
+        if reason == "not_retryable":
+            reports = self.model.requested(f"/v1/runs/{run['run_id']}:complete")
+            is_reported = any(body["outcome"] == "failed" and body.get("retry") is False for body in reports)
+            return is_reported or any(call.refuses_retry for call in self.calls[run["run_id"]][-1:])
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
         return self.may_fail_unsent or failures > min(self._retry_limits(run))
 

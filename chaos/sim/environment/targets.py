@@ -11,11 +11,13 @@ from dataclasses import dataclass
 
 from chaos.history.events import Notification, TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notifications
-from chaos.workload.jobs import LATER, call_duration_s
+from chaos.workload.jobs import LATER, REFUSAL_SHARE, call_duration_s
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
 FAILED = Outcome(kind=OutcomeKind.FAILED, status=500)
+GONE = Outcome(kind=OutcomeKind.FAILED, status=410)
+NEVER = Outcome(kind=OutcomeKind.FAILED, status=500, refuses_retry=True)
 STALE = Outcome(kind=OutcomeKind.LOST, detail="the connection was closed without a response")
 STALE_SHARE = 0.1
 """Fraction of the failures on pooled connections that are stale connections."""
@@ -61,10 +63,15 @@ class RecordingTarget:
             )
         )
 
-    def ended(self, node: str, assignment: Assignment, result: str) -> None:
+    def ended(self, node: str, assignment: Assignment, result: str, *, refuses_retry: bool = False) -> None:
         self.ends.append(
             TargetCallEnd(
-                at_s=self._now(), node=node, run_id=assignment.run_id, token=assignment.fence_token, outcome=result
+                at_s=self._now(),
+                node=node,
+                run_id=assignment.run_id,
+                token=assignment.fence_token,
+                outcome=result,
+                refuses_retry=refuses_retry,
             )
         )
 
@@ -130,12 +137,12 @@ class ScriptedHttp:
             kind = OutcomeKind.FAILED if delay_s < assignment.timeout_s else OutcomeKind.TIMED_OUT
             return Outcome(kind=kind, detail="cannot connect to the target", is_unsent=True)
         self._recorder.called(self._node, assignment)
-        result = "killed"
+        result, refuses_retry = "killed", False
         try:
             outcome = await self._act(assignment, output)
-            result = outcome.kind.value
+            result, refuses_retry = outcome.kind.value, outcome in (GONE, NEVER)
         finally:
-            self._recorder.ended(self._node, assignment, result)
+            self._recorder.ended(self._node, assignment, result, refuses_retry=refuses_retry)
         await self._maybe_crash(BEFORE_REPORT)
         return outcome
 
@@ -154,7 +161,10 @@ class ScriptedHttp:
         if script == LATER:
             return ACCEPTED
         if (draw := self._rng.random()) < self._failure_rate(script):
-            return STALE if assignment.may_redeliver and draw < STALE_SHARE * self._failure_rate(script) else FAILED
+            share = draw / self._failure_rate(script)
+            if script == "failing" and share > 1 - 2 * REFUSAL_SHARE:
+                return GONE if share > 1 - REFUSAL_SHARE else NEVER
+            return STALE if assignment.may_redeliver and share < STALE_SHARE else FAILED
         if script == "long":
             output.write(LONG_OUTPUT)
         return SUCCEEDED

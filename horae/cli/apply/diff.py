@@ -20,6 +20,7 @@ from node.interface.errors import FieldError, Invalid
 from node.policy.plans import spec_of
 from node.policy.validation import admit
 from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT
 
 SERVER_FIELDS = frozenset(
     {
@@ -175,6 +176,7 @@ def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
         if desired.definition["source"] is None:
             old.pop("source", None)  # The server keeps it.
         new = {name: value for name, value in desired.definition.items() if name in old}
+        new["target"] = _as_stored(new["target"], old["target"])
         found = list(_differences("", old, new))
     before = "active" if current is None else current["state"]
     if current is not None and before == "quarantined":
@@ -182,6 +184,16 @@ def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
     if desired.state not in (None, before):
         found.append(Change(path="state", old=before, new=desired.state))
     return found
+
+
+def _as_stored(target: Json, current: Json) -> Json:
+    """Return a manifest's target with the `no_retry_codes` that the server gives it when it replaces `current`."""
+    if target.get("no_retry_codes") is not None:
+        return target
+    if "no_retry_codes" not in current:  # Release 0.4.0 does not have the field.
+        return {name: value for name, value in target.items() if name != "no_retry_codes"}
+    has_default = target["type"] == "http" and (current["type"] != "http" or current["no_retry_codes"] is not None)
+    return {**target, "no_retry_codes": HTTP_NO_RETRY_DEFAULT} if has_default else target
 
 
 def _differences(path: str, old: Any, new: Any) -> Iterator[Change]:
@@ -218,9 +230,10 @@ def merge_patch(old: Json, new: Json) -> dict[str, Any]:
 def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
     old = {name: current[name] for name in desired.definition if name in current}
-    patch = merge_patch(old, desired.definition)
+    target = _as_stored(desired.definition["target"], current["target"])
+    patch = merge_patch(old, desired.definition | {"target": target})
     if desired.definition["target"]["type"] != current["target"]["type"]:
-        patch["target"] = desired.definition["target"]  # The server keeps no field of the old type.
+        patch["target"] = target  # The server keeps no field of the old type.
     for part in desired.new_secrets:
         patch[part] = patch.get(part, {}) | {"signing_secret": desired.request[part]["signing_secret"]}
     if to := (desired.request.get("notify") or {}).get("to"):

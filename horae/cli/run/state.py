@@ -57,6 +57,7 @@ def _cancelled(run: Json) -> str:
     help="Outcome of the attempt.",
 )
 @click.option("--detail", help="One-line message to record with the attempt.")
+@click.option("--no-retry", "retry", flag_value=False, default=None, help="Do not retry the run if the attempt failed.")
 @click.option("--log-file", type=click.File("rb"), help="File to store as the attempt's log. Use - for standard input.")
 @client_options
 def complete(server: str, output: str | None, run_id: str, log_file: IO[bytes] | None, **report: Any) -> None:

@@ -9,6 +9,7 @@ import pytest
 from chaos.checkers.delivery import (
     at_most_once_is_not_repeated,
     dead_runs_used_their_retries,
+    refused_runs_are_not_retried,
     retries_stay_within_budget,
     unsent_attempts_move_on,
 )
@@ -54,10 +55,13 @@ INVALID: list[InvalidCase] = [
     ("nine losses", dead_runs_used_their_retries, dead_run_history("called " * 9), "at-least-once"),
     ("unstarted claim", dead_runs_used_their_retries, dead_run_history("unstarted", **ONCE), "at-least-once"),
     ("extra retry", retries_stay_within_budget, dead_run_history("failed called", max_retries=0), "at-least-once"),
+    ("retried anyway", refused_runs_are_not_retried, dead_run_history("refused unstarted"), "at-least-once"),
     ("repeated", at_most_once_is_not_repeated, dead_run_history("called called", **ONCE), "at-least-once"),
 ]
 VALID: list[ValidCase] = [
     ("loss uses no retry", dead_runs_used_their_retries, dead_run_history("failed called failed", max_retries=1)),
+    ("refusal ends the run", dead_runs_used_their_retries, dead_run_history("refused", max_retries=2)),
+    ("redrive after a refusal", refused_runs_are_not_retried, dead_run_history("failed refused redrive failed")),
     ("no other node", unsent_attempts_move_on, without_egress("unsent", N2_OPENED, N2_ENDED)),
     ("last node used the retry", dead_runs_used_their_retries, without_egress("unsent")),
     ("ten losses", dead_runs_used_their_retries, dead_run_history("called " * 10)),

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from aiohttp import web
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind
 from executor.http.dialer import Dialer
@@ -17,6 +18,7 @@ from executor.http.executor import HttpExecutor
 from executor.http.proxy import parse_proxy
 from executor.http.resolver import Resolver
 from executor.http.webhook import WebhookSender
+from executor.registry import has_no_retry_code
 from tests.support.executor.mutual_tls import mutual_tls_server
 from tests.support.executor.proxy import PASSWORD, Tinyproxy, tinyproxy
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run_as, serving, serving_raw
@@ -70,6 +72,17 @@ async def test_plain_http_is_forwarded_on_a_new_connection_each_time(proxy: Tiny
     assert proxy.requests() == [f"POST {url}/a?b=c"] * 3
     request, body = target.requests[0]
     assert (body, request.headers["Horae-Attempt"], request.headers.get("Proxy-Authorization")) == (b"[1]", "2", None)
+
+
+async def test_error_page_of_the_proxy_is_not_a_no_retry_code(proxy: Tinyproxy) -> None:
+    async def gone(request: web.Request) -> web.Response:
+        return web.Response(status=410)
+
+    target = {"type": "http", "no_retry_codes": "4xx,5xx"}
+    outcome, _ = await call(through(proxy.url), assignment(f"http://127.0.0.1:{free_port()}/"))
+    assert outcome.status == 500 and not has_no_retry_code(target, outcome)
+    async with serving(gone) as url:
+        assert has_no_retry_code(target, (await call(through(proxy.url), assignment(url)))[0])
 
 
 async def test_proxy_can_resolve_names_for_a_node_without_dns(proxy: Tinyproxy) -> None:

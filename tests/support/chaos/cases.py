@@ -75,8 +75,8 @@ def dead_run_history(steps: str, **requested: Any) -> History:
     """Return the history of one dead run, from a space-separated list of steps.
 
     A step is a claim that was lost while `unstarted`, after its start was `committed` or after the target was `called`;
-    a claim that `failed` at the target; a `phantom` failure with no call; an `unsent` attempt; a failure
-    that was `misreported` as unsent; or a `redrive`.
+    a claim that `failed` at the target, or `refused` a retry; a `phantom` failure with no call; an `unsent` attempt;
+    a failure that was `misreported` as unsent; or a `redrive`.
     """
     truth: list[Truth] = []
     calls, ends = [], []
@@ -84,12 +84,15 @@ def dead_run_history(steps: str, **requested: Any) -> History:
         truth.append(Redriven(index=1, at_s=0.0, run_id=f"8-{JOB}") if step == "redrive" else claimed(8, token))
         if step in ("committed", "called"):
             truth.append(Started(index=1, run_id=f"8-{JOB}", token=token))
-        if step in ("called", "failed", "misreported"):
+        if step in ("called", "failed", "refused", "misreported"):
             calls.append(target_call(8, token, at_s=8.0 + token))
         if step in ("failed", "phantom"):
             truth.append(replace(finished(8, token), outcome="failed"))
         if step in ("unsent", "misreported"):
             truth.append(replace(finished(8, token), outcome="failed", is_unsent=True))
+        if step == "refused":
+            truth.append(replace(finished(8, token), outcome="failed", status=410))
+            ends.append(replace(target_call_end(8, token, outcome="failed"), refuses_retry=True))
         if step == "failed":
             ends.append(target_call_end(8, token, outcome="failed"))
     states = [state([run(8, RunState.DEAD)])]

@@ -263,6 +263,7 @@ MUTANTS: dict[str, Mutant] = {
     "success-codes-ignored": Mutant(
         "executor.http.request:build_call", 'target.get("success_codes", "2xx")', '"2xx"', FUZZ
     ),
+    "refused-retry-ignored": Mutant("statemachine.runs.attempts:end_attempt", "refusal is not None", "False"),
     "backoff-one-step-ahead": Mutant("node.policy.retry:backoff_s", "attempt - 1, 0", "attempt, 0", FUZZ),
     "retry-after-ignored": Mutant("node.policy.retry:retry_at_ms", "retry_after_s is not None", "False", FUZZ),
     # The promises of settings, chosen by someone who had not seen the checkers

@@ -20,6 +20,7 @@ class Sink:
         self.status = 200
         self.headers: dict[str, str] = {}
         self.seen: list[dict[str, str]] = []
+        self.bodies: list[bytes] = []
         self.arrived = asyncio.Event()
         self.may_respond = asyncio.Event()
         self.may_respond.set()
@@ -28,7 +29,7 @@ class Sink:
     async def handle(self, request: web.Request) -> web.Response:
         self.seen.append(dict(request.headers))
         self.arrived.set()
-        await request.read()
+        self.bodies.append(await request.read())
         await self.may_respond.wait()
         return web.Response(status=self.status, headers=self.headers, text="done")
 

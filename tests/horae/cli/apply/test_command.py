@@ -52,6 +52,24 @@ def summary(result: Any) -> dict[str, int]:
     return {name: count for name, count in counts.items() if count}
 
 
+@pytest.mark.parametrize(
+    ("stored", "listed", "changes"),
+    [
+        ({}, None, []),  # a server of release 0.4.0
+        ({"no_retry_codes": None}, None, []),  # a job from that release
+        ({"no_retry_codes": "410"}, None, []),
+        ({"no_retry_codes": "4xx"}, None, [("4xx", "410")]),
+        ({"no_retry_codes": None}, "410", [(None, "410")]),
+    ],
+)
+def test_default_no_retry_codes_are_not_drift(stored: dict[str, Any], listed: str | None, changes: list[Any]) -> None:
+    target = {"type": "http", "url": "http://a.example/", "no_retry_codes": listed}
+    desired = read_desired({"name": "a", "schedule": "@every 1h", "target": target}, team=None, now_ms=0)
+    shown = {name: value for name, value in desired.definition["target"].items() if name != "no_retry_codes"}
+    current = desired.definition | {"target": shown | stored, "state": "active"}
+    assert [(change.old, change.new) for change in diff_job(desired, current)] == changes
+
+
 def test_apply_creates_updates_and_skips_unchanged_jobs(horae: Horae, file: Path) -> None:
     assert summary(horae("job", "apply", "-f", str(file))) == {"created": 2}
     assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 2}
