@@ -20,7 +20,7 @@ from chaos.history.events import (
     TargetCall,
     Violation,
 )
-from chaos.history.queries import accepted_claims, acknowledged, claims_of, first_deliveries, latest_state
+from chaos.history.queries import accepted_claims, acknowledged, claims_of, first_deliveries, first_tries, latest_state
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 
 CHANGES = ("pause", "resume", "update")
@@ -128,7 +128,7 @@ def deleted_jobs_start_nothing(history: History) -> Iterator[Violation]:
 def _first_deliveries_after(history: History) -> Iterator[tuple[Operation, TargetCall]]:
     """Yield (change, call) for each run that first reached its target after a change to its job was effective."""
     effects: defaultdict[str, list[TargetCall]] = defaultdict(list)
-    for call in first_deliveries(history):
+    for call in first_tries(history):
         effects[call.job_id].append(call)
     for change in history.operations:
         if change.kind in CHANGES and change.result == "ok" and change.effective and change.subject is not None:

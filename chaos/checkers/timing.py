@@ -24,6 +24,7 @@ from chaos.history.queries import (
     accepted_claims,
     claims_of,
     first_deliveries,
+    first_tries,
     jobs_with_constant,
     latest_state,
     redriven_runs,
@@ -233,7 +234,7 @@ def no_starts_after_deadline(history: History) -> Iterator[Violation]:
     """
     allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
     finished = accepted_claims(history, Finished)
-    delivered_s = {(call.run_id, call.token): call.at_s for call in first_deliveries(history)}
+    delivered_s = {(call.run_id, call.token): call.at_s for call in first_tries(history)}
     for entry in history.truth:
         if isinstance(entry, Claimed) and (deadline_s := allowed_s.get(entry.job_id)) is not None:
             key = entry.run_id, entry.token

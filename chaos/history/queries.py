@@ -12,6 +12,7 @@ from chaos.history.events import (
     History,
     Operation,
     Redriven,
+    Released,
     Started,
     TargetCall,
     Withdrawn,
@@ -110,6 +111,23 @@ def first_deliveries(history: History) -> list[TargetCall]:
     for call in sorted(history.calls, key=lambda call: call.at_s):
         first.setdefault(call.run_id, call)
     return [call for call in first.values() if (call.run_id, call.token) not in after_redrive]
+
+
+def first_tries(history: History) -> list[TargetCall]:
+    """Return the first deliveries that are not retries. A target sees no call of an attempt that failed to connect."""
+    failed: set[str] = set()
+    retried: set[str] = set()
+    retries: set[tuple[str, int]] = set()
+    for entry in history.truth:
+        if isinstance(entry, Finished) and entry.code == "ok" and entry.is_unsent:
+            failed.add(entry.run_id)
+        elif isinstance(entry, Released) and entry.run_id in failed:  # A move to another node has no release.
+            retried.add(entry.run_id)
+        elif isinstance(entry, Claimed):
+            failed.discard(entry.run_id)
+            if entry.run_id in retried:
+                retries.add((entry.run_id, entry.token))
+    return [call for call in first_deliveries(history) if (call.run_id, call.token) not in retries]
 
 
 def is_recorded(history: History, job: Job | JobRequest | None) -> bool:

@@ -21,7 +21,7 @@ from chaos.checkers.operations import (
     redrives_are_durable,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Completed, History, Operation, Outage
+from chaos.history.events import Completed, History, Operation, Outage, Released, Truth
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
@@ -102,6 +102,13 @@ DEAD_AGAIN = run(4, RunState.DEAD)
 QUEUED = run(4, RunState.QUEUED)
 
 
+def after_refused_connection(*between: Truth) -> History:
+    """Return a history in which attempt 1 cannot connect, and attempt 2, of version 1, starts after the update."""
+    unsent = replace(finished(4), outcome="failed", is_unsent=True)
+    truth = [claimed(4), unsent, *between, claimed(4, 2)]
+    return replace(STARTED_AFTER, truth=truth, calls=[target_call(4, 2, at_s=5.1)])
+
+
 def cluster_paused(call_s: float) -> History:
     """Return a history with one call, in which the cluster is paused from 3 s to 8 s."""
     pause = Operation(kind="pause_cluster", node="n1", invoked_s=2.0, ended_s=3.0, result="ok")
@@ -134,6 +141,7 @@ INVALID: list[InvalidCase] = [
         changed(UPDATE, runs=(OLD, NEW), starts_s=(5.1, 6.0)),
         OLD.run_id,
     ),
+    ("earlier definition, on another node", old_definitions_start_nothing, after_refused_connection(), "of version 1"),
     ("earlier definition, then redelivered", old_definitions_start_nothing, REDELIVERED, "of version 1"),
     (
         "tick of a paused job",
@@ -262,6 +270,11 @@ VALID: list[ValidCase] = [
             STARTED_AFTER,
             calls=[replace(STARTED_AFTER.calls[0], at_s=3.0), replace(STARTED_AFTER.calls[0], attempt=2, token=2)],
         ),
+    ),
+    (
+        "retry of an attempt that could not connect",
+        old_definitions_start_nothing,
+        after_refused_connection(Released(index=3, run_id=OLD.run_id)),
     ),
     ("tick after a resume", paused_jobs_start_no_ticks, changed(PAUSE, RESUME, runs=(NEW,), starts_s=(7.5,))),
     ("manual run of a paused job", paused_jobs_start_no_ticks, changed(PAUSE, runs=(MANUAL,), starts_s=(6.0,))),
