@@ -269,7 +269,7 @@ class Runtime:
         if status.waiting_reason:
             return status.waiting_reason + _connection_errors(status)
         if not self.probe.is_current:
-            return self.probe.failure + _connection_errors(status)
+            return self.probe.local_cause or self.probe.failure + _connection_errors(status)
         if not self.worker.may_start():
             return "this node has no valid session"
         if self._clock.monotonic() - self._ticks.last_step_s > STALLED_S:

@@ -22,7 +22,7 @@ class CommandTooLarge(LogError):
 
 
 class LogOverloaded(LogError):
-    """A limit on pending proposals or reads was reached."""
+    """A limit on pending proposals or reads was reached, or the Raft process does not respond."""
 
 
 class DiskFull(LogError):

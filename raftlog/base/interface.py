@@ -312,7 +312,7 @@ class Log(Proposer, Protocol):
         """Return an index that covers every write acknowledged before this call, for a linearizable read.
 
         Returns once this node has applied that index and committed it to disk, so a read transaction opened afterwards
-        sees it. Raises NoQuorum after `timeout_s`.
+        sees it. Raises NoQuorum after `timeout_s`, or LogOverloaded if the Raft process is hung.
         """
         ...
 

@@ -26,6 +26,8 @@ HELLO_TIMEOUT_S: Final = 10.0
 TIMER_RESOLUTION_S: Final = 0.001
 EXTENSION_S: Final = 0.5
 """The step by which a timeout is extended while disks are slow."""
+HUNG_S: Final = 3.0
+"""Time without a status, which is sent every second, after which a timeout is blamed on the Raft process."""
 READS_IN_FLIGHT_MAX: Final = 4
 """Maximum read index requests in flight. Further readers share the next request."""
 LATE_VOTES_S: Final = 0.1
@@ -87,6 +89,7 @@ class LogClient(asyncio.Protocol):
         self._pump_scheduled = False
         self._incarnation = 0
         self._status: LogStatus | None = None
+        self._status_s = self._loop.time()
         self._listeners: defaultdict[str, list[EventListener]] = defaultdict(list)
         self._status_listeners: list[StatusListener] = []
         self._reads: dict[int, asyncio.Future[int]] = {}
@@ -180,6 +183,8 @@ class LogClient(asyncio.Protocol):
                 finally:
                     timer.cancel()
         except TimeoutError:
+            if (silent_s := self._loop.time() - self._status_s) >= HUNG_S + self.status.extra_delay_s:
+                raise LogOverloaded(f"the Raft process of this node has not responded for {silent_s:.0f} s") from None
             reason = self.status.describe_slow_disks() or f"no quorum confirmed the read index within {timeout_s:g} s"
             raise NoQuorum(reason) from None
 
@@ -393,7 +398,7 @@ class LogClient(asyncio.Protocol):
             listener(applied_index, bodies)
 
     def _on_status(self, content: dict[str, Any]) -> None:
-        self._status = convert(content, LogStatus)
+        self._status, self._status_s = convert(content, LogStatus), self._loop.time()
         for listener in self._status_listeners:
             listener(self._status)
 

@@ -93,8 +93,8 @@ class LogService:
             self._node.transfer(None)
 
     def _notify_status(self, status: LogStatus, *, at_once: bool) -> None:
-        sampled = self._clock() - self._status_sent_s >= STATUS_PERIOD_S and status != self._status
-        if at_once or sampled:
+        # An unchanged status is also sent, because it tells the client that this process is not hung.
+        if at_once or self._clock() - self._status_sent_s >= STATUS_PERIOD_S:
             self._status, self._status_sent_s = status, self._clock()
             self._send(protocol.STATUS, to_builtins(status))
 

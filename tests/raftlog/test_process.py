@@ -18,9 +18,9 @@ import uvloop
 from executor.process.linux import pidfd_open
 from horae.server.raft_process import start_raft_process
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogClosed, LogStartError, OutcomeUnknown
+from raftlog.base.errors import LogClosed, LogOverloaded, LogStartError, OutcomeUnknown
 from raftlog.ipc import protocol
-from raftlog.ipc.client import LogClient
+from raftlog.ipc.client import HUNG_S, LogClient
 from raftlog.process import (
     EXIT_DONE,
     EXIT_FATAL,
@@ -43,6 +43,15 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
     await cluster.start()
     yield cluster
     await cluster.close()
+
+
+async def test_a_read_that_times_out_names_a_hung_raft_process(cluster: LogCluster) -> None:
+    client = cluster.clients["n1"]
+    cluster.stop("n1")
+    with pytest.raises(LogOverloaded, match="Raft process"):
+        await client.read_index(timeout_s=HUNG_S + 0.5)
+    cluster.resume("n1")
+    assert await client.read_index() > 0
 
 
 async def start(data_dir: Path, port: int | None = None, *, secret: bytes = ledger.SECRET) -> LogClient:

@@ -215,11 +215,13 @@ class TestStatus:
         setup.server.deliver(ready(status=moved))
         assert convert(setup.receive(sock)[1], LogStatus) == moved
 
-    def test_unchanged_status_is_not_sent(self, setup: Setup) -> None:
+    def test_unchanged_status_is_sent_once_per_period(self, setup: Setup) -> None:
         sock = setup.greeted()
-        setup.now_s += 10 * STATUS_PERIOD_S
         setup.server.deliver(ready())
         assert setup.is_silent(sock)
+        setup.now_s += STATUS_PERIOD_S
+        setup.server.deliver(ready())
+        assert not setup.is_silent(sock)
 
 
 class TestSilentClient:
