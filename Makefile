@@ -6,7 +6,7 @@ DIST := $(VENV)/.installed-dist
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
 INSTALL := $(PIP) install --constraint requirements.lock
 PYTEST := $(VENV)/bin/python -m pytest
-PACKAGES := horae node raftlog statemachine httpapi executor chaos bench
+PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
 SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,restart,disk-full,clock,pause-worker,kill-gateway
@@ -15,7 +15,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-kubernetes test-tools docs record-log cost-budget \
+.PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-kubernetes test-tools docs sdk record-log cost-budget \
 	chaos chaos-short chaos-short-sim chaos-short-live mutants fuzz dist wheel lock clean
 
 help:  ## List the targets
@@ -57,7 +57,10 @@ test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docke
 test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some tests need (system packages need root)
 	scripts/install-test-tools $(VENV)/bin
 
-docs: $(DEV)  ## Regenerate the reference pages in docs/
+sdk: $(DEV)  ## Regenerate the SDK's models and its blocking client
+	$(VENV)/bin/python -m tests.support.sdk_codegen
+
+docs: sdk  ## Regenerate the reference pages in docs/ and the SDK
 	HORAE_REWRITE=1 $(PYTEST) tests/test_reference_pages.py tests/horae/cli/test_reference.py tests/httpapi/grpc/test_proto.py
 
 record-log: $(DEV)  ## Record the behaviour of a new cluster version (FORCE=1 replaces an unreleased one)
@@ -102,7 +105,8 @@ dist: dist/horae  ## Build dist/horae, a standalone binary that needs no Python
 
 dist/horae: $(DIST) $(SOURCES) scripts/pyinstaller/hook-pyarrow.py
 	$(VENV)/bin/pyinstaller --onefile --name horae --noconfirm --clean --log-level WARN --distpath dist \
-		--workpath build/dist --specpath build/dist --paths . $(addprefix --collect-submodules ,$(PACKAGES) opentelemetry) \
+		--workpath build/dist --specpath build/dist --paths . --paths sdk \
+		$(addprefix --collect-submodules ,$(notdir $(PACKAGES)) opentelemetry) \
 		--collect-all apprise --collect-data httpapi --collect-data tzdata --additional-hooks-dir scripts/pyinstaller \
 		$(addprefix --copy-metadata ,horae opentelemetry-api opentelemetry-sdk) horae/standalone.py
 

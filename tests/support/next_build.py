@@ -27,7 +27,7 @@ NEXT_VERSION = VERSION_MAX + 1
 NEXT_RELEASE = f"{version('horae')}+next"
 DEFAULT_PAUSE_REASON = "no reason given"
 
-_PACKAGES = ("executor", "horae", "httpapi", "node", "raftlog", "statemachine")
+_PACKAGES = ("executor", "horae", "httpapi", "node", "raftlog", "statemachine", "sdk/horae_sdk")
 _SINCE = f"since({NEXT_VERSION})"
 _IMPORT_SINCE = ("\nimport msgspec\n", "\nimport msgspec\nfrom statemachine.model.cluster_version import since\n")
 
@@ -105,7 +105,7 @@ _NEW_MEMBERS = {
 def make_next_build(folder: Path) -> dict[str, str]:
     """Write the next build to `folder`, and return the environment variables that make Python import it."""
     for package in _PACKAGES:
-        shutil.copytree(ROOT / package, folder / package)
+        shutil.copytree(ROOT / package, folder / Path(package).name)
     for name, replacements in _REPLACEMENTS.items():
         for old, new in replacements:
             replace_once(folder / name, old, new)

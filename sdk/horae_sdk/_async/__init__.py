@@ -1,0 +1,1 @@
+"""The asyncio client. `make sdk` generates the blocking client in `_sync` from these modules."""

@@ -1,0 +1,175 @@
+"""The client's connections, and the loop that sends a request until a node gives a conclusive response."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import ssl
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager
+
+import httpx
+
+from horae_sdk._failover import Tries, network_error
+from horae_sdk._requests import SOCKET_OPTIONS, default_tls, encode_headers
+from horae_sdk.errors import BadArgument
+
+CONNECTIONS_MAX = 100
+CONNECT_TIMEOUT_S = 3.0
+STREAM_SILENCE_S = 45.0
+"""A stream that delivers nothing for this long, not even a heartbeat, counts as broken."""
+
+
+class _Pool:
+    """The connections of one process or event loop.
+
+    Each request in flight has an httpx transport to itself, because the cost of httpx's own pool grows with the square
+    of its connections.
+    """
+
+    def __init__(self) -> None:
+        self.owner = asyncio.get_running_loop()
+        self.slots = asyncio.Semaphore(CONNECTIONS_MAX)
+        self.idle: list[httpx.AsyncBaseTransport] = []
+
+
+class AsyncTransport:
+    """A connection pool that fails over between addresses and prefers the one that responded last."""
+
+    def __init__(
+        self,
+        addresses: Sequence[str],
+        *,
+        timeout_s: float,
+        retry_s: float,
+        token: str,
+        tls: ssl.SSLContext | None,
+        custom: httpx.AsyncBaseTransport | None,
+    ) -> None:
+        self.addresses = tuple(addresses)
+        self._timeout_s = timeout_s
+        self._retry_s = retry_s
+        self._tls = tls or default_tls(addresses)
+        self._custom = custom
+        self._headers = encode_headers(
+            {"User-Agent": "horae"} | ({"Authorization": f"Bearer {token}"} if token else {})
+        )
+        self._pool: _Pool | None = None
+
+    async def aclose(self) -> None:
+        """Close the idle connections now, and the others when their requests end."""
+        pool, self._pool = self._pool, None
+        while pool is not None and pool.idle and pool.owner == asyncio.get_running_loop():
+            await pool.idle.pop().aclose()
+
+    async def send(
+        self,
+        method: str,
+        target: str,
+        headers: Mapping[str, str],
+        content: bytes | None = None,
+        *,
+        repeatable: bool = True,
+        retry: bool = True,
+    ) -> bytes:
+        """Send a request and return the body of the first conclusive response. Raises ClientError.
+
+        The body is empty if a DELETE finds that an earlier try has deleted the object.
+        """
+        retry_s = self._retry_s if retry else 0
+        tries = Tries(self.addresses, read_only=method == "GET", repeatable=repeatable, retry_s=retry_s)
+        for address, wait_s in tries:
+            if wait_s:
+                await asyncio.sleep(wait_s)
+            try:
+                async with self._open(method, address + target, headers, content, self._timeout_s) as response:
+                    body = await self._read(response)
+            except httpx.RequestError as error:
+                tries.failed(address, error, self._timeout_s)
+                continue
+            if response.is_success:
+                self._prefer(address)
+                return body
+            if rejection := tries.rejected(address, response, body):
+                self._prefer(address)
+                if method == "DELETE" and rejection.status == 404 and not tries.definite:
+                    return b""
+                raise rejection
+        raise tries.error()
+
+    async def stream(
+        self, target: str, headers: Mapping[str, str], *, retry: bool = True
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the response body of a GET request. Raises ClientError. A stream is not retried once it has started."""
+        tries = Tries(self.addresses, read_only=True, repeatable=True, retry_s=self._retry_s if retry else 0)
+        for address, wait_s in tries:
+            if wait_s:
+                await asyncio.sleep(wait_s)
+            started = False
+            try:
+                async with self._open("GET", address + target, headers, None, STREAM_SILENCE_S) as response:
+                    if response.is_success:
+                        self._prefer(address)
+                        async for chunk in response.aiter_bytes():
+                            started = True
+                            yield chunk
+                        return
+                    if rejection := tries.rejected(address, response, await self._read(response)):
+                        raise rejection
+            except httpx.RequestError as error:
+                if started:
+                    raise network_error(address, error, read_only=True, timeout_s=STREAM_SILENCE_S) from None
+                tries.failed(address, error, STREAM_SILENCE_S)
+        raise tries.error()
+
+    def _prefer(self, address: str) -> None:
+        if address != self.addresses[0]:
+            self.addresses = (address, *(other for other in self.addresses if other != address))
+
+    async def _read(self, response: httpx.Response) -> bytes:
+        """Read a body. httpx limits only the time between two chunks."""
+        deadline = time.monotonic() + self._timeout_s
+        chunks = []
+        async for chunk in response.aiter_bytes():
+            chunks.append(chunk)
+            if time.monotonic() > deadline:
+                raise httpx.ReadTimeout("")
+        return b"".join(chunks)
+
+    @asynccontextmanager
+    async def _open(
+        self, method: str, url: str, headers: Mapping[str, str], content: bytes | None, timeout_s: float
+    ) -> AsyncIterator[httpx.Response]:
+        timeouts = {"connect": min(timeout_s, CONNECT_TIMEOUT_S), "read": timeout_s, "write": timeout_s}
+        sent = self._headers | encode_headers(headers)
+        try:
+            request = httpx.Request(method, url, headers=sent, content=content, extensions={"timeout": timeouts})
+        except httpx.InvalidURL as error:
+            raise BadArgument(f"A name or filter cannot be sent: {error}") from None
+        if request.url.userinfo:
+            credentials = base64.b64encode(f"{request.url.username}:{request.url.password}".encode())
+            request.headers.setdefault("Authorization", f"Basic {credentials.decode()}")
+        async with self._connection() as connection, aclosing(await connection.handle_async_request(request)) as opened:
+            yield opened
+
+    @asynccontextmanager
+    async def _connection(self) -> AsyncIterator[httpx.AsyncBaseTransport]:
+        if self._custom is not None:
+            yield self._custom
+            return
+        pool = self._pool
+        if pool is None or pool.owner != asyncio.get_running_loop():  # Sockets must not be shared with another owner.
+            pool = self._pool = _Pool()
+        async with pool.slots:
+            try:
+                connection = pool.idle.pop()
+            except IndexError:
+                connection = httpx.AsyncHTTPTransport(verify=self._tls, socket_options=SOCKET_OPTIONS)
+            try:
+                yield connection
+            finally:
+                if pool is self._pool:
+                    pool.idle.append(connection)
+                else:
+                    await connection.aclose()

@@ -1,0 +1,159 @@
+"""Failover and retry decisions, and the conversion of failures to exceptions. This module does no I/O."""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import ssl
+import time
+from collections.abc import Iterator, Sequence
+from http import HTTPStatus
+from typing import Any
+
+import httpx
+
+from horae_sdk._requests import without_password
+from horae_sdk.errors import ClientError, NoQuorum, RateLimited, Refused, Unreachable, from_problem
+
+BACKOFF_S = 0.1
+BACKOFF_S_MAX = 2.0
+RETRY_CONFLICT_STATUSES = (404, 409, 412)
+"""Error statuses that a retry can get because an earlier try of the same request succeeded."""
+DETAIL_LENGTH_MAX = 200
+"""Maximum characters quoted from an error response that is not Horae's, such as a proxy's error page."""
+
+
+class Tries:
+    """The tries of one request. Iterating yields each address to try, and the seconds to wait before it.
+
+    A round tries every address. Further rounds start for up to `retry_s` seconds. A request that is not `repeatable`
+    is sent again only while no try may have been applied.
+    """
+
+    def __init__(self, addresses: Sequence[str], *, read_only: bool, repeatable: bool, retry_s: float) -> None:
+        self._addresses = addresses
+        self._read_only = read_only
+        self._repeatable = repeatable
+        self._deadline = time.monotonic() + retry_s
+        self._round: dict[str, ClientError] = {}
+        self._broken = False
+        self.definite = True
+        """False once a try may have been applied."""
+
+    def __iter__(self) -> Iterator[tuple[str, float]]:
+        wait_s, backoff_s = 0.0, BACKOFF_S
+        while True:
+            self._round = {}
+            for address in self._addresses:
+                yield address, wait_s
+                wait_s = 0.0
+                if self._broken and self._repeatable:  # The node may just have closed an idle connection.
+                    yield address, 0.0
+                if not (self.definite or self._repeatable):
+                    return
+                if isinstance(self._round[address], RateLimited):  # Another node would be a way around the limit.
+                    break
+            failures = self._round.values()
+            wait_s = min((error.retry_after_s for error in failures if isinstance(error, Refused)), default=0.0)
+            wait_s += random.uniform(backoff_s / 2, backoff_s)
+            backoff_s = min(backoff_s * 2, BACKOFF_S_MAX)
+            hopeless = all(isinstance(error, Unreachable) and error.certificate_rejected for error in failures)
+            if hopeless or time.monotonic() + wait_s > self._deadline:
+                return
+
+    def failed(self, address: str, error: httpx.RequestError, timeout_s: float) -> None:
+        """Record a try that got no complete response."""
+        self._record(address, network_error(address, error, read_only=self._read_only, timeout_s=timeout_s))
+        self._broken = isinstance(error, httpx.ReadError | httpx.WriteError | httpx.RemoteProtocolError)
+
+    def rejected(self, address: str, response: httpx.Response, content: bytes) -> Refused | None:
+        """Record an error response. Return its exception if it is conclusive, or None if another try may succeed."""
+        error = _response_error(address, response, content, read_only=self._read_only)
+        if isinstance(error, NoQuorum | RateLimited | Unreachable):
+            self._record(address, error)
+            return None
+        return self._with_outcome(error) if error.status in (401, 403, *RETRY_CONFLICT_STATUSES) else error
+
+    def error(self) -> ClientError:
+        """Merge the errors of the last round, preferring a node's response."""
+        if responses := [error for error in self._round.values() if isinstance(error, Refused)]:
+            return self._with_outcome(responses[-1])
+        unreachable = [error for error in self._round.values() if isinstance(error, Unreachable)]
+        return Unreachable(
+            [message for error in unreachable for message in error.tries],
+            definite=self.definite,
+            certificate_rejected=any(error.certificate_rejected for error in unreachable),
+            connected=any(error.connected for error in unreachable),
+        )
+
+    def _record(self, address: str, error: ClientError) -> None:
+        self._round[address] = error
+        self._broken = False
+        self.definite &= error.definite
+
+    def _with_outcome(self, error: Refused) -> Refused:
+        if self.definite:
+            return error
+        return from_problem({**error.problem, "outcome": "indefinite"}, error.retry_after_s)
+
+
+def network_error(address: str, error: httpx.RequestError, *, read_only: bool, timeout_s: float) -> Unreachable:
+    """Return the exception for a try that got no complete response."""
+    cause = _root_cause(error)
+    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
+    untrusted = isinstance(cause, ssl.SSLCertVerificationError)
+    timed_out = isinstance(error, httpx.TimeoutException)
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        reason = f"its certificate is not accepted: {getattr(cause, 'verify_message', '') or cause}"
+    elif timed_out:
+        reason = "the connection timed out" if unsent else f"no response within {timeout_s:g} s"
+    elif unsent and isinstance(cause, ssl.SSLError):
+        reason = "TLS handshake failed; if the node does not use TLS, use an http:// address"
+    elif isinstance(cause, OSError) and cause.errno and not isinstance(cause, ssl.SSLError):
+        reason = (os.strerror(cause.errno) if cause.errno > 0 else str(cause.strerror)).lower()
+    else:
+        reason = str(error)[:DETAIL_LENGTH_MAX] or "the connection was closed"
+    return Unreachable(
+        [f"{without_password(address)}: {reason}"],
+        definite=read_only or unsent,
+        certificate_rejected=untrusted,
+        connected=timed_out and not unsent,
+    )
+
+
+def _root_cause(error: BaseException) -> BaseException:
+    """Return the operating system's or the TLS library's error, which httpx wraps several times."""
+    while not (isinstance(error, OSError) and error.errno):
+        inner = error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__ or error.__context__
+        if inner is None:
+            break
+        error = inner
+    return error
+
+
+def _response_error(
+    address: str, response: httpx.Response, content: bytes, *, read_only: bool
+) -> Refused | Unreachable:
+    status = response.status_code
+    is_problem = response.headers.get("Content-Type", "").startswith("application/problem+json")
+    problem = json_object(content) if is_problem else None
+    if problem is None and status in (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT):
+        reason = f"the proxy cannot reach a node (status {status})"
+        return Unreachable([f"{without_password(address)}: {reason}"], definite=read_only)
+    if problem is None:  # A proxy responded, so the outcome of a write is unknown.
+        text = " ".join(content[: DETAIL_LENGTH_MAX * 4].decode("utf-8", "replace").split())[:DETAIL_LENGTH_MAX]
+        title = httpx.codes.get_reason_phrase(status) or "Unknown status"
+        problem = {"type": "about:blank", "title": title, "detail": f"Status {status}: {text or title}"}
+        problem |= {} if read_only else {"outcome": "indefinite"}
+    retry_after = response.headers.get("Retry-After", "")
+    return from_problem(problem | {"status": status}, float(retry_after) if retry_after.isdecimal() else 0)
+
+
+def json_object(content: bytes) -> dict[str, Any] | None:
+    """Decode a JSON object, or return None if the content is something else."""
+    try:
+        value = json.loads(content)
+    except (ValueError, RecursionError):
+        return None
+    return value if isinstance(value, dict) else None

@@ -1,0 +1,2083 @@
+# Generated from the OpenAPI document by `make sdk`. Do not edit.
+"""The types of requests and responses. Values are plain dicts, and a newer server may add keys to them."""
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import Any, Literal, NotRequired, TypedDict
+
+
+class AlarmResponse(TypedDict):
+    """A corruption alarm. It stays until an operator clears it."""
+
+    node: str
+    """ID of the node whose database was damaged."""
+    raised_at: str
+    """Time at which the node found the damage."""
+    reason: str | None
+    """Description of the damage. Null unless the caller is a cluster-wide admin."""
+    rebuilt: bool
+    """True once the node has rebuilt its database from its peers."""
+
+
+class ArchiveResponse(TypedDict):
+    """The history archive, as of the responding node's last check."""
+
+    files: int
+    """Number of files."""
+    runs: int
+    """Number of runs."""
+    size_bytes: int
+    """Size of one copy of all files."""
+    files_missing: int
+    """Files that the node lacks or found corrupt, or that the leader misses in S3."""
+    lag_s: float
+    """On the leader, the time since archiving last caught up, rounded down to minutes."""
+    last_error: str | None
+    """Why the leader's last pass failed, or null."""
+
+
+AttemptOutcome = Literal["cancelled", "failed", "lost", "succeeded", "timed_out", "unreachable"]
+
+
+class AttemptResponse(TypedDict):
+    """A finished attempt."""
+
+    attempt: int
+    """Attempt number, starting at 1."""
+    node: str | None
+    """Node that ran the attempt."""
+    outcome: AttemptOutcome
+    """Result of the attempt."""
+    status: int | None
+    """HTTP status, gRPC status code or exit code."""
+    started_at: str | None
+    """Start time, or null if no start has been reported."""
+    finished_at: str | None
+    """Finish time, or null if unfinished."""
+    detail: NotRequired[str]
+    """Details of the result."""
+
+
+class AuditResponse(TypedDict):
+    """An audit log entry."""
+
+    number: int
+    """Sequence number."""
+    at: str
+    """Time of the request."""
+    caller: str
+    """Token ID, `anonymous` if no token is required, or `cluster-key`."""
+    caller_name: str
+    """The token's name at the time."""
+    address: str
+    """Address of the client, or of the node that forwarded the request."""
+    verb: str
+    """Requested operation."""
+    about: str
+    """ID or name of the object."""
+    name: str | None
+    """Display name of the object, if it differs from `about`."""
+    team: str | None
+    """Team that owns the object, if any."""
+    version_before: int | None
+    """Previous version, or null if the object was new or is unversioned."""
+    version_after: int | None
+    """New version, or null if the object was deleted or is unversioned."""
+    outcome: str
+    """`ok`, `existing` for a repeated request, or the error code."""
+    removed_after: int
+    """Number of entries like this one, by the same caller later that day, that were removed as overflow."""
+
+
+class AuditPageResponse(TypedDict):
+    """A page of audit log entries, newest first."""
+
+    items: list[AuditResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class Aws(TypedDict):
+    """The scope and the keys of an AWS Signature Version 4."""
+
+    region: str
+    """AWS region to sign for, such as eu-west-1."""
+    service: NotRequired[str]
+    """AWS service to sign for, such as `execute-api` or `sqs`."""
+    access_key_id: NotRequired[str | None]
+    """AWS access key ID, which may contain `${secret:NAME}`. Without it, the node's own identity is used if the
+    node allows it."""
+    secret_access_key: NotRequired[str | None]
+    """AWS secret access key. Must be `${secret:NAME}`."""
+    session_token: NotRequired[str | None]
+    """Session token of temporary keys. Must be `${secret:NAME}`."""
+
+
+BackfillResponse = TypedDict(
+    "BackfillResponse",
+    {
+        "backfill_id": str,
+        "job_id": str,
+        "team": str,
+        "state": str,
+        "from": str,
+        "to": str,
+        "next_at": str | None,
+        "overlap_policy": Literal["allow", "queue_all", "queue_one", "replace", "skip"] | None,
+        "made": int,
+        "outstanding": int,
+        "reason": str | None,
+        "created_at": str,
+        "finished_at": str | None,
+    },
+)
+
+
+class BackfillPageResponse(TypedDict):
+    """A page of backfills."""
+
+    items: list[BackfillResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class BackfillPlanResponse(TypedDict):
+    """The ticks that a backfill would run."""
+
+    count: int
+    """Number of ticks."""
+    first_at: str | None
+    """First tick."""
+    last_at: str | None
+    """Last tick."""
+
+
+class BackupsResponse(TypedDict):
+    """The cluster's scheduled backups."""
+
+    interval_s: int | None
+    """The responding node's backup interval, or null if it takes no backups."""
+    last_success_at: str | None
+    """Time of the last successful backup."""
+    last_location: str | None
+    """Its path or S3 address."""
+    last_bytes: int | None
+    """Its size."""
+    last_node: str | None
+    """The node that wrote it."""
+    last_error: str | None
+    """Why the last attempt failed, or null if it succeeded."""
+    last_error_at: str | None
+    """Time of that failure."""
+
+
+class CalendarResponse(TypedDict):
+    """A named set of days that jobs can exclude."""
+
+    name: str
+    """Calendar name."""
+    tz: str | None
+    """Time zone of the days, or null for each job's own time zone."""
+    days: list[str]
+    """Dates and inclusive date ranges, in order."""
+    version: int
+    """Version, incremented by every change. It is also the `ETag`."""
+    updated_at: str
+    """Time of the last change."""
+
+
+class CalendarPageResponse(TypedDict):
+    """A page of calendars."""
+
+    items: list[CalendarResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class CalendarRequest(TypedDict):
+    """A request to create or replace a calendar."""
+
+    days: list[str]
+    """Dates such as 2026-12-25, or inclusive ranges such as 2026-12-24/2027-01-01."""
+    tz: NotRequired[str | None]
+    """Time zone of the days. Defaults to each job's own time zone."""
+
+
+class CallerResponse(TypedDict):
+    """The identity and permissions of the caller."""
+
+    caller_id: str
+    """Token ID, `cluster-key` for a bootstrap token, or `anonymous` if the cluster needs no token."""
+    name: str
+    """Name of the token."""
+    role: Literal["admin", "editor", "operator", "viewer", "worker"]
+    """Role of the caller."""
+    team: str | None
+    """Team that the caller is limited to, or null for all teams."""
+    expires_at: str | None
+    """Expiry time of an API token that has one."""
+
+
+class ClockJumpResponse(TypedDict):
+    """A jump of most members' clocks that the cluster has not followed. Times are cluster time."""
+
+    offset_s: float
+    """Seconds by which the clocks are ahead of the cluster time. Negative if behind."""
+    since_at: str
+    """Time of the jump."""
+    accept_at: str
+    """Time at which the cluster follows the clocks, unless they are corrected."""
+
+
+class ClusterPauseResponse(TypedDict):
+    """A cluster-wide pause."""
+
+    since_at: str
+    """Start of the pause. For a restored cluster, the time of the backup."""
+    reason: str | None
+    """Reason for the pause."""
+    restored: bool
+    """True after a restore. Notifications and history retention are paused too."""
+
+
+class ClusterPausedResponse(TypedDict):
+    """The result of pausing the cluster."""
+
+    effective: bool
+    """True if no attempt can start. If false, repeat the request."""
+
+
+class KeyUseResponse(TypedDict):
+    """The encryption keys that stored secrets need."""
+
+    checked_at: str
+    """Time of this response on the node's clock (RFC 3339)."""
+    secrets_by_key: dict[str, int]
+    """Number of stored secrets for each key fingerprint."""
+    secrets_without_key: int
+    """Stored secrets whose key is not in the responding node's file."""
+
+
+class UnreachableResponse(TypedDict):
+    """A member or worker that cannot reach a target that another node reaches. The target's runs avoid it."""
+
+    node: str
+    """ID of the member or worker."""
+    team: str
+    """Team whose jobs have the target."""
+    target: str
+    """The target that failed last, such as `host example.com`."""
+    targets: int
+    """Number of the team's targets that the node cannot reach."""
+    reached_by: str
+    """ID of a node that reached the target."""
+    error: str
+    """The last error."""
+    since_at: str
+    """Time of the first failure."""
+    last_at: str
+    """Time of the last failure."""
+
+
+class DatabaseResponse(TypedDict):
+    """The size of a node's database, including its Raft log."""
+
+    file_bytes: int
+    """Size of the file. Only `horae cluster defrag` lowers it."""
+    live_bytes: int
+    """The part of the file that holds data. The rest is reused for new data."""
+    state_bytes: int
+    """The part of `live_bytes` that holds the state, without the Raft log."""
+    max_bytes: int
+    """Maximum size, set by `--db-max-mib`."""
+
+
+class WorkerTotalsResponse(TypedDict):
+    """Totals over all workers."""
+
+    known: int
+    """Workers that are live or have stopped recently."""
+    live: int
+    """Workers that have a session."""
+    available: int
+    """Live workers that get new runs."""
+    slots: int
+    """Slots of the available workers."""
+    running: int
+    """Attempts in progress."""
+    claims: int
+    """Runs that workers hold, started or not."""
+
+
+class NodeKeysResponse(TypedDict):
+    """The cluster secret file that a node uses. Fingerprints do not reveal the keys."""
+
+    version: int
+    """Version of the file. Each step of a rotation adds one."""
+    cluster_secrets: list[str]
+    """Fingerprints of the accepted cluster secrets, the primary one first."""
+    encryption_keys: list[str]
+    """Fingerprints of the encryption keys, the primary one first."""
+    file_invalid: bool
+    """True if the file on disk is unusable, so the node uses an earlier one."""
+
+
+class NodeResponse(TypedDict):
+    """A node of the cluster."""
+
+    node: str
+    """Node ID."""
+    http: str
+    """API address."""
+    raft: str
+    """Raft address."""
+    role: str
+    """`leader`, `follower`, `learner` (not yet or no longer a voter) or `worker`."""
+    live: bool | None
+    """True if the node's session has not ended. Without a quorum, null (unknown) unless the node is reachable."""
+    reachable: bool | None
+    """True if the responding node has a Raft connection to the node. Null between two non-members."""
+    connection_error: str | None
+    """Why the responding node cannot connect to this member."""
+    buckets: int
+    """Number of buckets (groups of jobs) that the node schedules."""
+    running: int
+    """Attempts in progress."""
+    claims: int
+    """Runs that the node holds, started or not. A node that is down holds started attempts for `lease_s`."""
+    slots: int
+    """Maximum number of attempts in progress."""
+    kind_slots: dict[str, int]
+    """Slot limits by target type."""
+    tags: dict[str, str]
+    """Tags that a job's `run_on` is matched against."""
+    applied_index: int | None
+    """Index of the last Raft log entry that the node applied."""
+    skew_s: float | None
+    """Seconds by which the node's clock is ahead of the other nodes'."""
+    draining: bool
+    """True if the node accepts no new claims or buckets."""
+    disk_low: bool
+    """True if the node's disk is nearly full."""
+    slow_commit_s: float | None
+    """Seconds that a commit (two syncs) takes if the node's disk is slow or stuck, otherwise null."""
+    timeout_scale: int
+    """Factor by which the node's session extends its timeouts (`--timeout-scale`)."""
+    digest_matches: bool | None
+    """True if the node's state digest equals the responding node's. Null if not compared yet."""
+    digest_index: int | None
+    """Raft log index at which the digests were last compared."""
+    scrubbed_at: str | None
+    """When the node last finished verifying all of its stored records."""
+    version: str
+    """Horae release that the node runs, or last ran."""
+    cluster_version_min: int | None
+    """Oldest cluster version that this release supports."""
+    cluster_version_max: int | None
+    """Newest cluster version that this release supports."""
+    keys: NodeKeysResponse | None
+    """The keys that the node last reported, or null."""
+
+
+class ClusterResponse(TypedDict):
+    """The cluster, as seen by the responding node."""
+
+    cluster_id: str
+    """Cluster ID."""
+    node: str
+    """ID of the responding node."""
+    leader: str | None
+    """ID of the leader, or null if none is known."""
+    term: int
+    """Current Raft term."""
+    applied_index: int
+    """Index of the last Raft log entry that the node applied."""
+    quorum: bool
+    """True if the node can reach a majority."""
+    stale_s: float | None
+    """Maximum age of this data in seconds, or null if the node has no data."""
+    requires_tokens: bool
+    """True if the cluster requires API tokens."""
+    disk_free_bytes: int | None
+    """Free space for the responding node's data."""
+    cluster_version: int
+    """Cluster version. It rises once all nodes support a newer one."""
+    tzdata: str
+    """Version of the time zone database."""
+    pause: ClusterPauseResponse | None
+    """The current pause, or null if the cluster is running."""
+    keys: KeyUseResponse | None
+    """The encryption keys that stored secrets need. Null for a team token."""
+    alarms: list[AlarmResponse]
+    """The corruption alarms that have not been cleared."""
+    unreachable: list[UnreachableResponse]
+    """Nodes that cannot reach a target. A team token sees those of its own targets."""
+    database: DatabaseResponse | None
+    """The responding node's database. Null for a team token."""
+    archive: ArchiveResponse | None
+    """The history archive. Null for a team token."""
+    backups: BackupsResponse | None
+    """Scheduled backups. Null for a team token."""
+    workers: WorkerTotalsResponse
+    """The workers. `GET /v1/cluster/workers` lists them."""
+    nodes: list[NodeResponse]
+    """The nodes that have a replica of the state."""
+    clock_jump: ClockJumpResponse | None
+    """The clock jump that the cluster is not following, or null."""
+    tzdata_after_restart: str | None
+    """Version that was installed since the node started, or null."""
+
+
+class CommandTarget(TypedDict):
+    """A program on a node that allows commands."""
+
+    type: Literal["command"]
+    """Target type."""
+    argv: list[str]
+    """Program to run on a node, and its arguments. No shell is used."""
+    env: NotRequired[Mapping[str, str]]
+    """Environment variables. Values may contain `${secret:NAME}`."""
+    cwd: NotRequired[str | None]
+    """Absolute path of the working directory. Defaults to `HOME`."""
+    memory_mb: NotRequired[int | None]
+    """Address space limit per process in MiB. Unlimited by default."""
+    cpu_s: NotRequired[timedelta | int | None]
+    """CPU time limit per process in seconds. Unlimited by default."""
+    open_files: NotRequired[int | None]
+    """Open file limit per process. Unlimited by default."""
+    user: NotRequired[str | None]
+    """User to run as, which the node must allow. Defaults to the node's user."""
+    stdin: NotRequired[str | None]
+    """Text for standard input, which may contain `${secret:NAME}`. Empty by default."""
+    allow_daemons: NotRequired[bool]
+    """Leave background processes running once they have closed their output. By default the run waits for them."""
+    no_retry_codes: NotRequired[str | None]
+    """Exit codes that end the run without a retry, such as 2,64-78."""
+
+
+class ContainerTarget(TypedDict):
+    """A Docker container on a node."""
+
+    type: Literal["container"]
+    """Target type."""
+    image: str
+    """Container image to run, with a tag or digest."""
+    command: NotRequired[list[str]]
+    """Command to run in the container. Defaults to the image's."""
+    env: NotRequired[Mapping[str, str]]
+    """Environment variables. Values may contain `${secret:NAME}`."""
+    cpu: NotRequired[float | None]
+    """CPU limit in cores, such as 0.5. Unlimited by default."""
+    memory_mb: NotRequired[int | None]
+    """Memory limit in MiB. Unlimited by default."""
+    pull: NotRequired[Literal["always", "missing", "never"]]
+    """Image pull policy. `missing` pulls the image only if the node does not have it."""
+    network: NotRequired[str | None]
+    """Docker network: none, bridge, host or a network name."""
+    entrypoint: NotRequired[list[str]]
+    """Override the image's entrypoint. The limit on arguments applies to this and `command` together."""
+    user: NotRequired[str | None]
+    """User in the container, as USER[:GROUP] by name or id. Defaults to the image's."""
+    workdir: NotRequired[str | None]
+    """Absolute path of the working directory. Defaults to the image's."""
+    mounts: NotRequired[list[str]]
+    """Host paths or volumes to mount, each as SOURCE:PATH or SOURCE:PATH:ro. The node must allow the source."""
+    registry_auth: NotRequired[str | None]
+    """Credentials for the image's registry, as `USER:${secret:NAME}`, or a `${secret:NAME}` that holds
+    USER:PASSWORD."""
+    no_retry_codes: NotRequired[str | None]
+    """Exit codes that end the run without a retry, such as 2,64-78."""
+
+
+class DeadRunGroupResponse(TypedDict):
+    """The dead runs of one job that have the same cause."""
+
+    job_id: str
+    """Job ID."""
+    job_name: str | None
+    """Name of the job."""
+    job_deleted: bool
+    """True if the job is deleted, so that its runs cannot be redriven."""
+    team: str
+    """Owning team."""
+    cause: str
+    """The kind of error, such as `HTTP 503`, `exit code 2` or `timeout`."""
+    count: int
+    """Number of runs."""
+    first_at: str
+    """Time at which the first run died."""
+    last_at: str
+    """Time at which the last run died."""
+    sample_run_id: str | None
+    """The last run. Null if it was archived and has since left the group."""
+    sample_error: str
+    """The error of that run, shortened to 300 characters."""
+
+
+class DeadRunGroupPageResponse(TypedDict):
+    """A page of groups of dead runs."""
+
+    items: list[DeadRunGroupResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+    total_runs: int
+    """Number of runs in the groups of all pages."""
+    as_of: int
+    """Marks the moment of this read. Send it to dismiss only the runs that were dead then."""
+    complete: bool
+    """Always true. Clients of release 0.4.0 require it."""
+
+
+class DeliveryResultResponse(TypedDict):
+    """The result of a test notification."""
+
+    destination: str
+    """Webhook URL or entry of `notify.to`. Apprise URLs are masked."""
+    error: str | None
+    """Reason for the failure, or null if the message was delivered."""
+
+
+class NodeReportResponse(TypedDict):
+    """A node's report about itself."""
+
+    status: ClusterResponse
+    """The node's local view of the cluster."""
+    not_ready: str | None
+    """Why /readyz fails, or null."""
+    certificates: dict[str, float]
+    """Expiry time of each certificate setting, in Unix seconds."""
+    clock_s: float
+    """The node's uncorrected clock in Unix seconds, at the start of the collection."""
+    clock_error_s: float
+    """Maximum error of `clock_s` that is due to network delay."""
+
+
+class DiagnosticsResponse(TypedDict):
+    """The reports of all nodes."""
+
+    node: str
+    """ID of the node that collected the reports."""
+    reports: dict[str, NodeReportResponse]
+    """Reports by node ID."""
+    errors: dict[str, str]
+    """Why a node sent no report, by node ID."""
+
+
+class DismissedResponse(TypedDict):
+    """The result of dismissing a batch of dead runs."""
+
+    dismissed: int
+    """Runs that were dismissed."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class EndedRun(TypedDict):
+    """A finished run."""
+
+    run_id: str
+    """Run ID."""
+    at: str
+    """Finish time."""
+
+
+class FindingResponse(TypedDict):
+    """A cause, or a fact that bears on it. Times in its text are RFC 3339 in UTC."""
+
+    code: Literal[
+        "attempt_failed",
+        "before_creation",
+        "calendar",
+        "cancelled",
+        "cluster_paused",
+        "connection_error",
+        "connection_refused",
+        "dns_error",
+        "dst",
+        "exit_code",
+        "fired_late",
+        "history_expired",
+        "http_status",
+        "jitter",
+        "job_deleted",
+        "job_paused",
+        "max_runs",
+        "misfire",
+        "missing_secret",
+        "no_free_slot",
+        "no_matching_node",
+        "no_record",
+        "no_tick",
+        "node_lost",
+        "node_run_limit",
+        "node_runs_failed",
+        "node_unavailable",
+        "nodes_draining",
+        "nodes_unavailable",
+        "not_retryable",
+        "not_started",
+        "outage",
+        "overlap",
+        "paused_on_failure",
+        "quarantined",
+        "replaced",
+        "retry_backoff",
+        "run_timeout",
+        "running",
+        "sandbox",
+        "schedule_ended",
+        "slots_reserved",
+        "slow_target",
+        "start_deadline",
+        "started_late",
+        "superseded",
+        "target_not_granted",
+        "target_type_disabled",
+        "target_type_down",
+        "target_unreachable",
+        "team_quota",
+        "tick_overdue",
+        "timeout",
+        "tls_error",
+        "waiting",
+        "wrong_next_tick",
+    ]
+    """Type of finding. Later releases may add types."""
+    severity: Literal["error", "info", "ok", "warning"]
+    """`error`, `warning`, or `info` for intended behaviour."""
+    message: str
+    """What happened."""
+    remedy: str | None
+    """What to do, or null if there is nothing to do."""
+    commands: list[str]
+    """Shell commands that carry out the remedy, in order."""
+    run_id: str | None
+    """The run that the message is about, such as the blocking run."""
+    attempt: int | None
+    """An attempt of that run whose log may show the cause."""
+
+
+class ExplanationResponse(TypedDict):
+    """An explanation of a job's state, a tick or a run."""
+
+    summary: str
+    """What happened, in a few sentences."""
+    severity: Literal["error", "info", "ok", "warning"]
+    """Overall severity. `ok` if nothing is wrong."""
+    tick_at: str | None
+    """The tick that is explained, if any."""
+    run_id: str | None
+    """The run that is explained, if any."""
+    findings: list[FindingResponse]
+    """The causes, most severe first."""
+
+
+class FailingDestinationResponse(TypedDict):
+    """A notification destination whose last delivery failed. The job's `notification_failures` names it."""
+
+    team: str
+    """The team that uses the destination."""
+    job_id: str
+    """ID of a job whose notification was not delivered."""
+    job_name: str
+    """Name of that job."""
+    error: str
+    """Error of the last try."""
+
+
+class PeakResponse(TypedDict):
+    """The first of the minutes with the most starts."""
+
+    at: str
+    """Start of the minute."""
+    runs: int
+    """Runs that start in it."""
+
+
+class ForecastResponse(TypedDict):
+    """The scheduled starts of the next 24 hours."""
+
+    team: str | None
+    """The team that the numbers are limited to, or null for all teams."""
+    peak_1h: PeakResponse | None
+    """The peak of the next hour, or null if nothing starts."""
+    peak_24h: PeakResponse | None
+    """The peak of the next 24 hours, or null if nothing starts."""
+    is_estimate: bool
+    """True if the numbers are extrapolated from a random sample of the jobs."""
+    jobs_examined: int
+    """Number of jobs that the forecast is based on."""
+    start_at: str
+    """Start of the next minute, which is the first in `runs`."""
+    runs: list[int]
+    """Runs that start in each minute."""
+
+
+class Tls(TypedDict):
+    """A custom certificate authority and a client certificate."""
+
+    ca_cert: NotRequired[str | None]
+    """CA certificates to trust instead of the system's, as PEM text or `${secret:NAME}`."""
+    client_cert: NotRequired[str | None]
+    """Client certificate and its intermediates, as PEM text or `${secret:NAME}`."""
+    client_key: NotRequired[str | None]
+    """Unencrypted PEM private key of the client certificate. Must be `${secret:NAME}`."""
+
+
+class GrpcTarget(TypedDict):
+    """A unary gRPC call."""
+
+    type: Literal["grpc"]
+    """Target type."""
+    address: str
+    """gRPC server to call, as HOST:PORT."""
+    rpc: str
+    """Unary method to call, as PACKAGE.SERVICE/METHOD."""
+    request: NotRequired[str | None]
+    """Request message as JSON text, whose strings may contain `${secret:NAME}`. Defaults to `args`."""
+    metadata: NotRequired[Mapping[str, str]]
+    """Extra request metadata. Values may contain `${secret:NAME}`."""
+    descriptor_set: NotRequired[str | None]
+    """The service's FileDescriptorSet with its imports, in base64. Defaults to server reflection."""
+    plaintext: NotRequired[bool]
+    """Connect without TLS."""
+    tls: NotRequired[Tls | None]
+    """Custom CA and client certificate."""
+    no_retry_codes: NotRequired[str | None]
+    """Status codes that end the run without a retry, such as INVALID_ARGUMENT,NOT_FOUND."""
+
+
+class HeartbeatResponse(TypedDict):
+    """The lease after a heartbeat."""
+
+    run_id: str
+    """Run ID."""
+    lease_until: str | None
+    """Deadline for the next heartbeat."""
+
+
+class OAuth2(TypedDict):
+    """An OAuth 2.0 client that uses the client credentials grant."""
+
+    token_url: str
+    """URL of the OAuth2 token endpoint."""
+    client_id: str
+    """OAuth2 client ID, which may contain `${secret:NAME}`."""
+    client_secret: str
+    """OAuth2 client secret. Must be `${secret:NAME}`."""
+    client_auth: NotRequired[Literal["basic", "body"]]
+    """Send the client ID and secret by `basic` authentication or in the `body`."""
+    scopes: NotRequired[list[str]]
+    """Scopes to request."""
+    audience: NotRequired[str | None]
+    """Audience to request."""
+    params: NotRequired[Mapping[str, str]]
+    """Extra parameters of the token request, such as `resource`."""
+
+
+class HttpTarget(TypedDict):
+    """An HTTP request."""
+
+    type: Literal["http"]
+    """Target type."""
+    url: str
+    """URL to call. Its path and query may contain `${secret:NAME}`."""
+    method: NotRequired[str]
+    """HTTP method."""
+    headers: NotRequired[Mapping[str, str]]
+    """Extra request headers. Values may contain `${secret:NAME}`."""
+    body: NotRequired[str | None]
+    """Request body, which may contain `${secret:NAME}`. Defaults to `args` as JSON."""
+    success_codes: NotRequired[str]
+    """Status codes that count as success, such as 2xx or 200-204,304."""
+    no_retry_codes: NotRequired[str | None]
+    """Status codes that end the run without a retry, such as 410,422 or `none`. Defaults to 410, except in jobs
+    created before release 0.5."""
+    verify_tls: NotRequired[bool]
+    """Verify the server's TLS certificate."""
+    tls: NotRequired[Tls | None]
+    """Custom CA and client certificate."""
+    oauth2: NotRequired[OAuth2 | None]
+    """Send an OAuth2 access token."""
+    aws: NotRequired[Aws | None]
+    """Sign requests with AWS Signature Version 4."""
+    follow_redirects: NotRequired[bool]
+    """Follow up to five redirects. Secrets are not sent to other hosts."""
+    signing_secret: NotRequired[str | None]
+    """Key for signing requests (Standard Webhooks). Use 16 to 256 characters of text, a `whsec_` key (24 to 64
+    bytes in base64), or `${secret:NAME}`. A literal key is never shown again."""
+    heartbeat_s: NotRequired[timedelta | float | None]
+    """After an HTTP 202, time out if the target sends no heartbeat for this many seconds. Off by default."""
+
+
+class IntervalResponse(TypedDict):
+    """Run statistics of an interval. A value is null if it was not measured, for example without a quorum."""
+
+    start_at: str
+    """Start of the interval."""
+    succeeded: int | None
+    """Runs that succeeded."""
+    dead: int | None
+    """Runs that ended dead."""
+    retried: int | None
+    """Attempts that failed and were to be retried."""
+    skipped: int | None
+    """Runs that were skipped. A range of skipped ticks is one run."""
+    cancelled: int | None
+    """Runs that were cancelled."""
+    start_delay_p50_ms: int | None
+    """Median start delay, to within 7%. Null if no run started."""
+    start_delay_p99_ms: int | None
+    """99th percentile of the start delay."""
+    queued_max: int | None
+    """Highest value of `queued`, which is sampled every 15 seconds."""
+
+
+class KubernetesTarget(TypedDict):
+    """A Kubernetes Job."""
+
+    type: Literal["kubernetes"]
+    """Target type."""
+    namespace: str
+    """Kubernetes namespace in which to run a Job."""
+    job_template: Mapping[str, Any]
+    """The Job's `metadata` and `spec`, as in the `jobTemplate` of a CronJob."""
+    no_retry_codes: NotRequired[str | None]
+    """Exit codes that end the run without a retry, such as 2,64-78."""
+
+
+class NoopTarget(TypedDict):
+    """A target that does nothing and succeeds, for tests and benchmarks."""
+
+    type: Literal["noop"]
+    """Target type."""
+
+
+class Notify(TypedDict):
+    """Notification settings."""
+
+    on: NotRequired[list[Literal["dead", "failed", "late", "output", "overdue", "recovered", "skipped", "unhealthy"]]]
+    """Events to send notifications for. The default sends one message when the job stops for any reason (`dead` or
+    `unhealthy`), and one when it recovers."""
+    to: NotRequired[list[str]]
+    """Destinations: e-mail addresses, Apprise URLs such as `slack://…`, or `${secret:NAME}` references to them."""
+    url: NotRequired[str]
+    """Webhook URL that receives notifications by POST."""
+    threshold: NotRequired[int]
+    """Consecutive failures before a `dead` or `failed` notification is sent."""
+    silence_s: NotRequired[timedelta | float]
+    """Minimum seconds between two notifications for the same event."""
+    late_s: NotRequired[timedelta | float]
+    """A run is late if it has not started this many seconds after its due time plus jitter."""
+    overdue_s: NotRequired[timedelta | float | None]
+    """Send `overdue` for a run that is unfinished this many seconds after its due time."""
+    signing_secret: NotRequired[str | None]
+    """Key for signing requests (Standard Webhooks). Use 16 to 256 characters of text, a `whsec_` key (24 to 64
+    bytes in base64), or `${secret:NAME}`. A literal key is never shown again."""
+
+
+class JobSource(TypedDict):
+    """The file that a job was applied from, or the entry of another scheduler that it was imported from."""
+
+    name: str
+    """Collection of entries, such as `crontab:web1:/etc/crontab`."""
+    keys: list[str]
+    """Identifiers of the entry, most specific first."""
+    digests: NotRequired[Mapping[str, str]]
+    """Digest of each imported value by field path, which lets the next import detect edits."""
+
+
+class JobErrorResponse(TypedDict):
+    """A job's last failure or, if the job is late, the cause. It is kept when the run is archived or deleted."""
+
+    run_id: str
+    """The run that failed, waits, was skipped or blocks the others."""
+    at: str
+    """Time of the failure, or at which the job was found to be late."""
+    reason: str
+    """The run's reason, such as `failed` or `timed_out`; an attempt that is retried is always `failed`. For a late
+    job: `waiting`, `overlap`, `deadline`, `misfire` or `replaced`."""
+    detail: str | None
+    """Details, up to 500 characters."""
+
+
+class RunCounts(TypedDict):
+    """Finished runs by final state."""
+
+    succeeded: int
+    """Successful runs."""
+    dead: int
+    """Runs that failed permanently: out of retries or time, lost, or quarantined."""
+    cancelled: int
+    """Cancelled runs."""
+    skipped: int
+    """Skipped runs. Each may cover a range of ticks."""
+
+
+RunState = Literal["cancelled", "claimed", "dead", "queued", "retrying", "running", "scheduled", "skipped", "succeeded"]
+
+
+class JobStatsResponse(TypedDict):
+    """A job's run statistics. They lag by a second or two."""
+
+    runs: RunCounts
+    """Finished runs by final state."""
+    ticks_skipped: int
+    """Skipped ticks."""
+    attempts_retried: int
+    """Failed attempts that were retried."""
+    consecutive_failures: int
+    """Dead runs since the last success."""
+    last_outcome: RunState | None
+    """Final state of the last run that was not skipped."""
+    last_run: EndedRun | None
+    """Last finished run."""
+    last_success: EndedRun | None
+    """Last successful run."""
+    last_failure: EndedRun | None
+    """Last dead run."""
+
+
+class NotificationFailureResponse(TypedDict):
+    """The last failed delivery to a destination."""
+
+    destination: str
+    """Webhook URL or entry of `notify.to`. Apprise URLs are masked."""
+    event: Literal["dead", "failed", "late", "output", "overdue", "recovered", "skipped", "unhealthy"]
+    """Event of the notification."""
+    run_id: str
+    """Run that the notification is about."""
+    at: str
+    """Time of the failure."""
+    error: str
+    """Reason for the failure."""
+    retry_at: str | None
+    """Time of the next try, or null if the notification was dropped."""
+
+
+class JobChangedResponse(TypedDict):
+    """A job after a change."""
+
+    job_id: str
+    """Job ID."""
+    name: str
+    """Job name, unique within the team."""
+    team: str
+    """Team that owns the job."""
+    schedule: str | list[str] | None
+    """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
+    runs whenever any of them matches."""
+    run_at: str | None
+    """Time of a one-off job's run."""
+    tz: str
+    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
+    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
+    """Action that each run performs."""
+    args: Any
+    """JSON value passed to the target, at most 64 KiB."""
+    timeout_s: float
+    """Timeout for each attempt, in seconds."""
+    kill_grace_s: float
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    lease_s: float
+    """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
+    killed and counts as lost."""
+    delivery: Literal["at_least_once", "at_most_once"]
+    """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
+    run dead. A run that had not started is always reassigned."""
+    max_retries: int
+    """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    backoff_base_s: float
+    """Delay before the first retry, in seconds."""
+    backoff_multiplier: float
+    """Factor by which the retry delay grows after each retry."""
+    backoff_max_s: float
+    """Maximum delay before a retry, in seconds."""
+    backoff_jitter: float
+    """Add a random extra delay of up to this fraction to each retry delay."""
+    priority: int
+    """Priority within the team, from 0 (lowest) to 9 (highest), or `low` (2), `normal` (5) or `high` (8)."""
+    overlap_policy: Literal["allow", "queue_all", "queue_one", "replace", "skip"]
+    """Policy for a run that is due while an earlier run of the job is unfinished."""
+    max_concurrent: int | None
+    """Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`."""
+    start_deadline_s: float | None
+    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    run_timeout_s: float | None
+    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
+    misfire_policy: Literal["catch_up", "run_once", "skip"]
+    """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
+    misfire_grace_s: float
+    """Seconds a tick may be late before it counts as missed."""
+    misfire_window_s: float | None
+    """Skip missed ticks older than this many seconds, whatever the misfire policy."""
+    max_runs: int | None
+    """Stop after this many ticks have run. Skipped ticks do not count."""
+    jitter_s: float
+    """Delay every run by a fixed per-job offset of up to this many seconds."""
+    dst_gap: Literal["after", "skip"]
+    """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
+    dst_fold: Literal["both", "default", "first", "last"]
+    """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
+    time and `both` for a wildcard schedule."""
+    starts_at: str | None
+    """Schedule no ticks before this time."""
+    ends_at: str | None
+    """Schedule no ticks after this time."""
+    exclude_calendars: list[str]
+    """Skip ticks on the days in these calendars."""
+    labels: dict[str, str]
+    """Labels for filtering jobs."""
+    run_on: dict[str, str]
+    """Run only on nodes that have these tags (`horae serve --tag`)."""
+    all_nodes: bool
+    """Run each tick on every node that matches `run_on`, with a result per node."""
+    notify: Notify | None
+    """Notification settings. Defaults to the team's."""
+    pause_on_failure: int | None
+    """Pause the job after this many consecutive dead runs."""
+    after_completion: Literal["delete", "keep"]
+    """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
+    keep_runs: int | None
+    """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
+    keep_days: float | None
+    """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
+    source: JobSource | None
+    """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
+    state: Literal["active", "paused", "quarantined"]
+    """Job state. Only an active job is scheduled."""
+    health: Literal["failing", "healthy", "late", "new", "paused", "quarantined"]
+    """The first that applies. `quarantined`. `paused`, unless by `pause_on_failure`. `failing`: an attempt has
+    failed since the last success. `late`: runs do not start. `new`: no run has succeeded yet. `healthy`."""
+    last_error: JobErrorResponse | None
+    """Why the job is late, or else its last failure, even if it has recovered since."""
+    paused_at: str | None
+    """Time of the pause, or null if the job is not paused."""
+    pause_reason: str | None
+    """Reason given for the pause."""
+    paused_by: str | None
+    """Name of the token that paused the job. Null if `pause_on_failure` did, or if it is unknown."""
+    quarantined_at: str | None
+    """Time of the quarantine, or null if the job is not quarantined."""
+    quarantine_reason: str | None
+    """The internal error that caused the quarantine: its type, operation and log index."""
+    runs_used: int
+    """Ticks that count towards `max_runs`, including runs that are about to start."""
+    finished: bool
+    """True if the job has no tick left."""
+    version: int
+    """Version, incremented by every change. It is also the `ETag`."""
+    next_run_at: str | None
+    """Time of the next run, or null if there is none."""
+    created_at: str
+    """Creation time."""
+    updated_at: str
+    """Time of the last change."""
+    stats: JobStatsResponse
+    """Run statistics."""
+    notification_failures: list[NotificationFailureResponse]
+    """Destinations whose last notification failed, newest first."""
+    effective: bool
+    """True if the change is in effect on every node. If false, an unresponsive node may still act on the old state
+    until its session expires a few seconds later."""
+
+
+class JobCountsResponse(TypedDict):
+    """Jobs by health."""
+
+    total: int
+    """All jobs."""
+    failing: int
+    """Failing jobs."""
+    late: int
+    """Late jobs."""
+    quarantined: int
+    """Quarantined jobs."""
+    paused: int
+    """Paused jobs."""
+    new: int
+    """Jobs without a result yet."""
+    healthy: int
+    """Healthy jobs."""
+
+
+class JobCreatedResponse(TypedDict):
+    """A job created by this request, or by an earlier one with the same idempotency key."""
+
+    job_id: str
+    """Job ID."""
+    next_run_at: str | None
+    """Time of the next run, or null if there is none."""
+    version: int
+    """Version, incremented by every change. It is also the `ETag`."""
+
+
+class JobDeletedResponse(TypedDict):
+    """A deleted job. Its run history remains readable."""
+
+    job_id: str
+    """Job ID."""
+    effective: bool
+    """True if the change is in effect on every node. If false, an unresponsive node may still act on the old state
+    until its session expires a few seconds later."""
+
+
+class JobResponse(TypedDict):
+    """A job: its definition, with every default filled in, and its status."""
+
+    job_id: str
+    """Job ID."""
+    name: str
+    """Job name, unique within the team."""
+    team: str
+    """Team that owns the job."""
+    schedule: str | list[str] | None
+    """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
+    runs whenever any of them matches."""
+    run_at: str | None
+    """Time of a one-off job's run."""
+    tz: str
+    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
+    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
+    """Action that each run performs."""
+    args: Any
+    """JSON value passed to the target, at most 64 KiB."""
+    timeout_s: float
+    """Timeout for each attempt, in seconds."""
+    kill_grace_s: float
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    lease_s: float
+    """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
+    killed and counts as lost."""
+    delivery: Literal["at_least_once", "at_most_once"]
+    """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
+    run dead. A run that had not started is always reassigned."""
+    max_retries: int
+    """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    backoff_base_s: float
+    """Delay before the first retry, in seconds."""
+    backoff_multiplier: float
+    """Factor by which the retry delay grows after each retry."""
+    backoff_max_s: float
+    """Maximum delay before a retry, in seconds."""
+    backoff_jitter: float
+    """Add a random extra delay of up to this fraction to each retry delay."""
+    priority: int
+    """Priority within the team, from 0 (lowest) to 9 (highest), or `low` (2), `normal` (5) or `high` (8)."""
+    overlap_policy: Literal["allow", "queue_all", "queue_one", "replace", "skip"]
+    """Policy for a run that is due while an earlier run of the job is unfinished."""
+    max_concurrent: int | None
+    """Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`."""
+    start_deadline_s: float | None
+    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    run_timeout_s: float | None
+    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
+    misfire_policy: Literal["catch_up", "run_once", "skip"]
+    """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
+    misfire_grace_s: float
+    """Seconds a tick may be late before it counts as missed."""
+    misfire_window_s: float | None
+    """Skip missed ticks older than this many seconds, whatever the misfire policy."""
+    max_runs: int | None
+    """Stop after this many ticks have run. Skipped ticks do not count."""
+    jitter_s: float
+    """Delay every run by a fixed per-job offset of up to this many seconds."""
+    dst_gap: Literal["after", "skip"]
+    """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
+    dst_fold: Literal["both", "default", "first", "last"]
+    """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
+    time and `both` for a wildcard schedule."""
+    starts_at: str | None
+    """Schedule no ticks before this time."""
+    ends_at: str | None
+    """Schedule no ticks after this time."""
+    exclude_calendars: list[str]
+    """Skip ticks on the days in these calendars."""
+    labels: dict[str, str]
+    """Labels for filtering jobs."""
+    run_on: dict[str, str]
+    """Run only on nodes that have these tags (`horae serve --tag`)."""
+    all_nodes: bool
+    """Run each tick on every node that matches `run_on`, with a result per node."""
+    notify: Notify | None
+    """Notification settings. Defaults to the team's."""
+    pause_on_failure: int | None
+    """Pause the job after this many consecutive dead runs."""
+    after_completion: Literal["delete", "keep"]
+    """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
+    keep_runs: int | None
+    """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
+    keep_days: float | None
+    """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
+    source: JobSource | None
+    """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
+    state: Literal["active", "paused", "quarantined"]
+    """Job state. Only an active job is scheduled."""
+    health: Literal["failing", "healthy", "late", "new", "paused", "quarantined"]
+    """The first that applies. `quarantined`. `paused`, unless by `pause_on_failure`. `failing`: an attempt has
+    failed since the last success. `late`: runs do not start. `new`: no run has succeeded yet. `healthy`."""
+    last_error: JobErrorResponse | None
+    """Why the job is late, or else its last failure, even if it has recovered since."""
+    paused_at: str | None
+    """Time of the pause, or null if the job is not paused."""
+    pause_reason: str | None
+    """Reason given for the pause."""
+    paused_by: str | None
+    """Name of the token that paused the job. Null if `pause_on_failure` did, or if it is unknown."""
+    quarantined_at: str | None
+    """Time of the quarantine, or null if the job is not quarantined."""
+    quarantine_reason: str | None
+    """The internal error that caused the quarantine: its type, operation and log index."""
+    runs_used: int
+    """Ticks that count towards `max_runs`, including runs that are about to start."""
+    finished: bool
+    """True if the job has no tick left."""
+    version: int
+    """Version, incremented by every change. It is also the `ETag`."""
+    next_run_at: str | None
+    """Time of the next run, or null if there is none."""
+    created_at: str
+    """Creation time."""
+    updated_at: str
+    """Time of the last change."""
+    stats: JobStatsResponse
+    """Run statistics."""
+    notification_failures: list[NotificationFailureResponse]
+    """Destinations whose last notification failed, newest first."""
+
+
+class JobPageResponse(TypedDict):
+    """A page of jobs."""
+
+    items: list[JobResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+    scanned: NotRequired[int]
+    """On an empty page with a cursor, the jobs that did not match."""
+
+
+class JobRequest(TypedDict):
+    """A job definition. Exactly one of `schedule` and `run_at` is required."""
+
+    name: str
+    """Job name, unique within the team."""
+    team: NotRequired[str]
+    """Team that owns the job."""
+    schedule: NotRequired[str | list[str] | None]
+    """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
+    runs whenever any of them matches."""
+    run_at: NotRequired[datetime | str | None]
+    """Run once at this time, such as 2030-01-01T09:00:00. Without a UTC offset, it is in the job's time zone."""
+    tz: NotRequired[str | None]
+    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
+    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
+    """Action that each run performs."""
+    args: NotRequired[Any]
+    """JSON value passed to the target, at most 64 KiB."""
+    timeout_s: NotRequired[timedelta | float]
+    """Timeout for each attempt, in seconds."""
+    kill_grace_s: NotRequired[timedelta | float]
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    lease_s: NotRequired[timedelta | float]
+    """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
+    killed and counts as lost."""
+    delivery: NotRequired[Literal["at_least_once", "at_most_once"]]
+    """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
+    run dead. A run that had not started is always reassigned."""
+    max_retries: NotRequired[int | None]
+    """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    backoff_base_s: NotRequired[timedelta | float]
+    """Delay before the first retry, in seconds."""
+    backoff_multiplier: NotRequired[float]
+    """Factor by which the retry delay grows after each retry."""
+    backoff_max_s: NotRequired[timedelta | float]
+    """Maximum delay before a retry, in seconds."""
+    backoff_jitter: NotRequired[float]
+    """Add a random extra delay of up to this fraction to each retry delay."""
+    priority: NotRequired[int | Literal["high", "low", "normal"]]
+    """Priority within the team, from 0 (lowest) to 9 (highest), or `low` (2), `normal` (5) or `high` (8)."""
+    overlap_policy: NotRequired[Literal["allow", "queue_all", "queue_one", "replace", "skip"]]
+    """Policy for a run that is due while an earlier run of the job is unfinished."""
+    max_concurrent: NotRequired[int | None]
+    """Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`."""
+    start_deadline_s: NotRequired[timedelta | float | None]
+    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    run_timeout_s: NotRequired[timedelta | float | None]
+    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
+    misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
+    """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
+    misfire_grace_s: NotRequired[timedelta | float]
+    """Seconds a tick may be late before it counts as missed."""
+    misfire_window_s: NotRequired[timedelta | float | None]
+    """Skip missed ticks older than this many seconds, whatever the misfire policy."""
+    max_runs: NotRequired[int | None]
+    """Stop after this many ticks have run. Skipped ticks do not count."""
+    jitter_s: NotRequired[timedelta | float]
+    """Delay every run by a fixed per-job offset of up to this many seconds."""
+    dst_gap: NotRequired[Literal["after", "skip"]]
+    """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
+    dst_fold: NotRequired[Literal["both", "default", "first", "last"]]
+    """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
+    time and `both` for a wildcard schedule."""
+    starts_at: NotRequired[datetime | str | None]
+    """Schedule no ticks before this time."""
+    ends_at: NotRequired[datetime | str | None]
+    """Schedule no ticks after this time."""
+    exclude_calendars: NotRequired[list[str]]
+    """Skip ticks on the days in these calendars."""
+    labels: NotRequired[Mapping[str, str]]
+    """Labels for filtering jobs."""
+    run_on: NotRequired[Mapping[str, str]]
+    """Run only on nodes that have these tags (`horae serve --tag`)."""
+    all_nodes: NotRequired[bool]
+    """Run each tick on every node that matches `run_on`, with a result per node."""
+    notify: NotRequired[Notify | None]
+    """Notification settings. Defaults to the team's."""
+    pause_on_failure: NotRequired[int | None]
+    """Pause the job after this many consecutive dead runs."""
+    after_completion: NotRequired[Literal["delete", "keep"]]
+    """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
+    keep_runs: NotRequired[int | None]
+    """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
+    keep_days: NotRequired[float | None]
+    """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
+    source: NotRequired[JobSource | None]
+    """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
+    runs_used: NotRequired[int]
+    """Ticks that count towards `max_runs`. Set it to continue a job from another cluster. Updates ignore it."""
+    finished: NotRequired[bool]
+    """Create the job although `run_at` or `ends_at` has passed, and run no past tick. Updates ignore it."""
+    idempotency_key: NotRequired[str | None]
+    """Repeating a request with the same key and body within 7 days returns the same job."""
+
+
+class JobRequestPatch(TypedDict):
+    name: NotRequired[str | None]
+    """Job name, unique within the team."""
+    team: NotRequired[str | None]
+    """Team that owns the job."""
+    schedule: NotRequired[str | list[str] | None | None]
+    """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
+    runs whenever any of them matches."""
+    run_at: NotRequired[datetime | str | None | None]
+    """Run once at this time, such as 2030-01-01T09:00:00. Without a UTC offset, it is in the job's time zone."""
+    tz: NotRequired[str | None | None]
+    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
+    target: NotRequired[Mapping[str, Any] | None]
+    """Action that each run performs."""
+    args: NotRequired[Any | None]
+    """JSON value passed to the target, at most 64 KiB."""
+    timeout_s: NotRequired[timedelta | float | None]
+    """Timeout for each attempt, in seconds."""
+    kill_grace_s: NotRequired[timedelta | float | None]
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    lease_s: NotRequired[timedelta | float | None]
+    """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
+    killed and counts as lost."""
+    delivery: NotRequired[Literal["at_least_once", "at_most_once"] | None]
+    """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
+    run dead. A run that had not started is always reassigned."""
+    max_retries: NotRequired[int | None | None]
+    """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    backoff_base_s: NotRequired[timedelta | float | None]
+    """Delay before the first retry, in seconds."""
+    backoff_multiplier: NotRequired[float | None]
+    """Factor by which the retry delay grows after each retry."""
+    backoff_max_s: NotRequired[timedelta | float | None]
+    """Maximum delay before a retry, in seconds."""
+    backoff_jitter: NotRequired[float | None]
+    """Add a random extra delay of up to this fraction to each retry delay."""
+    priority: NotRequired[int | Literal["high", "low", "normal"] | None]
+    """Priority within the team, from 0 (lowest) to 9 (highest), or `low` (2), `normal` (5) or `high` (8)."""
+    overlap_policy: NotRequired[Literal["allow", "queue_all", "queue_one", "replace", "skip"] | None]
+    """Policy for a run that is due while an earlier run of the job is unfinished."""
+    max_concurrent: NotRequired[int | None | None]
+    """Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`."""
+    start_deadline_s: NotRequired[timedelta | float | None | None]
+    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    run_timeout_s: NotRequired[timedelta | float | None | None]
+    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
+    misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None | None]
+    """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
+    misfire_grace_s: NotRequired[timedelta | float | None]
+    """Seconds a tick may be late before it counts as missed."""
+    misfire_window_s: NotRequired[timedelta | float | None | None]
+    """Skip missed ticks older than this many seconds, whatever the misfire policy."""
+    max_runs: NotRequired[int | None | None]
+    """Stop after this many ticks have run. Skipped ticks do not count."""
+    jitter_s: NotRequired[timedelta | float | None]
+    """Delay every run by a fixed per-job offset of up to this many seconds."""
+    dst_gap: NotRequired[Literal["after", "skip"] | None]
+    """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
+    dst_fold: NotRequired[Literal["both", "default", "first", "last"] | None]
+    """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
+    time and `both` for a wildcard schedule."""
+    starts_at: NotRequired[datetime | str | None | None]
+    """Schedule no ticks before this time."""
+    ends_at: NotRequired[datetime | str | None | None]
+    """Schedule no ticks after this time."""
+    exclude_calendars: NotRequired[list[str] | None]
+    """Skip ticks on the days in these calendars."""
+    labels: NotRequired[Mapping[str, str] | None]
+    """Labels for filtering jobs."""
+    run_on: NotRequired[Mapping[str, str] | None]
+    """Run only on nodes that have these tags (`horae serve --tag`)."""
+    all_nodes: NotRequired[bool | None]
+    """Run each tick on every node that matches `run_on`, with a result per node."""
+    notify: NotRequired[Mapping[str, Any] | None]
+    """Notification settings. Defaults to the team's."""
+    pause_on_failure: NotRequired[int | None | None]
+    """Pause the job after this many consecutive dead runs."""
+    after_completion: NotRequired[Literal["delete", "keep"] | None]
+    """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
+    keep_runs: NotRequired[int | None | None]
+    """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
+    keep_days: NotRequired[float | None | None]
+    """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
+    source: NotRequired[Mapping[str, Any] | None]
+    """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
+
+
+class JobValidatedResponse(TypedDict):
+    """A job definition that the cluster would accept."""
+
+    completed_at: str | None
+    """Time at which `after_completion` deleted a job of this name that has done all of this work, or null. Creating
+    the job would repeat that work."""
+    runs_used: int
+    """Ticks that count towards `max_runs`, including those of such a deleted job."""
+    jobs_left: int | None
+    """For a new job of a team with `max_jobs`: the jobs that it may still create."""
+
+
+class LabelResponse(TypedDict):
+    """A label name in use."""
+
+    name: str
+    """Label name."""
+    values: list[str]
+    """Up to 50 of its values, in order."""
+    has_more_values: bool
+    """Whether it has other values too."""
+
+
+class LabelListResponse(TypedDict):
+    """The labels of jobs."""
+
+    items: list[LabelResponse]
+    """Up to 100 labels, in order of name."""
+    has_more: bool
+    """Whether jobs may have other labels too."""
+
+
+class LeaderResponse(TypedDict):
+    """The cluster's leader."""
+
+    leader: str
+    """ID of the leader."""
+
+
+class LostHistoryResponse(TypedDict):
+    """History files of which no copy was found."""
+
+    files: list[str]
+    """Their paths."""
+    runs: int
+    """Number of runs in them."""
+    unreachable: list[str]
+    """Members that did not respond, and may have copies."""
+
+
+class MembersResponse(TypedDict):
+    """The cluster's members."""
+
+    members: list[str]
+    """IDs of the voters."""
+
+
+class NodeRunCounts(TypedDict):
+    """The node runs of a run, by state."""
+
+    total: int
+    """All node runs."""
+    unfinished: int
+    """Node runs that are waiting or running."""
+    succeeded: int
+    """Node runs that succeeded."""
+    dead: int
+    """Node runs that failed permanently."""
+    cancelled: int
+    """Node runs that were cancelled."""
+    skipped: int
+    """Node runs that were skipped."""
+
+
+class NotificationTestResponse(TypedDict):
+    """The results of a test notification."""
+
+    results: list[DeliveryResultResponse]
+    """The result for each destination."""
+
+
+RunKind = Literal["backfill", "manual", "node", "scheduled"]
+
+
+class RunResponse(TypedDict):
+    """A scheduled, backfilled or manual run of a job, with its attempts."""
+
+    run_id: str
+    """Run ID."""
+    job_id: str
+    """Job ID."""
+    job_name: str | None
+    """Current name of the job, or its last name if it was deleted."""
+    team: str
+    """Owning team."""
+    kind: RunKind
+    """Origin of the run."""
+    state: RunState
+    """Run state."""
+    due_at: str
+    """Scheduled time of the tick."""
+    release_at: str
+    """Earliest start time: the tick plus the job's jitter."""
+    started_at: str | None
+    """Start time, or null if no start has been reported."""
+    finished_at: str | None
+    """Finish time, or null if unfinished."""
+    attempt: int
+    """Current or last attempt number, starting at 1."""
+    node: str | None
+    """Node of the current or last attempt, or the node of a node run."""
+    fence_token: int
+    """Fencing token, incremented by every claim. Results with an old one are rejected."""
+    reason: str | None
+    """Reason for the current state."""
+    job_version: int
+    """Version of the job that created the run."""
+    attempts: list[AttemptResponse]
+    """The last 50 finished attempts."""
+    log_url: str
+    """URL of the run's log."""
+    log_bytes: NotRequired[int]
+    """Size of the last attempt's stored log."""
+    retry_at: NotRequired[str]
+    """Time of the next attempt."""
+    parked: NotRequired[bool]
+    """True while the run waits for other runs of its job."""
+    catch_up: NotRequired[bool]
+    """True if the run catches up a missed tick."""
+    overlap_policy: NotRequired[Literal["allow", "queue_all", "queue_one", "replace", "skip"]]
+    """Overlap policy, if it overrides the job's."""
+    stop: NotRequired[str]
+    """Reason why the run is being stopped."""
+    lease_until: NotRequired[str | None]
+    """Deadline for the target's next heartbeat."""
+    progress: NotRequired[str | None]
+    """Progress from the target's last heartbeat."""
+    until_at: NotRequired[str]
+    """Last tick of a skipped range. `due_at` is the first."""
+    count: NotRequired[int]
+    """Number of ticks in a skipped range."""
+    nodes: NotRequired[NodeRunCounts]
+    """For a job with `all_nodes`: the run's node runs."""
+    cause: NotRequired[str]
+    """For a dead run: the kind of error, such as `HTTP 503`."""
+    dismissed: NotRequired[bool]
+    """True if the run is dead and has left the dead list."""
+    parent_run_id: NotRequired[str]
+    """For a node run: the run that it is part of."""
+
+
+class OverviewResponse(TypedDict):
+    """The state of jobs, runs and the cluster."""
+
+    team: str | None
+    """The team that the numbers are limited to, or null for all teams."""
+    jobs: JobCountsResponse
+    """Number of jobs by health."""
+    unhealthy_jobs: list[JobResponse]
+    """Up to 10 each of the failing, late and quarantined jobs."""
+    running: int
+    """Runs in the state `running`."""
+    has_more_running: bool
+    """True if there were too many runs to count them all."""
+    running_runs: list[RunResponse]
+    """Up to 10 of the counted runs, longest running first."""
+    queued: int | None
+    """Due runs that wait for a node. Null for a team while the cluster has more than 5,000."""
+    dead: int
+    """Runs in the dead list."""
+    step_s: int
+    """Length of an interval: 60 for the last hour, 900 for the last 24 hours."""
+    intervals: list[IntervalResponse]
+    """The time series, oldest first. The last one is in progress."""
+    total: IntervalResponse
+    """All intervals together."""
+    cluster: ClusterResponse
+    """The cluster's status."""
+    failing_destinations: list[FailingDestinationResponse]
+    """Up to 10 notification destinations that failed in the last 24 hours."""
+
+
+class PreviewResponse(TypedDict):
+    """A schedule's description and next ticks."""
+
+    schedule: list[str]
+    """Schedule expressions."""
+    tz: str
+    """IANA time zone."""
+    description: str
+    """The schedule in plain English."""
+    ticks: list[str]
+    """Next ticks."""
+    special: list[str]
+    """Clock changes within a year that skip or repeat a scheduled time."""
+    jitter_s: float
+    """Seconds by which the job's runs are delayed after each tick."""
+    excluded: list[str]
+    """Ticks that the job's calendars exclude."""
+
+
+class ProblemField(TypedDict):
+    """An invalid field or parameter."""
+
+    path: str
+    """Path of the field in the request, such as `target.url`."""
+    message: str
+    """The error and how to fix it."""
+
+
+class Problem(TypedDict):
+    """An error, as RFC 9457 problem details."""
+
+    type: str
+    """Stable, machine-readable error type."""
+    title: str
+    """HTTP status text."""
+    status: int
+    """HTTP status code."""
+    detail: str
+    """The error and how to fix it."""
+    errors: NotRequired[list[ProblemField]]
+    """Errors by field."""
+    outcome: NotRequired[Literal["definite", "indefinite"]]
+    """For writes. `definite`: nothing changed. `indefinite`: the write may have been applied; retry it safely."""
+    instance: NotRequired[str]
+    """ID of this error in the node's log."""
+
+
+class PurgeResponse(TypedDict):
+    """The result of purging a node."""
+
+    node: str
+    """Node ID."""
+    revoked: int
+    """Number of runs that the node held."""
+
+
+class RedrivenResponse(TypedDict):
+    """The result of redriving a batch of dead runs."""
+
+    redriven: int
+    """Runs that were redriven."""
+    refused: int
+    """Runs that could not be redriven."""
+    remaining: bool
+    """True if more dead runs remain."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class ResumePreviewJobResponse(TypedDict):
+    """A job that a resume would affect."""
+
+    job_id: str
+    """Job ID."""
+    name: str
+    """Job name."""
+    team: str
+    """Team that owns the job."""
+    misfire_policy: str
+    """The job's misfire policy."""
+    missed_to_run: int
+    """Missed ticks that would run."""
+    missed_to_skip: int
+    """Missed ticks that would be recorded as skipped."""
+    waiting_runs: int
+    """Existing runs that would start, including retries and interrupted runs."""
+
+
+class ResumePreviewResponse(TypedDict):
+    """The effect of resuming the cluster now."""
+
+    pause: ClusterPauseResponse | None
+    """The current pause, or null if the cluster is running."""
+    complete: bool
+    """False if the backlog was too large to count completely."""
+    jobs_affected: int
+    """Jobs with missed ticks or waiting runs."""
+    missed_to_run: int
+    """Total missed ticks that would run."""
+    missed_to_skip: int
+    """Total missed ticks that would be recorded as skipped."""
+    waiting_runs: int
+    """Total existing runs that would start."""
+    jobs: list[ResumePreviewJobResponse]
+    """The jobs with the most runs to start."""
+
+
+class RunCancelledResponse(TypedDict):
+    """A run that is cancelled or is being cancelled."""
+
+    run_id: str
+    """Run ID."""
+    job_id: str
+    """Job ID."""
+    job_name: str | None
+    """Current name of the job, or its last name if it was deleted."""
+    team: str
+    """Owning team."""
+    kind: RunKind
+    """Origin of the run."""
+    state: RunState
+    """Run state."""
+    due_at: str
+    """Scheduled time of the tick."""
+    release_at: str
+    """Earliest start time: the tick plus the job's jitter."""
+    started_at: str | None
+    """Start time, or null if no start has been reported."""
+    finished_at: str | None
+    """Finish time, or null if unfinished."""
+    attempt: int
+    """Current or last attempt number, starting at 1."""
+    node: str | None
+    """Node of the current or last attempt, or the node of a node run."""
+    fence_token: int
+    """Fencing token, incremented by every claim. Results with an old one are rejected."""
+    reason: str | None
+    """Reason for the current state."""
+    job_version: int
+    """Version of the job that created the run."""
+    attempts: list[AttemptResponse]
+    """The last 50 finished attempts."""
+    log_url: str
+    """URL of the run's log."""
+    log_bytes: NotRequired[int]
+    """Size of the last attempt's stored log."""
+    retry_at: NotRequired[str]
+    """Time of the next attempt."""
+    parked: NotRequired[bool]
+    """True while the run waits for other runs of its job."""
+    catch_up: NotRequired[bool]
+    """True if the run catches up a missed tick."""
+    overlap_policy: NotRequired[Literal["allow", "queue_all", "queue_one", "replace", "skip"]]
+    """Overlap policy, if it overrides the job's."""
+    stop: NotRequired[str]
+    """Reason why the run is being stopped."""
+    lease_until: NotRequired[str | None]
+    """Deadline for the target's next heartbeat."""
+    progress: NotRequired[str | None]
+    """Progress from the target's last heartbeat."""
+    until_at: NotRequired[str]
+    """Last tick of a skipped range. `due_at` is the first."""
+    count: NotRequired[int]
+    """Number of ticks in a skipped range."""
+    nodes: NotRequired[NodeRunCounts]
+    """For a job with `all_nodes`: the run's node runs."""
+    cause: NotRequired[str]
+    """For a dead run: the kind of error, such as `HTTP 503`."""
+    dismissed: NotRequired[bool]
+    """True if the run is dead and has left the dead list."""
+    parent_run_id: NotRequired[str]
+    """For a node run: the run that it is part of."""
+    effective: bool
+    """True once the run has ended. If false, it is still certain to end cancelled."""
+    detail: str
+    """The progress of the cancellation, as a sentence."""
+
+
+class RunPageResponse(TypedDict):
+    """A page of runs."""
+
+    items: list[RunResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class SecretResponse(TypedDict):
+    """A secret, without its value."""
+
+    name: str
+    """Secret name. Jobs refer to it as `${secret:NAME}`."""
+    team: str
+    """Owning team."""
+    version: int
+    """Version, incremented by every change. It is also the `ETag`."""
+    created_at: str
+    """Creation time."""
+    updated_at: str
+    """Time of the last change."""
+
+
+class SecretPageResponse(TypedDict):
+    """A page of secrets."""
+
+    items: list[SecretResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class SecretRequest(TypedDict):
+    """A request to create or replace a secret."""
+
+    value: str
+    """Secret value. The API never returns it."""
+    team: NotRequired[str | None]
+    """Owning team. Defaults to the token's team, or `default`."""
+
+
+class StatusResponse(TypedDict):
+    """A successful health or readiness check."""
+
+    status: Literal["ok", "ready"]
+    """Result of the check."""
+
+
+class TeamResponse(TypedDict):
+    """A team's settings and usage. Version 0 means that it has the default settings."""
+
+    max_concurrent: int | None
+    """Maximum number of runs claimed at once. Unlimited by default."""
+    weight: int
+    """Share of contended slots, relative to other teams."""
+    max_jobs: int | None
+    """Maximum number of jobs. Unlimited by default."""
+    notify: Notify | None
+    """Default notification settings for the team's jobs."""
+    keep_runs: int | None
+    """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
+    keep_days: float | None
+    """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
+    target_types: list[Literal["command", "container", "grpc", "http", "kubernetes", "noop"]] | None
+    """Target types allowed besides noop. Defaults to http if tokens are required, otherwise all types."""
+    namespaces: list[str] | None
+    """Kubernetes namespaces allowed, or `*` for all. Defaults to none if tokens are required, otherwise all."""
+    team: str
+    """Team name."""
+    version: int
+    """Version, incremented by every change. It is also the `ETag`."""
+    jobs: int
+    """Number of jobs."""
+    claims: int
+    """Number of runs that nodes have claimed."""
+    updated_at: str | None
+    """Time of the last change, or null for the default settings."""
+
+
+class TeamPageResponse(TypedDict):
+    """A page of teams."""
+
+    items: list[TeamResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class TeamRequest(TypedDict):
+    """A team's settings. Omitted fields are reset to their defaults."""
+
+    max_concurrent: NotRequired[int | None]
+    """Maximum number of runs claimed at once. Unlimited by default."""
+    weight: NotRequired[int]
+    """Share of contended slots, relative to other teams."""
+    max_jobs: NotRequired[int | None]
+    """Maximum number of jobs. Unlimited by default."""
+    notify: NotRequired[Notify | None]
+    """Default notification settings for the team's jobs."""
+    keep_runs: NotRequired[int | None]
+    """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
+    keep_days: NotRequired[float | None]
+    """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
+    target_types: NotRequired[list[Literal["command", "container", "grpc", "http", "kubernetes", "noop"]] | None]
+    """Target types allowed besides noop. Defaults to http if tokens are required, otherwise all types."""
+    namespaces: NotRequired[list[str] | None]
+    """Kubernetes namespaces allowed, or `*` for all. Defaults to none if tokens are required, otherwise all."""
+
+
+class TokenCreatedResponse(TypedDict):
+    """A new API token."""
+
+    token_id: str
+    """Token ID: the middle part of the token."""
+    name: str
+    """Unique name that identifies the token's holder."""
+    role: Literal["admin", "editor", "operator", "viewer", "worker"]
+    """Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, redrives and
+    backfills. `editor` changes jobs, calendars and secrets. `admin` manages teams, tokens and the cluster. `worker`
+    is separate: it only lets `horae worker` join."""
+    team: str | None
+    """The only team that the token can access, or null for cluster-wide access."""
+    tags: dict[str, str]
+    """For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them."""
+    created_at: str
+    """Creation time."""
+    expires_at: str | None
+    """Token expiry time, or null if it never expires."""
+    token: str
+    """The value to send as `Authorization: Bearer`. It is shown only once."""
+
+
+class TokenResponse(TypedDict):
+    """An API token, without its secret."""
+
+    token_id: str
+    """Token ID: the middle part of the token."""
+    name: str
+    """Unique name that identifies the token's holder."""
+    role: Literal["admin", "editor", "operator", "viewer", "worker"]
+    """Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, redrives and
+    backfills. `editor` changes jobs, calendars and secrets. `admin` manages teams, tokens and the cluster. `worker`
+    is separate: it only lets `horae worker` join."""
+    team: str | None
+    """The only team that the token can access, or null for cluster-wide access."""
+    tags: dict[str, str]
+    """For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them."""
+    created_at: str
+    """Creation time."""
+    expires_at: str | None
+    """Token expiry time, or null if it never expires."""
+
+
+class TokenPageResponse(TypedDict):
+    """A page of tokens."""
+
+    items: list[TokenResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class TokenRequest(TypedDict):
+    """A request to create an API token."""
+
+    name: str
+    """Unique name that identifies the token's holder."""
+    role: Literal["admin", "editor", "operator", "viewer", "worker"]
+    """Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, redrives and
+    backfills. `editor` changes jobs, calendars and secrets. `admin` manages teams, tokens and the cluster. `worker`
+    is separate: it only lets `horae worker` join."""
+    team: NotRequired[str | None]
+    """The only team that the token can access, or null for cluster-wide access."""
+    expires_at: NotRequired[datetime | str | None]
+    """Token expiry time, or null if it never expires."""
+    tags: NotRequired[Mapping[str, str]]
+    """For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them."""
+
+
+class UnrunnableJobResponse(TypedDict):
+    """A job that no live node can run."""
+
+    job_id: str
+    """Job ID."""
+    team: str
+    """The job's team."""
+    name: str
+    """The job's name."""
+    reason: str
+    """The requirement that is not met."""
+
+
+class UnrunnableJobsResponse(TypedDict):
+    """The result of checking one page of jobs."""
+
+    checked: int
+    """Jobs checked by this request."""
+    total: int
+    """Jobs in the cluster."""
+    unrunnable: int
+    """Checked jobs that have a next tick and that no live node can run."""
+    examples: list[UnrunnableJobResponse]
+    """The first few of those jobs."""
+    queued_runs: int
+    """Queued runs of any job that no live node can run, up to 10,000."""
+    next_cursor: str | None
+    """Cursor of the next page, or null after the last job."""
+    wrong_next_ticks: int
+    """Jobs of any page whose next tick differs from their schedule, up to 10,000."""
+
+
+class UpcomingResponse(TypedDict):
+    """A future tick or attempt."""
+
+    at: str
+    """Earliest start time, including jitter or retry backoff."""
+    due_at: str
+    """Scheduled time of the tick."""
+    job_id: str
+    """Job ID."""
+    name: str
+    """Job name."""
+    team: str
+    """Owning team."""
+    run_id: str | None
+    """Run ID, or null if the run has not been created yet."""
+    state: RunState | None
+    """Run state, if the run exists."""
+    attempt: int | None
+    """Number of the attempt that will start, if the run exists."""
+
+
+class UpcomingPageResponse(TypedDict):
+    """A page of future ticks and attempts."""
+
+    items: list[UpcomingResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
+class WorkerResponse(TypedDict):
+    """A worker."""
+
+    node: str
+    """Node ID."""
+    state: Literal["available", "clock_skewed", "draining", "stopped", "unresponsive"]
+    """Only an `available` worker gets new runs. A `stopped` one has no session."""
+    http: str
+    """API address of the member through which the worker last renewed its session."""
+    token_id: str
+    """ID of the worker token that it uses."""
+    incarnation: int
+    """Number of its session. It rises with each restart and each lost lease."""
+    running: int
+    """Attempts in progress."""
+    claims: int
+    """Runs that the node holds, started or not. A node that is down holds started attempts for `lease_s`."""
+    slots: int
+    """Maximum number of attempts in progress."""
+    kind_slots: dict[str, int]
+    """Slot limits by target type."""
+    tags: dict[str, str]
+    """Tags that a job's `run_on` is matched against."""
+    version: str
+    """Horae release that the node runs, or last ran."""
+    renewed_at: str
+    """Time of the last session renewal."""
+
+
+class WorkerPageResponse(TypedDict):
+    """A page of workers."""
+
+    items: list[WorkerResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""

@@ -1,0 +1,12 @@
+"""The SDK's generated modules are current."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.sdk_codegen import GENERATED, PACKAGE
+
+
+@pytest.mark.parametrize("name", GENERATED)
+def test_generated_module_is_current(name: str) -> None:
+    assert (PACKAGE / name).read_text() == GENERATED[name](), "run `make sdk` to regenerate the module"
