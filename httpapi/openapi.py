@@ -55,7 +55,7 @@ HEADER_DESCRIPTIONS: Mapping[str, str] = {
 }
 PATH_DESCRIPTIONS: Mapping[str, str] = {
     "file_name": "The name of a history file.",
-    "job_id": "Job ID.",
+    "job_id": "Job ID or name.",
     "run_id": "Run ID.",
     "backfill_id": "Backfill ID.",
     "team": "Team name.",
@@ -151,7 +151,7 @@ def _operation(route: Described, references: Mapping[Any, Json]) -> Json:
 
 def _path_parameters(path: str) -> Iterator[Json]:
     for name in re.findall(r"\{(\w+)\}", path):
-        schema = {"type": "string", "minLength": 1, "pattern": "^[^/:]+$"}
+        schema = {"type": "string", "minLength": 1} | ({} if name == "job_id" else {"pattern": "^[^/:]+$"})
         yield {"name": name, "in": "path", "required": True, "description": PATH_DESCRIPTIONS[name], "schema": schema}
 
 

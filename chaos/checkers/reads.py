@@ -11,11 +11,13 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from http import HTTPStatus
+from math import inf
 from typing import Literal
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
 from chaos.history.events import OBSERVATION_LAG_S, History, JobAutoChanged, Operation, Pruned, Violation
 from chaos.history.queries import acknowledged
+from statemachine.model.limits import PRUNE_AFTER_MS
 from statemachine.model.records import FINAL_STATES, RunState
 
 DRIFT = 0.01
@@ -311,14 +313,27 @@ def idempotency_keys_hold(history: History) -> Iterator[Violation]:
 
 
 def repeats_are_accepted(history: History) -> Iterator[Violation]:
-    """Check that a repeated create is never rejected, even if the job has since changed or been deleted.
+    """Check that a repeated create is rejected with 409 if its job was deleted, and is accepted otherwise.
 
-    A 507 is exempt, because a node with a full disk rejects every create before it looks up the key.
+    A job that deleted itself still counts as created, until retention may have removed it. A 507 is exempt, because a
+    node with a full disk rejects every create before it looks up the key.
     """
-    for operation in history.operations:
-        if operation.kind == "repeat" and operation.error_status not in (None, HTTPStatus.INSUFFICIENT_STORAGE):
-            error = f"{operation.error_status} {operation.detail}"
-            yield Violation("durability", f"repeated create of {operation.original_job_id} was rejected: {error}")
+    requested_s = {op.subject: op.invoked_s for op in reversed(history.operations) if op.kind == "delete"}
+    deleted_s = {op.subject: op.ended_s for op in acknowledged(history, "delete")}
+    may_complete = {
+        op.subject for op in history.operations if op.definition and op.definition.after_completion == "delete"
+    }
+    for entry in history.truth:
+        if isinstance(entry, JobAutoChanged) and entry.version is None:
+            expired_s = entry.at_s - OBSERVATION_LAG_S + PRUNE_AFTER_MS / 1000
+            requested_s[entry.job_id] = min(expired_s, requested_s.get(entry.job_id, inf))
+    for operation in (op for op in history.operations if op.kind == "repeat"):
+        job_id, status = operation.original_job_id, operation.error_status
+        if operation.result == "ok" and job_id not in may_complete and deleted_s.get(job_id, inf) < operation.invoked_s:
+            yield Violation("durability", f"repeated create of {job_id} succeeded, although the job was deleted")
+        is_gone = status == HTTPStatus.CONFLICT and requested_s.get(job_id, inf) <= operation.ended_s
+        if status not in (None, HTTPStatus.INSUFFICIENT_STORAGE) and not is_gone:
+            yield Violation("durability", f"repeated create of {job_id} was rejected: {status} {operation.detail}")
 
 
 def invalid_requests_are_rejected(history: History) -> Iterator[Violation]:

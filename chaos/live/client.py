@@ -12,7 +12,7 @@ from chaos.live.http import NodeHttp
 from chaos.workload.workload import Client
 from node.base.clock import rfc3339, unix_ms
 from node.interface.dead_runs import DeadFilter, DeadGroups
-from node.interface.jobs import JobChanged, JobCreated, JobPage, JobView, ResumeFrom
+from node.interface.jobs import JobChanged, JobCreated, JobDeleted, JobPage, JobView, ResumeFrom
 from node.interface.paging import Consistency, Page, Read
 from node.interface.responses import RedrivenResponse
 from node.interface.runs import RunCancelled
@@ -100,9 +100,9 @@ class _Jobs(_Service):
         items = [_job_view(item) for item in body["items"]]
         return JobPage(items=items, next_cursor=body["next_cursor"], read=_read(headers))
 
-    async def delete(self, job_id: str) -> bool:
+    async def delete(self, job_id: str) -> JobDeleted:
         body, _ = await self._http.request("DELETE", f"/v1/jobs/{job_id}")
-        return bool(body["effective"])
+        return JobDeleted(body["job_id"], body["effective"])
 
     async def update(self, job_id: str, request: JobRequest) -> JobChanged:
         body, _ = await self._http.request("PUT", f"/v1/jobs/{job_id}", body=request)

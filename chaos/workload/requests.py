@@ -11,7 +11,7 @@ from typing import Any
 
 from chaos.history.events import BackfillPlanned, Observation, Operation, OperationKind
 from node.interface.errors import HoraeError, OutcomeUnknown
-from node.interface.jobs import JobChanged, JobCreated, JobPage, JobView
+from node.interface.jobs import JobChanged, JobCreated, JobDeleted, JobPage, JobView
 from node.interface.paging import Read
 from node.interface.responses import RedrivenResponse
 from node.interface.runs import Heartbeat, RunCancelled
@@ -145,10 +145,8 @@ def _response_fields(value: object) -> Mapping[str, Any]:
             return {"subject": value.job_id, "next_ms": value.next_run_ms}
         case Run():
             return {"subject": value.run_id}
-        case RunCancelled():
+        case RunCancelled() | JobDeleted():
             return {"effective": value.effective}
-        case bool():
-            return {"effective": value}
         case Heartbeat():
             return {"until_ms": value.until_ms}
         case BackfillView():

@@ -207,6 +207,30 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     ]
 
 
+class JobBatchResponse(ResponseBody, frozen=True, kw_only=True):
+    """The jobs with the requested names, as of one moment."""
+
+    items: Annotated[list[JobResponse], doc("The jobs that exist, in the order of the request.")]
+    missing: Annotated[list[str], doc("The names that no job has.")]
+    remaining: Annotated[list[str], doc("The names that did not fit in the response. Request them again.")]
+
+
+class JobDeletionResponse(ResponseBody, frozen=True, kw_only=True):
+    """The result of deleting one job of a batch."""
+
+    name: Annotated[str, doc("Job name.")]
+    status: Annotated[int, doc("200 if the job was deleted, 404 if there was none, or the status of another error.")]
+    job_id: Annotated[str | UnsetType, doc("ID of the deleted job.")] = UNSET
+    effective: Annotated[bool | UnsetType, doc("True if none of its runs can still start.")] = UNSET
+    problem: Annotated[Problem | UnsetType, doc("The error, if the status is not 200.")] = UNSET
+
+
+class JobBatchDeletedResponse(ResponseBody, frozen=True, kw_only=True):
+    """The results of deleting jobs by name."""
+
+    results: Annotated[list[JobDeletionResponse], doc("One result per name, in the order of the request.")]
+
+
 class JobChangedResponse(JobResponse, frozen=True, kw_only=True):
     """A job after a change."""
 

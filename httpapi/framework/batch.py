@@ -1,4 +1,4 @@
-"""Bulk job creation over NDJSON.
+"""Bulk creation and replacement of jobs over NDJSON.
 
 Each line gets its own result, as if it were a separate request. Lines are validated in order and written in groups,
 several of which are in flight at a time.
@@ -14,17 +14,16 @@ from typing import Any
 
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
+from msgspec.structs import replace
 
 from httpapi.formats import render
-from httpapi.formats.decode import build
 from httpapi.formats.problem import Interrupted, TooSlow, Unexpected, problem, unreadable_body
+from httpapi.framework.job_requests import job_request
 from httpapi.framework.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
-from httpapi.framework.scopes import check_team
 from httpapi.framework.time_slices import SLICE_S, TimeSlices
-from node.interface.errors import HoraeError, Overloaded, TooLarge
-from node.interface.jobs import JobCreated, NewJob
+from node.interface.errors import HoraeError, Invalid, Overloaded, TooLarge
+from node.interface.jobs import JobCreated, JobName, JobPut, NewJob
 from node.service.scheduler import Scheduler
-from statemachine.model.job_spec import JobRequest
 from statemachine.protocol.commands import CREATED_JOBS_MAX
 
 BATCH_LINES_MAX = 10_000
@@ -45,6 +44,8 @@ OVERLOADED_TRIES = 25
 """Attempts per line while the Raft log is overloaded. Retrying here saves every client from doing it."""
 
 Json = dict[str, Any]
+Line = NewJob | JobPut | HoraeError
+"""A job to write, or the reason why its line was rejected."""
 
 logger = logging.getLogger("horae.http")
 
@@ -98,9 +99,9 @@ async def _next_chunk(request: web.Request, wait_s: float) -> bytes:
 
 @dataclass(slots=True)
 class _Group:
-    """Consecutive lines that are written together. Each has a job to create, or has already been rejected."""
+    """Consecutive lines that are written together."""
 
-    lines: dict[int, NewJob | HoraeError] = field(default_factory=dict)
+    lines: dict[int, Line] = field(default_factory=dict)
     size: int = 0
     is_open: bool = True
     is_due: asyncio.Event = field(default_factory=asyncio.Event)
@@ -108,9 +109,14 @@ class _Group:
 
 
 class Batch:
-    """One bulk request. Lines without their own idempotency key use `key` plus the line number."""
+    """One bulk request. Lines without their own idempotency key use `key` plus the line number.
 
-    def __init__(self, scheduler: Scheduler, slices: TimeSlices, *, key: str | None) -> None:
+    With `replaces`, a line replaces the job of its name if there is one.
+    """
+
+    def __init__(self, scheduler: Scheduler, slices: TimeSlices, *, key: str | None, replaces: bool = False) -> None:
+        self._replaces = replaces
+        self._line_by_name: dict[JobName, int] = {}
         self._slices = slices
         self._scheduler = scheduler
         self._key = key
@@ -187,13 +193,17 @@ class Batch:
             self._group.is_due.set()
         self._results.put_nowait(self._start(self._write(self._group)))
 
-    def _prepare(self, number: int, line: bytes) -> NewJob | HoraeError:
+    def _prepare(self, number: int, line: bytes) -> Line:
         try:
-            job = build(JobRequest, decode_json(line, subject="The line"))
+            job = job_request(decode_json(line, subject="The line"))
             check_idempotency_key("idempotency_key", job.idempotency_key)
-            check_team(job.team)
             key = job.idempotency_key or (None if self._key is None else f"{self._key}:{number}")
-            return self._scheduler.jobs.prepare(job, idempotency_key=key)
+            if not self._replaces:
+                return self._scheduler.jobs.prepare(job, idempotency_key=key)
+            name = JobName(job.team, job.name)
+            if (first := self._line_by_name.setdefault(name, number)) != number:  # Lines are written concurrently.
+                raise Invalid.of_field("name", f"line {first} has the same name; send each job once")
+            return JobPut(job=name, request=replace(job, idempotency_key=None), idempotency_key=key)
         except HoraeError as error:
             return error.with_traceback(None)  # The frames would keep the decoded line in memory.
         except Exception as error:
@@ -213,8 +223,9 @@ class Batch:
             if not self._writing:
                 self._group.is_due.set()
 
-    async def _create(self, lines: dict[int, NewJob | HoraeError]) -> list[Json]:
-        waiting = {number: line for number, line in lines.items() if isinstance(line, NewJob)}
+    async def _create(self, lines: dict[int, Line]) -> list[Json]:
+        write: Any = self._scheduler.jobs.put_many if self._replaces else self._scheduler.jobs.create_many
+        waiting = {number: line for number, line in lines.items() if not isinstance(line, HoraeError)}
         outcomes: dict[int, JobCreated | HoraeError] = {
             number: line for number, line in lines.items() if isinstance(line, HoraeError)
         }
@@ -224,7 +235,7 @@ class Batch:
             if attempt:
                 await asyncio.sleep(OVERLOADED_WAIT_S)
             try:
-                outcomes.update(zip(waiting, await self._scheduler.jobs.create_many([*waiting.values()]), strict=True))
+                outcomes.update(zip(waiting, await write([*waiting.values()]), strict=True))
             except Exception as error:
                 outcomes |= dict.fromkeys(waiting, _unexpected(min(waiting), error))
             waiting = {number: job for number, job in waiting.items() if isinstance(outcomes[number], Overloaded)}
@@ -240,4 +251,5 @@ def _unexpected(number: int, error: Exception) -> HoraeError:
 def _result(number: int, outcome: JobCreated | HoraeError) -> Json:
     if isinstance(outcome, HoraeError):
         return {"line": number, "status": outcome.status, "problem": problem(outcome, write=True)}
-    return {"line": number, "status": 201 if outcome.created else 200, **render.job_created(outcome)}
+    result = {"line": number, "status": 201 if outcome.created else 200, **render.job_created(outcome)}
+    return result if outcome.effective is None else result | {"effective": outcome.effective}

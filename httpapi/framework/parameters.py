@@ -15,6 +15,7 @@ from httpapi.framework.parsing import (
     idempotency_key,
 )
 from httpapi.framework.query import Query, parse_instant_ms
+from node.interface.errors import Malformed
 from node.interface.jobs import LABEL_FILTERS_MAX
 from node.interface.paging import CURSOR_LENGTH_MAX, LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, Consistency, PageOptions
 from statemachine.model.limits import TEAM_LENGTH_MAX
@@ -117,6 +118,22 @@ IF_MATCH = Parameter(
     description="The `ETag` from an earlier read. The request fails with 412 if the resource has changed since.",
     schema={"type": "string", "pattern": '^(\\*|"?[0-9]{1,15}"?)$'},
     read=lambda query, _: expected_version(query.request),
+)
+
+
+def _read_if_none_match(query: Query, parameter: Parameter) -> bool:
+    text = query.request.headers.get(parameter.name)
+    if text is not None and text.strip() != "*":
+        raise Malformed.of_field(parameter.name, "only `*` is supported in If-None-Match; use If-Match for a version")
+    return text is not None
+
+
+IF_NONE_MATCH = Parameter(
+    name="If-None-Match",
+    location="header",
+    description="With `*`, the request fails with 412 if the resource exists.",
+    schema={"type": "string", "enum": ["*"]},
+    read=_read_if_none_match,
 )
 IDEMPOTENCY_KEY = Parameter(
     name="Idempotency-Key",

@@ -10,6 +10,8 @@ A handler's arguments declare its inputs:
 
 - `api` is the scheduler and `request` the aiohttp request;
 - an argument named like a path variable is that variable;
+- `job_id` is the job that the path and the query parameter `team` address. As a `str` it is the job's ID. As a `JobRef`
+  it may be a name, for a service that looks it up in the same step as it acts;
 - `body` is the JSON body, decoded into its annotated type;
 - `Annotated[T, parameter]` is a query parameter or header (parameters.py). Several parameters yield a dict.
 
@@ -21,15 +23,17 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Awaitable, Callable
-from typing import Any, Literal, TypeVar, get_type_hints
+from typing import Annotated, Any, Literal, TypeVar, get_type_hints
 
 from aiohttp import web
 
 from httpapi.formats.decode import build
 from httpapi.formats.operations import Operation, Parameter
+from httpapi.framework import job_requests
 from httpapi.framework.parsing import path_id, path_name, read_json
 from httpapi.framework.query import Query
 from httpapi.framework.scopes import Scope, caller_team
+from node.interface.jobs import JobName
 from node.service.scheduler import Scheduler
 from statemachine.model.records import ROLES, Role
 
@@ -89,6 +93,10 @@ class Endpoint:
         self._variables = [name for name in _VARIABLE.findall(path) if name in hints]
         # A colon starts a custom method, as in /v1/jobs/{job_id}:pause.
         self.pattern = _VARIABLE.sub(r"{\1:[^/:]+}", path) if self._variables else path
+        if "job_id" in self._variables:
+            # A name may contain colons. That is unambiguous, because only custom methods use POST.
+            self.pattern = path.replace("{job_id}", "{job_id:[^/]+}")
+            hints = hints | {"team": Annotated[str | None, job_requests.TEAM]}
         annotated = {name: hint.__metadata__ for name, hint in hints.items() if hasattr(hint, "__metadata__")}
         self._query = {name: found for name, found in annotated.items() if found[0].location == "query"}
         self._headers = {name: found for name, found in annotated.items() if name not in self._query}
@@ -121,7 +129,9 @@ class Endpoint:
         arguments = {name: _read(query, parameters) for name, parameters in self._query.items()}
         query.raise_errors()
         for name in self._variables:
-            if name.endswith("_id"):
+            if name == "job_id":
+                arguments[name] = job_requests.job_in_path(request, arguments.pop("team"))
+            elif name.endswith("_id"):
                 arguments[name] = path_id(request, name)
             else:  # PUT creates the resource, so the service reports an invalid name as 422 instead of 404.
                 arguments[name] = request.match_info[name] if self._method == "PUT" else path_name(request, name)
@@ -129,6 +139,9 @@ class Endpoint:
             body = await read_json(request, optional=self._operation.body_optional)
             arguments["body"] = build(self._hints["body"], body)
         arguments |= {name: _read(query, parameters) for name, parameters in self._headers.items()}
+        if isinstance(job := arguments.get("job_id"), JobName) and self._hints["job_id"] is str:
+            consistency: Any = request.query.get("consistency", "linearizable")
+            arguments["job_id"] = await request.app[SCHEDULER].jobs.id_of(job, consistency=consistency)
         if "api" in self._hints:
             arguments["api"] = request.app[SCHEDULER]
         if "request" in self._hints:

@@ -10,8 +10,10 @@ from httpapi.formats.problem import Forbidden
 from node.interface.access import CALLER
 from node.interface.cluster import ClusterView
 from node.interface.errors import NotFound
+from node.interface.jobs import JobName, JobRef
 from node.interface.paging import Consistency
 from node.service.scheduler import Scheduler
+from statemachine.model.job_spec import DEFAULT_TEAM
 
 Arguments = Mapping[str, Any]
 Scope = Callable[[Scheduler, Arguments], Awaitable[None]]
@@ -89,6 +91,11 @@ def caller_team() -> str | None:
     return None if caller is None else caller.team
 
 
+def default_team() -> str:
+    """Return the team of a request that names none."""
+    return caller_team() or DEFAULT_TEAM
+
+
 def check_owner(owner: str, kind: str, name: str) -> None:
     """Raise NotFound if the caller may not see resources of the team `owner`."""
     if caller_team() not in (None, owner):
@@ -112,9 +119,11 @@ def team_filter(requested: str | None) -> str | None:
     return requested
 
 
-async def check_job(api: Scheduler, job_id: str) -> None:
-    """Raise NotFound unless the job exists and belongs to the caller's team."""
-    if caller_team() is not None:
+async def check_job(api: Scheduler, job_id: JobRef) -> None:
+    """Raise NotFound unless the job exists and belongs to the caller's team. For a name, check only the team."""
+    if isinstance(job_id, JobName):
+        check_team(job_id.team)
+    elif caller_team() is not None:
         view, _ = await api.jobs.get(job_id)
         check_owner(view.job.team, "job", job_id)
 

@@ -51,11 +51,13 @@ def problems(slices: TimeSlices) -> Middleware:
 
 
 async def _from_aiohttp(request: web.Request, cause: HTTPException) -> web.StreamResponse:
-    if isinstance(cause, web.HTTPMethodNotAllowed):
+    # A misspelled custom method matches the routes of a job, whose name may contain a colon.
+    is_unknown_action = request.method == "POST" and ":" in request.path and request.path.startswith("/v1/jobs/")
+    if isinstance(cause, web.HTTPMethodNotAllowed) and not is_unknown_action:
         allowed = ", ".join(sorted(cause.allowed_methods))
         error: HoraeError = MethodNotAllowed(f"{request.path} supports {allowed}, not {cause.method}.")
         return problem_response(error, method=request.method, headers={"Allow": allowed})
-    if isinstance(cause, web.HTTPNotFound):
+    if isinstance(cause, web.HTTPNotFound | web.HTTPMethodNotAllowed):
         return problem_response(NoSuchPath(_unknown_path_message(request)), method=request.method)
     return _unexpected(request, cause)
 

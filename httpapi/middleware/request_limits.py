@@ -11,6 +11,7 @@ from aiohttp.typedefs import Handler, Middleware
 from httpapi.formats.problem import SAFE_METHODS
 from httpapi.framework.parsing import BODY_BYTES_MAX
 from httpapi.framework.respond import WRITE_S
+from httpapi.framework.routing import endpoint_of
 from httpapi.framework.time_slices import TimeSlices
 from httpapi.middleware.connections import CONNECTIONS
 from node.base.worker_protocol import CONNECT_PATH
@@ -90,7 +91,7 @@ def bounded(slices: TimeSlices) -> Middleware:
                 holds.append(await uploads.wait(size))
             response = await slices.run(handler(request))
             if not response.prepared and (size := response.content_length or 0) > SMALL_BODY_BYTES:
-                if request.method in SAFE_METHODS:  # a write has taken effect, so its response cannot be rejected
+                if _is_read(request):  # a write has taken effect, so its response cannot be rejected
                     holds.append(downloads.hold(size))
                 await _send(request, response)
             return response
@@ -98,6 +99,11 @@ def bounded(slices: TimeSlices) -> Middleware:
             _release(holds)
 
     return middleware
+
+
+def _is_read(request: web.Request) -> bool:
+    endpoint = endpoint_of(request.match_info.handler)
+    return request.method in SAFE_METHODS or (endpoint is not None and endpoint.role == "viewer")
 
 
 def _release(holds: list[Hold]) -> None:

@@ -12,9 +12,11 @@ from httpapi.formats import examples, render
 from httpapi.formats.decode import build
 from httpapi.formats.job_definition import merged
 from httpapi.formats.operations import NDJSON, Response
-from httpapi.formats.problem import UnsupportedMediaType
+from httpapi.formats.problem import UnsupportedMediaType, problem
 from httpapi.formats.responses import (
     ExplanationResponse,
+    JobBatchDeletedResponse,
+    JobBatchResponse,
     JobChangedResponse,
     JobCreatedResponse,
     JobDeletedResponse,
@@ -25,6 +27,7 @@ from httpapi.formats.responses import (
 )
 from httpapi.framework import parameters, scopes
 from httpapi.framework.batch import BATCH_BYTES_MAX, Batch, read_lines
+from httpapi.framework.job_requests import check_matches_path, job_names, job_request
 from httpapi.framework.parameters import (
     IdempotencyKey,
     IfMatch,
@@ -53,8 +56,18 @@ from httpapi.framework.respond import (
 )
 from httpapi.framework.routing import Routes
 from httpapi.framework.time_slices import SLICES
-from node.interface.errors import FieldError, Invalid, Malformed, PreconditionFailed, TooLarge, Unavailable
-from node.interface.jobs import JobChanged, JobFilter, JobSort, JobState, ResumeFrom
+from node.interface.errors import FieldError, HoraeError, Invalid, Malformed, PreconditionFailed, TooLarge, Unavailable
+from node.interface.jobs import (
+    JobChanged,
+    JobDeleted,
+    JobFilter,
+    JobName,
+    JobPut,
+    JobRef,
+    JobSort,
+    JobState,
+    ResumeFrom,
+)
 from node.interface.responses import LabelListResponse
 from node.interface.shared_limit import SharedLimit
 from node.service.scheduler import Scheduler
@@ -73,6 +86,7 @@ BATCHES_MAX = 16
 """Batches in progress on a node; each may hold BATCH_BYTES_MAX in memory. Others wait."""
 BATCHES = web.AppKey("batches", SharedLimit)
 BATCH_KEY_LENGTH_MAX = IDEMPOTENCY_KEY_LENGTH_MAX - len(":10000")
+NAMES_MAX = 500
 CHANGED = {200: Response("The job after the change.", JobChangedResponse, headers=("ETag",))}
 
 encode_lines = msgspec.json.Encoder().encode_lines
@@ -115,6 +129,19 @@ class RunNowBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     overlap_policy: Annotated[OverlapPolicy | None, doc("Overlap policy for this run.")] = None
 
 
+class NamesBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Jobs of one team, by name."""
+
+    team: Annotated[str | None, doc("Team of the jobs. Defaults to the token's team, or `default`.")] = None
+    names: Annotated[list[str], doc("Job names. A repeated name counts once.", max_items=NAMES_MAX)]
+
+    def checked(self) -> list[JobName]:
+        """Return the names. Raise Invalid, or Forbidden for another team."""
+        if len(self.names) > NAMES_MAX:
+            raise Invalid.of_field("names", f"more than {NAMES_MAX} names; split them into several requests")
+        return job_names(self.team, self.names)
+
+
 class PauseBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to pause a job."""
 
@@ -134,7 +161,8 @@ class ResumeBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     "POST",
     "/v1/jobs",
     role="editor",
-    scope=scopes.body_team,
+    scope=scopes.in_handler,
+    body=JobRequest,
     example=examples.JOB,
     responses={
         201: Response("The new job.", JobCreatedResponse, headers=("Location", "ETag")),
@@ -144,8 +172,9 @@ class ResumeBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     },
     errors=(409,),
 )
-async def create(api: Scheduler, request: web.Request, body: JobRequest, key: IdempotencyKey) -> web.Response:
+async def create(api: Scheduler, request: web.Request, key: IdempotencyKey) -> web.Response:
     """Create a job."""
+    body = job_request(await read_json(request))
     created = await api.jobs.create(body, idempotency_key=merge_idempotency_keys(key, body.idempotency_key))
     headers = {"Location": public_path(request, f"/v1/jobs/{created.job_id}")} | etag(created.version)
     return json_response(render.job_created(created), status=201 if created.created else 200, headers=headers)
@@ -155,18 +184,19 @@ async def create(api: Scheduler, request: web.Request, body: JobRequest, key: Id
     "POST",
     "/v1/jobs:validate",
     role="viewer",
-    scope=scopes.body_team,
+    scope=scopes.in_handler,
+    body=JobRequest,
     example=examples.JOB,
     responses={200: Response("The cluster would accept the job.", JobValidatedResponse)},
     errors=(404, 409),
 )
-async def validate(api: Scheduler, body: JobRequest, job_id: Annotated[str | None, REPLACED_ID]) -> web.Response:
+async def validate(api: Scheduler, request: web.Request, job_id: Annotated[str | None, REPLACED_ID]) -> web.Response:
     """Validate a job.
 
     Responds with the error that creating or replacing the job would get, and changes nothing.
     """
-    if job_id is not None:
-        await scopes.check_job(api, job_id)
+    value = await read_json(request)
+    body = job_request(value, None if job_id is None else await _name_of(api, job_id))
     return json_response(render.job_validated(await api.jobs.validate(body, job_id=job_id)))
 
 
@@ -234,10 +264,10 @@ async def list_labels(api: Scheduler, team: TeamFilter, consistency: ReadConsist
     scope=scopes.in_handler,
     responses={200: Response("The job.", JobResponse, headers=("ETag", *READ_HEADERS))},
 )
-async def show(api: Scheduler, job_id: str, consistency: ReadConsistency) -> web.Response:
+async def show(api: Scheduler, job_id: JobRef, consistency: ReadConsistency) -> web.Response:
     """Get a job."""
     view, read = await api.jobs.get(job_id, consistency=consistency)
-    scopes.check_owner(view.job.team, "job", job_id)
+    scopes.check_owner(view.job.team, "job", str(job_id))
     return json_response(render.job(view), headers=read_headers(read) | etag(view.job.version))
 
 
@@ -303,6 +333,29 @@ async def create_many(api: Scheduler, request: web.Request, key: IdempotencyKey)
     line does not affect the others. A line may have its own `idempotency_key`. If the header is set, the other lines
     use the key KEY:LINE, so the whole request is safe to retry.
     """
+    return await _batch(api, request, key, replaces=False)
+
+
+@route(
+    "PUT",
+    "/v1/jobs:batch",
+    role="editor",
+    scope=scopes.in_handler,
+    body=JobRequest,
+    body_media=NDJSON,
+    example=examples.BATCH,
+    responses={200: Response("One result per line.", media=(NDJSON,))},
+)
+async def put_many(api: Scheduler, request: web.Request, key: IdempotencyKey) -> web.StreamResponse:
+    """Create or replace jobs in bulk.
+
+    Like creating jobs in bulk, except that each line is a PUT by name. Its status is 201 for a new job and 200 for a
+    replaced or unchanged one, and its result includes `effective`. A name may appear only once.
+    """
+    return await _batch(api, request, key, replaces=True)
+
+
+async def _batch(api: Scheduler, request: web.Request, key: str | None, *, replaces: bool) -> web.StreamResponse:
     if key is not None and len(key) > BATCH_KEY_LENGTH_MAX:
         message = f"must have at most {BATCH_KEY_LENGTH_MAX} characters, because line numbers are appended"
         raise Invalid(errors=[FieldError(path="Idempotency-Key", message=message)])
@@ -315,7 +368,8 @@ async def create_many(api: Scheduler, request: web.Request, key: IdempotencyKey)
         if has_undecoded_body(request):
             response.force_close()  # if the batch ends early, the connection closes; headers cannot say so later
         await response.prepare(request)
-        results = Batch(api, request.app[SLICES], key=key).results(read_lines(request))  # checks each line's team
+        batch = Batch(api, request.app[SLICES], key=key, replaces=replaces)  # checks each line's team
+        results = batch.results(read_lines(request))
         with contextlib.suppress(ConnectionError):
             async with contextlib.aclosing(results):
                 async for group in results:
@@ -324,21 +378,82 @@ async def create_many(api: Scheduler, request: web.Request, key: IdempotencyKey)
 
 
 @route(
+    "POST",
+    "/v1/jobs:batchGet",
+    role="viewer",
+    scope=scopes.in_handler,
+    example={"names": ["nightly-report", "remind/42"]},
+    responses={200: Response("The jobs.", JobBatchResponse)},
+)
+async def get_many(api: Scheduler, body: NamesBody) -> web.Response:
+    """Get jobs by name."""
+    names = body.checked()
+    found = await api.jobs.get_many(names)
+    items = [render.job(view) for view in found.values() if view is not None]
+    missing = [name.name for name, view in found.items() if view is None]
+    return json_response({"items": items, "missing": missing, "remaining": [name.name for name in names[len(found) :]]})
+
+
+@route(
+    "POST",
+    "/v1/jobs:batchDelete",
+    role="editor",
+    scope=scopes.in_handler,
+    example={"names": ["remind/42", "remind/43"]},
+    responses={200: Response("One result per name.", JobBatchDeletedResponse)},
+)
+async def delete_many(api: Scheduler, body: NamesBody) -> web.Response:
+    """Delete jobs by name.
+
+    A name that fails does not affect the others.
+    """
+    names = body.checked()
+    results = zip(names, await api.jobs.delete_many(names), strict=True)
+    return json_response({"results": [{"name": name.name, **_deletion(result)} for name, result in results]})
+
+
+@route(
     "PUT",
     "/v1/jobs/{job_id}",
     role="editor",
-    scope=scopes.job,
+    scope=scopes.in_handler,
+    body=JobRequest,
     example=examples.REPLACEMENT,
-    responses=CHANGED,
+    responses=CHANGED | {201: Response("The new job.", JobChangedResponse, headers=("ETag",))},
     errors=(409,),
 )
-async def replace(api: Scheduler, job_id: str, body: JobRequest, version: IfMatch) -> web.Response:
-    """Replace a job.
+async def replace(
+    api: Scheduler,
+    request: web.Request,
+    job_id: JobRef,
+    version: IfMatch,
+    only_new: Annotated[bool, parameters.IF_NONE_MATCH],
+    key: IdempotencyKey,
+) -> web.Response:
+    """Create or replace a job.
 
-    Omitted fields are reset to their defaults. A paused job stays paused, and an imported job keeps its `source`.
+    A name that no job has creates one. `name` and `team` default to those of the path, and other omitted fields are
+    reset to their defaults. An unchanged definition changes nothing. A paused job stays paused, and an imported job
+    keeps its `source`. A fetched job can be sent as it is: its read-only fields are ignored, and masked secrets kept.
     """
-    scopes.check_team(body.team)
-    return _changed(await api.jobs.update(job_id, body, expected_version=version))
+    value, has_if_match = await read_json(request), "If-Match" in request.headers
+    if only_new and has_if_match:
+        raise Malformed.of_field("If-None-Match", "cannot be combined with If-Match; send only one of them")
+    if isinstance(job_id, JobName):
+        check_matches_path(body := job_request(value, job_id), job_id)
+        key = merge_idempotency_keys(key, body.idempotency_key)
+        body = msgspec.structs.replace(body, idempotency_key=None)
+    else:
+        body = job_request(value, await _name_of(api, job_id))
+    put = JobPut(
+        job=job_id,
+        request=body,
+        idempotency_key=key,
+        expected_version=0 if only_new else version,
+        expected_id=value.get("job_id") if version and isinstance(job_id, JobName) else None,
+        must_exist=has_if_match and version is None,
+    )
+    return _changed(await api.jobs.put(put))
 
 
 @route(
@@ -352,7 +467,7 @@ async def replace(api: Scheduler, job_id: str, body: JobRequest, version: IfMatc
     responses=CHANGED,
     errors=(409,),
 )
-async def patch(api: Scheduler, request: web.Request, job_id: str, version: IfMatch) -> web.Response:
+async def patch(api: Scheduler, request: web.Request, job_id: JobRef, version: IfMatch) -> web.Response:
     """Update fields of a job.
 
     The body is a JSON merge patch (RFC 7396). Null resets a field to its default.
@@ -360,13 +475,13 @@ async def patch(api: Scheduler, request: web.Request, job_id: str, version: IfMa
     body = await read_json(request)
     for _ in range(PATCH_TRIES_MAX):
         job = (await api.jobs.get(job_id))[0].job
-        scopes.check_owner(job.team, "job", job_id)  # the update below fails if the job changes meanwhile
+        scopes.check_owner(job.team, "job", str(job_id))  # the update below fails if the job changes meanwhile
         if version not in (None, job.version):
             raise PreconditionFailed
         patched = build(JobRequest, merged(job, body))
         scopes.check_team(patched.team)
         try:
-            return _changed(await api.jobs.update(job_id, patched, expected_version=job.version))
+            return _changed(await api.jobs.update(job.job_id, patched, expected_version=job.version))
         except PreconditionFailed:
             if version is not None:
                 raise
@@ -380,9 +495,9 @@ async def patch(api: Scheduler, request: web.Request, job_id: str, version: IfMa
     scope=scopes.job,
     responses={200: Response("The job was deleted.", JobDeletedResponse)},
 )
-async def delete(api: Scheduler, job_id: str, version: IfMatch) -> web.Response:
+async def delete(api: Scheduler, job_id: JobRef, version: IfMatch) -> web.Response:
     """Delete a job."""
-    return json_response({"job_id": job_id, "effective": await api.jobs.delete(job_id, expected_version=version)})
+    return json_response((await api.jobs.delete(job_id, expected_version=version))._asdict())
 
 
 @route(
@@ -439,4 +554,17 @@ async def release(api: Scheduler, job_id: str) -> web.Response:
 
 def _changed(changed: JobChanged) -> web.Response:
     body = render.job(changed.view) | {"effective": changed.effective}
-    return json_response(body, headers=etag(changed.view.job.version))
+    return json_response(body, status=201 if changed.created else 200, headers=etag(changed.view.job.version))
+
+
+async def _name_of(api: Scheduler, job_id: str) -> JobName:
+    """Return the team and name of a job. Raise NotFound if the caller may not see it."""
+    job = (await api.jobs.get(job_id))[0].job
+    scopes.check_owner(job.team, "job", job_id)
+    return JobName(job.team, job.name)
+
+
+def _deletion(result: JobDeleted | HoraeError) -> dict[str, Any]:
+    if isinstance(result, HoraeError):
+        return {"status": result.status, "problem": problem(result, write=True)}
+    return {"status": 200, **result._asdict()}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from functools import lru_cache
 
@@ -9,7 +10,13 @@ ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 ULID_LENGTH = 26
 RANDOM_BYTES = 10
 _PAIRS = [first + second for first in ALPHABET for second in ALPHABET]
+_ULID = re.compile(f"[0-7][{ALPHABET}]{{{ULID_LENGTH - 1}}}")
 _RANDOM_MAX = (1 << (RANDOM_BYTES * 8)) - 1
+
+
+def is_ulid(text: str) -> bool:
+    """Return whether `text` has the form of an ID that Horae generates."""
+    return _ULID.fullmatch(text) is not None
 
 
 def resembles_ulid(text: str) -> bool:

@@ -101,6 +101,10 @@ class Quarantined(Conflict):
     """The job is quarantined after an internal error. Delete it, or ask an admin to run `horae job release`."""
 
 
+class AlreadyDeleted(Conflict):
+    """An earlier request with this idempotency key wrote a job that has since been deleted. Use a new key."""
+
+
 class UpgradeRequired(Conflict):
     """The request uses a feature that is available only after all nodes are upgraded."""
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 
 from node.interface.errors import Invalid
 from node.interface.paging import Page
 from statemachine.model.health import Health
+from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job, JobError, JobStats, NotificationFailure, Run
 from statemachine.model.targets import TargetType
 from statemachine.protocol.commands import PutJob
@@ -19,6 +20,20 @@ ResumeFrom = Literal["now", "paused_at"]
 JobSort = Literal["name", "-name", "next_run_at"]
 JobState = Literal["active", "paused", "quarantined"]
 LABEL_FILTERS_MAX = 8
+
+
+class JobName(NamedTuple):
+    """The address of whichever job of a team has this name."""
+
+    team: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.name} in team {self.team}"
+
+
+JobRef = str | JobName
+"""A job's ID or name."""
 
 
 def job_state(job: Job) -> JobState:
@@ -131,6 +146,19 @@ class NewJob(msgspec.Struct, frozen=True, kw_only=True):
     digest: bytes
 
 
+class JobPut(msgspec.Struct, frozen=True, kw_only=True):
+    """A request to replace a job or, if `job` is a name that is free, to create it."""
+
+    job: JobRef
+    request: JobRequest
+    idempotency_key: str | None = None
+    expected_version: int | None = None
+    """The version that the job must have. 0 means that it must not exist."""
+    expected_id: str | None = None
+    """The ID that the job must have. Versions start again at 1 when a name is reused."""
+    must_exist: bool = False
+
+
 class JobValidated(msgspec.Struct, frozen=True, kw_only=True):
     """The result of validating a request. See JobValidatedResponse."""
 
@@ -140,12 +168,21 @@ class JobValidated(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class JobCreated(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of creating a job. `created` is False if the same idempotency key and body created it earlier."""
+    """The result of writing a job. `created` is False if it was replaced, unchanged, or written by an earlier try."""
 
     job_id: str
     version: int
     next_run_ms: int | None
     created: bool
+    effective: bool | None = None
+    """As in JobChanged. It is set only by `put_many`."""
+
+
+class JobDeleted(NamedTuple):
+    """The result of deleting a job. `effective` is as in JobChanged."""
+
+    job_id: str
+    effective: bool
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -155,6 +192,7 @@ class JobChanged:
     view: JobView
     effective: bool
     """False if an unresponsive node may still start a run of the previous version, until its session expires."""
+    created: bool = False
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -8,11 +8,12 @@ from __future__ import annotations
 import re
 from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, get_args
+from typing import Any, TypeVar, get_args
 
 import msgspec
 
 from executor.base.secret_refs import is_reference
+from executor.http.signing import SECRET_MASK
 from executor.registry import check_target
 from node.alerts.destinations import is_masked, masked, service_of
 from node.base.names import identifier_error, label_error, name_error
@@ -37,7 +38,7 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import Job, TimeField
-from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT, HttpTarget
+from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT, HttpTarget, Target
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
 DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
@@ -49,6 +50,7 @@ _TIME_FIELDS: tuple[TimeField, ...] = get_args(TimeField)
 WHOLE_MS_CHARACTERS = len("2026-01-01T00:00:00.000")
 _OFFSET = re.compile(r"([Zz]|[+-]\d\d:\d\d)\s*\Z", re.ASCII)
 
+Signed = TypeVar("Signed", bound=Target | Notify | None)
 Times = tuple[ScheduleSpec, int | None]
 """A parsed schedule and its first tick."""
 
@@ -80,6 +82,10 @@ def admit(
     request: JobRequest, *, job_id: str, now_ms: int, allow_link_local: bool = False, before: Before | None = None
 ) -> Job:
     """Return the job for a request or, with `before`, its next version. Raises Invalid with every field error."""
+    if before is not None:
+        target = with_stored_secret(request.target, before.job.target)
+        notify = with_stored_secret(request.notify, before.job.notify)
+        request = msgspec.structs.replace(request, target=target, notify=notify)
     over_limit = limit_errors(request)
     errors = _name_errors(request, dict(over_limit) if over_limit else ())
     errors += check_target(msgspec.to_builtins(request.target), allow_link_local=allow_link_local)
@@ -127,6 +133,14 @@ def with_no_retry_default(job: Job, before: Job | None) -> Job:
     if before is not None and isinstance(before.target, HttpTarget) and before.target.no_retry_codes is None:
         return job
     return msgspec.structs.replace(job, target=msgspec.structs.replace(target, no_retry_codes=HTTP_NO_RETRY_DEFAULT))
+
+
+def with_stored_secret(part: Signed, stored: Target | Notify | None) -> Signed:
+    """Replace a masked signing secret with the stored one, so that what was read can be written back."""
+    secret = getattr(stored, "signing_secret", None)
+    if secret is None or getattr(part, "signing_secret", None) != SECRET_MASK:
+        return part
+    return msgspec.structs.replace(part, signing_secret=secret)  # type: ignore[type-var]
 
 
 def local_times_of(request: JobRequest, job: Job, before: Job | None) -> dict[TimeField, str]:

@@ -7,14 +7,16 @@ resume and delete wait for that before they return.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from typing import Any, Unpack
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, TypeVar, Unpack
 
 from msgspec.structs import replace
 
 from node.base.isolation import contain
 from node.cron.schedule import ScheduleSpec
 from node.interface.errors import (
+    AlreadyDeleted,
     Conflict,
     FieldError,
     HoraeError,
@@ -30,8 +32,12 @@ from node.interface.jobs import (
     ANY_JOB,
     JobChanged,
     JobCreated,
+    JobDeleted,
     JobFilter,
+    JobName,
     JobPage,
+    JobPut,
+    JobRef,
     JobSort,
     JobValidated,
     JobView,
@@ -51,20 +57,22 @@ from node.policy.validation import Before, admit, has_same_ticks, local_times_of
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.create_groups import CreateGroups
 from node.service.core.idempotency import request_digest
-from node.service.core.paging import encode_cursor, in_turns
-from node.service.core.proposer import expect_ok, read_after_commit
-from node.service.core.reads import live_job, stored_job
+from node.service.core.paging import encode_cursor, in_turns, take_page
+from node.service.core.proposer import expect_ok, in_slices, read_after_commit
+from node.service.core.reads import find_job, live_job, stored_job
 from node.service.notifications import failures_of, with_destinations
 from node.service.search.history import RunHistory
 from node.service.search.job_listing import find_jobs, labels_in_use, listing_of
 from node.service.search.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
+from statemachine.access.idempotency import completion_key
 from statemachine.model.job_spec import JobRequest, OverlapPolicy
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
     DISCONNECTED,
     PAUSE_FIELDS,
     CompletedJob,
+    IdempotencyEntry,
     Job,
     Run,
     RunState,
@@ -87,6 +95,9 @@ from statemachine.protocol.commands import (
     RunReply,
 )
 from statemachine.queries.read_view import ReadView
+from statemachine.store.keys import job_id_of
+
+T = TypeVar("T")
 
 EFFECTIVE_TIMEOUT_S = 12.0
 """Time to wait for a change to become effective. An unresponsive node's session expires sooner."""
@@ -97,10 +108,21 @@ EFFECTIVE_POLL_MAX_S = 0.25
 SLICE_MAX = 2_000
 """Claims scanned before yielding to the event loop."""
 EVERY_VERSION = INT_MAX
-TRIES_MAX = 5
+TRIES_MAX = 20
 """Attempts to apply a change to a job that is being modified or fired concurrently."""
+RETRY_PAUSE_S = 0.02
+"""Growth per attempt of the longest random pause between attempts, which lets concurrent writers take turns."""
 RETRY_CODES = ("version_conflict", "not_due")
-_SERVER_FIELDS = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_after_ms", "local_times", *PAUSE_FIELDS)
+_SERVER_FIELDS = (
+    "version",
+    "created_ms",
+    "updated_ms",
+    "first_due_ms",
+    "ticks_after_ms",
+    "local_times",
+    "is_put_by_name",
+    *PAUSE_FIELDS,
+)
 """Job fields that a request cannot set."""
 
 
@@ -115,10 +137,22 @@ class Jobs(BaseService):
 
     # --- Reads
 
-    async def get(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
+    async def get(self, ref: JobRef, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
         """Return a job. Raise NotFound if it does not exist or was deleted."""
         with await self._reads.open(consistency) as (view, read):
-            return _job_view(view, live_job(view, job_id)), read
+            return _job_view(view, live_job(view, ref)), read
+
+    async def get_many(self, names: Sequence[JobName]) -> dict[JobName, JobView | None]:
+        """Return the jobs as of one moment, with None for a missing one. Names that do not fit a page are left out."""
+        async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
+            jobs, _ = take_page((find_job(view, name) for name in names), len(names))
+            views = [None if job is None else _job_view(view, job) async for job in in_turns(jobs)]
+        return dict(zip(names, views, strict=False))
+
+    async def id_of(self, name: JobName, *, consistency: Consistency = "linearizable") -> str:
+        """Return the ID of the job that has this name. Raise NotFound."""
+        with await self._reads.open(consistency) as (view, _):
+            return live_job(view, name).job_id
 
     async def list(
         self, *, where: JobFilter = ANY_JOB, sort: JobSort | None = None, **page: Unpack[PageOptions]
@@ -206,9 +240,9 @@ class Jobs(BaseService):
         """Raise the error that creating a job, or replacing the job `job_id`, would raise. Change nothing."""
         now_ms = self._clock.wall_ms()
         if job_id is not None:
-            before = await self._before(job_id, None)
-            job = self._admit(request, job_id, now_ms, before)
             with await self._reads.open() as (view, _):
+                before = _before(view, live_job(view, job_id))
+                job = self._admit(request, job_id, now_ms, before)
                 self._proposer.check_version(PutJob(now_ms=now_ms, job=job), view.cluster_version())
                 _check_reply(job_id, view.predict_reply(job, before.job))
                 return JobValidated(runs_used=view.runs_used(before.job))
@@ -246,11 +280,7 @@ class Jobs(BaseService):
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
         """Create up to CREATED_JOBS_MAX jobs in one write. Return what `create` would return or raise for each."""
         creates = {number: new.command for number, new in enumerate(jobs) if isinstance(new.command, PutJob)}
-        replies: dict[int, AnyReply | HoraeError]
-        try:
-            replies = dict(zip(creates, await self._propose_together(tuple(creates.values())), strict=False))
-        except HoraeError as error:
-            replies = dict.fromkeys(creates, error)
+        replies = await self._replies(creates)
         outcomes: dict[int, JobCreated | HoraeError] = {
             number: _created(creates[number].job, reply)
             for number, reply in replies.items()
@@ -260,6 +290,13 @@ class Jobs(BaseService):
             found = await asyncio.gather(*(self._outcome(jobs[number], replies.get(number)) for number in others))
             outcomes.update(zip(others, found, strict=True))
         return [outcomes[number] for number in range(len(jobs))]
+
+    async def _replies(self, creates: Mapping[int, PutJob]) -> Mapping[int, AnyReply | HoraeError]:
+        """Return the result of `_propose_together` by the keys of `creates`."""
+        try:
+            return dict(zip(creates, await self._propose_together(tuple(creates.values())), strict=False))
+        except HoraeError as error:
+            return dict.fromkeys(creates, error)
 
     async def _propose_together(self, creates: tuple[PutJob, ...]) -> Sequence[AnyReply]:
         """Return a reply for each create, or none if they were not applied and have to be proposed one by one."""
@@ -276,10 +313,7 @@ class Jobs(BaseService):
         return reply.replies
 
     async def _outcome(self, new: NewJob, reply: AnyReply | HoraeError | None) -> JobCreated | HoraeError:
-        try:
-            return reply if isinstance(reply, HoraeError) else await self._create(new, reply)
-        except HoraeError as error:
-            return error
+        return reply if isinstance(reply, HoraeError) else await _or_error(self._create(new, reply))
 
     async def _create(self, new: NewJob, reply: AnyReply | None = None) -> JobCreated:
         """Return the result of a create. Propose it first, unless it already has a `reply`."""
@@ -290,7 +324,12 @@ class Jobs(BaseService):
             if earlier is None:
                 raise command
             return earlier
-        created = _created(command.job, reply or await self._proposer.propose(command))
+        reply = reply or await self._proposer.propose(command)
+        created = _created(command.job, reply)
+        if isinstance(reply, JobReply) and reply.version is None:  # The key's job is no longer live.
+            index = await read_after_commit("The job was created earlier", self._reads.read_index())
+            with self._reads.open_at(index) as (state, _):
+                return _repeated(state, created.job_id)
         if not command.job.exclude_calendars:
             return created
         # The tick in the reply may fall on an excluded day.
@@ -299,17 +338,15 @@ class Jobs(BaseService):
 
     async def _created_earlier(self, team: str, key: str, digest: bytes) -> JobCreated | None:
         with await self._reads.open() as (view, _):
-            entry = view.idempotency_entry(team, key)
-            if (
-                entry is None
-                or entry.digest != digest
-                or entry.created_ms <= age_cutoff_ms(view.clock_gaps(), self._clock.wall_ms(), IDEMPOTENCY_KEPT_MS)
-            ):
-                return None
-            job = view.job(entry.job_id)
-            next_run_ms = view.next_run_ms(entry.job_id)
-        version = 1 if job is None else job.version
-        return JobCreated(job_id=entry.job_id, version=version, next_run_ms=next_run_ms, created=False)
+            entry = self._key_entry(view, team, key)
+            return None if entry is None or entry.digest != digest else _repeated(view, entry.job_id)
+
+    def _key_entry(self, view: ReadView, team: str, key: str | None) -> IdempotencyEntry | None:
+        """Return the record of an idempotency key, unless the key is None, unknown or expired."""
+        if key is None or (entry := view.idempotency_entry(team, key)) is None:
+            return None
+        cutoff_ms = age_cutoff_ms(view.clock_gaps(), self._clock.wall_ms(), IDEMPOTENCY_KEPT_MS)
+        return entry if entry.created_ms > cutoff_ms else None
 
     async def run_now(
         self,
@@ -340,19 +377,118 @@ class Jobs(BaseService):
     # --- Changes
 
     async def update(self, job_id: str, request: JobRequest, *, expected_version: int | None = None) -> JobChanged:
-        """Replace a job's definition. A paused job stays paused, and an identical definition changes nothing."""
+        """Replace the definition of the job with this ID, like `put`."""
+        return await self.put(JobPut(job=job_id, request=request, expected_version=expected_version))
 
-        def command(before: Before) -> PutJob | None:
-            if expected_version not in (None, before.job.version):
-                raise PreconditionFailed
-            now_ms = self._clock.wall_ms()
-            job = self._admit(request, job_id, now_ms, before)
-            if _is_same_definition(job, before.job):
-                return None
-            skip = _superseded_ticks(job, before, now_ms)
-            return PutJob(now_ms=now_ms, job=job, expected_version=before.job.version, skip=skip)
+    async def put(self, put: JobPut) -> JobChanged:
+        """Create or replace a job. A paused job stays paused, and an identical definition changes nothing."""
+        result = await self._put(put)
+        if result.created:
+            view = await read_after_commit("The job was created", self._read_back(result.job_id))
+            return JobChanged(view=view, effective=True, created=True)
+        return await read_after_commit("The job was updated", self._changed(result.job_id, result.version))
 
-        return await self._change(job_id, expected_version, command, "The job was updated")
+    async def put_many(self, puts: Sequence[JobPut]) -> Sequence[JobCreated | HoraeError]:
+        """Put up to CREATED_JOBS_MAX different jobs, the new ones in one write. Return the result or error of each."""
+        plans: dict[int, PutJob | JobCreated | HoraeError] = {}
+        try:
+            async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
+                async for number, put in in_turns(enumerate(puts)):
+                    try:
+                        plans[number] = self._plan(view, put)
+                    except HoraeError as error:
+                        plans[number] = error.with_traceback(None)
+        except HoraeError as error:
+            return [error] * len(puts)
+        creates = {n: plan for n, plan in plans.items() if isinstance(plan, PutJob) and not plan.expected_version}
+        replies = await self._replies(creates)
+
+        async def finish(number: int) -> JobCreated:
+            plan, reply = plans[number], replies.get(number)
+            if isinstance(failure := reply or plan, HoraeError):
+                raise failure
+            if isinstance(plan, JobCreated):
+                return plan
+            assert isinstance(plan, PutJob) and not isinstance(reply, HoraeError)
+            return await self._put_result(puts[number], plan, reply) or await self._put(puts[number])
+
+        results = await in_slices(lambda number: _or_error(finish(number)), range(len(puts)))
+        old = {item.job_id: item.version for item in results if isinstance(item, JobCreated) and not item.created}
+        pending = await self._not_effective(old)
+        return [r if isinstance(r, HoraeError) else replace(r, effective=r.job_id not in pending) for r in results]
+
+    async def _put(self, put: JobPut) -> JobCreated:
+        rejected_ms: int | None = None
+        async for _ in self._tries():
+            with await self._reads.open() as (view, _):
+                plan = self._plan(view, put, rejected_ms)
+            if isinstance(plan, JobCreated):
+                return plan
+            reply = None if plan.expected_version else await self._create_groups.add(plan)
+            if result := await self._put_result(put, plan, reply):
+                return result
+            rejected_ms = plan.job.first_due_ms
+        raise _contended()
+
+    def _plan(self, view: ReadView, put: JobPut, rejected_ms: int | None = None) -> PutJob | JobCreated:
+        """Return the command for a put, or its result if nothing has to be written.
+
+        The command is a compare-and-set: a create needs a free name, and a replacement the version that was read.
+        """
+        request, key, now_ms = put.request, put.idempotency_key, self._clock.wall_ms()
+        is_by_name = isinstance(put.job, JobName)
+        digest = request_digest("put", job_id=None if is_by_name else put.job, job=request) if key else b""
+        if entry := self._key_entry(view, request.team, key):
+            if entry.digest != digest:
+                expect_ok(JobReply(code="idempotency_conflict"))
+            return _repeated(view, entry.job_id)
+        stored = find_job(view, put.job) if is_by_name else live_job(view, put.job)
+        _check_preconditions(put, stored)
+        if stored is None:
+            return self._plan_create(view, put, digest, now_ms)
+        before = _before(view, stored, rejected_ms)
+        job = self._admit(request, stored.job_id, now_ms, before)
+        if _is_same_definition(job, stored):
+            return _unchanged(view, stored)
+        return PutJob(
+            now_ms=now_ms,
+            job=_put_by_name(view, job) if is_by_name or stored.is_put_by_name else job,
+            expected_version=stored.version,
+            idempotency_key=key,
+            body_digest=digest,
+            skip=_superseded_ticks(job, before, now_ms),
+        )
+
+    def _plan_create(self, view: ReadView, put: JobPut, digest: bytes, now_ms: int) -> PutJob | JobCreated:
+        request, job_id = put.request, self._deps.new_id()
+
+        def completed(job: Job) -> JobCreated | None:
+            entry = self._key_entry(view, job.team, completion_key(job))
+            return None if entry is None else _repeated(view, entry.job_id, has_completed=True)
+
+        try:
+            job = _put_by_name(view, self._admit(request, job_id, now_ms))
+        except Invalid:
+            with suppress(Invalid):  # `run_at` may be in the past because the job has run.
+                if done := completed(_put_by_name(view, self._admit(replace(request, finished=True), job_id, now_ms))):
+                    return done
+            raise
+        return completed(job) or PutJob(
+            now_ms=now_ms, job=job, idempotency_key=put.idempotency_key, body_digest=digest, runs_used=request.runs_used
+        )
+
+    async def _put_result(self, put: JobPut, command: PutJob, reply: AnyReply | None) -> JobCreated | None:
+        """Propose a put's command, unless it has a `reply`. Return None if another write came first."""
+        reply = reply or await self._proposer.propose(command)
+        if reply.code in (*RETRY_CODES, "unknown_job", "existing") or (
+            reply.code == "name_taken" and isinstance(put.job, JobName)
+        ):
+            return None
+        result = replace(_created(command.job, reply), created=not command.expected_version)
+        if not command.job.exclude_calendars:
+            return result
+        view = await read_after_commit("The job was written", self._read_back(result.job_id))
+        return replace(result, next_run_ms=view.next_run_ms)
 
     async def pause(
         self,
@@ -408,78 +544,98 @@ class Jobs(BaseService):
         )
         return await read_after_commit("The job was released", self._read_back(job_id))
 
-    async def delete(self, job_id: str, *, expected_version: int | None = None) -> bool:
-        """Delete a job. Return True if none of its runs can still start, or False if that is not confirmed yet."""
-        command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=job_id, expected_version=expected_version)
-        # Deleting frees disk space, so it must work while client writes are rejected for lack of it.
-        lane = Lane.WORK if self._deps.log.status.rejects_clients else Lane.CLIENT
-        _check_reply(job_id, await self._proposer.propose(command, lane=lane))
-        return (await read_after_commit("The job was deleted", self._wait_effective(job_id, EVERY_VERSION)))[0]
+    async def delete(self, ref: JobRef, *, expected_version: int | None = None) -> JobDeleted:
+        """Delete a job. The result is effective if none of its runs can still start."""
+        job_id = await self._delete(ref, expected_version)
+        pending, _ = await read_after_commit("The job was deleted", self._wait_effective({job_id: EVERY_VERSION}))
+        return JobDeleted(job_id, not pending)
+
+    async def delete_many(self, names: Sequence[JobName]) -> Sequence[JobDeleted | HoraeError]:
+        """Delete jobs independently of each other. Return what `delete` would return or raise for each."""
+        ids = await in_slices(lambda name: _or_error(self._delete(name, None)), names)
+        pending = await self._not_effective({job_id: EVERY_VERSION for job_id in ids if isinstance(job_id, str)})
+        return [JobDeleted(item, item not in pending) if isinstance(item, str) else item for item in ids]
+
+    async def _delete(self, ref: JobRef, expected_version: int | None) -> str:
+        """Delete a job and return its ID. By name, only the version that had the name is deleted."""
+        async for _ in self._tries():
+            if isinstance(ref, JobName):
+                with await self._reads.open() as (view, _):
+                    job = live_job(view, ref)
+                if expected_version not in (None, job.version):
+                    raise PreconditionFailed
+                command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=job.job_id, expected_version=job.version)
+            else:
+                command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=ref, expected_version=expected_version)
+            # Deleting frees disk space, so it must work while client writes are rejected for lack of it.
+            lane = Lane.WORK if self._deps.log.status.rejects_clients else Lane.CLIENT
+            reply = await self._proposer.propose(command, lane=lane)
+            if not isinstance(ref, JobName) or reply.code not in ("version_conflict", "unknown_job"):
+                _check_reply(command.job_id, reply)
+                return command.job_id
+        raise _contended()
 
     async def _change(
-        self, job_id: str, expected_version: int | None, build: Callable[[Before], Command | None], done: str
+        self, job_id: str, expected_version: int | None, build: Callable[[Before], Command], done: str
     ) -> JobChanged:
-        """Read the job, propose the command that `build` returns (None for no change), and wait until it is effective.
+        """Read the job, propose the command that `build` returns, and wait until it is effective.
 
         Commands depend on what was read, so the state machine rejects them if the job has changed or fired since. They
         are then rebuilt.
         """
         rejected_ms: int | None = None
-        for _ in range(TRIES_MAX):
-            before = await self._before(job_id, rejected_ms)
+        async for _ in self._tries():
+            with await self._reads.open() as (view, _):
+                before = _before(view, live_job(view, job_id), rejected_ms)
             command = build(before)
-            if command is None:
-                return await read_after_commit(done, self._changed(job_id, before.job.version))
             reply = await self._proposer.propose(command)
             if reply.code == "version_conflict" and expected_version is not None:
                 raise PreconditionFailed
             if reply.code not in RETRY_CODES:
                 return await read_after_commit(done, self._changed(job_id, _new_version(job_id, reply)))
-            rejected_ms = _first_due_ms(command)
-        raise Unavailable("The job was modified concurrently; no change was applied. Retry the request.")
+            rejected_ms = command.first_due_ms if isinstance(command, ResumeJob) else None
+        raise _contended()
 
-    async def _before(self, job_id: str, rejected_ms: int | None) -> Before:
-        """Read the job's state before a change. On a retry, `rejected_ms` is the first tick of the rejected command."""
-        with await self._reads.open() as (view, _):
-            job = live_job(view, job_id)
-            if job.quarantine is not None:
-                raise Quarantined
-            first_ms = view.first_unrecorded_ms(job_id)
-            return Before(
-                job=job,
-                unrecorded_ms=first_ms,
-                recorded_ms=frozenset() if first_ms is None else view.recorded_ticks(job_id, first_ms),
-                settled_ms=None if rejected_ms is None else view.skipped_until_ms(job_id, rejected_ms),
-            )
+    async def _tries(self) -> AsyncIterator[object]:
+        """Yield TRIES_MAX times, with growing pauses after the second."""
+        for number in range(TRIES_MAX):
+            if number > 1:
+                await asyncio.sleep(self._deps.random() * number * RETRY_PAUSE_S)
+            yield number
 
     async def _changed(self, job_id: str, version: int) -> JobChanged:
-        effective, index = await self._wait_effective(job_id, version)
-        return JobChanged(view=await self._read_back(job_id, index), effective=effective)
+        pending, index = await self._wait_effective({job_id: version})
+        return JobChanged(view=await self._read_back(job_id, index), effective=not pending)
 
-    async def _wait_effective(self, job_id: str, version: int) -> tuple[bool, int]:
-        """Wait until no run from before `version` is claimed but unstarted. Return (success, the read index used).
+    async def _not_effective(self, versions: Mapping[str, int]) -> set[str]:
+        """Like `_wait_effective`, but count a failed read as unconfirmed, so that a batch still reports its writes."""
+        try:
+            return (await self._wait_effective(versions))[0] if versions else set()
+        except HoraeError:
+            return set(versions)
 
-        Such runs are no longer dispatched, so only the current claims matter. A claimed run that has just started
-        reports that within a second.
+    async def _wait_effective(self, versions: Mapping[str, int]) -> tuple[set[str], int]:
+        """Wait until no run from before its job's version in `versions` is claimed but unstarted.
+
+        Return the IDs of the jobs for which that timed out, and the read index used. Such runs are no longer
+        dispatched, so only the current claims matter. A claimed run that has just started reports that within a second.
         """
         deadline_s = self._clock.monotonic() + EFFECTIVE_TIMEOUT_S
         pause_s = EFFECTIVE_POLL_S
         index = await self._reads.read_index()
-        claims = await self._old_claims(job_id, version, index)
-        while claims := self._still_unstarted(claims, index):
-            if self._clock.monotonic() > deadline_s:
-                return False, index
+        claims = await self._old_claims(versions, index)
+        while (claims := self._still_unstarted(claims, index)) and self._clock.monotonic() <= deadline_s:
             await asyncio.sleep(pause_s)
             pause_s = min(pause_s * EFFECTIVE_POLL_GROWTH, EFFECTIVE_POLL_MAX_S)
-        return True, index
+        return set(map(job_id_of, claims)), index
 
-    async def _old_claims(self, job_id: str, version: int, index: int) -> dict[str, int]:
-        """Return the fencing token of each unstarted claim from before `version`, by run ID."""
+    async def _old_claims(self, versions: Mapping[str, int], index: int) -> dict[str, int]:
+        """Return the fencing token of each unstarted claim from before its job's version, by run ID."""
         claims = {}
         async with self._reads.scan_at(index) as (view, _):
-            for number, run_id in enumerate(view.claims_of_job(job_id), start=1):
+            for number, run_id in enumerate(view.claims_of_jobs(versions), start=1):
                 run = None if run_id is None else view.run(run_id)
-                if run is not None and _is_unstarted(run) and _is_affected(run, version):
+                if run is not None and _is_unstarted(run) and _is_affected(run, versions[run.job_id]):
                     claims[run.run_id] = run.token
                 if number % SLICE_MAX == 0:
                     await asyncio.sleep(0)
@@ -536,10 +692,59 @@ def _is_affected(run: Run, version: int) -> bool:
     return version == EVERY_VERSION or (run.job_version < version and not run.retries)
 
 
-def _first_due_ms(command: Command) -> int | None:
-    if isinstance(command, PutJob):
-        return command.job.first_due_ms
-    return command.first_due_ms if isinstance(command, ResumeJob) else None
+def _before(view: ReadView, job: Job, rejected_ms: int | None = None) -> Before:
+    """Read a job's state before a change. On a retry, `rejected_ms` is the first tick of the rejected command."""
+    if job.quarantine is not None:
+        raise Quarantined
+    first_ms = view.first_unrecorded_ms(job.job_id)
+    return Before(
+        job=job,
+        unrecorded_ms=first_ms,
+        recorded_ms=frozenset() if first_ms is None else view.recorded_ticks(job.job_id, first_ms),
+        settled_ms=None if rejected_ms is None else view.skipped_until_ms(job.job_id, rejected_ms),
+    )
+
+
+def _check_preconditions(put: JobPut, stored: Job | None) -> None:
+    if stored is None:
+        if put.must_exist or put.expected_version:
+            raise PreconditionFailed(f"There is no job {put.job}. Omit If-Match to create it.")
+    elif put.expected_version == 0:
+        raise PreconditionFailed(f"The job {put.job} already exists. Omit the condition to replace it.")
+    elif put.expected_version not in (None, stored.version) or put.expected_id not in (None, stored.job_id):
+        raise PreconditionFailed
+
+
+def _put_by_name(view: ReadView, job: Job) -> Job:
+    """Mark a job that would leave nothing behind for a repeated put to compare with."""
+    is_needed = job.run_at_ms is not None and job.after_completion == "delete" and view.cluster_version() >= 5
+    return replace(job, is_put_by_name=True) if is_needed else job
+
+
+def _unchanged(view: ReadView, job: Job) -> JobCreated:
+    next_ms = _job_view(view, job).next_run_ms
+    return JobCreated(job_id=job.job_id, version=job.version, next_run_ms=next_ms, created=False)
+
+
+def _repeated(view: ReadView, job_id: str, *, has_completed: bool = False) -> JobCreated:
+    """Return the result of a repeated write. Raise AlreadyDeleted if the job is gone without having done its work."""
+    job = view.job(job_id)
+    if job is None and has_completed:
+        raise AlreadyDeleted("A job of this name has already run at this time and was deleted. Use another run_at.")
+    if job is None or not (job.deleted_ms is None or has_completed or view.has_completed(job)):
+        raise AlreadyDeleted
+    return _unchanged(view, job)
+
+
+def _contended() -> Unavailable:
+    return Unavailable("The job was modified concurrently; no change was applied. Retry the request.")
+
+
+async def _or_error(work: Awaitable[T]) -> T | HoraeError:
+    try:
+        return await work
+    except HoraeError as error:
+        return error
 
 
 def _superseded_ticks(job: Job, before: Before, now_ms: int) -> FireSkip | None:

@@ -18,6 +18,7 @@ from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.session.key_check import newer_reports
 from statemachine.model.fields import doc
+from statemachine.model.job_spec import DEFAULT_TEAM
 from statemachine.model.limits import TEAM_LENGTH_MAX
 from statemachine.model.records import (
     Secret,
@@ -25,7 +26,6 @@ from statemachine.model.records import (
 from statemachine.protocol.commands import DeleteSecret, PutSecret
 from statemachine.queries.read_view import ReadView
 
-DEFAULT_TEAM = "default"
 TRIES_MAX = 5
 """Maximum tries to save a secret. Encryption is bound to the version, so a concurrent change forces a retry."""
 

@@ -8,12 +8,11 @@ from typing import Annotated, Unpack
 
 import msgspec
 
-from executor.http.signing import SECRET_MASK
 from executor.kubernetes.validation import NAMESPACE, NAMESPACE_RULE
 from node.base.names import identifier_error
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound
 from node.interface.paging import Consistency, Page, PageOptions, Read
-from node.policy.validation import field_errors, notify_errors
+from node.policy.validation import field_errors, notify_errors, with_stored_secret
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.notifications import with_destinations
@@ -92,7 +91,7 @@ class Teams(BaseService):
     async def put(self, team: str, request: TeamRequest, *, expected_version: int | None = None) -> TeamView:
         """Replace a team's settings."""
         stored = await self._stored_notify(team) if request.notify is not None else None
-        request = _with_current_secret(request, stored)
+        request = msgspec.structs.replace(request, notify=with_stored_secret(request.notify, stored))
         if errors := _validation_errors(team, request, allow_link_local=self._deps.allow_link_local):
             raise Invalid(errors=errors)
         request = msgspec.structs.replace(request, notify=with_destinations(self._deps, request.notify, stored))
@@ -115,16 +114,6 @@ class Teams(BaseService):
     async def _stored_notify(self, team: str) -> Notify | None:
         with await self._reads.open() as (view, _):
             return _team_view(view, team).team.notify
-
-
-def _with_current_secret(request: TeamRequest, stored: Notify | None) -> TeamRequest:
-    """Replace a masked signing secret with the stored one, so that settings can be read and written back."""
-    if request.notify is None or request.notify.signing_secret != SECRET_MASK:
-        return request
-    if stored is None or stored.signing_secret is None:
-        return request
-    notify = msgspec.structs.replace(request.notify, signing_secret=stored.signing_secret)
-    return msgspec.structs.replace(request, notify=notify)
 
 
 def _validation_errors(team: str, request: TeamRequest, *, allow_link_local: bool) -> list[FieldError]:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_PRUNE_MAX
-from statemachine.model.records import IdempotencyEntry
+from statemachine.model.records import IdempotencyEntry, Job
 from statemachine.protocol.codec import decode_idempotency, encode_all
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
@@ -15,6 +15,11 @@ from statemachine.store.keys import U64, pair_key
 from statemachine.store.tables import Tables
 
 _BATCH_LINE = re.compile(r"(.*):([1-9][0-9]{0,5})")
+
+
+def completion_key(job: Job) -> str | None:
+    """Return the key under which the completion of a job is remembered, if it is. No client can send such a key."""
+    return f"{job.run_at_ms}\n{job.name}\n" if job.is_put_by_name else None
 
 
 def find_idempotency_entry(ctx: ApplyContext, team: str, key: str | None) -> IdempotencyEntry | None:

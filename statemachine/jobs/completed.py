@@ -1,12 +1,14 @@
 """Remember the jobs that `after_completion: delete` removed, so that applying their files does not create them again.
 
 A team's rows in `completed_jobs` are `n` and a name key → CompletedJob, and `s` and a sequence number → that row's key.
+One-off jobs that were put by name are too many for that table, and are remembered like idempotency keys instead.
 """
 
 from __future__ import annotations
 
+from statemachine.access.idempotency import completion_key, find_idempotency_entry, store_idempotency_entry
 from statemachine.model.limits import COMPLETED_JOBS_MAX
-from statemachine.model.records import CompletedJob, Job
+from statemachine.model.records import CompletedJob, IdempotencyEntry, Job
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.runs.max_runs import runs_used
 from statemachine.store.apply_context import ApplyContext
@@ -31,8 +33,11 @@ def runs_used_before_deletion(transaction: Transaction, tables: Tables, job: Job
 def record_completion(ctx: ApplyContext, job: Job) -> None:
     """Record a job that is about to be deleted, and forget the team's oldest record beyond COMPLETED_JOBS_MAX.
 
-    The one-offs that applications create are not recorded, because they would displace the others.
+    The one-offs that applications create get no such record, because they would displace the others.
     """
+    if job.is_put_by_name and find_idempotency_entry(ctx, job.team, completion_key(job)) is None:
+        entry = IdempotencyEntry(digest=b"", job_id=job.job_id, created_ms=ctx.now_ms)
+        store_idempotency_entry(ctx, job.team, completion_key(job), entry)
     if ctx.version < 5 or (job.source is None and job.max_runs is None):
         return
     transaction, table, order = ctx.transaction, ctx.tables.completed_jobs, team_prefix(job.team) + b"s"

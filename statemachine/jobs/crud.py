@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from statemachine.access.grants import GrantKey, grant_key, missing_grant
-from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entries
+from statemachine.access.idempotency import completion_key, find_idempotency_entry, store_idempotency_entries
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
 from statemachine.jobs.completed import runs_used_before_deletion
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key, unindex_job
@@ -202,6 +202,8 @@ class _NewJobs:
                 return JobReply(code="version_conflict", job_id=job.job_id, version=version)
         if name in self._taken_names:
             return JobReply(code="name_taken")
+        if job.is_put_by_name and (entry := find_idempotency_entry(ctx, job.team, completion_key(job))):
+            return JobReply(code="existing", job_id=entry.job_id)
         use, team = ctx.usage[job.team], ctx.team_record(job.team)
         if team is not None and team.max_jobs is not None and use.jobs >= team.max_jobs:
             return JobReply(code="jobs_limit", detail=f"team {job.team} has reached its limit of {team.max_jobs} jobs")

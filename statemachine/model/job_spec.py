@@ -30,6 +30,7 @@ from statemachine.model.targets import SigningSecret, Target
 
 TIMEOUT_S_MAX = 366.0 * DAY_S
 SOURCE_LENGTH_MAX = 512
+DEFAULT_TEAM = "default"
 
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
 MisfirePolicy = Literal["skip", "run_once", "catch_up"]
@@ -349,7 +350,15 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
 class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A job definition. Exactly one of `schedule` and `run_at` is required."""
 
-    team: Annotated[str, field_doc(JobSpec, "team")] = "default"
+    team: Annotated[
+        str,
+        doc(
+            "Team that owns the job. With a team's token, it defaults to that team.",
+            "Team",
+            min_length=1,
+            max_length=TEAM_LENGTH_MAX,
+        ),
+    ] = DEFAULT_TEAM
 
     # These fields differ from their stored form. node/policy/validation.py converts them.
     schedule: Annotated[

@@ -128,6 +128,8 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The job's recent pauses and quarantines that have ended, oldest first."""
     local_times: Annotated[dict[TimeField, LocalTime], since(5)] = msgspec.field(default_factory=dict)
     """The text of the times that were given without an offset, so that they can follow a change of the zone's rules."""
+    is_put_by_name: Annotated[bool, since(5)] = False
+    """True for a one-off job that deletes itself and must not run again if its PUT is repeated (jobs/completed.py)."""
 
     @property
     def target_type(self) -> str:

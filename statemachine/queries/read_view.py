@@ -285,6 +285,11 @@ class ReadView:
         """Return the record of a job that `after_completion: delete` removed, if it is remembered."""
         return read_completed(self._transaction, self._tables, team, name)
 
+    def has_completed(self, job: Job) -> bool:
+        """Return whether a deleted job had no tick left and was due to be removed by `after_completion`."""
+        is_ending = job.after_completion == "delete" and (job.run_at_ms or 0) <= (job.deleted_ms or 0)
+        return is_ending and first_unrecorded(self._transaction, self._tables, job) is None
+
     def predict_reply(self, job: Job, before: Job | None) -> JobReply:
         """Return the reply to creating `job` or replacing `before` with it, apart from the team's job limit."""
         return predict_reply(self._transaction, self._tables, job, before)
@@ -461,16 +466,15 @@ class ReadView:
         for key, _ in self._transaction.cursor(db=self._tables.claims):
             yield key[key.index(SEPARATOR) + 1 + U64.size :].decode()
 
-    def claims_of_job(self, job_id: str) -> Iterator[str | None]:
-        """Yield the ids of the job's claimed runs.
+    def claims_of_jobs(self, job_ids: Collection[str]) -> Iterator[str | None]:
+        """Yield the ids of the claimed runs of these jobs.
 
         This scans all claims and yields None for those of other jobs, so that the caller can let other tasks run.
         """
-        middle = b"-" + job_id.encode()
+        wanted = {job_id.encode() for job_id in job_ids}
         for key, _ in self._transaction.cursor(db=self._tables.claims):
             run_id = key[key.index(SEPARATOR) + 1 + U64.size :]
-            is_jobs = run_id[12:].startswith(middle) and run_id[12 + len(middle) :][:1] in (b"", b"-")
-            yield run_id.decode() if is_jobs else None
+            yield run_id.decode() if run_id[13:].partition(b"-")[0] in wanted else None
 
     # The ready queue
 

@@ -24,7 +24,7 @@ _RULES = (
     (r"\w+ /v1/(tokens.*|audit|jobs/\w+:release)", "admin", True),
     (r"GET /v1/cluster/(snapshot|history/.*)", "admin", False),
     (r"GET /(metrics|v1/cluster/.*)", "viewer", False),
-    (r"GET .*|POST /v1/jobs:validate", "viewer", True),
+    (r"GET .*|POST /v1/jobs:(validate|batchGet)", "viewer", True),
     (r"POST /v1/(jobs/|runs|backfills).*:\w+", "operator", True),
     (r"\w+ /v1/(jobs|secrets|notifications).*", "editor", True),
     (r"\w+ /v1/calendars/.*", "editor", False),
@@ -35,7 +35,6 @@ derived from the routes, because those are under test."""
 _TEAM = re.compile(r'(?:"team": ?"|team=|/v1/teams/)(\w+)')
 _INVALID = (400, 422)
 """A request is parsed before its team is checked."""
-_DEFAULT_TEAMS = {"/v1/tokens": None, "/v1/jobs": "default", "/v1/jobs:validate": "default"}
 _UNKNOWN_ID = "0" * 26
 
 
@@ -47,7 +46,7 @@ class Route(NamedTuple):
 
 
 ROUTES = [
-    Route(route.method, route.path.replace(":[^/:]+", ""), operation_of(route.handler))
+    Route(route.method, route.path.replace(":[^/:]+", "").replace(":[^/]+", ""), operation_of(route.handler))
     for table in ROUTE_TABLES
     for route in table
     if isinstance(route.path, str) and (operation_of(route.handler) or route.path == CONNECT_PATH)
@@ -100,10 +99,11 @@ def _refusals(model: Model, token: Token, verb: str, path: str, body: Any, at_ms
     if not is_for_teams:
         return (403, *_INVALID)
     if _teams_in(model, path.partition("?")[0]) - {token.team}:
-        return (404, *_INVALID)
+        is_name = path.startswith("/v1/jobs/") and "team=" in path  # The text of the ID is then a name in that team.
+        return (403 if is_name else 404, *_INVALID)
     teams = _teams_in(model, f"{path} {json.dumps(body)}")
-    if verb == "POST" and not teams:
-        teams = {_DEFAULT_TEAMS.get(path, token.team)}
+    if (verb, path) == ("POST", "/v1/tokens") and not teams:
+        teams = {None}
     if verb in ("PUT", "PATCH") and path.startswith("/v1/jobs/") and teams - {token.team}:
         return (403, 404, 409, *_INVALID)  # A job cannot move to another team.
     return (403, 404, *_INVALID, *[200] * (verb == "GET")) if teams - {token.team} else ()

@@ -1,6 +1,7 @@
 // The pages that create and edit a job.
 
 import { element } from "../lib/dom.js";
+import { identity } from "../lib/identity.js";
 import { displayZone } from "../lib/timezone.js";
 import { jobUrl } from "../lib/urls.js";
 import { newIdempotencyKey, jobPath, loadOpenApi, Problem, read, write } from "../lib/api.js";
@@ -40,7 +41,7 @@ function createForm(page, specs) {
     toast("Job created.");
     page.go(jobUrl(created.job_id));
   };
-  const job = { tz: displayZone(), target: { type: "http" } };
+  const job = { team: identity()?.team ?? undefined, tz: displayZone(), target: { type: "http" } };
   const form = new JobForm({ specs, job, verb: "Create job", save, cancelUrl: "/ui/jobs", signal: page.signal });
   page.onZoneChange = () => form.showInZone();
   return form;
@@ -92,7 +93,7 @@ function changes(before, after) {
   if (patch.args !== undefined && after.args !== undefined && hasInnerNull(after.args)) {
     throw new Problem({ detail: "Some fields cannot be saved here.", errors: [{ path: "args", message: "contains a nested null, which this form cannot save; use horae job apply" }] });
   }
-  if (patch.team === null) patch.team = "default";
+  if (patch.team === null) patch.team = identity()?.team ?? "default";
   return patch;
 }
 

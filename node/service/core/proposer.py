@@ -39,6 +39,7 @@ from statemachine.protocol.commands import AnyReply, Audited, Command, NoteActio
 from statemachine.reader import StateReader
 
 T = TypeVar("T")
+Result = TypeVar("Result")
 
 WRITE_TIMEOUT_S = 10.0
 SLICE = 100
@@ -162,9 +163,9 @@ async def read_after_commit(done: str, read: Awaitable[T], *, may_expire: bool =
         raise OutcomeUnknown(f"{done}, but this node could not read the result: {error}") from error
 
 
-async def in_slices(propose: Callable[[T], Awaitable[AnyReply]], items: Sequence[T]) -> list[AnyReply]:
+async def in_slices(propose: Callable[[T], Awaitable[Result]], items: Sequence[T]) -> list[Result]:
     """Propose a command for each item, SLICE at a time, and return the replies."""
-    replies: list[AnyReply] = []
+    replies: list[Result] = []
     for start in range(0, len(items), SLICE):
         replies += await asyncio.gather(*map(propose, items[start : start + SLICE]))
     return replies

@@ -16,6 +16,7 @@ from typing import TypeVar
 
 from node.interface.access import CALLER
 from node.interface.errors import NotFound, Rebuilding, Unauthorized, Unavailable
+from node.interface.jobs import JobName, JobRef
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page, PageOptions, Read
 from node.interface.shared_limit import SharedLimit
 from node.service.core.paging import decode_cursor, encode_cursor, take_page
@@ -122,9 +123,14 @@ def stored_job(view: ReadView, job_id: str) -> Job:
     return job
 
 
-def live_job(view: ReadView, job_id: str) -> Job:
+def find_job(view: ReadView, ref: JobRef) -> Job | None:
+    """Return a job, or None if it does not exist or was deleted."""
+    job = next(view.jobs_after(ref.team, ref.name), None) if isinstance(ref, JobName) else view.job(ref)
+    return job if job is not None and job.deleted_ms is None else None
+
+
+def live_job(view: ReadView, ref: JobRef) -> Job:
     """Return a job. Raise NotFound if it does not exist or was deleted."""
-    job = view.job(job_id)
-    if job is None or job.deleted_ms is not None:
-        raise NotFound.of("job", job_id)
+    if (job := find_job(view, ref)) is None:
+        raise NotFound.of("job", str(ref))
     return job

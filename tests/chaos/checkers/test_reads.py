@@ -175,6 +175,12 @@ def with_request(kind: Any, **changes: Any) -> History:
     return replace(GOOD, operations=[Operation(**{**values, **changes})])
 
 
+def repeat_with_delete(deleted_s: float, **changes: Any) -> History:
+    history = with_request("repeat", **changes)
+    delete = Operation(kind="delete", node="n1", invoked_s=deleted_s, ended_s=deleted_s + 0.1, result="ok", subject=JOB)
+    return replace(history, operations=[*history.operations, delete])
+
+
 INVALID: list[InvalidCase] = [
     (
         "read misses an auto-pause",
@@ -343,6 +349,8 @@ INVALID: list[InvalidCase] = [
     ("repeat returns another job", idempotency_keys_hold, with_request("repeat", subject=DELETED_JOB), DELETED_JOB),
     ("misused key creates a job", idempotency_keys_hold, with_request("misuse", subject=DELETED_JOB), DELETED_JOB),
     ("misused key returns the first job", idempotency_keys_hold, with_request("misuse", subject=JOB), JOB),
+    ("repeat of a deleted job accepted", repeats_are_accepted, repeat_with_delete(0.5, subject=JOB), "was deleted"),
+    ("repeat rejected early", repeats_are_accepted, repeat_with_delete(3.0, result="fail", error_status=409), "409"),
     ("repeat rejected", repeats_are_accepted, with_request("repeat", result="fail", error_status=409), "409"),
     (
         "repeat rejected after an indeterminate try",
@@ -380,6 +388,7 @@ VALID: list[ValidCase] = [
     ("repeat returns the same job", idempotency_keys_hold, with_request("repeat", subject=JOB)),
     ("indeterminate repeat", idempotency_keys_hold, with_request("repeat", result="info")),
     ("misused key rejected", idempotency_keys_hold, with_request("misuse", result="fail", error_status=409)),
+    ("repeat of a deleted job", repeats_are_accepted, repeat_with_delete(0.5, result="fail", error_status=409)),
     ("repeat accepted", repeats_are_accepted, with_request("repeat", subject=JOB)),
     ("repeat on a full disk", repeats_are_accepted, with_request("repeat", result="fail", error_status=507)),
     ("repeat without a response", repeats_are_accepted, with_request("repeat", result="fail")),

@@ -188,7 +188,7 @@ async def test_unknown_path_returns_404(api: TestClient, path: str) -> None:
     [
         ("PUT", "/v1/jobs", "GET, HEAD, POST"),
         ("POST", "/v1/jobs/a", "DELETE, GET, HEAD, PATCH, PUT"),
-        ("GET", "/v1/jobs/a:run", "POST"),
+        ("GET", "/v1/runs/a:cancel", "POST"),
         ("DELETE", "/v1/cluster", "GET, HEAD"),
         ("PATCH", "/metrics", "GET, HEAD"),
     ],

@@ -31,6 +31,10 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("POST /v1/jobs", "", RED_JOB, 403),
     ("POST /v1/jobs:validate", "", RED_JOB, 403),
     ("POST /v1/jobs:batch", "", RED_JOB, 200),
+    ("PUT /v1/jobs:batch", "", RED_JOB | {"name": "beat"}, 200),
+    ("POST /v1/jobs:batchGet", "", {"names": ["beat"]}, 200),
+    ("POST /v1/jobs:batchGet", "", {"names": ["beat"], "team": RED}, 403),
+    ("POST /v1/jobs:batchDelete", "", {"names": ["beat"], "team": RED}, 403),
     ("GET /v1/jobs", "", None, 200),
     ("GET /v1/jobs", "team={team}", None, 403),
     ("GET /v1/jobs/{job_id}", "", None, 404),
@@ -130,7 +134,9 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /readyz", "", None, 200),
 ]
 HANDLERS = {
-    f"{route.method} {route.path.replace(':[^/:]+', '')}": route.handler for table in ROUTE_TABLES for route in table
+    f"{route.method} {route.path.replace(':[^/:]+', '').replace(':[^/]+', '')}": route.handler
+    for table in ROUTE_TABLES
+    for route in table
 }
 
 
@@ -211,7 +217,7 @@ async def test_team_token_cannot_see_or_change_another_team(
         required = {"attempt": "operator", "probe": "viewer", "worker": "admin"}.get(required, required)
         status, text = await send(api, blue, red, route, query, body)
         assert status == (expected if ROLES.index(role) >= ROLES.index(required) else 403), (route, query, text)
-        if status == 200 and route != "POST /v1/jobs:batch":  # its error quotes the team in the request
+        if status == 200 and not route.endswith("/v1/jobs:batch"):  # its error quotes the team in the request
             assert RED not in text and red["job_id"] not in text, (route, query, text)
         assert stored(backend, red) == before, (route, query)
 
@@ -229,12 +235,23 @@ async def test_resource_of_another_team_looks_like_a_missing_one(
             assert await send(api, blue, missing, route, query, body) == (404, text), (route, query)
 
 
+async def test_name_never_reaches_a_job_of_another_team(api: TestClient, backend: Backend, red: dict[str, str]) -> None:
+    blue, before = await backend.auth("admin", "blue"), stored(backend, red)
+    for route in HANDLERS:
+        if "/v1/jobs/{job_id}" in route:
+            for query, status in (("team={team}", 403), ("team=-", 404), ("", 404)):
+                found = await send(api, blue, red | {"job_id": "beat"}, route, query, None)
+                assert found[0] == (403 if route.startswith("PUT") else status), (route, query, found)
+    assert stored(backend, red) == before
+
+
 async def test_the_same_requests_reach_the_resources_for_their_own_team(
     api: TestClient, backend: Backend, red: dict[str, str]
 ) -> None:
     """Without this control, a typo in CASES would pass as isolation."""
     own = await backend.auth("admin", RED)
-    for route, query, body, expected in sorted(CASES, key=lambda case: ("GET" not in case[0], "DELETE" in case[0])):
+    in_order = sorted(CASES, key=lambda case: ("GET" not in case[0], "batchDelete" in case[0], "DELETE" in case[0]))
+    for route, query, body, expected in in_order:
         status, text = await send(api, own, red, route, query, body)
         if expected == 404:
             assert status in (200, 201, 204, 409), (route, query, text)

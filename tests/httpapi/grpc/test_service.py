@@ -181,12 +181,28 @@ async def test_every_method_needs_a_token_and_hides_other_teams(backend: Backend
             fields |= {"job": JOB | {"team": "billing"}} if method.name in ("CreateJob", "ReplaceJob") else {}
             fields = fields or {"team": "billing"}
             fields |= {"as_of": 1} if method.name == "DismissRuns" else {}
+            fields |= {"names": ["beat"]} if method.name.startswith("Batch") else {}
             assert await rpc.start(method.name, b"\xff").code() == Code.UNAUTHENTICATED
             hidden = Code.NOT_FOUND if method.variables else Code.PERMISSION_DENIED
             assert await rpc(method.name, stranger, **fields).code() == hidden, method.name
-            if not method.name.startswith(("Get", "List", "Search", "Follow", "Explain")):
+            if not method.name.startswith(("Get", "BatchGet", "List", "Search", "Follow", "Explain")):
                 assert await rpc(method.name, viewer, **fields).code() == Code.PERMISSION_DENIED, method.name
         assert (await rpc("GetJob", viewer, job_id=job_id)).version == 1
+
+
+async def test_job_by_name(backend: Backend) -> None:
+    token, name = await backend.create_token("editor", "shop"), "remind/42:pause"
+    job = {field: value for field, value in JOB.items() if field != "name"}
+    async with served(backend, access=TOKENS) as rpc:
+        created = await rpc("ReplaceJob", token, job_id=name, job=job, if_none_match="*")
+        assert (created.job.team, created.job.name) == ("shop", name)
+        assert await rpc("ReplaceJob", token, job_id=name, job=job, if_none_match="*").code() == Code.ABORTED
+        assert (await rpc("PauseJob", token, job_id=name, team="shop")).job.job_id == created.job.job_id
+        assert (await rpc("CreateJob", token, job=JOB)).version == 1
+        found = await rpc("BatchGetJobs", token, names=[name, "beat", "none"])
+        assert ([item.team for item in found.items], found.missing) == (["shop", "shop"], ["none"])
+        deleted = await rpc("BatchDeleteJobs", token, names=[name, "none"])
+        assert [(item.status, item.problem.status) for item in deleted.results] == [(200, 0), (404, 404)]
 
 
 async def test_write_is_audited(backend: Backend) -> None:

@@ -219,7 +219,7 @@ async def test_team_token_creates_objects_only_in_its_team(api: TestClient, back
     spec = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
     statuses = [
         (await api.post("/v1/jobs", headers=headers, json=spec | fields)).status
-        for fields in ({}, {"team": "red"}, {"team": "blue"})
+        for fields in ({"team": "default"}, {"team": "red"}, {"team": "blue"})
     ]
     assert statuses == [403, 403, 201]
     job_id = backend.jobs()[0].job_id

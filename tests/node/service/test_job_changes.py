@@ -150,7 +150,7 @@ async def test_change_reports_when_it_is_not_effective_in_time(
     monkeypatch.setattr("node.service.jobs.EFFECTIVE_TIMEOUT_S", 0.05)
     job_id = (await held_elsewhere(idle)).job_id
     if change == "delete":
-        assert await idle.service.jobs.delete(job_id) is False
+        assert (await idle.service.jobs.delete(job_id)).effective is False
     elif change == "pause":
         assert (await idle.service.jobs.pause(job_id)).effective is False
         assert (await idle.service.jobs.pause(job_id)).effective is False, "a retry is not effective either"

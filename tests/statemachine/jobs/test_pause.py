@@ -132,7 +132,7 @@ def test_claims_of_job_ignores_similar_ids(owned: Driver) -> None:
     owned.apply(*(RunNow(now_ms=NOW_MS, job_id=job_id, nonce="foo") for job_id in ("o", "foo", "foo_bar")))
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND, job_id="foo")))
     with owned.read_view() as view:
-        found = list(view.claims_of_job("foo"))
+        found = list(view.claims_of_jobs(["foo"]))
     assert len(found) == 4
     mine = {run_id_of("foo", NOW_MS, RunKind.MANUAL, "foo"), run_id_of("foo", NOW_MS + SECOND)}
     assert {run_id for run_id in found if run_id is not None} == mine

@@ -58,7 +58,7 @@ async def test_put_is_validated_like_a_create(api: TestClient) -> None:
         problem = await response.json()
         assert (response.status, [error["path"] for error in problem["errors"]]) == (status, [path])
         assert problem["outcome"] == "definite"
-    assert (await api.put("/v1/jobs/nothing", json=JOB)).status == 404
+    assert (await api.put("/v1/jobs/01JDAAAAAAAAAAAAAAAAAAAAAA", json=JOB)).status == 404
 
 
 async def test_patch_sets_and_resets_fields(api: TestClient) -> None:
