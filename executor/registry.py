@@ -10,6 +10,7 @@ import msgspec
 
 from executor.base.interface import Executor, Outcome, OutcomeKind
 from executor.base.owner import Owner
+from executor.base.run_values import EXAMPLE, run_value_errors, with_run_values
 from executor.base.secret_refs import (
     FieldError,
     credential_errors,
@@ -113,12 +114,18 @@ def describe_missing(kind: str) -> str:
     return f"this node cannot run targets of type {kind}{remedy}"
 
 
-def check_target(target: Mapping[str, Any], *, allow_link_local: bool = False) -> list[FieldError]:
+def check_target(
+    target: Mapping[str, Any], *, allow_link_local: bool = False, has_run_values: bool = False
+) -> list[FieldError]:
     """Return the errors in a target, which is given as JSON values including `type`.
 
     This does no I/O. It does not resolve host names, or check that secrets exist or that any node runs the type. The
-    caller checks the ranges and choices that the fields declare.
+    caller checks the ranges and choices that the fields declare. Without `has_run_values`, they are literal text.
     """
+    if has_run_values:  # The secret references are checked as written, or a run value could select the secret.
+        written = dict(reference_errors(target)) | dict(run_value_errors(target))
+        expanded = dict(check_target(with_run_values(target, EXAMPLE), allow_link_local=allow_link_local))
+        return list((expanded | written).items())
     registration = REGISTRY.get(target.get("type", ""))
     if registration is None:
         return [("target.type", f"must be one of {', '.join(REGISTRY)}")]

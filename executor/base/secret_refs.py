@@ -4,7 +4,8 @@
     $${secret:name}    the literal text ${secret:name}
     ${secrets:name}    a malformed reference, rejected when the job is created
 
-Any other `$` or `{` is left unchanged. Validation and expansion look at the same fields.
+Any other `$` or `{` is left unchanged, except in a run value (run_values.py).
+Validation and expansion look at the same fields.
 """
 
 from __future__ import annotations
@@ -15,10 +16,12 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 from urllib.parse import quote
 
+from executor.base.run_values import SHOWN_CHARS_MAX, RunValues, with_run_values
+from executor.base.text import url_head
+
 NAME_CHARS_MAX = 63
 NAME_PATTERN = rf"[a-z0-9][a-z0-9._-]{{0,{NAME_CHARS_MAX - 1}}}"
 NAME_RULE = f"1 to {NAME_CHARS_MAX} characters from a-z 0-9 . _ -, starting with a letter or digit"
-SHOWN_CHARS_MAX = 40
 REFERENCES_MAX = 64
 """Maximum secret references per target, including escaped ones. Bounds the cost of expansion and masking."""
 EXPANSION_BYTES_MAX = 64 * 1024
@@ -26,8 +29,6 @@ EXPANSION_BYTES_MAX = 64 * 1024
 _REFERENCE = re.compile(r"\$(?P<escape>\$)?\{(?P<inner>\{?\s*secrets?\b[^}\n]*)(?P<end>\}?)", re.IGNORECASE)
 _INNER = re.compile(rf"secret:({NAME_PATTERN})", re.ASCII)
 _NAME = re.compile(NAME_PATTERN, re.ASCII)
-_HEAD = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[^/?#\\]*(?=[/?#])")
-"""The scheme and authority of a URL. It must be followed by a delimiter, or a secret could extend the host."""
 CREDENTIAL_FIELDS = (
     "tls.client_key",
     "oauth2.client_secret",
@@ -80,12 +81,15 @@ def is_reference(text: str) -> bool:
     return match is not None and _name_of(match) is not None
 
 
-def expand(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, Any]:
+def expand(target: Mapping[str, Any], value_of: ValueOf, run: RunValues | None = None) -> dict[str, Any]:
     """Return a copy of the target with every reference replaced by its value.
 
     References are expanded in TEXT_FIELDS. Values are percent-encoded in the url. Raises what `value_of` raises, and
-    ValueError if the URL's host contains a reference or the values exceed EXPANSION_BYTES_MAX.
+    ValueError if the URL's host contains a reference or the values exceed EXPANSION_BYTES_MAX. Without `run`, text that
+    looks like a run value is left unchanged.
     """
+    if run is not None:  # Secrets go last, so that their values are never searched for references.
+        target = with_run_values(target, run)
     if _has_reference_in_host(target.get("url")):
         raise ValueError("invalid target: the host of its url contains a secret reference")
     inserted_bytes = 0
@@ -239,7 +243,4 @@ def _is_body_secret(target: Mapping[str, Any]) -> bool:
 
 
 def _has_reference_in_host(text: Any) -> bool:
-    if not isinstance(text, str):
-        return False
-    head = _HEAD.match(text)
-    return has_reference(text if head is None else head[0])
+    return isinstance(text, str) and has_reference(url_head(text))

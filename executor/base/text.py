@@ -1,8 +1,11 @@
-"""Sanitize attempt details to one short, printable line."""
+"""Text helpers: attempt details as one short, printable line, and the head of an unparsed URL."""
 
 from __future__ import annotations
 
+import re
+
 DETAIL_CHARS_MAX = 240
+_URL_HEAD = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[^/?#\\]*(?=[/?#])")
 
 
 def one_line(text: str) -> str:
@@ -15,3 +18,9 @@ def printable_line(text: str) -> str:
     """Collapse whitespace and unprintable characters into single spaces."""
     printable = "".join(character if character.isprintable() else " " for character in text)
     return " ".join(printable.split())
+
+
+def url_head(url: str) -> str:
+    """Return the scheme and authority of a URL, or all of it if no delimiter keeps the rest from extending the host."""
+    head = _URL_HEAD.match(url)
+    return url if head is None else head[0]

@@ -11,8 +11,7 @@ from node.explain.interruptions import current_interruptions, interruptions_betw
 from node.interface.explanations import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait
 from statemachine.dispatch.obstacles import format_tags
-from statemachine.model.job_spec import has_concurrency_limit
-from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState, Wait
+from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState, Wait, has_concurrency_limit
 
 _STATUS = "horae cluster status"
 _STOP_EVERY_RUN = ("cluster_paused", "quarantined", "outage")

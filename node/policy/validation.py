@@ -12,6 +12,7 @@ from typing import Any, TypeVar, get_args
 
 import msgspec
 
+from executor.base.run_values import names_in, texts_with_run_values
 from executor.base.secret_refs import is_reference
 from executor.http.signing import SECRET_MASK
 from executor.registry import check_target
@@ -88,7 +89,10 @@ def admit(
         request = msgspec.structs.replace(request, target=target, notify=notify)
     over_limit = limit_errors(request)
     errors = _name_errors(request, dict(over_limit) if over_limit else ())
-    errors += check_target(msgspec.to_builtins(request.target), allow_link_local=allow_link_local)
+    target, run_texts = msgspec.to_builtins(request.target), texts_with_run_values(request.target)
+    if run_texts and before and not before.job.has_run_values and run_texts == texts_with_run_values(before.job.target):
+        run_texts = {}  # The job predates run values, and this text stays literal until it is edited.
+    errors += check_target(target, allow_link_local=allow_link_local, has_run_values=bool(run_texts))
     if request.notify is not None:
         errors += notify_errors(request.notify, allow_link_local=allow_link_local)
     if request.all_nodes and request.target.is_remote:
@@ -110,6 +114,9 @@ def admit(
     fields["misfire_policy"] = request.misfire_policy or ("skip" if request.run_at is None else "run_once")
     if before is not None and request.source is None:
         fields["source"] = before.job.source
+    if run_texts:
+        fields["has_run_values"] = True
+        fields["uses_previous_success"] = "previous_success_due_at" in names_in(run_texts)
     return Job(
         **fields,
         job_id=job_id,
@@ -176,6 +183,8 @@ def notify_errors(notify: Notify | None, *, allow_link_local: bool) -> Iterator[
         receiver = {"type": "http", "url": notify.url, "signing_secret": notify.signing_secret}
         for path, message in check_target(receiver, allow_link_local=allow_link_local):
             yield path.replace("target", "notify", 1), message
+        if texts_with_run_values({"url": notify.url}):
+            yield "notify.url", "cannot contain a run value; read the run from the notification's body"
     elif notify.on and not notify.to:
         yield "notify.url", "is required unless notify.to is set, for example https://alerts.example/horae"
     yield from _destination_errors(notify.to)

@@ -5,6 +5,7 @@ As in the ticker, each proposal is a compare-and-set, so after a lost response i
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 from itertools import zip_longest
 
@@ -88,7 +89,9 @@ class BackfillSteps:
         if epoch is None or backfill.backfill_id in self._waits or watchdog.pause_s(backfill.team):
             return None
         try:
-            due_ms, next_ms, version = watchdog.call(backfill.team, backfill.job_id, self._next, view, backfill)
+            due_ms, next_ms, version, previous_ms = watchdog.call(
+                backfill.team, backfill.job_id, self._next, view, backfill
+            )
         except Exception as error:
             contain("backfill", f"backfill {backfill.backfill_id}", error)
             self._waits[backfill.backfill_id] = now_ms + ERROR_DELAY_MS
@@ -107,19 +110,28 @@ class BackfillSteps:
             expected_ms=backfill.next_ms,
             due_ms=due_ms,
             next_ms=next_ms,
+            previous_ms=previous_ms,
         )
 
-    def _next(self, view: ReadView, backfill: Backfill) -> tuple[tuple[int, ...], int | None, int]:
-        """Return the ticks to create runs for, the tick after them, and the job version."""
+    def _next(self, view: ReadView, backfill: Backfill) -> tuple[tuple[int, ...], int | None, int, int]:
+        """Return the ticks to create runs for, the tick after them, the job version and `StepBackfill.previous_ms`."""
         job = view.job(backfill.job_id)
         plan = None if job is None else self._plans.plan(view, job.job_id, job.version)
         if job is None or plan is None:
-            return (), None, 0  # The job was deleted, so any step ends the backfill.
+            return (), None, 0, 0  # The job was deleted, so any step ends the backfill.
         if backfill.next_ms is None:
-            return (), None, job.version
+            return (), None, job.version, 0
         capacity = BACKFILL_OUTSTANDING_MAX - view.backfill_outstanding(backfill.backfill_id)
         ticks_ms, next_ms = ticks_of(plan, backfill.next_ms, backfill.to_ms, min(capacity, BACKFILL_SLICE_MAX))
-        return tuple(ticks_ms), next_ms, job.version
+        previous_ms = tick_before(plan, ticks_ms[0]) if ticks_ms and job.uses_previous_success else 0
+        return tuple(ticks_ms), next_ms, job.version, previous_ms
+
+
+def tick_before(plan: Plan, tick_ms: int) -> int:
+    """Return the last allowed tick before the allowed tick `tick_ms`, or 0 if there is none."""
+    return bisect_left(
+        range(tick_ms), tick_ms, key=lambda at_ms: next_allowed(plan.ticks, plan.excluded, at_ms) or tick_ms
+    )
 
 
 def ticks_of(plan: Plan, from_ms: int, to_ms: int, count_max: int) -> tuple[list[int], int | None]:

@@ -13,6 +13,7 @@ import msgspec
 
 from executor.base import watchdog
 from executor.base.interface import Assignment, Executor, PreparingExecutor, Remote
+from executor.base.run_values import RunValues
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.config import NodeConfig
@@ -50,7 +51,9 @@ class Definition:
     job: Job
     target: Mapping[str, Any] = field(repr=False)
     needs_secrets: bool = True
-    """False if the target is known to have no secret references."""
+    """False if the target is known to have no secret references or run values."""
+    run_values: RunValues | None = None
+    """Set if the target has run values. Such a definition belongs to one claim, and is not cached."""
     resolved: ResolvedTarget | None = None
     """The target with the secrets as they were when it was read. Check that they are current before using it."""
     prepared: object = field(default=None, repr=False)
@@ -237,6 +240,8 @@ class AttemptBuilder:
         job = view.job_version(job_id, version) if cached is None else cached.job
         if job is None:
             return None
+        if job.has_run_values:
+            return self._define(job, claim.run_id, _run_values(claim))
         definition = self._definitions[job_id, version] = self._define(job, claim.run_id)
         self._cached_bytes += definition.size_bytes - (0 if cached is None else cached.size_bytes)
         while self._cached_bytes > DEFINITION_BYTES_MAX:
@@ -248,10 +253,12 @@ class AttemptBuilder:
             return not definition.needs_secrets
         return self._secrets.is_current(definition.job.team, definition.resolved)
 
-    def _define(self, job: Job, run_id: str) -> Definition:
+    def _define(self, job: Job, run_id: str, run_values: RunValues | None = None) -> Definition:
         target = msgspec.to_builtins(job.target)
         size_bytes = DEFINITION_OVERHEAD_BYTES + 2 * len(encode(job))
-        definition = Definition(job=job, target=target, needs_secrets=b"${" in _pack(target), size_bytes=size_bytes)
+        definition = Definition(
+            job=job, target=target, needs_secrets=b"${" in _pack(target), run_values=run_values, size_bytes=size_bytes
+        )
         if not watchdog.pause_s(job.team):
             with suppress(watchdog.Stalled):  # An attempt that is not prepared does this work itself.
                 watchdog.call(job.team, run_id, self._prepare, definition)
@@ -261,13 +268,23 @@ class AttemptBuilder:
         job, target = definition.job, definition.target
         if definition.needs_secrets:
             try:
-                definition.resolved = self._secrets.resolve(job.team, target)
+                definition.resolved = self._secrets.resolve(job.team, target, definition.run_values)
             except (SecretMissing, ValueError):  # The attempt reports it, unless it is corrected by then.
                 return
             target = definition.resolved.target
             definition.size_bytes += 3 * len(_pack(target)) + SECRET_OVERHEAD_BYTES * len(definition.resolved.names)
         if (executor := self._preparing.get(definition.kind)) is not None:
             definition.prepared = executor.prepare(target, job.args)
+
+
+def _run_values(claim: RunClaimed) -> RunValues:
+    return RunValues(
+        id=claim.run_id,
+        attempt=str(claim.attempt),
+        due_at=rfc3339(claim.due_ms),
+        previous_success_due_at=rfc3339(claim.previous_success_ms or 0),
+        fence_token=str(claim.token),
+    )
 
 
 def _args_override(view: WorkerView, claim: RunClaimed) -> bytes | None:

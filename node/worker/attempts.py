@@ -504,8 +504,9 @@ class Attempts:
     async def _run_with_secrets(self, attempt: ClaimedAttempt, assignment: Assignment, output: OutputSink) -> Outcome:
         executor, resolved, prepared = self._executors[attempt.kind], attempt.definition.resolved, assignment.prepared
         if resolved is None or not self.secrets.is_current(attempt.team, resolved):
+            definition, prepared = attempt.definition, None
             try:
-                resolved, prepared = self.secrets.resolve(attempt.team, attempt.definition.target), None
+                resolved = self.secrets.resolve(attempt.team, definition.target, definition.run_values)
             except (SecretMissing, ValueError) as error:
                 return Outcome.failure(str(error))
         assignment = replace(assignment, target=resolved.target, prepared=prepared)

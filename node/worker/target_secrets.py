@@ -15,6 +15,7 @@ from weakref import WeakValueDictionary
 
 from executor.base.interface import Outcome
 from executor.base.masking import Masks, SecretValue, masked_paced
+from executor.base.run_values import RunValues
 from executor.base.secret_refs import expand, needs_expansion
 from node.base.encryption import DecryptionError, MissingKey, SecretCipher
 from statemachine.model.records import Secret
@@ -56,8 +57,10 @@ class SecretSource(Protocol):
         ...
 
 
-def resolve_target(target: Mapping[str, Any], value_of: Callable[[str], SecretValue]) -> ResolvedTarget:
-    """Substitute secrets into a target. Raises what `value_of` raises, or ValueError if the result is invalid."""
+def resolve_target(
+    target: Mapping[str, Any], value_of: Callable[[str], SecretValue], run: RunValues | None = None
+) -> ResolvedTarget:
+    """Substitute secrets and run values. Raises what `value_of` raises, or ValueError if the result is invalid."""
     values: dict[str, SecretValue] = {}
 
     def cached(name: str) -> str:
@@ -65,7 +68,7 @@ def resolve_target(target: Mapping[str, Any], value_of: Callable[[str], SecretVa
             values[name] = value_of(name)
         return values[name].text
 
-    expanded = expand(target, cached)
+    expanded = expand(target, cached, run)
     return ResolvedTarget(target=expanded, names=tuple(values), masks=Masks.of(one.text for one in values.values()))
 
 
@@ -81,9 +84,9 @@ class StepSecrets:
         self._values.clear()
         self._texts.clear()
 
-    def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
-        """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
-        return resolve_target(target, partial(self._value, team))
+    def resolve(self, team: str, target: Mapping[str, Any], run: RunValues | None = None) -> ResolvedTarget:
+        """Substitute the team's secrets and `run`. Raises SecretMissing, or ValueError if the result is invalid."""
+        return resolve_target(target, partial(self._value, team), run)
 
     def is_current(self, team: str, resolved: ResolvedTarget) -> bool:
         """Return whether `resolve` would give the same result again."""

@@ -57,9 +57,9 @@ from node.worker.timers import (
 )
 from node.worker.view import WorkerSource
 from raftlog.base.interface import Proposer
-from statemachine.model.job_spec import TIMEOUT_S_MAX, has_concurrency_limit
+from statemachine.model.job_spec import TIMEOUT_S_MAX
 from statemachine.model.limits import DETAIL_LENGTH_MAX, STALL_MIN_MS
-from statemachine.model.records import Job, Session, SkipReason, Team
+from statemachine.model.records import Job, Session, SkipReason, Team, has_concurrency_limit
 from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, ReportStall, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import kind_of_lane

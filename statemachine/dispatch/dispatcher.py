@@ -46,6 +46,7 @@ from statemachine.store.keys import (
 )
 from statemachine.store.schedule_cursor import newest_run_ids
 from statemachine.store.sessions import NodeState
+from statemachine.successes import previous_success_ms
 
 _NODE, _CLAIM = RunKind.NODE, Transition.CLAIM  # see runs/lifecycle.py
 _DUE, _AHEAD, _STALE = range(3)
@@ -346,7 +347,9 @@ def _is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
 
 def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
     """Give the run to the session, under the next fencing token."""
-    now_ms = ctx.now_ms
+    now_ms, job = ctx.now_ms, ctx.job(run.job_id)
+    if job is not None and job.uses_previous_success and job.version == run.job_version:
+        run = replace(run, previous_success_ms=previous_success_ms(ctx, run))
     claimed = change(
         ctx,
         run,
@@ -356,7 +359,7 @@ def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
         token=next_token(ctx, run),
         ahead=run.release_ms > now_ms,
         claimed_ms=now_ms,
-        end_by_ms=end_by_ms(ctx, run),
+        end_by_ms=end_by_ms(ctx, job, run),
     )
     ctx.emit(session.node, claim_event(claimed))
 
@@ -381,6 +384,8 @@ def claim_event(run: Run) -> RunClaimed:
         commit_start=run.commit_start,
         attempt_lease=run.attempt_lease,
     )
+    if run.previous_success_ms is not None:
+        event = replace(event, previous_success_ms=run.previous_success_ms)
     if not (run.attempts or run.retries or run.losses):
         return event
     start_by_ms = None if run.has_started else run.start_by_ms

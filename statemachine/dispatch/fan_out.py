@@ -187,6 +187,7 @@ def _create(ctx: ApplyContext, job: Job, parent: Run, node: str) -> None:
         overlap_policy=parent.overlap_policy,
         catch_up=parent.catch_up,
         start_by_ms=parent.start_by_ms,
+        previous_success_ms=parent.previous_success_ms,
         created_ms=ctx.now_ms,
         run_on=job.run_on,
     )

@@ -75,8 +75,8 @@ def step_backfill(ctx: ApplyContext, command: StepBackfill) -> BackfillReply:
         return BackfillReply(code="malformed")
     if len(command.due_ms) > _remaining_capacity(ctx, backfill):
         return BackfillReply(code="backlog")
-    for due_ms in command.due_ms:
-        _create_run(ctx, job, backfill, due_ms)
+    for previous_ms, due_ms in pairwise((command.previous_ms, *command.due_ms)):
+        _create_run(ctx, job, backfill, due_ms, previous_ms)
     backfill = msgspec.structs.replace(backfill, next_ms=command.next_ms, made=backfill.made + len(command.due_ms))
     if backfill.next_ms is None and not outstanding(ctx, backfill.backfill_id, 1):
         _end(ctx, backfill, "completed", None)
@@ -143,7 +143,7 @@ def _remaining_capacity(ctx: ApplyContext, backfill: Backfill) -> int:
     return BACKFILL_OUTSTANDING_MAX - len(outstanding(ctx, backfill.backfill_id, BACKFILL_OUTSTANDING_MAX))
 
 
-def _create_run(ctx: ApplyContext, job: Job, backfill: Backfill, due_ms: int) -> None:
+def _create_run(ctx: ApplyContext, job: Job, backfill: Backfill, due_ms: int, previous_ms: int) -> None:
     key = RunKey(due_ms, job.job_id, RunKind.BACKFILL, backfill.backfill_id)
     run = Run(
         run_id=run_id_of(job.job_id, due_ms, RunKind.BACKFILL, backfill.backfill_id),
@@ -159,6 +159,7 @@ def _create_run(ctx: ApplyContext, job: Job, backfill: Backfill, due_ms: int) ->
         overlap_policy=backfill.overlap_policy or (None if job.overlap_policy == "allow" else "queue_all"),
         created_ms=ctx.now_ms,
         run_on=job.run_on,
+        previous_success_ms=min(previous_ms, due_ms) if job.uses_previous_success else None,
     )
     ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
     apply_overlap_policy(ctx, create(ctx, run))

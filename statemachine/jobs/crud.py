@@ -16,9 +16,8 @@ from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key,
 from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.validation import job_error
 from statemachine.jobs.versions import archive, repeated_reply, replay_idempotent, store_idempotency_key
-from statemachine.model.job_spec import has_concurrency_limit
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS
-from statemachine.model.records import PAUSE_FIELDS, IdempotencyEntry, Job
+from statemachine.model.records import PAUSE_FIELDS, IdempotencyEntry, Job, has_concurrency_limit
 from statemachine.protocol.codec import encode_all
 from statemachine.protocol.commands import CreateJobs, CreateJobsReply, DeleteJob, JobReply, PutJob
 from statemachine.protocol.events import JobDeleted, JobUpdated
@@ -40,6 +39,7 @@ from statemachine.store.schedule_cursor import (
     set_next_due,
 )
 from statemachine.store.tables import Tables
+from statemachine.successes import forget_successes
 
 SCANNED_AHEAD_MAX_MS = FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS
 """A later tick needs no event: only bursts are read further ahead, and those are read again every few seconds."""
@@ -137,6 +137,8 @@ def remove_idle_job(ctx: ApplyContext, job: Job) -> None:
     if job.quarantine is not None:
         job = clear_quarantine(ctx, job)
     delete_budget(ctx, job)
+    if job.uses_previous_success:
+        forget_successes(ctx, job.job_id)
     _unindex(ctx, job)
     ctx.drop_job(job.job_id)
     archive(ctx, msgspec.structs.replace(job, deleted_ms=ctx.now_ms))
@@ -267,6 +269,8 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
     job = msgspec.structs.replace(job, **{name: getattr(before, name) for name in PAUSE_FIELDS})
     if job.max_runs is None:
         delete_budget(ctx, before)
+    if before.uses_previous_success and not job.uses_previous_success:
+        forget_successes(ctx, job.job_id)
     _unindex(ctx, before)
     archive(ctx, before)
     ctx.put_job(job)

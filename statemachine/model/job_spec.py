@@ -413,14 +413,6 @@ DEFINITION_FIELDS = tuple(name for field in JobSpec.__struct_fields__ for name i
 """The fields of a job definition in the API, in display order."""
 
 
-def has_concurrency_limit(job: JobSpec) -> bool:
-    """Return whether the job's runs must be checked for overlap before they are queued.
-
-    This includes `catch_up` jobs, whose newer ticks wait behind the missed ones.
-    """
-    return job.overlap_policy != "allow" or job.max_concurrent is not None or job.misfire_policy == "catch_up"
-
-
 def concurrency_limit(job: JobSpec, policy: OverlapPolicy) -> int | None:
     """Return the maximum number of active runs under this policy, or None for no limit."""
     if job.max_concurrent is not None:

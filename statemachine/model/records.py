@@ -130,10 +130,24 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The text of the times that were given without an offset, so that they can follow a change of the zone's rules."""
     is_put_by_name: Annotated[bool, since(5)] = False
     """True for a one-off job that deletes itself and must not run again if its PUT is repeated (jobs/completed.py)."""
+    has_run_values: Annotated[bool, since(5)] = False
+    """True if run values in the target are expanded. In a job from cluster version 4, such text is literal."""
+    uses_previous_success: Annotated[bool, since(5)] = False
+    """True if the target contains `${run:previous_success_due_at}` (statemachine/successes.py)."""
 
     @property
     def target_type(self) -> str:
         return str(self.target.__struct_config__.tag)
+
+
+def has_concurrency_limit(job: Job) -> bool:
+    """Return whether the job's runs must be checked for overlap before they are queued.
+
+    This includes `catch_up` jobs, whose newer ticks wait behind the missed ones, and jobs that use the previous
+    success, whose next tick must not be claimed ahead of time while an earlier run may still succeed.
+    """
+    has_limit = job.overlap_policy != "allow" or job.max_concurrent is not None
+    return has_limit or job.misfire_policy == "catch_up" or job.uses_previous_success
 
 
 PAUSE_FIELDS = ("paused_ms", "pause_reason", "paused_by", "interruptions")
@@ -386,6 +400,8 @@ class Run(Record, frozen=True, kw_only=True):
     """The obstacles to its first start, one per cause. Empty for a run that started on time."""
     death: Annotated[Death | None, OMIT_DEFAULT] = None
     """Set while the run is dead, unless it is a parent with dead node runs."""
+    previous_success_ms: Annotated[int | None, since(5)] = None
+    """The value of `${run:previous_success_due_at}`, if the job uses it (statemachine/successes.py)."""
 
     @property
     def has_executed(self) -> bool:

@@ -15,6 +15,8 @@ from statemachine.model.fields import doc
 from statemachine.model.limits import DAY_S
 
 _SECRETS = "may contain `${secret:NAME}`"
+_VALUES = f"{_SECRETS} and run values such as `${{run:due_at}}`"
+_ARGUMENT_VALUES = "Arguments may contain run values such as `${run:due_at}`."
 _CREDENTIAL = "Must be `${secret:NAME}`."
 _PEM_LENGTH_MAX = 32 * 1024
 _ARGUMENTS = {"max_items": 128, "item_length": 8192}
@@ -22,7 +24,7 @@ _MEMORY_MB_MAX = 16 * 1024 * 1024
 
 Environment = Annotated[
     dict[str, str],
-    doc(f"Environment variables. Values {_SECRETS}.", "Environment", max_entries=128, item_length=8192),
+    doc(f"Environment variables. Values {_VALUES}.", "Environment", max_entries=128, item_length=8192),
 ]
 SigningSecret = Annotated[
     str | None,
@@ -143,13 +145,13 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
 
     code = 1
 
-    url: Annotated[str, doc(f"URL to call. Its path and query {_SECRETS}.", "URL", max_length=2048)]
+    url: Annotated[str, doc(f"URL to call. Its path and query {_VALUES}.", "URL", max_length=2048)]
     method: Annotated[str, doc("HTTP method.", "Method", max_length=64)] = "POST"
     headers: Annotated[
-        dict[str, str], doc(f"Extra request headers. Values {_SECRETS}.", "Headers", max_entries=64, item_length=4096)
+        dict[str, str], doc(f"Extra request headers. Values {_VALUES}.", "Headers", max_entries=64, item_length=4096)
     ] = {}
     body: Annotated[
-        str | None, doc(f"Request body, which {_SECRETS}. Defaults to `args` as JSON.", "Body", max_length=64 * 1024)
+        str | None, doc(f"Request body, which {_VALUES}. Defaults to `args` as JSON.", "Body", max_length=64 * 1024)
     ] = None
     success_codes: Annotated[
         str, doc("Status codes that count as success, such as 2xx or 200-204,304.", "Success codes", max_length=64)
@@ -199,7 +201,8 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
 
     image: Annotated[str, doc("Container image to run, with a tag or digest.", "Image", min_length=1, max_length=512)]
     command: Annotated[
-        tuple[str, ...], doc("Command to run in the container. Defaults to the image's.", "Command", **_ARGUMENTS)
+        tuple[str, ...],
+        doc(f"Command to run in the container. Defaults to the image's. {_ARGUMENT_VALUES}", "Command", **_ARGUMENTS),
     ] = ()
     env: Environment = {}
     cpu: Annotated[
@@ -269,7 +272,7 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
     argv: Annotated[
         tuple[str, ...],
         doc(
-            "Program to run on a node, and its arguments. No shell is used.",
+            f"Program to run on a node, and its arguments. No shell is used. {_ARGUMENT_VALUES}",
             "Program and arguments",
             min_items=1,
             **_ARGUMENTS,
@@ -298,7 +301,7 @@ class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
     ] = None
     stdin: Annotated[
         str | None,
-        doc(f"Text for standard input, which {_SECRETS}. Empty by default.", "Standard input", max_length=64 * 1024),
+        doc(f"Text for standard input, which {_VALUES}. Empty by default.", "Standard input", max_length=64 * 1024),
         OMIT_DEFAULT,
     ] = None
     allow_daemons: Annotated[
@@ -347,13 +350,13 @@ class GrpcTarget(BaseTarget, frozen=True, kw_only=True, tag="grpc"):
     request: Annotated[
         str | None,
         doc(
-            f"Request message as JSON text, whose strings {_SECRETS}. Defaults to `args`.",
+            f"Request message as JSON text, whose strings {_VALUES}. Defaults to `args`.",
             "Request",
             max_length=64 * 1024,
         ),
     ] = None
     metadata: Annotated[
-        dict[str, str], doc(f"Extra request metadata. Values {_SECRETS}.", "Metadata", max_entries=64, item_length=4096)
+        dict[str, str], doc(f"Extra request metadata. Values {_VALUES}.", "Metadata", max_entries=64, item_length=4096)
     ] = {}
     descriptor_set: Annotated[
         str | None,

@@ -365,6 +365,8 @@ class StepBackfill(Command, frozen=True, kw_only=True, tag="step_backfill"):
     expected_ms: TimeMs | None
     due_ms: Annotated[tuple[TimeMs, ...], Meta(max_length=BACKFILL_SLICE_MAX)] = ()
     next_ms: TimeMs | None = None
+    previous_ms: Annotated[TimeMs, since(5)] = 0
+    """The tick before `due_ms`, if there is one and the job has `uses_previous_success`."""
 
 
 class CancelBackfill(Command, frozen=True, kw_only=True, tag="cancel_backfill"):

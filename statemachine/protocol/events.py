@@ -33,6 +33,7 @@ class RunClaimed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag
     losses: int = 0
     has_started: bool = False
     attempt_lease: AttemptLease | None = None
+    previous_success_ms: int | None = None
 
 
 class StopRequested(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="stop_requested"):

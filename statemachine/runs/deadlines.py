@@ -77,9 +77,8 @@ def backfill_deadline_fields(ctx: ApplyContext, job: Job, run: Run) -> dict[str,
     return {"release_ms": release_ms, "start_by_ms": start_by_ms(job, release_ms)}
 
 
-def end_by_ms(ctx: ApplyContext, run: Run) -> int | None:
+def end_by_ms(ctx: ApplyContext, job: Job | None, run: Run) -> int | None:
     """Return the deadline of a run that is being claimed. Its first claim sets it, never before its release."""
-    job = ctx.job(run.job_id)
     if run.end_by_ms is not None or job is None or job.version != run.job_version or job.run_timeout_s is None:
         return run.end_by_ms
     return _after(max(run.release_ms, ctx.now_ms), job.run_timeout_s)

@@ -39,6 +39,7 @@ from statemachine.store.keys import (
 from statemachine.store.run_filters import unindex_state
 from statemachine.store.schedule_cursor import notify_bucket_owner
 from statemachine.store.sessions import WorkerState
+from statemachine.successes import record_success
 
 UNCLAIMED: dict[str, Any] = {
     "node": None,
@@ -373,6 +374,8 @@ def hold(ctx: ApplyContext, run: Run, change: int) -> None:
 
 def _end(ctx: ApplyContext, run: Run) -> None:
     deactivate(ctx, run)
+    if run.previous_success_ms is not None and run.state is RunState.SUCCEEDED:
+        record_success(ctx, run)
     if run.state is _DEAD:
         ctx.transaction.put(dead_key(run.team, run.run_id), b"", db=ctx.tables.dead_runs)
     if run.state is _SKIPPED:

@@ -18,9 +18,20 @@ from msgspec.structs import replace
 
 from statemachine.misfires import SUPERSEDED, can_catch_up, has_no_node, is_missed, may_misfire, misfire_reason
 from statemachine.model.health import REPLACED, WAITING, WAITING_DETAIL
-from statemachine.model.job_spec import OverlapPolicy, concurrency_limit, has_concurrency_limit
+from statemachine.model.job_spec import OverlapPolicy, concurrency_limit
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX, POSTPONED_SCOPES_MAX
-from statemachine.model.records import FINAL_STATES, FanOut, Job, JobError, Run, RunKind, RunState, SkipReason, Wait
+from statemachine.model.records import (
+    FINAL_STATES,
+    FanOut,
+    Job,
+    JobError,
+    Run,
+    RunKind,
+    RunState,
+    SkipReason,
+    Wait,
+    has_concurrency_limit,
+)
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop

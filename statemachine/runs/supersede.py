@@ -12,9 +12,8 @@ from operator import attrgetter
 
 import msgspec
 
-from statemachine.model.job_spec import has_concurrency_limit
 from statemachine.model.limits import RESERVED_SCAN_MAX
-from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, has_concurrency_limit
 from statemachine.model.transitions import Transition
 from statemachine.protocol.codec import decode_job
 from statemachine.runs.deadlines import start_by_ms
@@ -40,7 +39,7 @@ _tick_settings = attrgetter(
     "max_runs",
 )
 _TICK, _QUEUED = RunKind.SCHEDULED, RunState.QUEUED  # see lifecycle.py
-_KEPT_ON_REARM = ("token", "attempt", "attempts", "losses", "redelivered", "budget_id", "waits")
+_KEPT_ON_REARM = ("token", "attempt", "attempts", "losses", "redelivered", "budget_id", "waits", "previous_success_ms")
 
 
 def scheduled_run(

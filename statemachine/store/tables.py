@@ -98,6 +98,7 @@ class Tables:
     claims: Any  # node \0 incarnation run_id → token
     stops: Any  # like claims: the claims that must be stopped
     run_counts: Any  # job_id → max_runs budget (runs/max_runs.py)
+    success_marks: Any  # scope → due time up to which runs have succeeded, node of a node run (successes.py)
     ended: Any  # sequence number → RollupEntry, or a list of them (rollup_queue.py)
     activity: Any  # step_ms, start_ms, team or nothing for the total → Activity (history/activity.py)
     history_files: Any  # day, sequence number → HistoryFile: the manifest of the archive

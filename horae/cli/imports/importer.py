@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from executor.base.run_values import escape_run_values
 from horae.cli.apply.diff import PLACEHOLDER_ID, read_desired
 from horae.cli.imports.entry import DEFAULT_CLUSTER, Imported, Outcome, Scope
 from horae.cli.imports.options import ImportOptions
@@ -110,6 +111,8 @@ def _validate(imported: Sequence[Imported], scope: Scope, now_ms: int) -> list[O
     first: dict[tuple[str, str, str], Imported] = {}
     for entry in imported:
         body = entry.body or {}
+        if "target" in body:  # In another scheduler, such text is literal or shell syntax.
+            body["target"] = escape_run_values(body["target"])
         team = str(body.get("team", scope.team))
         earlier = first.setdefault((team, entry.source, entry.key), entry)
         if entry.key and earlier is not entry:

@@ -118,7 +118,10 @@ class Proposer:
         if not path:
             return UpgradeRequired(f"This operation {message}. {remedy}")
         path = path.partition(".")[2] or path  # The request has no wrapper such as PutJob's `job`.
-        return UpgradeRequired(f"The value of `{path}` {message}. {remedy}", [FieldError(path=path, message=message)])
+        subject = f"The value of `{path}`"
+        if path == "has_run_values":  # The server derives it from the target.
+            path, subject = "target", "A run value in `target`, such as ${run:id},"
+        return UpgradeRequired(f"{subject} {message}. {remedy}", [FieldError(path=path, message=message)])
 
     async def audit(self, verb: AuditAction, about: str = "") -> None:
         """Write an audit entry for an action that is not a command. Call this before performing the action."""

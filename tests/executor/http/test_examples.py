@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
+
+from aiohttp import web
 
 from tests.support.examples import run_example
 from tests.support.executor.authentication import AWS_KEYS, CLIENT_ID, CLIENT_SECRET, OAuth2Server, invoke_lambda
@@ -19,6 +22,18 @@ async def test_http_example(tmp_path: Path, sink: Sink) -> None:
     result.assert_succeeded()
     assert sink.seen[0]["Authorization"] == "Bearer s3cret-token"
     assert result.log.endswith("done")
+
+
+async def test_incremental_example(tmp_path: Path) -> None:
+    async def echo(request: web.BaseRequest) -> web.Response:
+        return web.json_response([dict(request.headers), dict(request.query), await request.json()])
+
+    async with serving(echo) as url:
+        result = await run_example("incremental", tmp_path, {"https://shop.example.com": url})
+    result.assert_succeeded()
+    headers, query, body = json.loads(result.log)
+    assert query == {"after": "1970-01-01T00:00:00.000Z", "until": headers["Horae-Due-At"]}
+    assert body == {"file": f"orders-{headers['Horae-Run-Id']}.csv", "attempt": 1}
 
 
 async def test_oauth2_example(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from node.interface.errors import Invalid
 from node.policy.plans import make_plan
-from node.policy.validation import admit, parse_args
+from node.policy.validation import Before, admit, parse_args
 from statemachine.jobs.validation import job_error
 from statemachine.model.job_spec import TIMEOUT_S_MAX, JobRequest, Notify
 from statemachine.model.limits import ARGS_BYTES_MAX
@@ -230,3 +230,31 @@ def test_job_can_disable_notifications() -> None:
 
 def test_all_nodes_is_rejected_with_a_kubernetes_target() -> None:
     assert "all_nodes" in rejected(all_nodes=True, target=KubernetesTarget(namespace="a", job_template={}))
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("${run:-x} ${secret:a}", (False, False)),
+        ("${run:id} $${run:previous_success_due_at}", (True, False)),
+        ("${run:previous_success_due_at}", (True, True)),
+    ],
+)
+def test_a_job_records_its_use_of_run_values(body: str, expected: tuple[bool, bool]) -> None:
+    target = HttpTarget(url="http://a/", body=body)
+    job = admit(request(target=target, args="${run:due}"), job_id=JOB_ID, now_ms=NOW_MS)
+    assert (job.has_run_values, job.uses_previous_success) == expected
+
+
+def test_run_values_are_checked() -> None:
+    target, notify = HttpTarget(url="http://a/${run:due}"), Notify(url="http://a/${run:id}")
+    assert list(rejected(target=target, notify=notify)) == ["target.url", "notify.url"]
+
+
+@pytest.mark.parametrize("text", ["${run:id}", "${run:offset}", "$${run:id}"])
+def test_text_from_before_run_values_stays_literal_until_it_is_edited(text: str) -> None:
+    old = admit(request(), job_id=JOB_ID, now_ms=NOW_MS)
+    before = Before(job=msgspec.structs.replace(old, target=HttpTarget(url="http://a/", body=text)), unrecorded_ms=None)
+    for body, expected in ((text, False), ("id=${run:id}", True)):
+        update = request(target=HttpTarget(url="http://b/", body=body))
+        assert admit(update, job_id=JOB_ID, now_ms=NOW_MS, before=before).has_run_values is expected

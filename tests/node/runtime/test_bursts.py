@@ -189,6 +189,22 @@ def set_secret(cluster: MemoryCluster, value: str) -> None:
     assert cluster.call(lambda service: service.secrets.put("a", SecretRequest(value=value)))
 
 
+@pytest.mark.parametrize("changes_secret", [False, True])
+def test_a_request_with_run_values_is_prepared_before_it_is_due(
+    cluster: MemoryCluster, assignments: list[Assignment], prepared_s: list[float], changes_secret: bool
+) -> None:
+    set_secret(cluster, "first")
+    create(cluster, 1, url="http://target/${secret:a}/${run:due_at}/${run:attempt}/200", args="${run:id}")
+    run_until(cluster, DUE_S - 1)
+    if changes_secret:
+        set_secret(cluster, "second")
+    cluster.run(2)
+    assert len(prepared_s) == 1 and prepared_s[0] < DUE_S - 1
+    url, [one] = f"http://target/{'second' if changes_secret else 'first'}/{RUN_AT}/1/200", assignments
+    assert (one.target["url"], one.args) == (url, b'"${run:id}"')
+    assert one.prepared == (None if changes_secret else (url, one.args))
+
+
 def test_a_large_job_with_a_secret_is_prepared_before_it_is_due(
     cluster: MemoryCluster, assignments: list[Assignment], prepared_s: list[float]
 ) -> None:

@@ -6,6 +6,7 @@ import datetime
 from collections.abc import Iterable
 
 import pytest
+from msgspec.structs import replace
 
 from node.policy.plans import PlanCache
 from node.scheduling.backfill_steps import BACKLOG_MS, ERROR_DELAY_MS, POLL_EVERY_MS, BackfillSteps
@@ -112,3 +113,20 @@ def test_schedule_error_delays_the_backfill(caplog: pytest.LogCaptureFixture) ->
     state.known = State().known
     assert stepper.step(NOW_MS + POLL_EVERY_MS, state, OWNED) == []
     assert len(stepper.step(NOW_MS + ERROR_DELAY_MS + POLL_EVERY_MS, state, OWNED)) == 1
+
+
+@pytest.mark.parametrize(
+    ("fields", "next_h", "previous_h"),
+    [
+        ({}, 30, 29),
+        ({"expressions": ("0 3 * * *", "0 20 * * *")}, 21, 20),
+        ({"starts_at_ms": 30 * HOUR_MS}, 5, 0),
+        ({"exclude_calendars": ("first day",)}, 5, 0),
+        ({"uses_previous_success": False}, 30, 0),
+    ],
+)
+def test_a_step_names_the_previous_tick(fields: dict[str, object], next_h: int, previous_h: int) -> None:
+    state = State(**{"uses_previous_success": True} | fields)
+    state.backfills = [replace(state.backfills[0], next_ms=next_h * HOUR_MS)]
+    [step] = steps().step(NOW_MS, state, OWNED)
+    assert step.due_ms and step.previous_ms == previous_h * HOUR_MS

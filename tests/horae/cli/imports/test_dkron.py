@@ -162,6 +162,13 @@ def test_job_without_an_equivalent_is_rejected(fields: dict[str, Any], error: st
     assert [text[: len(error)] for text in read(**fields).errors] == [error]
 
 
+def test_text_that_looks_like_a_run_value_stays_literal(horae: Horae) -> None:
+    config = {"shell": "true", "command": "echo ${run:id} ${run:i} ${run:-x}"}
+    horae("dkron", "import", "-", input=json.dumps([LISTED | {"executor_config": config}]))
+    argv = json.loads(horae("job", "show", "report").stdout)["target"]["argv"]
+    assert argv[-1] == "echo $${run:id} $${run:i} ${run:-x}"
+
+
 def test_notes_name_the_jobs_that_share_a_line(horae: Horae) -> None:
     listed = [LISTED, LISTED | {"name": "everywhere", "tags": {}}]
     shown = horae("dkron", "import", "-", "--dry-run", input=json.dumps(listed))

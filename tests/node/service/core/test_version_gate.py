@@ -9,9 +9,11 @@ import pytest
 
 from node.interface.errors import Conflict
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN, since
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Redrive
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.jobs import job_request
 from tests.support.node.leader import open_session
 from tests.support.statemachine.driver import set_version
 from tests.support.statemachine.workers import open_worker, worker_token
@@ -50,3 +52,12 @@ async def test_new_field_is_rejected_while_a_member_is_outdated(idle: LiveNode) 
     idle.log.apply([open_session("n1", version_max=VERSION_MIN)])
     with pytest.raises(Conflict, match="Upgrade these nodes first: n1"):
         await propose_newer(idle)
+
+
+async def test_run_values_are_rejected_while_a_member_is_outdated(idle: LiveNode) -> None:
+    set_version(idle.log.machine, 4)
+    idle.log.apply([open_session("n1", version_max=4)])
+    with pytest.raises(Conflict) as caught:
+        await idle.service.jobs.create(job_request("a", target=HttpTarget(url="http://a/${run:id}")))
+    assert [error.path for error in caught.value.errors] == ["target"]
+    await idle.service.jobs.create(job_request("a", target=HttpTarget(url="http://a/", body="${run:-x}")))
