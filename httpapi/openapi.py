@@ -13,13 +13,20 @@ from aiohttp import web
 from httpapi.formats.operations import BINARY, EVENTS, HTML, NDJSON, TEXT, Operation, Parameter, Response, operation_of
 from httpapi.formats.problem import CONTENT_TYPE, SAFE_METHODS
 from httpapi.formats.responses import Problem
-from statemachine.model.job_spec import DEFINITION_FIELDS
+from node.base.durations import DURATION_LENGTH_MAX, DURATION_PATTERN, unit_of
+from statemachine.model.job_spec import EDITABLE_FIELDS
 
 Json = dict[str, Any]
 
 OPENAPI_VERSION = "3.1.0"
 REFERENCE = "#/components/schemas/{name}"
 TOKEN_SCHEME = {"type": "http", "scheme": "bearer", "description": "An API token from `horae token create`."}
+DURATION_TEXT = {
+    "type": "string",
+    "pattern": DURATION_PATTERN,
+    "maxLength": DURATION_LENGTH_MAX,
+    "description": "A duration such as `90s`, `1h30m` or `3d`. Responses always have a number instead.",
+}
 ANY_CALL = (400, 401, 403, 429, 500, 503)
 """Error statuses that every operation can return."""
 WITH_BODY = (408, 413, 415, 422)
@@ -101,6 +108,9 @@ def document(routes: Iterable[Described], *, version: str) -> Json:
     unique = list(dict.fromkeys([*types, Problem]))
     schemas, components = msgspec.json.schema_components(unique, ref_template=REFERENCE)
     references = dict(zip(unique, schemas, strict=True))
+    bodies = [route.operation.body for route in routes if route.operation.body is not None]
+    for name in msgspec.json.schema_components(bodies)[1]:
+        _allow_duration_text(components[name])
     paths: Json = {}
     for route in routes:
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, references)
@@ -121,6 +131,14 @@ def document(routes: Iterable[Described], *, version: str) -> Json:
         "security": [{"token": []}, {}],  # The empty alternative is a cluster that requires no token.
         "components": {"schemas": dict(sorted(components.items())), "securitySchemes": {"token": TOKEN_SCHEME}},
     }
+
+
+def _allow_duration_text(schema: Json) -> None:
+    """Add the text form to each duration field of a request's schema."""
+    for name, field in schema.get("properties", {}).items():
+        if unit_of(name):
+            number, *null = field.pop("anyOf", None) or [{"type": field.pop("type")}]
+            field["anyOf"] = [number, DURATION_TEXT, *null]
 
 
 def _types(operation: Operation) -> Iterator[Any]:
@@ -213,7 +231,7 @@ def _patch_of(schema: Json) -> Json:
     properties = {
         name: {"anyOf": [_partial(member), {"type": "null"}], "description": member["description"]}
         for name, member in schema["properties"].items()
-        if name in DEFINITION_FIELDS
+        if name in EDITABLE_FIELDS
     }
     return {"type": "object", "properties": properties, "additionalProperties": False, "title": "JobPatch"}
 
@@ -234,7 +252,7 @@ def _complete(name: str, schema: Json) -> None:
         fields["type"].setdefault("description", "Target type.")
     if "schedule" in fields and "target" in fields:
         schema["properties"] = {
-            field: fields[field] for field in ("job_id", *DEFINITION_FIELDS) if field in fields
+            field: fields[field] for field in ("job_id", *EDITABLE_FIELDS) if field in fields
         } | fields
     if name.endswith("Response"):
         # A field that is inherited from a request type has a default, but is always present in a response.

@@ -21,7 +21,7 @@ from httpapi.openapi import described_routes, document
 from node.interface.errors import Invalid
 from node.policy.validation import admit
 from statemachine.jobs.validation import job_error
-from statemachine.model.job_spec import DEFINITION_FIELDS, JobRequest, JobSpec, Notify
+from statemachine.model.job_spec import DEFINITION_FIELDS, EDITABLE_FIELDS, JobRequest, JobSpec, Notify
 from statemachine.model.records import Job
 from statemachine.model.targets import TARGET_TYPES, Target
 from statemachine.protocol.codec import decode_job, encode
@@ -70,7 +70,7 @@ def openapi() -> dict[str, Any]:
 
 
 def test_definition_fields_are_the_request_fields() -> None:
-    assert {*DEFINITION_FIELDS, "runs_used", "finished", "idempotency_key"} == set(JobRequest.__struct_fields__)
+    assert {*EDITABLE_FIELDS, "runs_used", "finished", "idempotency_key"} == set(JobRequest.__struct_fields__)
 
 
 def test_every_field_is_in_the_stored_job_and_the_response() -> None:
@@ -95,7 +95,7 @@ def test_every_field_is_in_the_reference_page() -> None:
 
 def test_every_field_has_its_own_flag() -> None:
     flags = job_flags()
-    assert {flag.path for flag in flags.job} == set(DEFINITION_FIELDS) - {"target", "notify", "source"}
+    assert {flag.path for flag in flags.job} == set(EDITABLE_FIELDS) - {"target", "notify", "source"}
     assert [flag.path for flag in flags.notify] == [f"notify.{name}" for name in Notify.__struct_fields__]
     for tag, paths in TARGET_PATHS.items():
         assert [flag.path for flag in flags.targets[tag] if flag.path != tag] == paths
@@ -115,13 +115,15 @@ def test_every_field_has_a_labelled_form_input(openapi: dict[str, Any]) -> None:
     sections = json.loads(result.stdout)
     targets = sections.pop("targets")
     inputs = [item for section in sections.values() for item in (section if isinstance(section, list) else [section])]
-    paths = {*DEFINITION_FIELDS, *(f"notify.{name}" for name in Notify.__struct_fields__)} - {"source", "notify"}
+    paths = {*EDITABLE_FIELDS, *(f"notify.{name}" for name in Notify.__struct_fields__)} - {"source", "notify"}
     assert sorted(item["path"].removesuffix(".type") for item in inputs) == sorted(paths)
     assert {tag: [item["path"] for item in own] for tag, own in targets.items()} == TARGET_PATHS
     assert [item for own in (inputs, *targets.values()) for item in own if item["label"] == item["path"]] == []
 
 
-@pytest.mark.parametrize(("field", "least", "most"), [row for row in with_ranges(JobRequest) if row[0] != "runs_used"])
+@pytest.mark.parametrize(
+    ("field", "least", "most"), [row for row in with_ranges(JobRequest) if row[0] in DEFINITION_FIELDS]
+)
 def test_job_ranges_are_enforced_by_the_api_and_the_state_machine(field: str, least: float, most: float) -> None:
     for value in (least, most):
         assert error_paths({field: value}) == []

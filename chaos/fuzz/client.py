@@ -247,8 +247,13 @@ class Client:
                 if "job_id" in result:
                     self._record_create(line, result["job_id"], when)
         elif path == "/v1/tokens":
-            expires_ms = unix_ms(body["expires_at"]) if "expires_at" in body else inf
-            requested = {name: value for name, value in body.items() if name != "expires_at"}
+            expires_at = (
+                _after(body["expires_in"], response.body["expires_at"], when)
+                if "expires_in" in body
+                else body.get("expires_at")
+            )
+            expires_ms = inf if expires_at is None else unix_ms(expires_at)
+            requested = {name: value for name, value in body.items() if not name.startswith("expires_")}
             issued = {"text": response.body["token"], "token_id": response.body["token_id"]}
             self._model.tokens.append(Token(**requested, **issued, expires_ms=expires_ms))
         elif path.startswith("/v1/tokens/"):
@@ -280,7 +285,7 @@ class Client:
         job.runs_before, job.starts_finished = body.get("runs_used", 0), body.get("finished", False)
         shown, _ = self._send("GET", f"/v1/jobs/{job_id}")
         if shown.ok:  # A one-off may have run and deleted itself already.
-            job.define(_verified(shown.body, body), when)
+            job.define(_verified(shown.body, body, when), when)
             kept = [one for one in model.jobs.values() if not one.deleted and one.current["after_completion"] == "keep"]
             limit = model.values(f"/v1/teams/{job.team}", inf, inf)[-1].get("max_jobs") or inf
             if sum(one.team == job.team for one in kept) >= limit:
@@ -294,7 +299,7 @@ class Client:
     def _record(self, job: JobModel, action: str, body: Json, response: Json, when: Span) -> None:
         """Update the model after a successful write to a job."""
         if action in ("PUT", "PATCH"):
-            definition = _verified(response, job.current.definition | body if action == "PATCH" else body)
+            definition = _verified(response, job.current.definition | body if action == "PATCH" else body, when)
             if definition != job.current.definition:
                 job.define(definition, when)
         elif action == "pause" and job.current.paused is None:
@@ -391,13 +396,30 @@ class Client:
         return response, Span(sent_ms, min(cluster.now_ms, commit_ms))
 
 
-def _verified(shown: Json, requested: Json) -> Json:
+def _verified(shown: Json, requested: Json, when: Span) -> Json:
     """Return the definition in a response, with its defaults. Raises Failed if it contradicts the request."""
     definition = {name: shown[name] for name in DEFINITION_FIELDS}
+    texts = {name: text for name, text in requested.items() if name.endswith("_s") and isinstance(text, str)}
+    requested = requested | {name: _duration_ms(text) / 1000 for name, text in texts.items()}
+    if requested.get("run_in"):
+        requested["run_at"] = _after(requested["run_in"], shown["run_at"], when)
     for name, value in definition.items():
         if not reads.contains(value, requested.get(name)):
             raise Failed("definition", f"{name} is {value!r}, but the client set it to {requested[name]!r}")
     return definition
+
+
+def _duration_ms(text: str) -> int:
+    """Read the durations that the generator writes, without the product's parser."""
+    units_ms = {"ms": 1, "s": 1000, "m": 60_000}
+    return round(sum(float(amount) * units_ms[unit] for amount, unit in re.findall(r"([\d.]+)([a-z]+)", text)))
+
+
+def _after(delay: str, shown: str | None, when: Span) -> str:
+    """Return the time that the server chose for a delay. Raises Failed unless it counts from the request."""
+    if shown is None or not when.first_ms <= unix_ms(shown) - _duration_ms(delay) <= when.last_ms:
+        raise Failed("delay", f"a delay of {delay} from {when} ends at {shown}")
+    return shown
 
 
 def _resource(path: str, body: Any) -> str:

@@ -13,8 +13,9 @@ from chaos.fuzz.boundaries import boundary_scenario
 from chaos.fuzz.checks.access import OUTSIDERS
 from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.definitions import ALL_GRANTS, JOB_FIELDS, PROGRESS_FIELDS, START_S, TARGETS, TEAMS, Draw
-from chaos.fuzz.scenario import Json, Step
+from chaos.fuzz.scenario import EPOCH_MS, Json, Step
 from chaos.fuzz.target import CONFIDENTIAL
+from node.base.clock import unix_ms
 from statemachine.model.limits import STAMP_MAX
 from statemachine.model.records import ROLES
 
@@ -26,6 +27,7 @@ ALL_NODES_RATE = 0.25
 OFFSETS_S = (-0.05, -0.009, -0.005, -0.001, 0, 0.001, 0.004, 0.05, 0.3, 0.5)
 """Offsets of steps from a whole second. Ticks are due on whole seconds, so small offsets race with them."""
 PROGRESS_RATE = 0.1
+DURATION_TEXT_RATE = 0.3
 
 THEMES = (
     ("misfire_policy", "misfire_grace_s", "misfire_window_s", "jitter_s", "exclude_calendars"),
@@ -76,6 +78,7 @@ class _Generator:
     def __init__(self, seed: int) -> None:
         self.draw = draw = Draw(seed)
         self.progress_draw = Draw(seed + 1)
+        self.form_draw = Draw(seed + 2)
         self.seed = seed
         self.uses_tokens = seed % 2 == 1
         self.names = draw.pick("ab" if self.uses_tokens else "a", "abc", "abcde")
@@ -139,7 +142,8 @@ class _Generator:
         complete = Draw(self.seed)
         complete.option_rate = 1
         target = TARGETS[self.seed % len(TARGETS)](complete)
-        actions.append(("POST", "/v1/jobs", {"name": "once", "run_at": draw.timestamp(1, 1), "target": target}))
+        once = {"name": "once", "run_at": draw.timestamp(1, 1), "target": target}
+        actions.append(("POST", "/v1/jobs", self.with_durations(once, rate=0.5)))
         moved = {"url": f"https://target.test/moved/{complete.pick(302, 303, 307)}/other.test", "body": "text"}
         fleet = {"name": "fleet", "run_at": complete.timestamp(2, 2), "all_nodes": True}
         fleet |= {"max_retries": 2, "backoff_base_s": 0.5, "backoff_multiplier": 3}
@@ -175,8 +179,18 @@ class _Generator:
         """Return values for these fields, and null for the fields that they exclude."""
         body = {field: JOB_FIELDS[field](self.draw) for field in fields}
         if "run_at" in body:
-            return body | {"schedule": None, "starts_at": None, "ends_at": None}
-        return body | {"run_at": None} if "schedule" in body else body
+            return self.with_durations(body) | {"schedule": None, "starts_at": None, "ends_at": None}
+        return self.with_durations(body) | ({"run_at": None} if "schedule" in body else {})
+
+    def with_durations(self, body: Json, rate: float = DURATION_TEXT_RATE) -> Json:
+        """Return the body or, at this rate, one with its durations as text and `run_in` instead of `run_at`."""
+        if self.form_draw.random() >= rate:
+            return body
+        body = body | {name: f"{round(value * 1000)}ms" for name, value in body.items() if name.endswith("_s")}
+        if "run_at" in body:
+            delay_ms = max(0, unix_ms(body["run_at"]) - EPOCH_MS - 1000 * self.draw.now_s)
+            body |= {"run_at": None, "run_in": f"{delay_ms // 1000}s{delay_ms % 1000}ms"}
+        return body
 
     def patch(self) -> Action:
         fields = self.draw.sample(self.fields, self.draw.pick(1, 1, 2, 3))
@@ -311,7 +325,8 @@ class _Generator:
         return "PUT", f"/v1/secrets/{name}", {"value": value, "team": team}
 
     def brief_token(self) -> Json:
-        return {"name": "brief", "role": "editor", "expires_at": self.draw.timestamp(5, 20)}
+        expiry: Json = self.form_draw.pick({"expires_at": self.draw.timestamp(5, 20)}, {"expires_in": "0.2m"})
+        return {"name": "brief", "role": "editor"} | expiry
 
     def token(self) -> Action:
         if self.draw.random() < 0.5:

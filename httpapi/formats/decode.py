@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from difflib import get_close_matches
 from functools import cache
 from itertools import islice
@@ -16,6 +17,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from msgspec import inspect
 
+from node.base.durations import UNIT_NAMES, accepted_form, parse_duration, unit_of
 from node.interface.errors import FieldError, Invalid
 
 T = TypeVar("T", bound=msgspec.Struct)
@@ -30,6 +32,8 @@ OTHER_NAMES = {
     "timezone": "tz",
     "time_zone": "tz",
     "retries": "max_retries",
+    "delay": "run_in",
+    "countdown": "run_in",
     "timeout": "timeout_s",
     "url": "target.url",
     "command": "target",
@@ -54,7 +58,10 @@ def build(kind: type[T], value: Any) -> T:
     try:
         built = msgspec.convert(value, kind)
     except msgspec.ValidationError:
-        built = None
+        # Durations are parsed only now, so that a request with numbers costs nothing extra.
+        built, value = None, with_durations(kind, value)
+        with suppress(msgspec.ValidationError):
+            built = msgspec.convert(value, kind)
     if built is not None and _has_only_known_names(_names_of(kind), value):
         return built
     fields = _fields(kind)
@@ -70,11 +77,32 @@ def build(kind: type[T], value: Any) -> T:
     return built
 
 
+def with_durations(kind: type[msgspec.Struct], value: dict[str, Any]) -> dict[str, Any]:
+    """Return a copy of a JSON object in which each valid duration, such as `timeout_s: "5m"`, is a number."""
+    return _with_numbers(_names_of(kind), value)
+
+
+def _with_numbers(names: _Names, value: dict[str, Any]) -> dict[str, Any]:
+    converted = dict(value)
+    for name in names.durations.keys() & value.keys():
+        if isinstance(text := value[name], str):
+            with suppress(ValueError):
+                converted[name] = parse_duration(text, names.durations[name])
+    for name, by_tag in names.nested:
+        if isinstance(member := value.get(name), dict):
+            tag = member.get("type")
+            if inner := by_tag.get(None) or by_tag.get(tag if isinstance(tag, str) else None):
+                converted[name] = _with_numbers(inner, member)
+    return converted
+
+
 class _Names(NamedTuple):
     """The JSON names of a struct, and for each field that can hold a struct, the names of those structs by tag."""
 
     known: set[str]
     nested: list[tuple[str, dict[Any, _Names]]]
+    durations: dict[str, str]
+    """The unit of each duration field."""
 
 
 def _has_only_known_names(names: _Names, value: dict[str, Any]) -> bool:
@@ -96,7 +124,8 @@ def _names_of(kind: type[msgspec.Struct]) -> _Names:
         for field in info.fields
         if (structs := _structs(field.type))
     ]
-    return _Names(_json_names(info), nested)
+    names = _json_names(info)
+    return _Names(names, nested, {name: unit for name in names if (unit := unit_of(name))})
 
 
 def _json_names(struct: inspect.StructType) -> set[str]:
@@ -205,6 +234,8 @@ def _as_field_error(path: str, error: str, value: Any, kind: inspect.Type) -> Fi
     """Convert a msgspec message to a field error that uses JSON's type names."""
     message, _, where = error.partition(" - at `$")
     literals = _literals(kind)
+    # The key of a map is shown as [...], so only the name of a field can end the path here.
+    unit = unit_of(f"{path}{where}".rstrip("`").rpartition(".")[2])
     where = _with_key(value, where.rstrip("`"))
     missing = _MISSING.fullmatch(message)
     if missing is not None:
@@ -212,6 +243,9 @@ def _as_field_error(path: str, error: str, value: Any, kind: inspect.Type) -> Fi
     if path == "priority":
         hint = did_you_mean(value, literals) if isinstance(value, str) else ""
         message = f"must be an integer from 0 to 9, or one of {', '.join(literals)}{hint}"
+    elif unit and (types := _EXPECTED.match(message)):
+        is_fraction = types[2] == "float"
+        message = f"must be a whole number of {UNIT_NAMES[unit]}" if is_fraction else f"must be {accepted_form(unit)}"
     elif literals and not where:
         message = wrong_choice(value, literals)
     elif message.startswith("Invalid enum value"):

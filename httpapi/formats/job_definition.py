@@ -13,7 +13,7 @@ from httpapi.formats.decode import unknown_names
 from node.alerts.destinations import masked as masked_destination
 from node.base.clock import rfc3339_or_none
 from node.interface.errors import FieldError, Invalid
-from statemachine.model.job_spec import DEFINITION_FIELDS, Notify
+from statemachine.model.job_spec import DEFINITION_FIELDS, EDITABLE_FIELDS, Notify
 from statemachine.model.records import (
     Job,
 )
@@ -55,12 +55,14 @@ def merged(job: Job, patch: Any) -> dict[str, Any]:
     """Return the job's definition with the patch applied. Null resets a field. Raises Invalid for unknown fields."""
     if not isinstance(patch, dict):
         raise Invalid("The body must be a JSON object.", [FieldError(path="", message="must be an object")])
-    unknown = unknown_names(patch, DEFINITION_FIELDS, "")
+    unknown = unknown_names(patch, EDITABLE_FIELDS, "")
     if unknown:
         raise Invalid(errors=unknown)
     # Use the stored values, because the rendered ones have their secrets masked.
     kept = {"target": msgspec.to_builtins(job.target), "notify": msgspec.to_builtins(job.notify)}
     definition = job_definition(job) | kept
+    if patch.get("run_in") is not None:
+        del definition["run_at"]
     target = patch.get("target")
     if isinstance(target, dict) and target.get("type", definition["target"]["type"]) != definition["target"]["type"]:
         # The old type's fields do not apply to the new type.

@@ -17,6 +17,7 @@ import msgspec
 from msgspec import inspect
 
 from httpapi.formats.responses import JobResponse, RunResponse
+from node.base.durations import DELAY_FIELDS
 from statemachine.model.job_spec import DEFINITION_FIELDS, JobRequest
 
 PROTO_FILE = Path(__file__).with_name("horae.proto")
@@ -83,6 +84,8 @@ def _with_part(fields: list[Field], key: str, struct: type[msgspec.Struct], keys
 def _field(member: inspect.Field) -> Field:
     schema, kinds = _unwrap(member.type)
     found = Field(key=member.encode_name, type="string", doc=schema.get("description", ""), shape="json")
+    if member.encode_name in DELAY_FIELDS:  # A number would not show its unit.
+        return replace(found, shape="single")
     # Of `X | list[X]` only the list is offered, and of a number with named values only the number.
     kinds = [kind for kind in kinds if isinstance(kind, inspect.CollectionType | inspect.IntType)] or kinds
     if len(kinds) > 1 and all(isinstance(kind, inspect.StructType) for kind in kinds):

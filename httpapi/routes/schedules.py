@@ -5,7 +5,7 @@ Any team's jobs can use a calendar, so team tokens may read calendars but not ch
 
 from __future__ import annotations
 
-import re
+from contextlib import suppress
 from dataclasses import replace
 from typing import Annotated
 
@@ -30,6 +30,7 @@ from httpapi.framework.respond import (
     read_headers,
 )
 from httpapi.framework.routing import Routes
+from node.base.durations import DURATION_PATTERN, accepted_form, format_duration, parse_duration
 from node.service.calendars import CalendarRequest
 from node.service.scheduler import Scheduler
 from statemachine.model.limits import SCHEDULES_MAX
@@ -39,7 +40,6 @@ route = Routes(tag="schedules")
 ZONE_LENGTH_MAX = 64
 PREVIEW_TICKS_MAX = 100
 WITHIN_S_MAX = 7 * 86_400
-_UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 
 calendar_route = Routes(tag="calendars")
 
@@ -58,12 +58,12 @@ def _read_zone(query: Query, parameter: Parameter) -> str:
     return zone or "UTC"
 
 
-def _read_within_s(query: Query, parameter: Parameter) -> int:
-    found = re.fullmatch(r"([0-9]{1,6})([smhd]?)", query.text(parameter) or parameter.schema["default"], re.ASCII)
-    seconds = int(found[1]) * _UNITS_S[found[2] or "s"] if found else 0
-    if not 1 <= seconds <= WITHIN_S_MAX:
-        query.reject(parameter, f"must be from 1s to {WITHIN_S_MAX // 86400}d: seconds, or a number with s, m, h or d")
-    return seconds
+def _read_within_s(query: Query, parameter: Parameter) -> float:
+    with suppress(ValueError):
+        if 1 <= (seconds := parse_duration(query.text(parameter) or parameter.schema["default"])) <= WITHIN_S_MAX:
+            return seconds
+    query.reject(parameter, f"must be from 1s to {format_duration(WITHIN_S_MAX)}: {accepted_form()}")
+    return 0
 
 
 SCHEDULE = Parameter(
@@ -84,7 +84,7 @@ JOB_ID = parameters.text(
 WITHIN = Parameter(
     name="within",
     description="How far to look ahead: seconds, or a duration such as 90s, 30m or 12h. The maximum is 7d.",
-    schema={"type": "string", "pattern": "^[0-9]{1,6}[smhd]?$", "default": "1h"},
+    schema={"type": "string", "pattern": DURATION_PATTERN, "default": "1h"},
     read=_read_within_s,
 )
 
@@ -127,7 +127,7 @@ async def preview(
 )
 async def upcoming(
     api: Scheduler,
-    within_s: Annotated[int, WITHIN],
+    within_s: Annotated[float, WITHIN],
     from_ms: Annotated[int | None, UPCOMING_FROM],
     team: TeamFilter,
     page: Paging,

@@ -17,6 +17,7 @@ from executor.base.secret_refs import is_reference
 from executor.http.signing import SECRET_MASK
 from executor.registry import check_target
 from node.alerts.destinations import is_masked, masked, service_of
+from node.base.clock import rfc3339
 from node.base.names import identifier_error, label_error, name_error
 from node.cron.schedule import (
     InvalidSchedule,
@@ -98,6 +99,8 @@ def admit(
     if request.all_nodes and request.target.is_remote:
         kind = request.target.__struct_config__.tag
         errors.append(("all_nodes", f"cannot be used with a {kind} target, which runs on no Horae node; remove it"))
+    if request.run_in is not None:
+        request = _with_run_at(request, now_ms, errors, is_in_range="run_in" not in dict(over_limit))
     if before is not None:
         errors += _replacement_errors(request, before.job)
     args = _encode_args(request.args, errors)
@@ -262,12 +265,22 @@ def _replacement_errors(request: JobRequest, job: Job) -> Iterator[ErrorAt]:
         yield "idempotency_key", "is only allowed when creating a job; omit it when updating one"
 
 
+def _with_run_at(request: JobRequest, now_ms: int, errors: list[ErrorAt], *, is_in_range: bool) -> JobRequest:
+    """Return the request with the time that its `run_in` stands for, or add to `errors`."""
+    if request.schedule is not None or request.run_at is not None:
+        other = "run_at" if request.schedule is None else "schedule"
+        errors.append(("run_in", f"cannot be combined with {other}; remove one of them"))
+        return request
+    delay_ms = round((request.run_in or 0) * 1000) if is_in_range else 0
+    return msgspec.structs.replace(request, run_at=rfc3339(now_ms + delay_ms))
+
+
 def _parse_times(
     request: JobRequest, job_id: str, now_ms: int, errors: list[ErrorAt], before: Before | None
 ) -> Times | None:
     """Return the schedule and its first tick, or add to `errors` and return None."""
     if (request.schedule is None) == (request.run_at is None):
-        errors.append(("schedule", "set either schedule (recurring) or run_at (one-off)"))
+        errors.append(("schedule", "set either schedule (recurring) or run_at or run_in (one-off)"))
         return None
     try:
         spec = _schedule_spec(request, _zone(request))
@@ -304,7 +317,7 @@ def _schedule_spec(request: JobRequest, tz: str) -> ScheduleSpec:
     if request.run_at is not None:
         for field in ("starts_at", "ends_at"):
             if getattr(request, field) is not None:
-                raise InvalidSchedule(field=field, reason="applies only to recurring jobs; omit it when run_at is set")
+                raise InvalidSchedule(field=field, reason="applies only to recurring jobs; omit it for a one-off job")
         return ScheduleSpec(run_at_ms=parse_run_at(request.run_at, tz), tz=tz)
     expressions = (request.schedule,) if isinstance(request.schedule, str) else tuple(request.schedule or ())
     return ScheduleSpec(

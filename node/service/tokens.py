@@ -26,8 +26,8 @@ from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unaut
 from node.interface.paging import Page, PageOptions
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok
-from statemachine.model.fields import doc
-from statemachine.model.limits import RUN_ON_MAX, TEAM_LENGTH_MAX, TIME_MS_MAX, TOKENS_MAX
+from statemachine.model.fields import doc, limit_errors
+from statemachine.model.limits import DAY_S, RUN_ON_MAX, TEAM_LENGTH_MAX, TIME_MS_MAX, TOKENS_MAX
 from statemachine.model.records import (
     Token,
     TokenRole,
@@ -58,6 +58,10 @@ class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         str | None, doc("The only team that the token can access, or null for cluster-wide access.", "Team")
     ] = None
     expires_at: Annotated[str | None, doc("Token expiry time, or null if it never expires.", "Expiry")] = None
+    expires_in: Annotated[
+        float | None,
+        doc("Lifetime of the token, such as `90d`, instead of `expires_at`.", "Lifetime", ge=1, le=36_500 * DAY_S),
+    ] = None
     tags: Annotated[
         dict[str, str],
         doc(
@@ -200,7 +204,12 @@ def _validated_expiry_ms(request: TokenRequest, now_ms: int) -> int | None:
     else:
         messages["tags"] = next(filter(None, (label_error(*tag) for tag in request.tags.items())), None)
     expires_ms = None
-    if request.expires_at is not None:
+    messages |= dict(limit_errors(request))
+    if request.expires_in is not None and request.expires_at is not None:
+        messages["expires_in"] = "cannot be combined with expires_at; remove one of them"
+    elif request.expires_in is not None and "expires_in" not in messages:
+        expires_ms = now_ms + round(request.expires_in * 1000)
+    elif request.expires_at is not None:
         try:
             expires_ms = parse_run_at(request.expires_at, "UTC", field="expires_at")
             if expires_ms <= now_ms:

@@ -444,7 +444,7 @@ class CommandTarget(TypedDict):
     """Absolute path of the working directory. Defaults to `HOME`."""
     memory_mb: NotRequired[int | None]
     """Address space limit per process in MiB. Unlimited by default."""
-    cpu_s: NotRequired[timedelta | int | None]
+    cpu_s: NotRequired[timedelta | int | str | None]
     """CPU time limit per process in seconds. Unlimited by default."""
     open_files: NotRequired[int | None]
     """Open file limit per process. Unlimited by default."""
@@ -810,7 +810,7 @@ class HttpTarget(TypedDict):
     signing_secret: NotRequired[str | None]
     """Key for signing requests (Standard Webhooks). Use 16 to 256 characters of text, a `whsec_` key (24 to 64
     bytes in base64), or `${secret:NAME}`. A literal key is never shown again."""
-    heartbeat_s: NotRequired[timedelta | float | None]
+    heartbeat_s: NotRequired[timedelta | float | str | None]
     """After an HTTP 202, time out if the target sends no heartbeat for this many seconds. Off by default."""
 
 
@@ -835,6 +835,56 @@ class IntervalResponse(TypedDict):
     """99th percentile of the start delay."""
     queued_max: int | None
     """Highest value of `queued`, which is sampled every 15 seconds."""
+
+
+class ProblemField(TypedDict):
+    """An invalid field or parameter."""
+
+    path: str
+    """Path of the field in the request, such as `target.url`."""
+    message: str
+    """The error and how to fix it."""
+
+
+class Problem(TypedDict):
+    """An error, as RFC 9457 problem details."""
+
+    type: str
+    """Stable, machine-readable error type."""
+    title: str
+    """HTTP status text."""
+    status: int
+    """HTTP status code."""
+    detail: str
+    """The error and how to fix it."""
+    errors: NotRequired[list[ProblemField]]
+    """Errors by field."""
+    outcome: NotRequired[Literal["definite", "indefinite"]]
+    """For writes. `definite`: nothing changed. `indefinite`: the write may have been applied; retry it safely."""
+    instance: NotRequired[str]
+    """ID of this error in the node's log."""
+
+
+class JobDeletionResponse(TypedDict):
+    """The result of deleting one job of a batch."""
+
+    name: str
+    """Job name."""
+    status: int
+    """200 if the job was deleted, 404 if there was none, or the status of another error."""
+    job_id: NotRequired[str]
+    """ID of the deleted job."""
+    effective: NotRequired[bool]
+    """True if none of its runs can still start."""
+    problem: NotRequired[Problem]
+    """The error, if the status is not 200."""
+
+
+class JobBatchDeletedResponse(TypedDict):
+    """The results of deleting jobs by name."""
+
+    results: list[JobDeletionResponse]
+    """One result per name, in the order of the request."""
 
 
 class KubernetesTarget(TypedDict):
@@ -869,11 +919,11 @@ class Notify(TypedDict):
     """Webhook URL that receives notifications by POST."""
     threshold: NotRequired[int]
     """Consecutive failures before a `dead` or `failed` notification is sent."""
-    silence_s: NotRequired[timedelta | float]
+    silence_s: NotRequired[timedelta | float | str]
     """Minimum seconds between two notifications for the same event."""
-    late_s: NotRequired[timedelta | float]
+    late_s: NotRequired[timedelta | float | str]
     """A run is late if it has not started this many seconds after its due time plus jitter."""
-    overdue_s: NotRequired[timedelta | float | None]
+    overdue_s: NotRequired[timedelta | float | str | None]
     """Send `overdue` for a run that is unfinished this many seconds after its due time."""
     signing_secret: NotRequired[str | None]
     """Key for signing requests (Standard Webhooks). Use 16 to 256 characters of text, a `whsec_` key (24 to 64
@@ -957,6 +1007,141 @@ class NotificationFailureResponse(TypedDict):
     """Reason for the failure."""
     retry_at: str | None
     """Time of the next try, or null if the notification was dropped."""
+
+
+class JobResponse(TypedDict):
+    """A job: its definition, with every default filled in, and its status."""
+
+    job_id: str
+    """Job ID."""
+    name: str
+    """Job name, unique within the team."""
+    team: str
+    """Team that owns the job."""
+    schedule: str | list[str] | None
+    """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
+    runs whenever any of them matches."""
+    run_at: str | None
+    """Time of a one-off job's run."""
+    tz: str
+    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
+    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
+    """Action that each run performs."""
+    args: Any
+    """JSON value passed to the target, at most 64 KiB."""
+    timeout_s: float
+    """Timeout for each attempt, in seconds."""
+    kill_grace_s: float
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    lease_s: float
+    """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
+    killed and counts as lost."""
+    delivery: Literal["at_least_once", "at_most_once"]
+    """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
+    run dead. A run that had not started is always reassigned."""
+    max_retries: int
+    """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    backoff_base_s: float
+    """Delay before the first retry, in seconds."""
+    backoff_multiplier: float
+    """Factor by which the retry delay grows after each retry."""
+    backoff_max_s: float
+    """Maximum delay before a retry, in seconds."""
+    backoff_jitter: float
+    """Add a random extra delay of up to this fraction to each retry delay."""
+    priority: int
+    """Priority within the team, from 0 (lowest) to 9 (highest), or `low` (2), `normal` (5) or `high` (8)."""
+    overlap_policy: Literal["allow", "queue_all", "queue_one", "replace", "skip"]
+    """Policy for a run that is due while an earlier run of the job is unfinished."""
+    max_concurrent: int | None
+    """Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`."""
+    start_deadline_s: float | None
+    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    run_timeout_s: float | None
+    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
+    misfire_policy: Literal["catch_up", "run_once", "skip"]
+    """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
+    misfire_grace_s: float
+    """Seconds a tick may be late before it counts as missed."""
+    misfire_window_s: float | None
+    """Skip missed ticks older than this many seconds, whatever the misfire policy."""
+    max_runs: int | None
+    """Stop after this many ticks have run. Skipped ticks do not count."""
+    jitter_s: float
+    """Delay every run by a fixed per-job offset of up to this many seconds."""
+    dst_gap: Literal["after", "skip"]
+    """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
+    dst_fold: Literal["both", "default", "first", "last"]
+    """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
+    time and `both` for a wildcard schedule."""
+    starts_at: str | None
+    """Schedule no ticks before this time."""
+    ends_at: str | None
+    """Schedule no ticks after this time."""
+    exclude_calendars: list[str]
+    """Skip ticks on the days in these calendars."""
+    labels: dict[str, str]
+    """Labels for filtering jobs."""
+    run_on: dict[str, str]
+    """Run only on nodes that have these tags (`horae serve --tag`)."""
+    all_nodes: bool
+    """Run each tick on every node that matches `run_on`, with a result per node."""
+    notify: Notify | None
+    """Notification settings. Defaults to the team's."""
+    pause_on_failure: int | None
+    """Pause the job after this many consecutive dead runs."""
+    after_completion: Literal["delete", "keep"]
+    """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
+    keep_runs: int | None
+    """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
+    keep_days: float | None
+    """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
+    source: JobSource | None
+    """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
+    state: Literal["active", "paused", "quarantined"]
+    """Job state. Only an active job is scheduled."""
+    health: Literal["failing", "healthy", "late", "new", "paused", "quarantined"]
+    """The first that applies. `quarantined`. `paused`, unless by `pause_on_failure`. `failing`: an attempt has
+    failed since the last success. `late`: runs do not start. `new`: no run has succeeded yet. `healthy`."""
+    last_error: JobErrorResponse | None
+    """Why the job is late, or else its last failure, even if it has recovered since."""
+    paused_at: str | None
+    """Time of the pause, or null if the job is not paused."""
+    pause_reason: str | None
+    """Reason given for the pause."""
+    paused_by: str | None
+    """Name of the token that paused the job. Null if `pause_on_failure` did, or if it is unknown."""
+    quarantined_at: str | None
+    """Time of the quarantine, or null if the job is not quarantined."""
+    quarantine_reason: str | None
+    """The internal error that caused the quarantine: its type, operation and log index."""
+    runs_used: int
+    """Ticks that count towards `max_runs`, including runs that are about to start."""
+    finished: bool
+    """True if the job has no tick left."""
+    version: int
+    """Version, incremented by every change. It is also the `ETag`."""
+    next_run_at: str | None
+    """Time of the next run, or null if there is none."""
+    created_at: str
+    """Creation time."""
+    updated_at: str
+    """Time of the last change."""
+    stats: JobStatsResponse
+    """Run statistics."""
+    notification_failures: list[NotificationFailureResponse]
+    """Destinations whose last notification failed, newest first."""
+
+
+class JobBatchResponse(TypedDict):
+    """The jobs with the requested names, as of one moment."""
+
+    items: list[JobResponse]
+    """The jobs that exist, in the order of the request."""
+    missing: list[str]
+    """The names that no job has."""
+    remaining: list[str]
+    """The names that did not fit in the response. Request them again."""
 
 
 class JobChangedResponse(TypedDict):
@@ -1126,130 +1311,6 @@ class JobDeletedResponse(TypedDict):
     until its session expires a few seconds later."""
 
 
-class JobResponse(TypedDict):
-    """A job: its definition, with every default filled in, and its status."""
-
-    job_id: str
-    """Job ID."""
-    name: str
-    """Job name, unique within the team."""
-    team: str
-    """Team that owns the job."""
-    schedule: str | list[str] | None
-    """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
-    runs whenever any of them matches."""
-    run_at: str | None
-    """Time of a one-off job's run."""
-    tz: str
-    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
-    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
-    """Action that each run performs."""
-    args: Any
-    """JSON value passed to the target, at most 64 KiB."""
-    timeout_s: float
-    """Timeout for each attempt, in seconds."""
-    kill_grace_s: float
-    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
-    lease_s: float
-    """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost."""
-    delivery: Literal["at_least_once", "at_most_once"]
-    """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
-    run dead. A run that had not started is always reassigned."""
-    max_retries: int
-    """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
-    backoff_base_s: float
-    """Delay before the first retry, in seconds."""
-    backoff_multiplier: float
-    """Factor by which the retry delay grows after each retry."""
-    backoff_max_s: float
-    """Maximum delay before a retry, in seconds."""
-    backoff_jitter: float
-    """Add a random extra delay of up to this fraction to each retry delay."""
-    priority: int
-    """Priority within the team, from 0 (lowest) to 9 (highest), or `low` (2), `normal` (5) or `high` (8)."""
-    overlap_policy: Literal["allow", "queue_all", "queue_one", "replace", "skip"]
-    """Policy for a run that is due while an earlier run of the job is unfinished."""
-    max_concurrent: int | None
-    """Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`."""
-    start_deadline_s: float | None
-    """Skip a run that has not started this many seconds after its due time plus jitter."""
-    run_timeout_s: float | None
-    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
-    misfire_policy: Literal["catch_up", "run_once", "skip"]
-    """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
-    misfire_grace_s: float
-    """Seconds a tick may be late before it counts as missed."""
-    misfire_window_s: float | None
-    """Skip missed ticks older than this many seconds, whatever the misfire policy."""
-    max_runs: int | None
-    """Stop after this many ticks have run. Skipped ticks do not count."""
-    jitter_s: float
-    """Delay every run by a fixed per-job offset of up to this many seconds."""
-    dst_gap: Literal["after", "skip"]
-    """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
-    dst_fold: Literal["both", "default", "first", "last"]
-    """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
-    time and `both` for a wildcard schedule."""
-    starts_at: str | None
-    """Schedule no ticks before this time."""
-    ends_at: str | None
-    """Schedule no ticks after this time."""
-    exclude_calendars: list[str]
-    """Skip ticks on the days in these calendars."""
-    labels: dict[str, str]
-    """Labels for filtering jobs."""
-    run_on: dict[str, str]
-    """Run only on nodes that have these tags (`horae serve --tag`)."""
-    all_nodes: bool
-    """Run each tick on every node that matches `run_on`, with a result per node."""
-    notify: Notify | None
-    """Notification settings. Defaults to the team's."""
-    pause_on_failure: int | None
-    """Pause the job after this many consecutive dead runs."""
-    after_completion: Literal["delete", "keep"]
-    """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
-    keep_runs: int | None
-    """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
-    keep_days: float | None
-    """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
-    source: JobSource | None
-    """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
-    state: Literal["active", "paused", "quarantined"]
-    """Job state. Only an active job is scheduled."""
-    health: Literal["failing", "healthy", "late", "new", "paused", "quarantined"]
-    """The first that applies. `quarantined`. `paused`, unless by `pause_on_failure`. `failing`: an attempt has
-    failed since the last success. `late`: runs do not start. `new`: no run has succeeded yet. `healthy`."""
-    last_error: JobErrorResponse | None
-    """Why the job is late, or else its last failure, even if it has recovered since."""
-    paused_at: str | None
-    """Time of the pause, or null if the job is not paused."""
-    pause_reason: str | None
-    """Reason given for the pause."""
-    paused_by: str | None
-    """Name of the token that paused the job. Null if `pause_on_failure` did, or if it is unknown."""
-    quarantined_at: str | None
-    """Time of the quarantine, or null if the job is not quarantined."""
-    quarantine_reason: str | None
-    """The internal error that caused the quarantine: its type, operation and log index."""
-    runs_used: int
-    """Ticks that count towards `max_runs`, including runs that are about to start."""
-    finished: bool
-    """True if the job has no tick left."""
-    version: int
-    """Version, incremented by every change. It is also the `ETag`."""
-    next_run_at: str | None
-    """Time of the next run, or null if there is none."""
-    created_at: str
-    """Creation time."""
-    updated_at: str
-    """Time of the last change."""
-    stats: JobStatsResponse
-    """Run statistics."""
-    notification_failures: list[NotificationFailureResponse]
-    """Destinations whose last notification failed, newest first."""
-
-
 class JobPageResponse(TypedDict):
     """A page of jobs."""
 
@@ -1262,28 +1323,30 @@ class JobPageResponse(TypedDict):
 
 
 class JobRequest(TypedDict):
-    """A job definition. Exactly one of `schedule` and `run_at` is required."""
+    """A job definition. Exactly one of `schedule`, `run_at` and `run_in` is required."""
 
     name: str
     """Job name, unique within the team."""
     team: NotRequired[str]
-    """Team that owns the job."""
+    """Team that owns the job. With a team's token, it defaults to that team."""
     schedule: NotRequired[str | list[str] | None]
     """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
     runs whenever any of them matches."""
     run_at: NotRequired[datetime | str | None]
     """Run once at this time, such as 2030-01-01T09:00:00. Without a UTC offset, it is in the job's time zone."""
+    run_in: NotRequired[timedelta | float | str | None]
+    """Run once after this delay, such as `3d`. The server converts it to `run_at` when it receives the request."""
     tz: NotRequired[str | None]
     """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
     target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
     """Action that each run performs."""
     args: NotRequired[Any]
     """JSON value passed to the target, at most 64 KiB."""
-    timeout_s: NotRequired[timedelta | float]
+    timeout_s: NotRequired[timedelta | float | str]
     """Timeout for each attempt, in seconds."""
-    kill_grace_s: NotRequired[timedelta | float]
+    kill_grace_s: NotRequired[timedelta | float | str]
     """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
-    lease_s: NotRequired[timedelta | float]
+    lease_s: NotRequired[timedelta | float | str]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
     killed and counts as lost."""
     delivery: NotRequired[Literal["at_least_once", "at_most_once"]]
@@ -1291,11 +1354,11 @@ class JobRequest(TypedDict):
     run dead. A run that had not started is always reassigned."""
     max_retries: NotRequired[int | None]
     """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
-    backoff_base_s: NotRequired[timedelta | float]
+    backoff_base_s: NotRequired[timedelta | float | str]
     """Delay before the first retry, in seconds."""
     backoff_multiplier: NotRequired[float]
     """Factor by which the retry delay grows after each retry."""
-    backoff_max_s: NotRequired[timedelta | float]
+    backoff_max_s: NotRequired[timedelta | float | str]
     """Maximum delay before a retry, in seconds."""
     backoff_jitter: NotRequired[float]
     """Add a random extra delay of up to this fraction to each retry delay."""
@@ -1305,19 +1368,19 @@ class JobRequest(TypedDict):
     """Policy for a run that is due while an earlier run of the job is unfinished."""
     max_concurrent: NotRequired[int | None]
     """Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`."""
-    start_deadline_s: NotRequired[timedelta | float | None]
+    start_deadline_s: NotRequired[timedelta | float | str | None]
     """Skip a run that has not started this many seconds after its due time plus jitter."""
-    run_timeout_s: NotRequired[timedelta | float | None]
+    run_timeout_s: NotRequired[timedelta | float | str | None]
     """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
-    misfire_grace_s: NotRequired[timedelta | float]
+    misfire_grace_s: NotRequired[timedelta | float | str]
     """Seconds a tick may be late before it counts as missed."""
-    misfire_window_s: NotRequired[timedelta | float | None]
+    misfire_window_s: NotRequired[timedelta | float | str | None]
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: NotRequired[int | None]
     """Stop after this many ticks have run. Skipped ticks do not count."""
-    jitter_s: NotRequired[timedelta | float]
+    jitter_s: NotRequired[timedelta | float | str]
     """Delay every run by a fixed per-job offset of up to this many seconds."""
     dst_gap: NotRequired[Literal["after", "skip"]]
     """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
@@ -1344,7 +1407,7 @@ class JobRequest(TypedDict):
     """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
     keep_runs: NotRequired[int | None]
     """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
-    keep_days: NotRequired[float | None]
+    keep_days: NotRequired[float | str | None]
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
     source: NotRequired[JobSource | None]
     """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
@@ -1360,23 +1423,25 @@ class JobRequestPatch(TypedDict):
     name: NotRequired[str | None]
     """Job name, unique within the team."""
     team: NotRequired[str | None]
-    """Team that owns the job."""
+    """Team that owns the job. With a team's token, it defaults to that team."""
     schedule: NotRequired[str | list[str] | None | None]
     """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
     runs whenever any of them matches."""
     run_at: NotRequired[datetime | str | None | None]
     """Run once at this time, such as 2030-01-01T09:00:00. Without a UTC offset, it is in the job's time zone."""
+    run_in: NotRequired[timedelta | float | str | None | None]
+    """Run once after this delay, such as `3d`. The server converts it to `run_at` when it receives the request."""
     tz: NotRequired[str | None | None]
     """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
     target: NotRequired[Mapping[str, Any] | None]
     """Action that each run performs."""
     args: NotRequired[Any | None]
     """JSON value passed to the target, at most 64 KiB."""
-    timeout_s: NotRequired[timedelta | float | None]
+    timeout_s: NotRequired[timedelta | float | str | None]
     """Timeout for each attempt, in seconds."""
-    kill_grace_s: NotRequired[timedelta | float | None]
+    kill_grace_s: NotRequired[timedelta | float | str | None]
     """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
-    lease_s: NotRequired[timedelta | float | None]
+    lease_s: NotRequired[timedelta | float | str | None]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
     killed and counts as lost."""
     delivery: NotRequired[Literal["at_least_once", "at_most_once"] | None]
@@ -1384,11 +1449,11 @@ class JobRequestPatch(TypedDict):
     run dead. A run that had not started is always reassigned."""
     max_retries: NotRequired[int | None | None]
     """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
-    backoff_base_s: NotRequired[timedelta | float | None]
+    backoff_base_s: NotRequired[timedelta | float | str | None]
     """Delay before the first retry, in seconds."""
     backoff_multiplier: NotRequired[float | None]
     """Factor by which the retry delay grows after each retry."""
-    backoff_max_s: NotRequired[timedelta | float | None]
+    backoff_max_s: NotRequired[timedelta | float | str | None]
     """Maximum delay before a retry, in seconds."""
     backoff_jitter: NotRequired[float | None]
     """Add a random extra delay of up to this fraction to each retry delay."""
@@ -1398,19 +1463,19 @@ class JobRequestPatch(TypedDict):
     """Policy for a run that is due while an earlier run of the job is unfinished."""
     max_concurrent: NotRequired[int | None | None]
     """Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`."""
-    start_deadline_s: NotRequired[timedelta | float | None | None]
+    start_deadline_s: NotRequired[timedelta | float | str | None | None]
     """Skip a run that has not started this many seconds after its due time plus jitter."""
-    run_timeout_s: NotRequired[timedelta | float | None | None]
+    run_timeout_s: NotRequired[timedelta | float | str | None | None]
     """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
-    misfire_grace_s: NotRequired[timedelta | float | None]
+    misfire_grace_s: NotRequired[timedelta | float | str | None]
     """Seconds a tick may be late before it counts as missed."""
-    misfire_window_s: NotRequired[timedelta | float | None | None]
+    misfire_window_s: NotRequired[timedelta | float | str | None | None]
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: NotRequired[int | None | None]
     """Stop after this many ticks have run. Skipped ticks do not count."""
-    jitter_s: NotRequired[timedelta | float | None]
+    jitter_s: NotRequired[timedelta | float | str | None]
     """Delay every run by a fixed per-job offset of up to this many seconds."""
     dst_gap: NotRequired[Literal["after", "skip"] | None]
     """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
@@ -1437,7 +1502,7 @@ class JobRequestPatch(TypedDict):
     """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
     keep_runs: NotRequired[int | None | None]
     """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
-    keep_days: NotRequired[float | None | None]
+    keep_days: NotRequired[float | str | None | None]
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
     source: NotRequired[Mapping[str, Any] | None]
     """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
@@ -1642,34 +1707,6 @@ class PreviewResponse(TypedDict):
     """Seconds by which the job's runs are delayed after each tick."""
     excluded: list[str]
     """Ticks that the job's calendars exclude."""
-
-
-class ProblemField(TypedDict):
-    """An invalid field or parameter."""
-
-    path: str
-    """Path of the field in the request, such as `target.url`."""
-    message: str
-    """The error and how to fix it."""
-
-
-class Problem(TypedDict):
-    """An error, as RFC 9457 problem details."""
-
-    type: str
-    """Stable, machine-readable error type."""
-    title: str
-    """HTTP status text."""
-    status: int
-    """HTTP status code."""
-    detail: str
-    """The error and how to fix it."""
-    errors: NotRequired[list[ProblemField]]
-    """Errors by field."""
-    outcome: NotRequired[Literal["definite", "indefinite"]]
-    """For writes. `definite`: nothing changed. `indefinite`: the write may have been applied; retry it safely."""
-    instance: NotRequired[str]
-    """ID of this error in the node's log."""
 
 
 class PurgeResponse(TypedDict):
@@ -1905,7 +1942,7 @@ class TeamRequest(TypedDict):
     """Default notification settings for the team's jobs."""
     keep_runs: NotRequired[int | None]
     """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
-    keep_days: NotRequired[float | None]
+    keep_days: NotRequired[float | str | None]
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
     target_types: NotRequired[list[Literal["command", "container", "grpc", "http", "kubernetes", "noop"]] | None]
     """Target types allowed besides noop. Defaults to http if tokens are required, otherwise all types."""
@@ -1979,6 +2016,8 @@ class TokenRequest(TypedDict):
     """The only team that the token can access, or null for cluster-wide access."""
     expires_at: NotRequired[datetime | str | None]
     """Token expiry time, or null if it never expires."""
+    expires_in: NotRequired[timedelta | float | str | None]
+    """Lifetime of the token, such as `90d`, instead of `expires_at`."""
     tags: NotRequired[Mapping[str, str]]
     """For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them."""
 

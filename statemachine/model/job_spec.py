@@ -348,7 +348,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A job definition. Exactly one of `schedule` and `run_at` is required."""
+    """A job definition. Exactly one of `schedule`, `run_at` and `run_in` is required."""
 
     team: Annotated[
         str,
@@ -375,6 +375,15 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
         doc(
             "Run once at this time, such as 2030-01-01T09:00:00. Without a UTC offset, it is in the job's time zone.",
             "Run at",
+        ),
+    ] = None
+    run_in: Annotated[
+        float | None,
+        doc(
+            "Run once after this delay, such as `3d`. The server converts it to `run_at` when it receives the request.",
+            "Run in",
+            ge=0,
+            le=3660 * DAY_S,
         ),
     ] = None
     starts_at: Annotated[str | None, doc("Schedule no ticks before this time.", "Start time")] = None
@@ -411,6 +420,10 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
 _SHOWN_AFTER = {"team": ("schedule", "run_at"), "dst_fold": ("starts_at", "ends_at")}
 DEFINITION_FIELDS = tuple(name for field in JobSpec.__struct_fields__ for name in (field, *_SHOWN_AFTER.get(field, ())))
 """The fields of a job definition in the API, in display order."""
+EDITABLE_FIELDS = tuple(
+    name for field in DEFINITION_FIELDS for name in ((field, "run_in") if field == "run_at" else (field,))
+)
+"""The fields that a patch or a flag can set."""
 
 
 def concurrency_limit(job: JobSpec, policy: OverlapPolicy) -> int | None:

@@ -78,9 +78,9 @@ def test_token_is_shown_once_and_revoking_your_own_signs_you_out(guarded: Guarde
     screen.open("/ui/tokens")
     screen.press("New token")
     screen.fill("Name", HOSTILE)
-    screen.fill("Expiry", "soon")
-    reject(screen, "Create token", "expires_at", "duration")
-    screen.fill("Expiry", "5000d")
+    screen.fill("Lifetime", "soon")
+    reject(screen, "Create token", "expires_in", "duration")
+    screen.fill("Lifetime", "5000d")
     screen.press("Create token", "dialog")
     value = screen.find("textarea[readonly]").get_attribute("value") or ""
     caller = Guarded(screen, guarded.backend, value).call("GET", "/v1/whoami")

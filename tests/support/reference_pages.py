@@ -35,7 +35,7 @@ def jobs_page() -> str:
         "# Job fields\n",
         GENERATED.format(source="the job schema"),
         "These fields define a job in `POST /v1/jobs`, batches, `horae job apply` and `horae job create -f`. "
-        "Set exactly one of\n`schedule` and `run_at`. Unknown fields are rejected. For the flags of "
+        "Set exactly one of\n`schedule`, `run_at` and `run_in`. Unknown fields are rejected. For the flags of "
         "`horae job create`, see the [CLI reference](cli.md).\n",
         *_fields("JobRequest", schemas),
         "\n## target\n",

@@ -12,8 +12,7 @@ import msgspec
 
 from executor.http.signing import SECRET_MASK
 from horae.cli.support.output import CELL_LENGTH_MAX, Json, cell, sanitize
-from horae.cli.support.times import with_durations
-from httpapi.formats.decode import build
+from httpapi.formats.decode import build, with_durations
 from httpapi.formats.job_definition import job_definition
 from node.cron.schedule import ScheduleSpec
 from node.interface.errors import FieldError, Invalid
@@ -100,13 +99,16 @@ def job_key(body: Any, team: str | None) -> tuple[str, str] | None:
 
 
 def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
-    """Validate a manifest. Raises Invalid listing every invalid field. Pass `now_ms=0` to allow past times."""
+    """Validate a manifest. Raises Invalid listing every invalid field.
+
+    Pass `now_ms=0` for a manifest that can be applied at any time. It may have past times, but no `run_in`.
+    """
     if not isinstance(body, dict):
         raise Invalid(errors=[FieldError(path="", message="must be a job object with name, schedule and target")])
     if "apiVersion" in body:
         message = "this is a Kubernetes manifest; use `horae k8s import` to convert CronJobs"
         raise Invalid(errors=[FieldError(path="apiVersion", message=message)])
-    request = with_durations({name: value for name, value in body.items() if name not in SERVER_FIELDS})
+    request = with_durations(JobRequest, {name: value for name, value in body.items() if name not in SERVER_FIELDS})
     state, reason, renamed_from = (request.pop(name, None) for name in ("state", "pause_reason", "renamed_from"))
     for name in PROGRESS_FIELDS:
         if not request.get(name):
@@ -118,6 +120,9 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
         request.setdefault("team", team)
     masked = [part for part in SECRET_FIELDS if has_masked_secret(request.get(part))]
     errors = _manifest_errors(state, pause_reason=reason, renamed_from=renamed_from)
+    if request.get("run_in") is not None and not now_ms:
+        message = "would move the job at every apply; set run_at, or use `horae job create --run-in`"
+        errors.append(FieldError(path="run_in", message=message))
     try:
         job = admit(
             build(JobRequest, without_masks(request)), job_id=PLACEHOLDER_ID, now_ms=now_ms, allow_link_local=True
@@ -234,6 +239,8 @@ def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     patch = merge_patch(old, desired.definition | {"target": target})
     if desired.definition["target"]["type"] != current["target"]["type"]:
         patch["target"] = target  # The server keeps no field of the old type.
+    if (delay_s := desired.request.get("run_in")) is not None:
+        patch |= {"run_at": None, "run_in": delay_s}
     for part in desired.new_secrets:
         patch[part] = patch.get(part, {}) | {"signing_secret": desired.request[part]["signing_secret"]}
     if to := (desired.request.get("notify") or {}).get("to"):

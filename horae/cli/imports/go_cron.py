@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from decimal import Decimal
+from fractions import Fraction
 from typing import Any
 
+from node.base.durations import UNITS_S, Units, parse_duration, terms_of
 from node.cron.hashing import hash_resolver
 from node.cron.pattern import canonical, pattern_of
 from node.cron.syntax.errors import ParseError
@@ -22,8 +23,10 @@ NEVER = "2999-01-01T00:00:00Z"
 """The `run_at` of a job that runs only when it is triggered."""
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S*)\s+")
 _ITEM = re.compile(r"(?:[*?]|(\w+)(?:-(\w+))?)(?:/(\d{1,9}))?", re.ASCII)
-_DURATION = re.compile(r"(\d{1,18}(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h)")
-_UNIT_S = {"ns": "1e-9", "us": "1e-6", "µs": "1e-6", "ms": "1e-3", "s": "1", "m": "60", "h": "3600"}
+_GO_UNITS_S: Units = {
+    **{name: UNITS_S[name] for name in ("ms", "s", "m", "h")},
+    **{name: Fraction(1, 10**digits) for name, digits in (("ns", 9), ("us", 6), ("µs", 6))},
+}
 
 
 def split_zone(schedule: str) -> tuple[str | None, str]:
@@ -62,9 +65,9 @@ def manual_only(notes: list[str]) -> dict[str, Any]:
 
 def duration_s(text: str) -> float:
     """Parse a Go duration such as `1h30m` or `1.5s`. Raises ValueError."""
-    if text != "0" and (not text or _DURATION.sub("", text)):
+    if text != "0" and not terms_of(text, _GO_UNITS_S):
         raise ValueError(f"{text!r} is not a duration such as 90s or 1h30m")
-    return float(sum(Decimal(amount) * Decimal(_UNIT_S[unit]) for amount, unit in _DURATION.findall(text)))
+    return float(parse_duration(text, units=_GO_UNITS_S))
 
 
 def field_values(kind: FieldKind, text: str) -> list[int]:

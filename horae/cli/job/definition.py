@@ -12,6 +12,7 @@ from horae.cli.job.selection import Selection, selection_options
 from horae.cli.support.api import CommandFailed, call, client_options, find_job
 from horae.cli.support.connection import server_option
 from horae.cli.support.job_options import (
+    TIMING_FLAGS,
     JobCommand,
     JobUpdateCommand,
     build_request,
@@ -25,8 +26,6 @@ from horae.cli.support.output import Json, format_next_run, sanitize, show
 if TYPE_CHECKING:
     from horae.cli.job.manifest import Outcome
     from httpapi.client.client import Client
-
-_EXCLUSIVE = {"schedule": "run_at", "run_at": "schedule"}
 
 
 @click.command(cls=JobCommand)
@@ -47,6 +46,7 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
       horae job create --name report --schedule '0 2 * * *' --tz Europe/Berlin \\
           --url https://billing.example/report --header 'X-Env: prod' --args '{"kind": "daily"}'
       horae job create --name once --run-at 2030-01-01T09:00:00 --tz Asia/Tokyo --url https://a.example
+      horae job create --name reminder --run-in 3d --url https://a.example/remind
       horae job create --name export --schedule @daily --tz UTC --image registry.example/export:4 \\
           --command 'export --full' --env REGION=eu --memory-mb 512 --cpu 0.5
       horae job create --name sync --schedule '@every 5m' --timeout 4m --command 'rsync -a /srv/in /srv/out'
@@ -102,8 +102,8 @@ def update(
     given = given_flags(options)
     if not given and not unset:
         raise click.UsageError("Specify a field to change, such as --timeout 5m, or use `horae job edit`.")
-    if {"--schedule", "--run-at"} <= given.keys():
-        raise click.UsageError("Specify either --schedule or --run-at.")
+    if len(TIMING_FLAGS.keys() & given.keys()) > 1:
+        raise click.UsageError("Specify only one of --schedule, --run-at and --run-in.")
     values: dict[str, Any] = {}
 
     async def work(client: Client) -> Outcome:
@@ -165,8 +165,9 @@ def _updated(job: Json, given: dict[str, Any], unset: Sequence[str], values: dic
                 _remove(entries, key, ignore_case=True)
             value = entries | value
         place[name] = value
-        if flag.path in _EXCLUSIVE:
-            definition.pop(_EXCLUSIVE[flag.path], None)
+        if flag.name in TIMING_FLAGS:
+            for other in set(TIMING_FLAGS.values()) - {flag.path}:
+                definition.pop(other, None)
     return definition
 
 

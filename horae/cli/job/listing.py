@@ -22,8 +22,9 @@ from horae.cli.support.output import (
     wide_output_option,
 )
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
-from horae.cli.support.times import format_duration, format_relative
+from horae.cli.support.times import format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
+from node.base.durations import format_duration
 
 HEALTHS = ("failing", "late", "paused", "quarantined", "new", "healthy")
 """Copy of `statemachine.model.health.HEALTHS`, which is too slow to import for --help."""

@@ -24,6 +24,7 @@ from horae.cli.support.job_options import job_flags
 from horae.cli.support.output import Json, format_next_run, sanitize, show
 from httpapi.client.client import Client
 from node.alerts.destinations import is_masked
+from node.base.clock import SystemClock
 from node.policy.validation import DEFAULT_RETRIES, TZ_WITHOUT_WALL_TIMES
 from statemachine.model.job_spec import DEFINITION_FIELDS
 
@@ -101,7 +102,8 @@ class Outcome(NamedTuple):
 
 async def change_job(client: Client, current: Json, manifest: Any, *, is_dry_run: bool = False) -> Outcome:
     """Replace the definition of the job `current`. Raises Invalid, or Refused (VERSION_CONFLICT if it has changed)."""
-    desired = read_desired(manifest, team=current["team"], now_ms=0)
+    has_delay = isinstance(manifest, dict) and manifest.get("run_in") is not None
+    desired = read_desired(manifest, team=current["team"], now_ms=SystemClock().wall_ms() if has_delay else 0)
     changes = diff_job(desired, current)
     changes += [
         Change(path=f"{part}.signing_secret", old=SECRET_MASK, new="(new secret)")

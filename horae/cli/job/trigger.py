@@ -11,7 +11,7 @@ from horae.cli.support.api import call, client_options, find_job
 from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import POSITIVE_DURATION, job_argument, key_option, team_option
 from horae.cli.support.output import Json, show
-from horae.cli.support.times import format_duration
+from node.base.durations import format_duration
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client

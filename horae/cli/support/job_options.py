@@ -13,10 +13,12 @@ from typing import Any, NamedTuple, TextIO, get_args
 import click
 
 from horae.cli.support.options import Duration, Number, parse_tags
-from horae.cli.support.times import unit_of, with_durations
+from node.base.durations import unit_of
 
 Json = dict[str, Any]
 
+TIMING_FLAGS = {"--schedule": "schedule", "--run-at": "run_at", "--run-in": "run_in"}
+"""The flags of which a job needs exactly one, and their fields."""
 _IRREGULAR_NAMES = {
     "exclude_calendars": "--exclude-calendar",
     "labels": "--label",
@@ -44,6 +46,7 @@ _SECTIONS = {
     "Schedule": (
         "schedule",
         "run_at",
+        "run_in",
         "tz",
         "starts_at",
         "ends_at",
@@ -174,7 +177,7 @@ def job_flags() -> Flags:
     """Return a flag for every field of a job definition."""
     import msgspec
 
-    from statemachine.model.job_spec import DEFINITION_FIELDS, JobRequest
+    from statemachine.model.job_spec import EDITABLE_FIELDS, JobRequest
     from statemachine.model.targets import Target
 
     _, schemas = msgspec.json.schema_components([JobRequest])
@@ -186,7 +189,7 @@ def job_flags() -> Flags:
             targets[tag].insert(0, Flag(tag, {"type": "boolean", "description": schema["description"]}))
     fields = schemas["JobRequest"]["properties"]
     return Flags(
-        job=[Flag(name, fields[name]) for name in DEFINITION_FIELDS if name not in ("target", "notify", "source")],
+        job=[Flag(name, fields[name]) for name in EDITABLE_FIELDS if name not in ("target", "notify", "source")],
         notify=[Flag(f"notify.{name}", field) for name, field in schemas["Notify"]["properties"].items()],
         targets=targets,
     )
@@ -289,11 +292,14 @@ def build_request(options: dict[str, Any]) -> Json:
         body = parse_json("-f", file.read())
         if not isinstance(body, dict):
             raise click.UsageError("-f: expected a JSON object with the fields of a job.")
-        return with_durations(body)
+        from httpapi.formats.decode import with_durations
+        from statemachine.model.job_spec import JobRequest
+
+        return with_durations(JobRequest, body)  # Release 0.4.0 accepts only numbers.
     if "--name" not in given:
         raise click.UsageError("Specify the job's name with --name, or the whole job with -f.")
-    if ("--schedule" in given) == ("--run-at" in given):
-        raise click.UsageError("Specify either --schedule or --run-at.")
+    if len(TIMING_FLAGS.keys() & given.keys()) != 1:
+        raise click.UsageError("Specify one of --schedule, --run-at and --run-in.")
     flags = job_flags()
     body = _values(flags.job, given) | {"target": _target(flags.targets, given)}
     if notify := [flag.name for flag in flags.notify if flag.name in given]:

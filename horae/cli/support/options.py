@@ -13,7 +13,8 @@ import click
 
 from horae.cli.support.completers import complete_jobs, complete_teams
 from horae.cli.support.output import Command
-from horae.cli.support.times import parse_duration, parse_time
+from horae.cli.support.times import parse_time
+from node.base.durations import accepted_form, parse_duration
 
 
 class Number(click.types.FloatParamType):
@@ -44,9 +45,9 @@ class Duration(click.ParamType[float]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         try:
-            number = parse_duration(str(value), self.unit)
+            number = parse_duration(value if isinstance(value, str) else f"{value:.18f}", self.unit)
         except ValueError:
-            self.fail(f"{value!r} is not a duration such as 90s, 5m, 1h30m or 2d.", param, ctx)
+            self.fail(f"{value!r} is not {accepted_form(self.unit)}.", param, ctx)
         if self.bounds is None:
             NumberRange(0).convert(number, param, ctx)
             return number

@@ -102,20 +102,12 @@ function readSet(control, spec) {
   return isDefault ? null : items;
 }
 
-const UNIT_SECONDS = { ms: 0.001, s: 1, m: 60, h: 3600, d: 86400, w: 604800 };
-const DURATION_PART = /(\d+(?:\.\d+)?) *(ms|[smhdw]) */g;
+const NUMBER = /^-?[0-9]+([.][0-9]+)?$/;
 
-/** Convert a duration with units, such as "1h30m", to seconds. Return null for any other text. */
-export function parseDuration(text) {
-  const parts = [...text.matchAll(DURATION_PART)];
-  if (parts.length === 0 || text.replace(DURATION_PART, "").trim()) return null;
-  return Math.round(parts.reduce((sum, [, size, unit]) => sum + size * UNIT_SECONDS[unit], 0) * 1000) / 1000;
-}
-
-function readNumber(text, expected) {
+function readNumber(text) {
   const trimmed = text.trim();
   if (!trimmed) return null;
-  if (!/^-?[0-9]+([.][0-9]+)?$/.test(trimmed)) throw new FieldError(`must be ${expected}`);
+  if (!NUMBER.test(trimmed)) throw new FieldError("must be a number, such as 60 or 0.5");
   return Number(trimmed);
 }
 
@@ -125,7 +117,7 @@ const WRITERS = {
   long: plain,
   secret: plain,
   number: plain,
-  seconds: plain,
+  duration: plain,
   lines: (value) => (Array.isArray(value) ? value.join("\n") : plain(value)),
   pairs: (value) => Object.entries(value ?? {}).map(([name, one]) => `${name}=${one}`).join("\n"),
   json: (value) => (value === null ? "" : JSON.stringify(value, null, 2)),
@@ -136,8 +128,8 @@ const READERS = {
   long: (text) => text || null,
   choice: (text) => text || null,
   secret: (text) => text || null,
-  number: (text) => readNumber(text, "a number, such as 60 or 0.5"),
-  seconds: (text) => parseDuration(text) ?? readNumber(text, "a number of seconds, or a duration such as 5m or 1h30m"),
+  number: readNumber,
+  duration: (text) => (NUMBER.test(text.trim()) ? Number(text) : text.trim() || null), // The server parses units.
   lines: (text, spec) => {
     const lines = text.split("\n").map((line) => (spec.isList ? line : line.trim())).filter((line) => line !== "");
     if (spec.isList) return lines.length ? lines : null;

@@ -9,6 +9,7 @@ const EXECUTION = ["timeout_s", "max_retries", "delivery", "priority", "overlap_
 const OVERRIDES = {
   schedule: { kind: "lines", isList: false, required: true },
   run_at: { kind: "time", required: true, hint: "The job runs once, at this time." },
+  run_in: { required: true, hint: "The job runs once, this long after you save it, such as 90s, 1h30m or 3d." },
   tz: { list: "zones" },
   priority: { kind: "number", hint: "Priority within the team. 9 is the highest." },
   "notify.to": { hint: "One per line: an e-mail address, an Apprise URL or ${secret:NAME}. Leave this section empty to use the team's settings." },
@@ -33,6 +34,7 @@ export function jobFields(schemas) {
     general: ["name", "team"].map(take),
     schedule: take("schedule"),
     runAt: take("run_at"),
+    runIn: take("run_in"),
     zone: take("tz"),
     type: { path: "target.type", label: "Type", kind: "choice", options, fallback: "http" },
     targets: Object.fromEntries(targets.map((target) => [typeOf(target), targetSpecs(target)])),

@@ -15,13 +15,14 @@ export class JobForm {
     this.general = specs.general.map(field);
     this.schedule = field(specs.schedule);
     this.runAt = field(specs.runAt);
+    this.runIn = field(specs.runIn);
     this.zone = field(specs.zone);
     this.targets = Object.fromEntries(Object.entries(specs.targets).map(([type, own]) => [type, own.map((spec) => new FormField(spec, job.target?.type === type ? at(job, spec.path) : undefined))]));
     this.args = field(specs.args);
     this.execution = specs.execution.map(field);
     this.notify = specs.notify.map(field);
     this.more = specs.more.map(field);
-    this.isOnce = Boolean(job.run_at);
+    this.when = job.run_at ? this.runAt : this.schedule;
     this.type = field(specs.type);
     this.summary = element("div", { role: "alert" });
     this.submitButton = element("button", { type: "submit", class: "primary" }, verb);
@@ -38,10 +39,13 @@ export class JobForm {
     this.preview.refresh();
   }
 
+  get isOnce() {
+    return this.when !== this.schedule;
+  }
+
   /** The fields that apply to the selected schedule mode and target type. */
   get fields() {
-    const when = this.isOnce ? this.runAt : this.schedule;
-    return [...this.general, when, this.zone, this.type, ...this.targets[this.type.value], this.args, ...this.execution, ...this.notify, ...this.more];
+    return [...this.general, this.when, this.zone, this.type, ...this.targets[this.type.value], this.args, ...this.execution, ...this.notify, ...this.more];
   }
 
   /** The request body, or null if a field is invalid. */
@@ -57,7 +61,7 @@ export class JobForm {
       "form",
       { class: "job", novalidate: true },
       card("General", grid(this.general)),
-      card("Timing", this.#modes(), this.schedule.root, this.runAt.root, grid([this.zone]), zones()),
+      card("Timing", this.#modes(), this.schedule.root, this.runAt.root, this.runIn.root, grid([this.zone]), zones()),
       this.preview.root,
       card("Target", this.#targets()),
       card("Execution", grid(this.execution)),
@@ -70,22 +74,21 @@ export class JobForm {
 
   #modes() {
     const name = uniqueId("when");
-    const mode = (label, isOnce) => {
-      const input = element("input", { type: "radio", name, checked: this.isOnce === isOnce });
+    const mode = (label, when) => {
+      const input = element("input", { type: "radio", name, checked: this.when === when });
       input.addEventListener("change", () => {
-        this.isOnce = isOnce;
+        this.when = when;
         adjust();
         this.preview.refresh();
       });
       return element("label", {}, input, label);
     };
     const adjust = () => {
-      this.schedule.root.hidden = this.isOnce;
+      for (const field of [this.schedule, this.runAt, this.runIn]) field.root.hidden = field !== this.when;
       this.zone.root.hidden = this.isOnce;
-      this.runAt.root.hidden = !this.isOnce;
     };
     adjust();
-    return element("fieldset", {}, element("legend", {}, "Frequency"), element("div", { class: "radios" }, mode("On a schedule", false), mode("Once", true)));
+    return element("fieldset", {}, element("legend", {}, "Frequency"), element("div", { class: "radios" }, mode("On a schedule", this.schedule), mode("Once", this.runAt), mode("After a delay", this.runIn)));
   }
 
   #targets() {

@@ -1,10 +1,10 @@
 // Field specs, derived from the schemas in /openapi.json. A field's `path` is its place in the request's JSON and in API
-// errors. Its `kind` is text, long, secret, number, seconds, time, choice, set, lines, pairs, json or flag (see form_field.js).
+// errors. Its `kind` is text, long, secret, number, duration, time, choice, set, lines, pairs, json or flag (see form_field.js).
 
 const KINDS = { string: "text", integer: "number", number: "number", boolean: "flag", array: "lines", object: "pairs" };
 /** A string that may be longer than this gets a text area. */
 const LINE_LENGTH_MAX = 8192;
-const FORMAT_HINTS = { lines: "One per line.", pairs: "One NAME=VALUE per line.", seconds: "Units are allowed: 5m, 1h30m." };
+const FORMAT_HINTS = { lines: "One per line.", pairs: "One NAME=VALUE per line.", duration: "Units are allowed: 5m, 1h30m, 3d." };
 
 export function resolve({ $ref }, schemas) {
   return schemas[$ref.split("/").pop()];
@@ -22,11 +22,11 @@ export function specsOf(schema, { prefix = "", omitted = [], overrides = {}, sch
   });
 }
 
-function kindOf(path, type, field) {
+function kindOf(type, field) {
   if (type.enum) return "choice";
   if (type.format === "date-time") return "time";
   if (type.items?.enum) return "set";
-  if (KINDS[type.type] === "number" && path.endsWith("_s")) return "seconds";
+  if (KINDS[type.type] === "number" && field.anyOf?.some((option) => option.pattern)) return "duration";
   if (type.type === "string" && (field.maxLength ?? type.maxLength) > LINE_LENGTH_MAX) return "long";
   const items = { array: type.items, object: type.additionalProperties }[type.type];
   const isStructured = ["array", "object"].includes(type.type) && !items?.type && !items?.enum;
@@ -35,7 +35,7 @@ function kindOf(path, type, field) {
 
 function specOf(path, field, required, override = {}) {
   const type = (field.anyOf ?? [field]).find((option) => option.type !== "null");
-  const kind = override.kind ?? kindOf(path, type, field);
+  const kind = override.kind ?? kindOf(type, field);
   const fallback = typeof field.default === "object" && kind !== "set" ? undefined : field.default;
   const choices = (type.enum ?? type.items?.enum ?? []).map((value) => [value, value]);
   return {

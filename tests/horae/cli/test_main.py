@@ -84,8 +84,8 @@ def test_summary_matches_the_first_line_of_the_help(name: str) -> None:
     [
         (["jub", "list"], "Did you mean 'job'?"),
         (["job", "create"], "--name"),
-        (["job", "create", "--name", "a", "--noop"], "either --schedule or --run-at"),
-        (["job", "create", "--name", "a", "--schedule", "@daily", "--run-at", "2030-01-01T00:00Z"], "either"),
+        (["job", "create", "--name", "a", "--noop"], "one of --schedule, --run-at and --run-in"),
+        (["job", "create", "--name", "a", "--schedule", "@daily", "--run-at", "2030-01-01T00:00Z"], "one of"),
         (["job", "create", "--name", "a", "--schedule", "@daily"], "exactly one of --url"),
         (
             ["job", "create", "--name", "a", "--schedule", "@daily", "--noop", "--method", "PUT"],

@@ -42,7 +42,7 @@ BAD_FIELDS = [
     ({"name": None}, "name", "string"),
     ({"name": ""}, "name", ""),
     ({"name": "x" * 201}, "name", ""),
-    ({"timeout_s": "60"}, "timeout_s", "number"),
+    ({"timeout_s": "soon"}, "timeout_s", "number"),
     ({"max_retries": True}, "max_retries", "integer or null"),
     ({"max_retries": 1.5}, "max_retries", "integer or null"),
     ({"priority": "urgent"}, "priority", "high, low, normal"),

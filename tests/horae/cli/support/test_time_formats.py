@@ -6,7 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from horae.cli.support.times import format_duration, format_relative, parse_duration
+from horae.cli.support.times import format_relative
+from node.base.durations import format_duration, parse_duration
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Tests for the durations and times that users type."""
+"""Tests for the times that users type."""
 
 from __future__ import annotations
 
@@ -8,37 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from horae.cli.support.output import fields, table
-from horae.cli.support.times import parse_duration, parse_time, with_durations
+from horae.cli.support.times import parse_time
 from node.base.clock import SystemClock
-
-
-@pytest.mark.parametrize(
-    ("text", "unit", "number"),
-    [
-        ("90", "s", 90),
-        ("0.5", "s", 0.5),
-        ("1h30m", "s", 5400),
-        ("1.1h", "s", 3960),
-        ("250ms", "s", 0.25),
-        ("2w", "d", 14),
-        ("12h", "d", 0.5),
-        ("7", "d", 7),
-    ],
-)
-def test_duration(text: str, unit: str, number: float) -> None:
-    assert parse_duration(text, unit) == number
-
-
-@pytest.mark.parametrize("text", ["", "m", "5x", "1h30", "5M", "-5m", "1 h", "nan", "9" * 400])
-def test_invalid_duration(text: str) -> None:
-    with pytest.raises(ValueError, match=r"float|finite"):
-        parse_duration(text)
-
-
-def test_only_duration_fields_of_a_manifest_are_converted() -> None:
-    kept = {"name": "5m", "args": {"wait_s": "5m"}, "labels": {"wait_s": "5m"}, "lease_s": "soon"}
-    job = kept | {"timeout_s": "5m", "keep_days": "1w", "target": {"cpu_s": "1m"}, "notify": None}
-    assert with_durations(job) == kept | {"timeout_s": 300, "keep_days": 7, "target": {"cpu_s": 60}, "notify": None}
 
 
 @pytest.fixture

@@ -28,7 +28,7 @@ async def test_upcoming_ticks_are_listed(api: TestClient) -> None:
     assert "Horae-Applied-Index" in response.headers
 
 
-@pytest.mark.parametrize("within", ["0", "8d", "1w", "-1", "h"])
+@pytest.mark.parametrize("within", ["0", "8d", "1w1s", "-1", "h"])
 async def test_invalid_window_is_rejected(api: TestClient, within: str) -> None:
     response = await api.get(f"/v1/upcoming?within={within}")
     assert response.status == 400
