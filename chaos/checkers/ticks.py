@@ -45,6 +45,7 @@ from chaos.history.tick_oracle import ticks_of
 from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.targets import HttpTarget
 
 BOUND_MS = 10_000
 """Ticks that were due at least this long before the end must have a record."""
@@ -274,6 +275,8 @@ def _differences(job: Job, definition: JobRequest) -> list[str]:
         else tuple(definition.schedule or ()),
         "exclude_calendars": tuple(definition.exclude_calendars),
     }
+    if isinstance(definition.target, HttpTarget) and definition.target.no_retry_codes is None:
+        expected["target"] = msgspec.structs.replace(definition.target, no_retry_codes="410")  # the documented default
     for name in ("run_at", "starts_at", "ends_at"):
         expected[f"{name}_ms"] = expected[name] and unix_ms(expected[name])
     return [
