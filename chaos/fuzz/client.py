@@ -300,7 +300,10 @@ class Client:
         """Update the model after a successful write to a job."""
         if action in ("PUT", "PATCH"):
             definition = _verified(response, job.current.definition | body if action == "PATCH" else body, when)
-            if definition != job.current.definition:
+            about = {name: definition[name] for name in ("description", "runbook_url")}
+            if definition == job.current.definition | about:  # These fields start no revision, and so affect no run.
+                job.current.definition = definition
+            else:
                 job.define(definition, when)
         elif action == "pause" and job.current.paused is None:
             job.pause(when)

@@ -162,6 +162,8 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "dst_fold": _one_of("default", "first", "both", "last"),
     "starts_at": lambda draw: draw.timestamp(-5, 9),
     "ends_at": lambda draw: draw.timestamp(-1, 15),
+    "description": _one_of("Sends the report.", "Two\nlines for <!channel>"),
+    "runbook_url": _one_of("https://wiki.test/a?b=c", "http://wiki.test/@ops"),
     "labels": _one_of({"env": "test"}, {"env": "prod"}),
     "run_on": _one_of({"host": "n1"}, {"host": "n3"}, {"host": "missing"}, {"host": "w1"}, {"pool": "gpu"}),
     "all_nodes": _one_of(True, True, True, False),

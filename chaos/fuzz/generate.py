@@ -193,6 +193,8 @@ class _Generator:
         return body
 
     def patch(self) -> Action:
+        if self.draw.random() < 0.1:
+            return "PATCH", "/v1/jobs/{JOB}", self.values(["description", "runbook_url"])
         fields = self.draw.sample(self.fields, self.draw.pick(1, 1, 2, 3))
         return "PATCH", "/v1/jobs/{JOB}", {fields[0]: None} if self.draw.random() < 0.15 else self.values(fields)
 

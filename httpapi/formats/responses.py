@@ -270,6 +270,8 @@ class ExplanationResponse(ResponseBody, frozen=True, kw_only=True):
     tick_at: Annotated[Instant | None, doc("The tick that is explained, if any.")]
     run_id: Annotated[str | None, doc("The run that is explained, if any.")]
     findings: Annotated[list[FindingResponse], doc("The causes, most severe first.")]
+    description: Annotated[str | None, doc("The job's description.")]
+    runbook_url: Annotated[str | None, doc("The job's runbook.")]
 
 
 class UpcomingResponse(ResponseBody, frozen=True, kw_only=True):

@@ -17,7 +17,7 @@ from node.explain.evidence import Evidence, duration, instant, sentence
 from node.explain.interruptions import interruptions_between
 from node.interface.explanations import Finding, FindingCode
 from statemachine.model.job_spec import TIMEOUT_S_MAX
-from statemachine.model.records import NOT_RETRYABLE, Attempt, AttemptOutcome, Run, Secret
+from statemachine.model.records import NOT_RETRYABLE, Attempt, AttemptOutcome, Job, Run, Secret
 from statemachine.store.ready_queue import target_name
 
 _VERBS = {
@@ -26,6 +26,13 @@ _VERBS = {
     AttemptOutcome.UNREACHABLE: "could not reach the target",
 }
 _EGRESS_REMEDY = "Check that node's DNS, routes, firewall, proxy and egress rules."
+_UNANSWERED = ("no response within ", "the response was not complete within ")
+"""The details of HTTP calls that timed out after the request was sent."""
+_STILL_WORKING = " The request was sent and the target may still be working, so a retry or redrive can overlap it."
+_ASYNC_REMEDY = (
+    "For long work, have the target answer 202 and report its result later "
+    "(docs/http-targets.md#asynchronous-completion)."
+)
 _GRANT_COMMAND = re.compile(r"; an admin can grant \w+ with `(horae team set [^`]+)`")
 _DETAILS: tuple[tuple[re.Pattern[str], FindingCode, str], ...] = tuple(
     (re.compile(pattern), code, remedy)  # type: ignore[misc]
@@ -59,7 +66,7 @@ def why_dead(evidence: Evidence, run: Run) -> list[Finding]:
         found = [replace(one, remedy=None, commands=()) if one.code == "timeout" else one for one in found]
         found.append(_run_timeout(evidence, run))
     elif code == NOT_RETRYABLE:
-        remedy = "To retry such failures, change that list." if "no_retry_codes" in detail else "Fix the cause."
+        remedy = "To retry such failures, change that list." if "no_retry_codes" in detail else None
         message = f"The run was not retried, because {detail}."
         found.append(Finding(code="not_retryable", severity="error", message=message, remedy=remedy))
     elif code == "quarantined":
@@ -111,10 +118,13 @@ def attempt_finding(evidence: Evidence, run: Run, attempt: Attempt) -> Finding:
     code, remedy, commands = _diagnose(evidence, run, attempt)
     if attempt.outcome is AttemptOutcome.LOST:
         detail = detail.partition(": ")[2] or detail
+    message = f"{what}: {detail.rstrip('.')}."
+    if code == "timeout" and _job_of(evidence, run).target_type == "http" and detail.startswith(_UNANSWERED):
+        message, remedy = message + _STILL_WORKING, f"{remedy} {_ASYNC_REMEDY}"
     return Finding(
         code=code,
         severity="error",
-        message=f"{what}: {detail.rstrip('.')}.",
+        message=message,
         remedy=remedy,
         commands=commands,
         run_id=run.run_id,
@@ -122,8 +132,12 @@ def attempt_finding(evidence: Evidence, run: Run, attempt: Attempt) -> Finding:
     )
 
 
+def _job_of(evidence: Evidence, run: Run) -> Job:
+    return evidence.view.job_version(run.job_id, run.job_version) or evidence.job
+
+
 def _diagnose(evidence: Evidence, run: Run, attempt: Attempt) -> tuple[FindingCode, str | None, list[str]]:
-    job = evidence.view.job_version(run.job_id, run.job_version) or evidence.job
+    job = _job_of(evidence, run)
     if attempt.outcome is AttemptOutcome.LOST:
         code: FindingCode = "connection_error" if str(attempt.detail).startswith("stale_connection") else "node_lost"
         return code, "Check whether the attempt did its work, because its result is unknown.", []

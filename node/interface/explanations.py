@@ -50,3 +50,5 @@ class Explanation:
     tick_ms: int | None = None
     run_id: str | None = None
     findings: Sequence[Finding] = ()
+    description: str | None = None
+    runbook_url: str | None = None

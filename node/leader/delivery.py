@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, Protocol
 from urllib.parse import urlencode
 
@@ -22,7 +22,7 @@ from node.base.encryption import SecretCipher
 from node.leader.log_tails import LogTails
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from statemachine.model.job_spec import NotifyEvent
-from statemachine.model.records import Notification
+from statemachine.model.records import Job, Notification
 from statemachine.reader import StateReader
 from statemachine.store.keys import parse_run_id
 
@@ -35,6 +35,8 @@ DIGEST_LINES_MAX, DIGEST_LINE_CHARS_MAX = 20, 140
 """Size of the list of jobs in a digest for people."""
 INCIDENT_EVENTS = ("dead", "failed", "unhealthy", "recovered")
 _SEVERITIES = ("failure", "warning", "success", "info")
+_URL_MARKUP = str.maketrans({"@": "%40", "[": "%5B", "]": "%5D"})
+"""The characters that a message would escape in a way that breaks a link."""
 _HEADLINES: dict[NotifyEvent, tuple[str, Literal["info", "success", "warning", "failure"]]] = {
     "dead": ("failed", "failure"),
     "failed": ("had a failed attempt", "failure"),
@@ -83,25 +85,29 @@ def headers_of(number: str, signing_secret: str | None, body: bytes, now_ms: int
     return headers | signature_headers(key, message_id=number, timestamp_s=timestamp_s, body=body)
 
 
-def body_of(notification: Notification, public_url: str | None = None) -> bytes:
+def body_of(notification: Notification, job: Job | None, public_url: str | None = None) -> bytes:
     """Return the JSON payload (docs/notifications.md). Every field is always present."""
-    return msgspec.json.encode(_payload(notification, public_url))
+    return msgspec.json.encode(_payload(notification, job, public_url))
 
 
-def digest_body_of(notifications: Sequence[Notification], public_url: str | None = None) -> bytes:
+def digest_body_of(
+    notifications: Sequence[Notification], job_of: Callable[[str], Job | None], public_url: str | None = None
+) -> bytes:
     """Return the JSON payload of a digest, which has the id and the whole payload of each notification."""
-    events = [{"id": message_id(item), **_payload(item, public_url)} for item in notifications]
+    events = [{"id": message_id(item), **_payload(item, job_of(item.job_id), public_url)} for item in notifications]
     timestamp = rfc3339(max(item.at_ms for item in notifications))
     data = {"team": notifications[0].team, "events": events}
     return msgspec.json.encode({"type": "digest", "timestamp": timestamp, "data": data})
 
 
-def _payload(notification: Notification, public_url: str | None) -> dict[str, Any]:
+def _payload(notification: Notification, job: Job | None, public_url: str | None) -> dict[str, Any]:
     has_run = _has_run(notification)
     data: dict[str, Any] = {
         "job_id": notification.job_id,
         "job_name": notification.job_name,
         "team": notification.team,
+        "description": None if job is None else job.description,
+        "runbook_url": None if job is None else job.runbook_url,
         "run_id": notification.run_id if has_run else None,
         "run_url": f"{public_url}/ui/runs/{notification.run_id}" if public_url and has_run else None,
         "due_at": _due_at(notification),
@@ -124,7 +130,7 @@ def _reason_of(notification: Notification) -> str:
     return ": ".join(filter(None, (notification.reason, notification.detail)))
 
 
-def message_of(notification: Notification, base_url: str, log: str) -> Message:
+def message_of(notification: Notification, job: Job | None, base_url: str, log: str) -> Message:
     """Return the message for people. `base_url` is the address of the dashboard's server."""
     event, late_ms = notification.event, notification.late_ms
     headline, severity = _HEADLINES[event]
@@ -138,11 +144,16 @@ def message_of(notification: Notification, base_url: str, log: str) -> Message:
         "Attempt": notification.attempt > 1 and notification.attempt,
         "Consecutive failures": notification.failures > 1 and notification.failures,
     }
+    lines = {name: one_line(str(value)) for name, value in facts.items() if value}
+    if job is not None and job.runbook_url:
+        lines["Runbook"] = job.runbook_url.translate(_URL_MARKUP)
+    if job is not None and job.description:
+        lines["Description"] = one_line(job.description)
     return Message(
         title=one_line(f"[Horae] {notification.team}/{notification.job_name} {headline}"),
         severity=severity,
         incident=f"horae-{notification.job_id}" + ("" if event in INCIDENT_EVENTS else f"-{event}"),
-        facts={name: one_line(str(value)) for name, value in facts.items() if value},
+        facts=lines,
         link=f"{base_url}/ui/"
         + (f"runs/{notification.run_id}" if _has_run(notification) else f"jobs/{notification.job_id}"),
         log=log,
@@ -205,11 +216,16 @@ class Delivery:
     def base_url(self) -> str:
         return self._config.public_url or self._config.own_url
 
+    def _job(self, job_id: str) -> Job | None:
+        """Return a job as it is now, even if it is deleted. The outbox does not repeat its description."""
+        with self._reader.read_view() as view:
+            return view.job(job_id)
+
     async def send(self, notification: Notification) -> str | None:
         """Send a notification from the outbox."""
-        team = notification.team
+        team, job = notification.team, self._job(notification.job_id)
         if notification.to is None:
-            body = body_of(notification, self._config.public_url)
+            body = body_of(notification, job, self._config.public_url)
             return await self.post(team, notification.url, notification.signing_secret, message_id(notification), body)
         try:
             destination, service = self._resolve(team, notification.to)
@@ -221,13 +237,13 @@ class Delivery:
         if log is None and notification.event == "output" and notification.tries < OUTPUT_TRIES:
             return "the run's log is not available"
         text = "(The log is not available.)" if log is None else log
-        return await self._alerts.send(destination, message_of(notification, self.base_url, text))
+        return await self._alerts.send(destination, message_of(notification, job, self.base_url, text))
 
     async def send_digest(self, notifications: Sequence[Notification]) -> str | None:
         """Send notifications from the outbox that have the same team and destination in one message."""
         first = notifications[0]
         if first.to is None:
-            body = digest_body_of(notifications, self._config.public_url)
+            body = digest_body_of(notifications, self._job, self._config.public_url)
             return await self.post(first.team, first.url, first.signing_secret, digest_id(notifications), body)
         try:
             destination, service = self._resolve(first.team, first.to)
@@ -237,7 +253,7 @@ class Delivery:
             # A job may have an incident of its own, which only its own message resolves. That pages nobody.
             latest = {item.job_id: item for item in notifications if not self._is_outdated(item)}.values()
             for recovery in (item for item in latest if item.event == "recovered"):
-                if error := await self._alerts.send(destination, message_of(recovery, self.base_url, "")):
+                if error := await self._alerts.send(destination, message_of(recovery, None, self.base_url, "")):
                     return error
             if not (notifications := [item for item in latest if item.event != "recovered"]):
                 return None

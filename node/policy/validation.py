@@ -51,6 +51,13 @@ _read_spec = non_default_reader(JobRequest, JobSpec.__struct_fields__)
 _TIME_FIELDS: tuple[TimeField, ...] = get_args(TimeField)
 WHOLE_MS_CHARACTERS = len("2026-01-01T00:00:00.000")
 _OFFSET = re.compile(r"([Zz]|[+-]\d\d:\d\d)\s*\Z", re.ASCII)
+_CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
+_LINK = re.compile(r"(?ai:https?)://[\w.-]+(?::[0-9]{1,5})?(?:[/?#][\w.~:/?#\[\]@!$&'()*+,;=%-]*)?")
+"""A web address without credentials, spaces, quotes or angle brackets, so that it is a safe link in any markup."""
+_LINK_ERROR = (
+    "must be an http or https URL without credentials, such as https://wiki.example/report; "
+    "percent-encode spaces and special characters"
+)
 
 Signed = TypeVar("Signed", bound=Target | Notify | None)
 Times = tuple[ScheduleSpec, int | None]
@@ -96,6 +103,10 @@ def admit(
     errors += check_target(target, allow_link_local=allow_link_local, has_run_values=bool(run_texts))
     if request.notify is not None:
         errors += notify_errors(request.notify, allow_link_local=allow_link_local)
+    if request.description is not None and _CONTROL.search(request.description):
+        errors.append(("description", "must not contain control characters other than line breaks and tabs"))
+    if request.runbook_url is not None and not _LINK.fullmatch(request.runbook_url):
+        errors.append(("runbook_url", _LINK_ERROR))
     if request.all_nodes and request.target.is_remote:
         kind = request.target.__struct_config__.tag
         errors.append(("all_nodes", f"cannot be used with a {kind} target, which runs on no Horae node; remove it"))

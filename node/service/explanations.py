@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 from node.archive.selection import Selection, bound_at
 from node.explain.evidence import Evidence
@@ -85,15 +86,17 @@ class Explanations(BaseService):
         related = await self._runs({run_id for run in runs for run_id in related_run_ids(run)})
         caller = CALLER.get()
         with self._reads.open_at(0) as (view, _):
-            return build(
+            job = stored_job(view, job_id)
+            found = build(
                 Evidence(
                     view=view,
-                    job=stored_job(view, job_id),
+                    job=job,
                     now_ms=self._clock.wall_ms(),
                     sees_all_teams=caller is None or caller.team is None,
                     archived={run.run_id: run for run in related},
                 )
             )
+        return replace(found, description=job.description, runbook_url=job.runbook_url)
 
     async def _runs(self, run_ids: Iterable[str]) -> list[Run]:
         """Return those of the runs that have not expired."""

@@ -70,13 +70,13 @@ from statemachine.model.job_spec import JobRequest, OverlapPolicy
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
     DISCONNECTED,
-    PAUSE_FIELDS,
     CompletedJob,
     IdempotencyEntry,
     Job,
     Run,
     RunState,
     SkipReason,
+    is_same_definition,
 )
 from statemachine.model.timekeeping import age_cutoff_ms
 from statemachine.protocol.commands import (
@@ -113,17 +113,6 @@ TRIES_MAX = 20
 RETRY_PAUSE_S = 0.02
 """Growth per attempt of the longest random pause between attempts, which lets concurrent writers take turns."""
 RETRY_CODES = ("version_conflict", "not_due")
-_SERVER_FIELDS = (
-    "version",
-    "created_ms",
-    "updated_ms",
-    "first_due_ms",
-    "ticks_after_ms",
-    "local_times",
-    "is_put_by_name",
-    *PAUSE_FIELDS,
-)
-"""Job fields that a request cannot set."""
 
 
 class Jobs(BaseService):
@@ -448,7 +437,7 @@ class Jobs(BaseService):
             return self._plan_create(view, put, digest, now_ms)
         before = _before(view, stored, rejected_ms)
         job = self._admit(request, stored.job_id, now_ms, before)
-        if _is_same_definition(job, stored):
+        if is_same_definition(job, stored):
             return _unchanged(view, stored)
         return PutJob(
             now_ms=now_ms,
@@ -758,10 +747,6 @@ def _superseded_ticks(job: Job, before: Before, now_ms: int) -> FireSkip | None:
     # A one-off job can be due at one of these ticks, and then gets its own record.
     recorded_ms = before.recorded_ms if job.run_at_ms is None else before.recorded_ms | {job.run_at_ms}
     return skipped_range(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
-
-
-def _is_same_definition(job: Job, before: Job) -> bool:
-    return replace(job, **{name: getattr(before, name) for name in _SERVER_FIELDS}) == before
 
 
 def _check_reply(job_id: str, reply: AnyReply) -> None:

@@ -437,9 +437,10 @@ class CommandTarget(TypedDict):
     type: Literal["command"]
     """Target type."""
     argv: list[str]
-    """Program to run on a node, and its arguments. No shell is used."""
+    """Program to run on a node, and its arguments. No shell is used. Arguments may contain run values such as
+    `${run:due_at}`."""
     env: NotRequired[Mapping[str, str]]
-    """Environment variables. Values may contain `${secret:NAME}`."""
+    """Environment variables. Values may contain `${secret:NAME}` and run values such as `${run:due_at}`."""
     cwd: NotRequired[str | None]
     """Absolute path of the working directory. Defaults to `HOME`."""
     memory_mb: NotRequired[int | None]
@@ -451,7 +452,8 @@ class CommandTarget(TypedDict):
     user: NotRequired[str | None]
     """User to run as, which the node must allow. Defaults to the node's user."""
     stdin: NotRequired[str | None]
-    """Text for standard input, which may contain `${secret:NAME}`. Empty by default."""
+    """Text for standard input, which may contain `${secret:NAME}` and run values such as `${run:due_at}`. Empty by
+    default."""
     allow_daemons: NotRequired[bool]
     """Leave background processes running once they have closed their output. By default the run waits for them."""
     no_retry_codes: NotRequired[str | None]
@@ -466,9 +468,10 @@ class ContainerTarget(TypedDict):
     image: str
     """Container image to run, with a tag or digest."""
     command: NotRequired[list[str]]
-    """Command to run in the container. Defaults to the image's."""
+    """Command to run in the container. Defaults to the image's. Arguments may contain run values such as
+    `${run:due_at}`."""
     env: NotRequired[Mapping[str, str]]
-    """Environment variables. Values may contain `${secret:NAME}`."""
+    """Environment variables. Values may contain `${secret:NAME}` and run values such as `${run:due_at}`."""
     cpu: NotRequired[float | None]
     """CPU limit in cores, such as 0.5. Unlimited by default."""
     memory_mb: NotRequired[int | None]
@@ -674,6 +677,10 @@ class ExplanationResponse(TypedDict):
     """The run that is explained, if any."""
     findings: list[FindingResponse]
     """The causes, most severe first."""
+    description: str | None
+    """The job's description."""
+    runbook_url: str | None
+    """The job's runbook."""
 
 
 class FailingDestinationResponse(TypedDict):
@@ -738,9 +745,10 @@ class GrpcTarget(TypedDict):
     rpc: str
     """Unary method to call, as PACKAGE.SERVICE/METHOD."""
     request: NotRequired[str | None]
-    """Request message as JSON text, whose strings may contain `${secret:NAME}`. Defaults to `args`."""
+    """Request message as JSON text, whose strings may contain `${secret:NAME}` and run values such as
+    `${run:due_at}`. Defaults to `args`."""
     metadata: NotRequired[Mapping[str, str]]
-    """Extra request metadata. Values may contain `${secret:NAME}`."""
+    """Extra request metadata. Values may contain `${secret:NAME}` and run values such as `${run:due_at}`."""
     descriptor_set: NotRequired[str | None]
     """The service's FileDescriptorSet with its imports, in base64. Defaults to server reflection."""
     plaintext: NotRequired[bool]
@@ -785,13 +793,14 @@ class HttpTarget(TypedDict):
     type: Literal["http"]
     """Target type."""
     url: str
-    """URL to call. Its path and query may contain `${secret:NAME}`."""
+    """URL to call. Its path and query may contain `${secret:NAME}` and run values such as `${run:due_at}`."""
     method: NotRequired[str]
     """HTTP method."""
     headers: NotRequired[Mapping[str, str]]
-    """Extra request headers. Values may contain `${secret:NAME}`."""
+    """Extra request headers. Values may contain `${secret:NAME}` and run values such as `${run:due_at}`."""
     body: NotRequired[str | None]
-    """Request body, which may contain `${secret:NAME}`. Defaults to `args` as JSON."""
+    """Request body, which may contain `${secret:NAME}` and run values such as `${run:due_at}`. Defaults to `args`
+    as JSON."""
     success_codes: NotRequired[str]
     """Status codes that count as success, such as 2xx or 200-204,304."""
     no_retry_codes: NotRequired[str | None]
@@ -1018,6 +1027,10 @@ class JobResponse(TypedDict):
     """Job name, unique within the team."""
     team: str
     """Team that owns the job."""
+    description: str | None
+    """Purpose of the job, as plain text. Shown on its page and in alerts."""
+    runbook_url: str | None
+    """Link to instructions for when the job fails. Shown on its page and in alerts."""
     schedule: str | list[str] | None
     """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
     runs whenever any of them matches."""
@@ -1153,6 +1166,10 @@ class JobChangedResponse(TypedDict):
     """Job name, unique within the team."""
     team: str
     """Team that owns the job."""
+    description: str | None
+    """Purpose of the job, as plain text. Shown on its page and in alerts."""
+    runbook_url: str | None
+    """Link to instructions for when the job fails. Shown on its page and in alerts."""
     schedule: str | list[str] | None
     """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
     runs whenever any of them matches."""
@@ -1329,6 +1346,10 @@ class JobRequest(TypedDict):
     """Job name, unique within the team."""
     team: NotRequired[str]
     """Team that owns the job. With a team's token, it defaults to that team."""
+    description: NotRequired[str | None]
+    """Purpose of the job, as plain text. Shown on its page and in alerts."""
+    runbook_url: NotRequired[str | None]
+    """Link to instructions for when the job fails. Shown on its page and in alerts."""
     schedule: NotRequired[str | list[str] | None]
     """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
     runs whenever any of them matches."""
@@ -1424,6 +1445,10 @@ class JobRequestPatch(TypedDict):
     """Job name, unique within the team."""
     team: NotRequired[str | None]
     """Team that owns the job. With a team's token, it defaults to that team."""
+    description: NotRequired[str | None | None]
+    """Purpose of the job, as plain text. Shown on its page and in alerts."""
+    runbook_url: NotRequired[str | None | None]
+    """Link to instructions for when the job fails. Shown on its page and in alerts."""
     schedule: NotRequired[str | list[str] | None | None]
     """Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the job
     runs whenever any of them matches."""

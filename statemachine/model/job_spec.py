@@ -157,6 +157,20 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     name: Annotated[str, doc("Job name, unique within the team.", "Name", min_length=1, max_length=NAME_LENGTH_MAX)]
     team: Annotated[str, doc("Team that owns the job.", "Team", min_length=1, max_length=TEAM_LENGTH_MAX)]
+    description: Annotated[
+        str | None,
+        doc("Purpose of the job, as plain text. Shown on its page and in alerts.", "Description", max_length=1000),
+        since(5),
+    ] = None
+    runbook_url: Annotated[
+        str | None,
+        doc(
+            "Link to instructions for when the job fails. Shown on its page and in alerts.",
+            "Runbook URL",
+            max_length=500,
+        ),
+        since(5),
+    ] = None
     tz: Annotated[
         str,
         doc("IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset.", "Time zone"),
@@ -417,7 +431,7 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
     ] = None
 
 
-_SHOWN_AFTER = {"team": ("schedule", "run_at"), "dst_fold": ("starts_at", "ends_at")}
+_SHOWN_AFTER = {"runbook_url": ("schedule", "run_at"), "dst_fold": ("starts_at", "ends_at")}
 DEFINITION_FIELDS = tuple(name for field in JobSpec.__struct_fields__ for name in (field, *_SHOWN_AFTER.get(field, ())))
 """The fields of a job definition in the API, in display order."""
 EDITABLE_FIELDS = tuple(

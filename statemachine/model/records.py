@@ -152,6 +152,22 @@ def has_concurrency_limit(job: Job) -> bool:
 
 PAUSE_FIELDS = ("paused_ms", "pause_reason", "paused_by", "interruptions")
 """The fields of a job that an update keeps, and cannot set."""
+_SERVER_FIELDS = (
+    "version",
+    "created_ms",
+    "updated_ms",
+    "first_due_ms",
+    "ticks_after_ms",
+    "local_times",
+    "is_put_by_name",
+    *PAUSE_FIELDS,
+)
+"""Job fields that a request cannot set."""
+
+
+def is_same_definition(job: Job, before: Job) -> bool:
+    """Return whether `job` equals the version that it replaces in every field that a request can set."""
+    return msgspec.structs.replace(job, **{name: getattr(before, name) for name in _SERVER_FIELDS}) == before
 
 
 @since(5)

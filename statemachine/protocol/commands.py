@@ -246,6 +246,8 @@ class RescheduleReply(Reply, frozen=True, kw_only=True, tag="reschedule"):
 class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     """Create a job (`expected_version` 0) or replace it. `job.version` must be `expected_version` + 1.
 
+    A change of only `description` and `runbook_url` is stored in the current version.
+
     Reusing an idempotency key within the team returns the first job (`existing`) if the body digest matches, and
     `idempotency_conflict` otherwise.
     """

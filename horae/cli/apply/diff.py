@@ -191,6 +191,11 @@ def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
     return found
 
 
+def is_unchanged(before: Json, after: Json) -> bool:
+    """Return whether an update left the job as it was. A new description or runbook keeps the version."""
+    return all(before.get(name) == after.get(name) for name in ("version", "description", "runbook_url"))
+
+
 def _as_stored(target: Json, current: Json) -> Json:
     """Return a manifest's target with the `no_retry_codes` that the server gives it when it replaces `current`."""
     if target.get("no_retry_codes") is not None:
@@ -236,7 +241,9 @@ def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
     old = {name: current[name] for name in desired.definition if name in current}
     target = _as_stored(desired.definition["target"], current["target"])
-    patch = merge_patch(old, desired.definition | {"target": target})
+    # Release 0.4.0 rejects a field that it does not know, even as null.
+    new = {name: value for name, value in desired.definition.items() if name in old or value is not None}
+    patch = merge_patch(old, new | {"target": target})
     if desired.definition["target"]["type"] != current["target"]["type"]:
         patch["target"] = target  # The server keeps no field of the old type.
     if (delay_s := desired.request.get("run_in")) is not None:

@@ -15,6 +15,7 @@ from horae.cli.apply.diff import (
     DesiredJob,
     build_patch,
     diff_job,
+    is_unchanged,
     job_key,
     read_desired,
     without_masks,
@@ -145,7 +146,7 @@ class Applier:
             return "updated" if changes else "unchanged", desired, current
         if current is not None:
             after = await update_job(client, desired, current)
-            return "unchanged" if after["version"] == current["version"] else "updated", desired, after
+            return "unchanged" if is_unchanged(current, after) else "updated", desired, after
         desired, is_completed = await _with_former_progress(client, desired)
         remaining = await validate_new_job(client, desired, self._new_jobs if self.dry_run else None)
         if remaining is None:

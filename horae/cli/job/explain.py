@@ -73,6 +73,10 @@ def _as_text(found: Json) -> str:
     lines = [click.style(_paragraph(found["summary"], ""), fg=_COLORS.get(found["severity"]), bold=True)]
     if found["run_id"] is not None:
         lines.append(f"Run {sanitize(found['run_id'])}")
+    if found.get("description"):
+        lines.append(_paragraph(f"Description: {found['description']}", ""))
+    if found.get("runbook_url"):
+        lines.append(f"Runbook: {sanitize(found['runbook_url'])}")
     for finding in found["findings"]:
         lines += ["", *_finding_lines(finding)]
     return "\n".join(lines)

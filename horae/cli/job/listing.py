@@ -140,13 +140,14 @@ def _target(target: Json) -> str:
 
 
 _OWN_ROWS = ("name", "team", "health", "last_error", "stats", "notification_failures")
+_ABOUT_ROWS = ("description", "runbook_url")
 _STATUS_ROWS = ("state", "paused_at", "paused_by", "pause_reason", "quarantined_at", "quarantine_reason", "next_run_at")
 
 
 def _job_fields(job: Json) -> str:
     job = {**job, "source": (job.get("source") or {}).get("name"), "finished": job.get("finished") or None}
     job["runs_used"] = job.get("runs_used") if job.get("max_runs") else None
-    keys = [key for key in dict.fromkeys([*_STATUS_ROWS, *job]) if key not in _OWN_ROWS]
+    keys = [key for key in dict.fromkeys([*_ABOUT_ROWS, *_STATUS_ROWS, *job]) if key not in _OWN_ROWS]
     shown = [(key, _value(key, job[key])) for key in keys if job.get(key) is not None or key == "next_run_at"]
     failures = [("notification_failed", _failure(failure)) for failure in job.get("notification_failures", ())]
     return fields([*_summary(job), *shown, *_history(job["stats"]), *failures])

@@ -16,6 +16,7 @@ from horae.cli.apply.diff import (
     format_diff,
     has_masked_secret,
     is_same,
+    is_unchanged,
     read_desired,
 )
 from horae.cli.apply.execute import update_job
@@ -113,7 +114,7 @@ async def change_job(client: Client, current: Json, manifest: Any, *, is_dry_run
     if is_dry_run:
         return Outcome(current, changes, is_dry_run)
     after = await update_job(client, desired, current)
-    return Outcome(after, () if after["version"] == current["version"] else changes, is_dry_run)
+    return Outcome(after, () if is_unchanged(current, after) else changes, is_dry_run)
 
 
 def show_outcome(outcome: Outcome, output: str | None) -> None:

@@ -13,6 +13,8 @@ const OVERRIDES = {
   tz: { list: "zones" },
   priority: { kind: "number", hint: "Priority within the team. 9 is the highest." },
   "notify.to": { hint: "One per line: an e-mail address, an Apprise URL or ${secret:NAME}. Leave this section empty to use the team's settings." },
+  description: { kind: "long" },
+  runbook_url: { kind: "text", mode: "url" },
   "target.url": { mode: "url" },
   "target.job_template": {
     kind: "json",
@@ -31,7 +33,7 @@ export function jobFields(schemas) {
   const options = targets.map((target) => [typeOf(target), typeOf(target)]);
   const targetSpecs = (target) => specsOf(target, { prefix: "target.", omitted: ["type"], overrides: OVERRIDES, schemas });
   return {
-    general: ["name", "team"].map(take),
+    general: ["name", "team", "description", "runbook_url"].map(take),
     schedule: take("schedule"),
     runAt: take("run_at"),
     runIn: take("run_in"),

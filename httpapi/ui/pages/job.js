@@ -34,7 +34,7 @@ export function showJob(page) {
   const history = new History(page.id, page.signal, question.explainRun);
   let nextRuns = null;
   let settings = null;
-  let version = null;
+  let settingsKey = null;
   let statusKey = null;
   let nextRunsKey = null;
   let latestRequest = 0;
@@ -48,8 +48,9 @@ export function showJob(page) {
       const key = `${job.version} ${job.state} ${job.next_run_at === null}`;
       if (key !== nextRunsKey || hasPassed(nextRuns)) nextRuns = nextRunsCard(job, nextRuns, page.signal);
       nextRunsKey = key;
-      if (version !== job.version) settings = settingsOf(job, settings?.open ?? false);
-      version = job.version;
+      const shown = `${job.version} ${job.runbook_url} ${job.description}`; // These two change within a version.
+      if (settingsKey !== shown) settings = settingsOf(job, settings?.open ?? false);
+      settingsKey = shown;
       const condition = `${job.version} ${job.state} ${job.health} ${job.last_error?.at}`;
       if (statusKey !== null && condition !== statusKey) status.refresh();
       statusKey = condition;
@@ -75,7 +76,7 @@ export function showJob(page) {
     const team = element("a", { href: pageUrl("/ui/jobs", { team: job.team }) }, job.team);
     const crumbs = element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", team);
     const head = element("div", { class: "head" }, title, jobActions(job, handlers));
-    top.replaceChildren(...[crumbs, head, staleNotice(staleSeconds), status.root].filter(Boolean));
+    top.replaceChildren(...[crumbs, head, aboutOf(job), staleNotice(staleSeconds), status.root].filter(Boolean));
   }
 
   function changed() {
@@ -107,6 +108,13 @@ export function showJob(page) {
   });
   everySecond(() => refreshCountdowns(cards), page.signal);
   loadWithStatus();
+}
+
+/** Return the job's description and a link to its runbook, or null if it has neither. */
+function aboutOf({ description, runbook_url: url }) {
+  const attributes = { href: url, target: "_blank", rel: "noopener noreferrer", title: url, "data-key": "runbook" };
+  const link = /^https?:\/\//i.test(url ?? "") && element("a", attributes, "Runbook");
+  return description || link ? element("p", { class: "job-about" }, [description, description && link && " ", link].filter(Boolean)) : null;
 }
 
 function noSuchJob() {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,7 @@ from executor.base.watchdog import STALLED_DETAIL, Stalled
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget
 from tests.support.certificates import Authority
-from tests.support.node.explanations import codes
+from tests.support.node.explanations import codes, finding
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.http_sink import Sink
 from tests.support.node.jobs import job_request
@@ -58,3 +59,22 @@ async def test_stalled_attempt_points_to_the_log(live: LiveNode, sink: Sink, mon
     await live.wait_for_run(await live.service.jobs.run_now(job.job_id), RunState.DEAD)
     found, _ = await live.service.explanations.explain(job.job_id)
     assert any("log for the stall" in (finding.remedy or "") for finding in found.findings), found
+
+
+@pytest.mark.slow
+async def test_timeout_after_the_request_points_to_asynchronous_completion(live: LiveNode, sink: Sink) -> None:
+    async def is_still_working(name: str, url: str) -> bool:
+        job = await live.service.jobs.create(job_request(name, target=HttpTarget(url=url), max_retries=0, timeout_s=1))
+        await live.wait_for_run(await live.service.jobs.run_now(job.job_id), RunState.DEAD)
+        timeout = finding((await live.service.explanations.explain(job.job_id))[0], "timeout")
+        assert ("still be working" in timeout.message) == ("#asynchronous-completion" in str(timeout.remedy))
+        return "still be working" in timeout.message
+
+    await live.wait_for_session()
+    sink.may_respond.clear()
+    assert await is_still_working("slow", sink.url)
+    with socket.create_server(("127.0.0.1", 0)) as silent:  # It never answers the TLS handshake.
+        assert not await is_still_working("unconnected", f"https://127.0.0.1:{silent.getsockname()[1]}/")
+    sink.status, sink.headers = 202, {"Horae-Completion": "async"}
+    sink.may_respond.set()
+    assert not await is_still_working("asynchronous", sink.url)

@@ -106,9 +106,9 @@ async def test_a_digest_resolves_the_incident_of_each_job_that_recovered(idle: L
 
 def test_a_stop_without_a_run_links_to_the_job() -> None:
     quarantined = notification(attempt=0, reason="quarantined")
-    assert message_of(quarantined, "http://h", "").link == "http://h/ui/jobs/J0"
-    assert body_of(quarantined, "http://h").startswith(b'{"type":"job.unhealthy"')
-    assert b'"run_id":null,"run_url":null' in body_of(quarantined, "http://h")
+    assert message_of(quarantined, None, "http://h", "").link == "http://h/ui/jobs/J0"
+    assert body_of(quarantined, None, "http://h").startswith(b'{"type":"job.unhealthy"')
+    assert b'"run_id":null,"run_url":null' in body_of(quarantined, None, "http://h")
 
 
 @pytest.mark.parametrize(("jobs", "over_s", "messages_max"), [(200, 1, 1), (200, 60, 8), (200, 3600, 25), (5, 60, 5)])

@@ -235,6 +235,7 @@ _PARSERS = {
     "fire": _fire,
     "reschedule": _reschedule,
     "finish": _finish,
+    "finish_final": _finish,
     "finish_unsent": _finish,
     "start": _start,
     "expire_leases": _expire_leases,

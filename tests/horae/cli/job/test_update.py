@@ -14,7 +14,8 @@ from tests.support.horae.cli import Horae, shown_job
 from tests.support.httpapi.threaded import Server
 
 SECRET, OTHER_SECRET = "first-signing-secret", "second-signing-secret"
-TARGET = {"type": "http", "url": "https://a.example/", "headers": {"X-Env": "prod", "X-B": "b"}, "verify_tls": False}
+PLAIN = {"type": "http", "url": "https://a.example/", "no_retry_codes": "410"}
+TARGET = PLAIN | {"headers": {"X-Env": "prod", "X-B": "b"}, "verify_tls": False}
 JOB = {
     "name": "a",
     "team": "default",
@@ -40,13 +41,18 @@ def apply(horae: Horae, **fields: Any) -> None:
         ("--unset labels --label a=b", {"labels": {"a": "b"}}),
         ("""--args '{"y": null}'""", {"args": {"y": None}}),
         ("--header 'x-env: test' --unset header.x-b", {"target": TARGET | {"headers": {"x-env": "test"}}}),
-        ("--verify-tls --unset target.headers", {"target": {"type": "http", "url": TARGET["url"]}}),
+        ("--verify-tls --unset target.headers", {"target": PLAIN}),
         ("--url https://b.example/", {"target": TARGET | {"url": "https://b.example/"}}),
         ("--command 'ls /' --env A=b", {"target": {"type": "command", "argv": ["ls", "/"], "env": {"A": "b"}}}),
         (
             "--run-at 2040-01-01T00:00:00Z --unset misfire-policy",
             {"schedule": None, "run_at": "2040-01-01T00:00:00.000Z"},
         ),
+        (
+            "--description Reports --no-retry-codes none",
+            {"description": "Reports", "target": TARGET | {"no_retry_codes": "none"}},
+        ),
+        ("--runbook-url https://w.example/", {"runbook_url": "https://w.example/"}),
         ("--notify-url https://n.example/", {"notify": {"url": "https://n.example/"}}),
     ],
 )
