@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from tests.support.reference_pages import sample_exposition
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -48,7 +48,7 @@ def test_index_lists_every_page() -> None:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())
 def test_documented_metrics_exist(page: Path) -> None:
     exported = set(re.findall(r"^# TYPE (\S+)", sample_exposition(), re.MULTILINE))
-    assert set(re.findall(r"`(horae_[a-z_]+)", page.read_text())) - exported == set()
+    assert set(re.findall(r"`(horae_(?!sdk\b)[a-z_]+)", page.read_text())) - exported == set()
 
 
 def test_alerting_page_matches_the_alert_rules() -> None:
@@ -62,5 +62,5 @@ def test_alerting_page_matches_the_alert_rules() -> None:
 def test_client_page_matches_the_client_methods() -> None:
     table = (ROOT / "docs" / "python-client.md").read_text().rpartition("| Resource | Methods |")[2]
     named = set(re.findall(r"`(\w+)`", table))
-    methods = {name for name in dir(Client) if not name.startswith("_") and callable(getattr(Client, name))}
-    assert named == methods
+    methods = {name for name in dir(AsyncClient) if not name.startswith("_") and callable(getattr(AsyncClient, name))}
+    assert named == methods - {"aclose"}

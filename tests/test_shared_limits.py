@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from httpapi.client.client import TIMEOUT_S
+from horae_sdk._async.client import TIMEOUT_S
 from node.service.core.proposer import WRITE_TIMEOUT_S
 from node.service.core.reads import BARRIER_TIMEOUT_S
 from node.service.jobs import EFFECTIVE_TIMEOUT_S

@@ -17,8 +17,8 @@ from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
 from executor.http.proxy import parse_proxy
 from executor.kubernetes.api import KubernetesApi
-from httpapi.client.client import Client
-from httpapi.client.worker_channel import WorkerConnector
+from horae.server.worker_channel import WorkerConnector
+from horae_sdk import AsyncClient
 from httpapi.framework.forwarding import Peers
 from httpapi.server import Listener
 from node.base.s3 import S3Store
@@ -77,7 +77,7 @@ async def s3(address: str, folder: Path) -> None:
 
 
 async def client(address: str, folder: Path) -> None:
-    async with Client(address) as opened:
+    async with AsyncClient(address, retry_s=0) as opened:
         await opened.cluster()
 
 
@@ -115,6 +115,8 @@ async def test_outgoing_connection_has_keepalive(
         accepted, address = await asyncio.wait_for(asyncio.get_running_loop().sock_accept(silent), 30)
         with accepted:
             try:
+                if connect is client:  # httpx sets the options between connecting and sending.
+                    await asyncio.get_running_loop().sock_recv(accepted, 1)
                 assert_keepalive(address)
             finally:
                 task.cancel()

@@ -28,8 +28,8 @@ from horae.server.execution import (
     set_up_process,
 )
 from horae.server.sd_notify import Notifier
+from horae.server.worker_channel import WorkerConnector
 from horae.server.worker_settings import WorkerSettings
-from httpapi.client.worker_channel import WorkerConnector
 from node.agent.agent import Agent
 from node.base.clock import SystemClock
 from node.base.config import ConfigError

@@ -1,6 +1,6 @@
 """The tools' HTTP client for one node.
 
-Unlike `httpapi.client`, it neither retries nor tries another node, because a chaos history must record every request.
+Unlike the SDK, it neither retries nor tries another node, because a chaos history must record every request.
 """
 
 from __future__ import annotations

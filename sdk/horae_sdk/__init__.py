@@ -1,7 +1,8 @@
 """The Python SDK of Horae, a distributed cron. The types of requests and responses are in `horae_sdk.models`."""
 
-from horae_sdk._async.client import AsyncClient
+from horae_sdk._async.client import RESUME_AFTER_S, AsyncClient
 from horae_sdk._events import LogEvent, LogPiece
+from horae_sdk._requests import parse_addresses
 from horae_sdk._sync.client import Client
 from horae_sdk.errors import (
     AuthError,
@@ -19,6 +20,7 @@ from horae_sdk.errors import (
 )
 
 __all__ = [
+    "RESUME_AFTER_S",
     "AsyncClient",
     "AuthError",
     "BadAddress",
@@ -35,4 +37,5 @@ __all__ = [
     "RateLimited",
     "Refused",
     "Unreachable",
+    "parse_addresses",
 ]

@@ -22,6 +22,7 @@ DEFAULT_ADDRESS = "http://127.0.0.1:8101"
 NDJSON = "application/x-ndjson"
 OWN_TEAM = "-"
 """The `team` parameter that stands for the token's team, or for `default`."""
+BATCH_NAMES_MAX = 500
 UNSET: Any = object()
 """The default of an argument for which None is a value."""
 
@@ -138,6 +139,14 @@ def if_match(version: int | None) -> dict[str, str]:
 def idempotency_header(key: str | None) -> dict[str, str]:
     """Return the header for the caller's key, or for a random one."""
     return {"Idempotency-Key": key or secrets.token_hex(16)}
+
+
+def batches_of(names: Sequence[str]) -> list[list[str]]:
+    """Split names into lists that each fit in a request. Raises BadArgument for a single string."""
+    if isinstance(names, str):
+        raise BadArgument("names: pass a list of names, not one string.")
+    listed = list(names)
+    return [listed[start : start + BATCH_NAMES_MAX] for start in range(0, len(listed), BATCH_NAMES_MAX)]
 
 
 def without_none(**fields: Any) -> dict[str, Any]:

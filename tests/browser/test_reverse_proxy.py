@@ -14,8 +14,7 @@ import aiohttp
 import pytest
 from selenium.webdriver import Chrome
 
-from horae import Client
-from httpapi.client.client import Unreachable
+from horae_sdk import AsyncClient, Unreachable
 from node.launcher.cluster import LocalCluster
 from node.launcher.ports import PortBlock
 from tests.support.browser.screen import Screen
@@ -76,7 +75,7 @@ async def test_reverse_proxy_runbook(site: Site, driver: Chrome, tmp_path: Path)
     script = BLOCKS["sh"].replace("https://example.com/horae", site.url).replace("/etc/horae/", "")
     trust = {"HORAE_CACERT": str(site.ca), "CURL_CA_BUNDLE": str(site.ca)}
     token = (await docs_shell.run(f"set -e\n{script}echo $HORAE_TOKEN", tmp_path, "", **trust)).split()[-1]
-    async with Client(site.url, token=token, tls=ssl.create_default_context(cafile=site.ca)) as client:
+    async with AsyncClient(site.url, token=token, tls=ssl.create_default_context(cafile=site.ca), retry_s=0) as client:
         await client.put_team("default", {"target_types": ["command", "http", "noop"]})
         # The command cannot end before the test has seen its first line, so a buffering proxy would hang the test.
         command = f"echo waiting; until [ -e {tmp_path}/seen ]; do sleep 0.1; done; echo finished"

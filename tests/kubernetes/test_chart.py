@@ -16,7 +16,7 @@ import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
-from horae import Client, Refused
+from horae_sdk import AsyncClient, Refused
 from tests.support.cluster.conditions import RARE_SCHEDULE, until
 from tests.support.helm_release import CHART, TIMEOUT_S, Release
 from tests.support.kubectl import BUSYBOX_IMAGE, kubectl, run
@@ -41,7 +41,7 @@ def release(image: None) -> Iterator[Release]:
     release.uninstall()
 
 
-async def wait_for_state(client: Client, run_id: str, *states: str) -> Json:
+async def wait_for_state(client: AsyncClient, run_id: str, *states: str) -> Json:
     async def poll() -> Json | None:
         found = await client.run(run_id)
         return found if found["state"] in states else None
@@ -49,7 +49,7 @@ async def wait_for_state(client: Client, run_id: str, *states: str) -> Json:
     return await until(f"the state {states}", poll, TIMEOUT_S)
 
 
-async def wait_for_members(client: Client, count: int = 3) -> Json:
+async def wait_for_members(client: AsyncClient, count: int = 3) -> Json:
     async def poll() -> Json | None:
         status = await client.cluster()
         return status if sum(bool(node["live"] and node["reachable"]) for node in status["nodes"]) == count else None
@@ -57,7 +57,7 @@ async def wait_for_members(client: Client, count: int = 3) -> Json:
     return await until(f"{count} live members", poll, TIMEOUT_S)
 
 
-async def assert_no_tick_is_lost(client: Client, job_id: str) -> None:
+async def assert_no_tick_is_lost(client: AsyncClient, job_id: str) -> None:
     runs = [one async for one in client.all_runs(job_id)]
     for one in runs:
         if one["state"] != "succeeded":
@@ -70,7 +70,7 @@ async def assert_no_tick_is_lost(client: Client, job_id: str) -> None:
 async def test_default_release_survives_a_lost_leader_and_a_rolling_upgrade(release: Release) -> None:
     await release.apply()
     assert json.loads(release.kubectl("exec", "horae-0", "--", "horae", "cluster", "status", "-o", "json"))["quorum"]
-    async with Client(f"https://{release.host}:8101", tls=release.tls()) as anonymous:
+    async with AsyncClient(f"https://{release.host}:8101", tls=release.tls(), retry_s=0) as anonymous:
         with pytest.raises(Refused) as refused:
             await anonymous.jobs()
         assert refused.value.status == 401
@@ -191,7 +191,7 @@ async def test_existing_secret_without_tls_and_growth_to_three_members(release: 
     await release.apply(**values, members={**ONE_MEMBER, "replicas": 3})
     bootstrap = ("horae", "token", "bootstrap", "--cluster-secret-file", "/etc/horae/keys/secret")
     token = release.kubectl("exec", "horae-0", "--", *bootstrap).strip()
-    async with Client(f"http://{release.host}:8101", token=token) as client:
+    async with AsyncClient(f"http://{release.host}:8101", token=token, retry_s=0) as client:
 
         async def add_members() -> bool:
             try:

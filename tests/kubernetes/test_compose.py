@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from horae import Client
+from horae_sdk import AsyncClient
 from tests.support.cluster.conditions import RARE_SCHEDULE, until
 from tests.support.kubectl import run
 from tests.support.paths import ROOT
@@ -41,8 +41,8 @@ async def test_cluster_runs_a_command_on_its_worker_and_keeps_its_data() -> None
     compose("up", "--wait")
     status = json.loads(compose("run", "--rm", "cli", "cluster", "status", "-o", "json"))
     assert [node["node"] for node in status["nodes"] if node["live"]] == ["n1", "n2", "n3"]
-    async with Client(
-        "https://127.0.0.1:8101", token=token.strip(), tls=ssl.create_default_context(cadata=ca)
+    async with AsyncClient(
+        "https://127.0.0.1:8101", token=token.strip(), tls=ssl.create_default_context(cadata=ca), retry_s=0
     ) as client:
         [job] = (await client.jobs())["items"]
         started = await client.run_job(job["job_id"])

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from executor.registry import build_executors
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, until
@@ -32,12 +32,12 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
 
 
 @pytest.fixture
-async def client(cluster: LocalCluster) -> AsyncIterator[Client]:
-    async with Client(",".join(cluster.urls.values())) as opened:
+async def client(cluster: LocalCluster) -> AsyncIterator[AsyncClient]:
+    async with AsyncClient(",".join(cluster.urls.values()), retry_s=0) as opened:
         yield opened
 
 
-async def start(client: Client, **fields: Any) -> Json:
+async def start(client: AsyncClient, **fields: Any) -> Json:
     """Start a run that lasts until `finish`, and return it once its pod has written to the log."""
     target = {"type": "kubernetes", "namespace": "default", "job_template": job_template(SCRIPT)}
     spec = {"name": "held", "schedule": RARE_SCHEDULE, "tz": "UTC", "target": target, "timeout_s": 600} | fields
@@ -45,7 +45,7 @@ async def start(client: Client, **fields: Any) -> Json:
     return await followed(client, run)
 
 
-async def followed(client: Client, run: Json, *, other_than: str | None = None, token_above: int = 0) -> Json:
+async def followed(client: AsyncClient, run: Json, *, other_than: str | None = None, token_above: int = 0) -> Json:
     async def poll() -> Json | None:
         now = await client.run(run["run_id"])
         is_moved = now["state"] == "running" and now["node"] != other_than and now["fence_token"] > token_above
@@ -58,7 +58,7 @@ async def pods_of(run: Json) -> list[str]:
     return [pod["metadata"]["name"] for pod in await objects("pods", f"horae/job-id={run['job_id']}")]
 
 
-async def ended(client: Client, run: Json) -> Json:
+async def ended(client: AsyncClient, run: Json) -> Json:
     async def poll() -> Json | None:
         now = await client.run(run["run_id"])
         return now if now["finished_at"] and now["state"] != "retrying" else None
@@ -66,7 +66,7 @@ async def ended(client: Client, run: Json) -> Json:
     return await until("the run has ended", poll, 60)
 
 
-async def finish(client: Client, run: Json, pod: str) -> None:
+async def finish(client: AsyncClient, run: Json, pod: str) -> None:
     """Let the pod exit, and check that it was the run's only one."""
     await asyncio.to_thread(kubectl, "exec", pod, "--", "sh", "-c", "(sleep 0.5; touch /tmp/go) >/dev/null 2>&1 &")
     run = await ended(client, run)
@@ -82,7 +82,7 @@ async def test_example(tmp_path: Path) -> None:
     assert "Z in eu" in result.log
 
 
-async def test_pod_survives_a_crash_a_pause_and_a_shutdown(cluster: LocalCluster, client: Client) -> None:
+async def test_pod_survives_a_crash_a_pause_and_a_shutdown(cluster: LocalCluster, client: AsyncClient) -> None:
     run = await start(client, delivery="at_most_once", overlap_policy="skip")
     (pod,) = await pods_of(run)
 
@@ -99,7 +99,7 @@ async def test_pod_survives_a_crash_a_pause_and_a_shutdown(cluster: LocalCluster
     await cluster.wait_ready(crashed)
 
     cluster.pause(paused := run["node"])
-    async with Client(",".join(url for name, url in cluster.urls.items() if name != paused)) as others:
+    async with AsyncClient(",".join(url for name, url in cluster.urls.items() if name != paused), retry_s=0) as others:
         run = await followed(others, run, other_than=paused)
     cluster.resume(paused)
     await cluster.wait_ready(paused)
@@ -113,13 +113,13 @@ async def test_pod_survives_a_crash_a_pause_and_a_shutdown(cluster: LocalCluster
     code, printed = await asyncio.wait_for(follower, 60)
     assert (code, [line for line in printed.splitlines() if line in ("up", "done")]) == (0, ["up", "done"]), printed
     for url in cluster.urls.values():
-        async with Client(url) as one:
+        async with AsyncClient(url, retry_s=0) as one:
             assert await one.run_log(run["run_id"]) == b"up\ndone\n"
     (job,) = await objects("jobs", f"horae/job-id={run['job_id']}")
     assert job["spec"]["ttlSecondsAfterFinished"] == 300
 
 
-async def test_replace_stops_the_pod_of_a_dead_node_first(cluster: LocalCluster, client: Client) -> None:
+async def test_replace_stops_the_pod_of_a_dead_node_first(cluster: LocalCluster, client: AsyncClient) -> None:
     run = await start(client, overlap_policy="replace")
     (pod,) = await pods_of(run)
     await cluster.kill(run["node"])
@@ -140,7 +140,7 @@ async def test_replace_stops_the_pod_of_a_dead_node_first(cluster: LocalCluster,
 async def test_timeout_counts_from_the_first_start_and_a_retry_gets_a_new_job(tmp_path: Path) -> None:
     async with (
         LocalCluster(tmp_path, size=1, flags=kubernetes_flags()) as cluster,
-        Client(cluster.urls["n1"]) as client,
+        AsyncClient(cluster.urls["n1"], retry_s=0) as client,
     ):
         run = await start(client, timeout_s=20, max_retries=1, backoff_base_s=0)
         (pod,) = await pods_of(run)
@@ -161,7 +161,7 @@ async def test_timeout_counts_from_the_first_start_and_a_retry_gets_a_new_job(tm
 
 
 async def test_a_new_worker_takes_over_from_a_dead_one(tmp_path: Path) -> None:
-    async with LocalCluster(tmp_path, size=1) as cluster, Client(cluster.urls["n1"]) as client:
+    async with LocalCluster(tmp_path, size=1) as cluster, AsyncClient(cluster.urls["n1"], retry_s=0) as client:
         (tmp_path / "token").write_text((await client.create_token("workers", role="worker"))["token"])
         cluster.start_worker("w1", tmp_path / "token", flags=kubernetes_flags())
         run = await start(client, max_retries=0)

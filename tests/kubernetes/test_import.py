@@ -8,7 +8,7 @@ import os
 import sys
 from pathlib import Path
 
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import until
 from tests.support.kubectl import Json, job_template, kubectl, run
@@ -41,7 +41,7 @@ async def test_imported_cron_job_runs_unchanged_and_never_overlaps(tmp_path: Pat
     exported = kubectl("-n", "billing", "get", "cronjobs", "-o", "yaml")
     async with (
         LocalCluster(tmp_path, flags=("--kubeconfig", os.environ["KUBECONFIG"])) as cluster,
-        Client(server := ",".join(cluster.urls.values())) as client,
+        AsyncClient(server := ",".join(cluster.urls.values()), retry_s=0) as client,
     ):
         command = (sys.executable, "-m", "horae", "k8s", "import", "-", "--server", server)
         [imported] = json.loads(await asyncio.to_thread(run, *command, stdin=exported))["items"]

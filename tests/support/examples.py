@@ -12,8 +12,8 @@ from aiohttp.test_utils import TestServer
 from click.testing import CliRunner
 
 from executor.base.interface import Executor
-from horae import Client
 from horae.cli.main import main
+from horae_sdk import AsyncClient
 from httpapi.app import build_app
 from node.base.keyring import Keyring, KeyStore
 from tests.support.node.fixtures import CONFIG, open_node
@@ -74,7 +74,7 @@ async def run_manifest(
             arguments = ["job", "apply", "-f", str(file), "--server", address]
             applied = await asyncio.to_thread(CliRunner().invoke, main, arguments)
             assert applied.exit_code == 0, (applied.output, applied.exception)
-            async with asyncio.timeout(timeout_s), Client(address) as client:
+            async with asyncio.timeout(timeout_s), AsyncClient(address, retry_s=0) as client:
                 jobs = (await client.jobs())["items"]
                 for secret, value in (secrets or {}).items():
                     await client.put_secret(secret, value, team=jobs[0]["team"])
@@ -84,7 +84,7 @@ async def run_manifest(
             await runtime
 
 
-async def _first_attempt(client: Client, run_id: str) -> ExampleRun:
+async def _first_attempt(client: AsyncClient, run_id: str) -> ExampleRun:
     while not (ended := [attempt for attempt in (await client.run(run_id))["attempts"] if attempt["outcome"]]):  # noqa: ASYNC110
         await asyncio.sleep(0.02)
     return ExampleRun(ended[0], (await client.run_log(run_id, attempt=1)).decode(errors="replace"))

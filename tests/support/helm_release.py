@@ -9,7 +9,7 @@ import ssl
 import tempfile
 from typing import Any
 
-from horae import Client
+from horae_sdk import AsyncClient
 from tests.support.kubectl import kubectl, run
 from tests.support.paths import ROOT
 
@@ -65,6 +65,8 @@ class Release:
     def tls(self) -> ssl.SSLContext:
         return ssl.create_default_context(cadata=self.secret("horae-tls", "ca.crt"))
 
-    def client(self) -> Client:
+    def client(self) -> AsyncClient:
         """Return an administrator's client that goes through the client Service."""
-        return Client(f"https://{self.host}:8101", token=self.secret("horae", "admin-token"), tls=self.tls())
+        return AsyncClient(
+            f"https://{self.host}:8101", token=self.secret("horae", "admin-token"), tls=self.tls(), retry_s=0
+        )

@@ -6,7 +6,7 @@ import datetime
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from horae.cli.apply.diff import (
     PLACEHOLDER_ID,
@@ -24,10 +24,13 @@ from horae.cli.apply.file_set import ANONYMOUS, FileSet, is_from_files
 from horae.cli.support.api import for_each
 from horae.cli.support.manifests import STANDARD_INPUT, Document
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, progress
-from httpapi.client.client import Client, NoQuorum, Refused
+from horae_sdk import AsyncClient, NoQuorum, Refused
 from node.base.clock import SystemClock
 from node.cron.schedule import compile_schedule
 from node.interface.errors import FieldError, Invalid
+
+if TYPE_CHECKING:
+    from horae_sdk.models import JobRequest, JobRequestPatch
 
 Result = Literal["created", "updated", "unchanged", "completed", "pruned", "refused"]
 
@@ -75,7 +78,7 @@ class Applier:
     """The number of jobs that remain with another set of files, by a description of their file."""
     _new_jobs: Counter[str] = field(default_factory=Counter)
 
-    async def run(self, client: Client) -> None:
+    async def run(self, client: AsyncClient) -> None:
         """Create or update the jobs concurrently. A rejected document does not affect the others.
 
         Raises ClientError if the cluster is unavailable.
@@ -108,7 +111,7 @@ class Applier:
         with progress(label, len(documents), min_total=PROGRESS_MIN_ITEMS) as advance:
             await for_each(range(len(documents)), apply, at_once=CONCURRENT_REQUESTS)
 
-    async def _apply(self, client: Client, document: Document) -> ApplyResult:
+    async def _apply(self, client: AsyncClient, document: Document) -> ApplyResult:
         given = read_desired(document.body, team=self.team, now_ms=0)  # The server checks for times in the past.
         team, name = given.key
         for _ in range(TRIES_MAX):
@@ -137,7 +140,9 @@ class Applier:
             )
         raise _invalid("", "the job keeps being modified concurrently; try again")
 
-    async def _save(self, client: Client, desired: DesiredJob, current: Json | None) -> tuple[Result, DesiredJob, Json]:
+    async def _save(
+        self, client: AsyncClient, desired: DesiredJob, current: Json | None
+    ) -> tuple[Result, DesiredJob, Json]:
         """Create or update a job. Return the result, the manifest that was used, and the job."""
         if current is not None and self.dry_run:
             changes = diff_job(desired, current)
@@ -198,7 +203,7 @@ def _other_owner(given: DesiredJob, current: Json) -> str | None:
     return f"{source['keys'][0]} in {source['name']}"
 
 
-async def _find(client: Client, desired: DesiredJob) -> Json | None:
+async def _find(client: AsyncClient, desired: DesiredJob) -> Json | None:
     """Return the job that a manifest defines, under its name or its former one. Raises Invalid if both exist."""
     team, name = desired.key
     found = [
@@ -213,13 +218,13 @@ async def _find(client: Client, desired: DesiredJob) -> Json | None:
     return found[0] if found else None
 
 
-async def validate_job(client: Client, desired: DesiredJob, current: Json | None) -> Json:
+async def validate_job(client: AsyncClient, desired: DesiredJob, current: Json | None) -> Json:
     """Have the server check a new job, or the change of `current`, and return its response. Raises Invalid, Refused."""
     request = without_masks(desired.request if current is None else _for_update(desired.request))
     if current is not None and desired.masked:
         build_patch(desired, current)
     try:
-        return await client.validate_job(request, job_id=None if current is None else current["job_id"])
+        return await client.validate_job(_typed(request), job_id=None if current is None else current["job_id"])
     except Refused as rejected:
         if rejected.status not in (404, 405):
             raise
@@ -228,7 +233,7 @@ async def validate_job(client: Client, desired: DesiredJob, current: Json | None
     return {}
 
 
-async def _with_former_progress(client: Client, desired: DesiredJob) -> tuple[DesiredJob, bool]:
+async def _with_former_progress(client: AsyncClient, desired: DesiredJob) -> tuple[DesiredJob, bool]:
     """Return a new job with the work that was done under its former name, and whether that was all of its work."""
     if not desired.renamed_from:
         return desired, False
@@ -244,7 +249,7 @@ async def _with_former_progress(client: Client, desired: DesiredJob) -> tuple[De
     return replace(desired, request=request), bool(done["finished"])
 
 
-async def validate_new_job(client: Client, desired: DesiredJob, planned: Counter[str] | None) -> DesiredJob | None:
+async def validate_new_job(client: AsyncClient, desired: DesiredJob, planned: Counter[str] | None) -> DesiredJob | None:
     """Return a new job without the work that a deleted job of its name has done, or None if no work is left.
 
     In a dry run, `planned` counts the new jobs of each team. Raises Invalid or Refused.
@@ -279,33 +284,38 @@ def _invalid(path: str, message: str) -> Invalid:
     return Invalid(errors=[FieldError(path=path, message=message)])
 
 
-async def update_job(client: Client, desired: DesiredJob, current: Mapping[str, Any]) -> Mapping[str, Any]:
+async def update_job(client: AsyncClient, desired: DesiredJob, current: Mapping[str, Any]) -> Mapping[str, Any]:
     """Change the job `current` to `desired` and return it. Raises Invalid, or Refused (412 if the job has changed)."""
     job_id, after = current["job_id"], current
     paths = {change.path for change in diff_job(desired, current)}
     if "state" in paths and desired.state == "paused":
         after = await client.pause_job(job_id, reason=desired.pause_reason, version=after["version"])
     if desired.masked:
-        after = await client.patch_job(job_id, build_patch(desired, current), version=after["version"])
+        patch = cast("JobRequestPatch", build_patch(desired, current))
+        after = await client.patch_job(job_id, patch, version=after["version"])
     elif desired.has_secret or paths - {"state"}:
-        after = await client.update_job(job_id, _for_update(desired.request), version=after["version"])
+        after = await client.update_job(job_id, _typed(_for_update(desired.request)), version=after["version"])
     if "state" in paths and desired.state == "active":
         after = await client.resume_job(job_id, version=after["version"])
     return after
 
 
-async def create_job(client: Client, desired: DesiredJob) -> Mapping[str, Any]:
+async def create_job(client: AsyncClient, desired: DesiredJob) -> Mapping[str, Any]:
     """Create a job. If it must be paused, a temporary far-future time keeps it from firing until it is."""
     if desired.state != "paused":
-        return await client.create_job(desired.request)
+        return await client.create_job(_typed(desired.request))
     is_one_off = desired.definition["run_at"] is not None
     delay = {"run_at": FAR_FUTURE} if is_one_off else {"starts_at": FAR_FUTURE, "ends_at": None}
     can_fire = not _is_finished(desired)
-    created = await client.create_job(desired.request | (delay if can_fire else {}))
+    created = await client.create_job(_typed(desired.request | (delay if can_fire else {})))
     paused = await client.pause_job(created["job_id"], reason=desired.pause_reason)
     if not can_fire:
         return paused
-    return await client.update_job(created["job_id"], _for_update(desired.request), version=paused["version"])
+    return await client.update_job(created["job_id"], _typed(_for_update(desired.request)), version=paused["version"])
+
+
+def _typed(request: Mapping[str, Any]) -> JobRequest:
+    return cast("JobRequest", request)
 
 
 def _is_finished(desired: DesiredJob) -> bool:
@@ -317,9 +327,9 @@ def _is_finished(desired: DesiredJob) -> bool:
     return "finished" in request and next_ms is None
 
 
-async def missing_jobs(client: Client, files: FileSet, defined: set[tuple[str, str] | None]) -> list[Json]:
+async def missing_jobs(client: AsyncClient, files: FileSet, defined: set[tuple[str, str] | None]) -> list[Json]:
     """Return the jobs that belong to the files, and whose (team, name) is not `defined`. Raises ManifestError."""
-    jobs = [
+    jobs: list[Json] = [
         job
         for name in files.names
         async for job in client.all_jobs(source=name)
@@ -328,14 +338,14 @@ async def missing_jobs(client: Client, files: FileSet, defined: set[tuple[str, s
     return [job for job, is_owned in zip(jobs, files.owned([job["source"] for job in jobs]), strict=True) if is_owned]
 
 
-async def prune(client: Client, jobs: Sequence[Mapping[str, Any]]) -> list[ApplyResult]:
+async def prune(client: AsyncClient, jobs: Sequence[Mapping[str, Any]]) -> list[ApplyResult]:
     """Delete the jobs unless they changed since being listed. Raises NoQuorum or a connection error."""
     done = []
     for job in jobs:
         errors: Sequence[FieldError] = ()
         effective = True
         try:
-            effective = (await client.delete_job(job["job_id"], version=job["version"]))["effective"]
+            effective = (await client.delete_job_by_id(job["job_id"], version=job["version"]))["effective"]
         except NoQuorum:
             raise
         except Refused as rejected:
@@ -373,7 +383,7 @@ def errors_of(rejected: Invalid | Refused) -> Sequence[FieldError]:
     if isinstance(rejected, Invalid):
         return rejected.errors
     found = [FieldError(path=str(item.get("path")), message=str(item.get("message"))) for item in rejected.errors]
-    return found or [FieldError(path="", message=str(rejected))]
+    return found or [FieldError(path="", message=rejected.detail)]
 
 
 def format_errors(rejected: Invalid | Refused) -> list[str]:

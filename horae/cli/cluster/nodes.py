@@ -13,7 +13,7 @@ from horae.cli.support.output import Json, plural, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 POLL_S = 0.25
 
@@ -102,7 +102,7 @@ def drain(node: str, server: str, output: str | None, wait: bool, deadline_s: fl
     if undo and (wait or deadline_s is not None):
         raise click.UsageError("--undo cannot be used with --wait or --deadline.")
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         result = await client.drain(node=node, undo=undo, deadline_s=deadline_s)
         return await _wait_drained(client, result) if wait else result
 
@@ -137,11 +137,11 @@ def describe_held_runs(node: Json) -> str | None:
     return None
 
 
-async def _wait_drained(client: Client, node: Json) -> Json:
+async def _wait_drained(client: AsyncClient, node: Json) -> Json:
     """Poll until the node holds no runs, also through an election. Raises CommandFailed if the drain ends first."""
     import asyncio
 
-    from httpapi.client.client import NoQuorum
+    from horae_sdk import NoQuorum
 
     name, shown = node["node"], None
     while node["claims"]:
@@ -161,7 +161,7 @@ async def _wait_drained(client: Client, node: Json) -> Json:
     return node
 
 
-async def _reread(client: Client, node: Json) -> Json:
+async def _reread(client: AsyncClient, node: Json) -> Json:
     name = node["node"]
     found = next((other for other in (await client.cluster())["nodes"] if other["node"] == name), None)
     if found is None and node["role"] == "worker":

@@ -19,7 +19,7 @@ from horae.cli.support.watch import show_or_watch, watch_option
 from statemachine.model.cluster_version import format_range
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 
 @click.command()
@@ -46,9 +46,9 @@ def status(server: str, output: str | None, local: bool, watch: bool) -> None:
         raise ClusterUnavailable(f"{describe_lost_quorum(view)}.\nRun `horae doctor` to find the cause.")
 
 
-async def _read_status(client: Client, *, local: bool = False) -> Json:
+async def _read_status(client: AsyncClient, *, local: bool = False) -> Json:
     """Return the cluster's status, or what the contacted node knows if there is no quorum."""
-    from httpapi.client.client import NoQuorum
+    from horae_sdk import NoQuorum
 
     if not local:
         with suppress(NoQuorum):

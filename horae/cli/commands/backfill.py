@@ -14,7 +14,7 @@ from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 WAIT_EVERY_S = 1.0
 
@@ -72,7 +72,7 @@ def backfill_job(
         raise click.UsageError("--dry-run and --wait cannot be used together.")
     own_args = None if args is None else parse_json("--args", args)
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         found = await find_job(client, job, team)
         if dry_run:
             return await client.plan_backfill(found["job_id"], from_=from_, to=to)
@@ -95,7 +95,7 @@ def backfill_job(
         raise SystemExit(CommandFailed.exit_code)
 
 
-async def _wait_for_backfill(client: Client, started: Json, total: int) -> Json:
+async def _wait_for_backfill(client: AsyncClient, started: Json, total: int) -> Json:
     """Poll the backfill until its last run has finished, and return its final state."""
     with progress("backfilling", total) as advance:
         done = 0
@@ -109,10 +109,8 @@ async def _wait_for_backfill(client: Client, started: Json, total: int) -> Json:
             await pause()
 
 
-async def _get_backfill(client: Client, started: Json) -> Json:
-    from httpapi.client.client import items_of
-
-    async for item in items_of(lambda cursor: client.backfills(started["job_id"], cursor=cursor)):
+async def _get_backfill(client: AsyncClient, started: Json) -> Json:
+    async for item in client.all_backfills(started["job_id"]):
         if item["backfill_id"] == started["backfill_id"]:
             return item
     raise CommandFailed(f"Backfill {started['backfill_id']} no longer exists.")
@@ -153,7 +151,7 @@ def list_backfills(
       horae backfill list nightly-report --watch
     """
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         found = await find_job(client, job, team)
         return await client.backfills(found["job_id"], limit=limit, cursor=cursor)
 

@@ -83,8 +83,7 @@ def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_
       horae context set prod --server http://10.0.0.1:8101 --server http://10.0.0.2:8101
       horae context set prod --token-file ~/.config/horae/prod.token --ca-file ~/.config/horae/prod-ca.pem
     """
-    from httpapi.client.client import BadAddress
-    from httpapi.client.transport import parse_addresses
+    from horae_sdk import BadAddress, parse_addresses
 
     if NAME.fullmatch(name) is None:
         raise click.UsageError(f"Invalid context name {name!r}: use 1 to 63 letters, digits, '_', '.' or '-'.")

@@ -12,7 +12,7 @@ from horae.cli.support.options import team_option
 from horae.cli.support.output import Json, sanitize, show
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 
 @click.group()
@@ -44,7 +44,7 @@ def test(server: str, output: str | None, team: str | None, job: str | None, to:
     if job is not None and to:
         raise click.UsageError("Specify either a job or --to.")
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         if job is None:
             return await client.test_notifications(team=team, to=to)
         return await client.test_notifications(job_id=(await find_job(client, job, team))["job_id"])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -15,7 +15,8 @@ from horae.cli.support.output import Json, cell, fields, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
+    from horae_sdk.models import TeamRequest
 
 SETTINGS = ("max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types", "namespaces")
 
@@ -104,10 +105,10 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
         names = ", ".join("--" + name.replace("_", "-") for name in SETTINGS)
         raise click.UsageError(f"Specify at least one of: {names}.")
 
-    async def work(client: Client) -> Json:
-        before = await if_found(client.team(team)) or {"version": 0}
+    async def work(client: AsyncClient) -> Json:
+        before: Json = await if_found(client.team(team)) or {"version": 0}
         kept = {name: before[name] for name in SETTINGS if name in before}
-        return await client.put_team(team, kept | changes, version=before["version"])
+        return await client.put_team(team, cast("TeamRequest", kept | changes), version=before["version"])
 
     show(call(server, work), output, _team_fields)
 

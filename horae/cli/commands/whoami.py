@@ -11,7 +11,7 @@ from horae.cli.support.connection import current_servers
 from horae.cli.support.output import Json, fields, show
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 
 @click.command()
@@ -27,7 +27,7 @@ def whoami(server: str, output: str | None) -> None:
     choice = current_servers()
     context = choice.context.name if choice and choice.context else None
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         caller = await client.whoami()
         return {"server": client.address, "context": context, **caller}
 

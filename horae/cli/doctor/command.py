@@ -15,7 +15,7 @@ from horae.cli.support.connection import current_tls, current_token
 from horae.cli.support.output import Json, show, table
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client, ClientError
+    from horae_sdk import AsyncClient, ClientError
 
 REQUEST_TIMEOUT_S = 20.0
 JOBS_DEFAULT = 100_000
@@ -56,7 +56,7 @@ def doctor(server: str, output: str | None, jobs_max: int) -> None:
     """
     import asyncio
 
-    from httpapi.client.client import BadAddress, BadHeader
+    from horae_sdk import BadAddress, BadHeader
 
     try:
         facts = asyncio.run(_collect(server, current_token()[0], current_tls(), jobs_max))
@@ -80,11 +80,10 @@ async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, j
     """Ask every address for the diagnostics, and a node with a quorum for the jobs that no node can run."""
     import asyncio
 
-    from httpapi.client.client import Client, ClientError, NoQuorum, Refused
-    from httpapi.client.transport import parse_addresses
+    from horae_sdk import AsyncClient, ClientError, NoQuorum, Refused, parse_addresses
 
-    def connect(address: str) -> Client:
-        return Client(address, token=token, tls=tls, timeout_s=REQUEST_TIMEOUT_S)
+    def connect(address: str) -> AsyncClient:
+        return AsyncClient(address, token=token or "", tls=tls, timeout_s=REQUEST_TIMEOUT_S, retry_s=0)
 
     facts = Facts()
 
@@ -94,7 +93,7 @@ async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, j
                 facts.diagnostics[address] = await client.diagnostics()
             except ClientError as error:
                 facts.was_refused |= isinstance(error, Refused) and not isinstance(error, NoQuorum)
-                message = f"{address}: {error}" if isinstance(error, Refused) else str(error)
+                message = f"{address}: {error.detail}" if isinstance(error, Refused) else error.detail
                 facts.server_errors[message] = _remedy_for(error)
 
     await asyncio.gather(*map(ask, parse_addresses(server)))
@@ -105,22 +104,23 @@ async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, j
         async with connect(",".join(usable)) as client:
             try:
                 facts.jobs = await _check_jobs(client, jobs_max)
-                facts.failing_destinations = (await client.overview()).get("failing_destinations")
+                overview: Json = await client.overview()
+                facts.failing_destinations = overview.get("failing_destinations")
             except ClientError as error:
-                facts.jobs_error = str(error)
+                facts.jobs_error = error.detail
     return facts
 
 
-async def _check_jobs(client: Client, jobs_max: int) -> Json:
-    total = await client.unrunnable_jobs()
+async def _check_jobs(client: AsyncClient, jobs_max: int) -> Json:
+    total: Json = await client.unrunnable_jobs()
     while total["next_cursor"] is not None and total["checked"] < jobs_max:
-        page = await client.unrunnable_jobs(cursor=total["next_cursor"])
-        total = page | {name: total[name] + page[name] for name in ("checked", "unrunnable", "examples")}
+        page: Json = await client.unrunnable_jobs(cursor=total["next_cursor"])
+        total = dict(page) | {name: total[name] + page[name] for name in ("checked", "unrunnable", "examples")}
     return total
 
 
 def _remedy_for(error: ClientError) -> str:
-    from httpapi.client.client import NoQuorum, Refused, Unreachable
+    from horae_sdk import NoQuorum, Refused, Unreachable
 
     if isinstance(error, Unreachable) and error.certificate_rejected:
         return f"Renew the certificate if it has expired or names another host. Otherwise: {CA_HINT}"

@@ -20,7 +20,7 @@ from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.shell import job_arguments
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 UNHEALTHY = ("failing", "late", "quarantined")
 OUTCOMES = ("succeeded", "dead", "retried", "skipped", "cancelled")
@@ -50,9 +50,9 @@ def status(server: str, output: str | None, team: str | None, period: str, watch
       horae status --team billing --period 24h
       horae status -o json
     """
-    from httpapi.client.client import NoQuorum
+    from horae_sdk import NoQuorum
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         overview = None
         with suppress(NoQuorum):
             overview = await client.overview(team=team, period=period)

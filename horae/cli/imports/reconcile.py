@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from horae.cli.apply.command import COMPLETED
 from horae.cli.apply.diff import DesiredJob, diff_job, read_desired
@@ -24,11 +24,14 @@ from horae.cli.imports.merge import digest, digests_of, merge
 from horae.cli.imports.options import ImportOptions
 from horae.cli.support.api import for_each
 from horae.cli.support.output import Json
-from httpapi.client.client import Client, NoQuorum, Refused
+from horae_sdk import AsyncClient, NoQuorum, Refused
 from httpapi.formats.job_definition import merge as apply_patch
 from node.interface.errors import FieldError, Invalid
 from statemachine.model.job_spec import DEFINITION_FIELDS, Notify
 from statemachine.model.limits import NAME_LENGTH_MAX
+
+if TYPE_CHECKING:
+    from horae_sdk.models import JobRequestPatch
 
 SUFFIX_LENGTH = 6
 UPGRADE_REQUIRED = "urn:horae:error:upgrade-required"
@@ -96,7 +99,7 @@ def match(outcomes: Sequence[Outcome], jobs: Iterable[Json]) -> list[Json]:
 class Reconciler:
     """The requests of one import. The methods record results in the outcomes, and raise ClientError."""
 
-    client: Client
+    client: AsyncClient
     options: ImportOptions
     _new_jobs: Counter[str] = field(default_factory=Counter)
 
@@ -131,7 +134,7 @@ class Reconciler:
         async def delete(item: Outcome) -> None:
             assert item.job is not None
             if not self.options.dry_run:
-                await self.client.delete_job(item.job["job_id"], version=item.job["version"])
+                await self.client.delete_job_by_id(item.job["job_id"], version=item.job["version"])
             item.result = "pruned"
 
         await _for_each(outcomes, delete)
@@ -211,7 +214,7 @@ class Reconciler:
             if merged.patch or source["digests"] != job["source"]["digests"] or is_moved:
                 removed = dict.fromkeys(job["source"]["digests"])
                 patch = merged.patch | {"source": source | {"digests": removed | source["digests"]}}
-                job = await self.client.patch_job(job["job_id"], patch, version=job["version"])
+                job = await self.client.patch_job(job["job_id"], cast("JobRequestPatch", patch), version=job["version"])
             if merged.resumes:
                 job = await self.client.resume_job(job["job_id"], version=job["version"])
         item.job, item.changes, item.result = job, merged.changes, "updated" if merged.changes else "unchanged"
@@ -253,5 +256,7 @@ def error_lines(rejected: Invalid | Refused) -> list[str]:
     if isinstance(rejected, Refused) and rejected.status == VERSION_CONFLICT:
         return ["the job was modified during the import; run the import again"]
     if isinstance(rejected, Refused) and rejected.problem.get("type") == UPGRADE_REQUIRED:
-        return [str(rejected)]  # Unlike the field error, it has the remedy.
+        return [
+            rejected.detail if isinstance(rejected, Refused) else str(rejected)
+        ]  # Unlike the field error, it has the remedy.
     return format_errors(rejected)

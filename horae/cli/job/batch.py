@@ -12,7 +12,7 @@ from horae.cli.support.api import call, client_options
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, cell, progress, sanitize, wants_table
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 LINES_MAX = 500
 BYTES_MAX = 4 * 1024 * 1024
@@ -58,7 +58,7 @@ def batch(server: str, output: str | None, file: IO[bytes], idempotency_key: str
     counts = dict.fromkeys(("created", "existing", "rejected"), 0)
     as_table = wants_table(output)
 
-    async def work(client: Client) -> None:
+    async def work(client: AsyncClient) -> None:
         with progress("creating", total, min_total=PROGRESS_MIN_ITEMS) as advance:
             for number, chunk in enumerate(chunks):
                 key = None if idempotency_key is None else f"{idempotency_key}-{number}"

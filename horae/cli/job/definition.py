@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from difflib import get_close_matches
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -25,7 +25,8 @@ from horae.cli.support.output import Json, format_next_run, sanitize, show
 
 if TYPE_CHECKING:
     from horae.cli.job.manifest import Outcome
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
+    from horae_sdk.models import JobRequest
 
 
 @click.command(cls=JobCommand)
@@ -52,7 +53,7 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
       horae job create --name sync --schedule '@every 5m' --timeout 4m --command 'rsync -a /srv/in /srv/out'
       horae job create -f job.json
     """
-    body = build_request(options)
+    body = cast("JobRequest", build_request(options))
     created = call(server, lambda client: client.create_job(body, idempotency_key=idempotency_key))
     show(created, output, lambda job: f"created job {job['job_id']}, {format_next_run(job)}")
 
@@ -96,7 +97,7 @@ def update(
     """
     from horae.cli.apply.execute import TRIES_MAX, VERSION_CONFLICT, format_errors
     from horae.cli.job.manifest import change_job, show_outcome
-    from httpapi.client.client import Refused
+    from horae_sdk import Refused
     from node.interface.errors import Invalid
 
     given = given_flags(options)
@@ -106,7 +107,7 @@ def update(
         raise click.UsageError("Specify only one of --schedule, --run-at and --run-in.")
     values: dict[str, Any] = {}
 
-    async def work(client: Client) -> Outcome:
+    async def work(client: AsyncClient) -> Outcome:
         current = await find_job(client, job, team)
         for _ in range(TRIES_MAX):
             if version not in (None, current["version"]):
@@ -119,7 +120,7 @@ def update(
             except Refused as rejection:
                 if rejection.status != VERSION_CONFLICT:
                     raise
-            current = await client.job(current["job_id"])
+            current = dict(await client.job(current["job_id"]))
         raise CommandFailed("The job keeps being modified concurrently. Try again.")
 
     outcome = call(server, work)

@@ -18,7 +18,7 @@ from horae.cli.job.manifest import Outcome, change_job, manifest_of, merge
 from horae.cli.support.api import TARGET_NOT_GRANTED, CommandFailed, call
 from horae.cli.support.manifests import dump_yaml, read_manifests
 from horae.cli.support.output import Json, sanitize
-from httpapi.client.client import Client, Refused
+from horae_sdk import AsyncClient, Refused
 from node.interface.errors import Invalid
 
 HEADER = (
@@ -106,7 +106,7 @@ class EditSession:
             raise _Reopen(_error_notes(errors or ["the file must contain one job"]))
         return documents[0].body if documents else None
 
-    async def _merge_and_save(self, client: Client, manifest: Any) -> Outcome:
+    async def _merge_and_save(self, client: AsyncClient, manifest: Any) -> Outcome:
         job = self._job
         for _ in range(TRIES_MAX):
             conflicts: list[Change] = []

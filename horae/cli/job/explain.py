@@ -15,7 +15,7 @@ from horae.cli.support.options import TIME, job_argument, team_option
 from horae.cli.support.output import INSTANT, Json, readable_time, sanitize, show
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 LOG_LINES = 10
 LOG_LINE_LENGTH_MAX = 500
@@ -47,8 +47,8 @@ def explain(server: str, output: str | None, team: str | None, job: str, at: str
     if at is not None and run_id is not None:
         raise click.UsageError("--at and --run cannot be combined")
 
-    async def work(client: Client) -> Json:
-        found = await client.explain_job(await find_job_id(client, job, team), at=at, run_id=run_id)
+    async def work(client: AsyncClient) -> Json:
+        found: Json = await client.explain_job(await find_job_id(client, job, team), at=at, run_id=run_id)
         for finding in found["findings"]:
             if finding["attempt"] is not None:
                 finding["log_tail"] = await _log_tail(client, finding["run_id"], finding["attempt"])
@@ -57,14 +57,14 @@ def explain(server: str, output: str | None, team: str | None, job: str, at: str
     show(call(server, work), output, _as_text)
 
 
-async def _log_tail(client: Client, run_id: str, attempt: int) -> list[str]:
+async def _log_tail(client: AsyncClient, run_id: str, attempt: int) -> list[str]:
     """Return the last lines of a log. The explanation is still useful if the log is out of reach."""
-    from httpapi.client.client import ClientError
+    from horae_sdk import ClientError
 
     try:
         log = await client.run_log(run_id, attempt=attempt)
     except ClientError as error:
-        return [f"(the log is unavailable: {error})"]
+        return [f"(the log is unavailable: {error.detail})"]
     lines = _ANSI_ESCAPE.sub("", log.decode(errors="replace")).rstrip().splitlines()
     return [line[:LOG_LINE_LENGTH_MAX] for line in lines[-LOG_LINES:]]
 

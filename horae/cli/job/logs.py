@@ -15,7 +15,7 @@ from node.base.clock import SystemClock, rfc3339
 from node.base.shell import job_arguments
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 RUNS_PER_PAGE = 100
 PAGES_MAX = 20
@@ -44,7 +44,7 @@ def logs(
       horae job logs nightly-report --failed --tail 50
     """
 
-    async def work(client: Client) -> None:
+    async def work(client: AsyncClient) -> None:
         found = await find_job(client, job, team)
         run = await _latest_run(client, found["job_id"], is_failed=failed, may_wait=follow and not failed)
         if run is None:
@@ -62,7 +62,7 @@ def logs(
     call(server, work)
 
 
-async def _latest_run(client: Client, job_id: str, *, is_failed: bool, may_wait: bool) -> Json | None:
+async def _latest_run(client: AsyncClient, job_id: str, *, is_failed: bool, may_wait: bool) -> Json | None:
     """Return the newest run that started or failed or, with `may_wait`, the next one that is waiting to start."""
     states = (*ACTIVE_STATES, "dead", *(() if is_failed else ("succeeded", "cancelled")))
     now = rfc3339(SystemClock().wall_ms())

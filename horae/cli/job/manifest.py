@@ -23,7 +23,7 @@ from horae.cli.apply.execute import update_job
 from horae.cli.job.state import warn_not_effective
 from horae.cli.support.job_options import job_flags
 from horae.cli.support.output import Json, format_next_run, sanitize, show
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.alerts.destinations import is_masked
 from node.base.clock import SystemClock
 from node.policy.validation import DEFAULT_RETRIES, TZ_WITHOUT_WALL_TIMES
@@ -101,7 +101,7 @@ class Outcome(NamedTuple):
     is_dry_run: bool
 
 
-async def change_job(client: Client, current: Json, manifest: Any, *, is_dry_run: bool = False) -> Outcome:
+async def change_job(client: AsyncClient, current: Json, manifest: Any, *, is_dry_run: bool = False) -> Outcome:
     """Replace the definition of the job `current`. Raises Invalid, or Refused (VERSION_CONFLICT if it has changed)."""
     has_delay = isinstance(manifest, dict) and manifest.get("run_in") is not None
     desired = read_desired(manifest, team=current["team"], now_ms=SystemClock().wall_ms() if has_delay else 0)

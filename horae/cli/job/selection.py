@@ -14,7 +14,7 @@ from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 T = TypeVar("T")
 
@@ -30,7 +30,7 @@ class Selection(NamedTuple):
     selector: tuple[str, ...]
     team: str | None
 
-    async def jobs(self, client: Client, on_unknown: Callable[[str, str], None] | None = None) -> list[Json]:
+    async def jobs(self, client: AsyncClient, on_unknown: Callable[[str, str], None] | None = None) -> list[Json]:
         """Return the selected jobs, each once, in the order of `names` or else by team and name.
 
         An unknown or ambiguous name is passed to `on_unknown` with the error message, or else raises CommandFailed.
@@ -85,7 +85,7 @@ async def within_rate_limit(request: Callable[[], Awaitable[T]]) -> T:
     """Send a request, and repeat it while the node's rate limit rejects it."""
     import asyncio
 
-    from httpapi.client.client import Refused
+    from horae_sdk import Refused
 
     for _ in range(RATE_LIMIT_TRIES_MAX - 1):
         try:

@@ -33,7 +33,7 @@ from horae.cli.support.output import (
 )
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 _dry_run_option = click.option("--dry-run", is_flag=True, help="List the jobs that would change without changing them.")
 
@@ -113,7 +113,7 @@ def release(server: str, output: str | None, team: str | None, job: str) -> None
       horae job release nightly-report
     """
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         found = await find_job(client, job, team)
         released = await client.release_job(found["job_id"])
         if found["state"] != "quarantined":
@@ -145,14 +145,14 @@ def delete(
     if _is_bulk(selection, {"version": version}, is_dry_run=dry_run):
         BulkOperation(
             result="deleted",
-            change=lambda client, job: client.delete_job(job["job_id"], version=job["version"]),
+            change=lambda client, job: client.delete_job_by_id(job["job_id"], version=job["version"]),
             question=None if yes else "Delete",
         ).run(server, selection, output, is_dry_run=dry_run)
         return
 
-    async def work(client: Client) -> tuple[Json, Json]:
+    async def work(client: AsyncClient) -> tuple[Json, Json]:
         [found] = await selection.jobs(client)
-        return found, await client.delete_job(found["job_id"], version=version)
+        return found, await client.delete_job_by_id(found["job_id"], version=version)
 
     found, deleted = call(server, work)
     if output in ("json", "yaml"):
@@ -179,7 +179,7 @@ def _change_state(
         operation.run(server, selection, output, is_dry_run=is_dry_run)
         return
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         [found] = await selection.jobs(client)
         return await operation.change(client, found)
 
@@ -194,7 +194,7 @@ class BulkOperation:
     """An operation on several jobs. `result` names a changed job's result, such as "paused"."""
 
     result: str
-    change: Callable[[Client, Json], Awaitable[Json]]
+    change: Callable[[AsyncClient, Json], Awaitable[Json]]
     is_needed: Callable[[Json], bool] = lambda job: True
     question: str | None = None
     """The verb with which to ask for confirmation, such as "Delete"."""
@@ -224,8 +224,8 @@ class BulkOperation:
         if any(item["result"] == "failed" for item in self._items):
             raise SystemExit(CommandFailed.exit_code)
 
-    async def _change_all(self, client: Client, jobs: Sequence[Json]) -> None:
-        from httpapi.client.client import NoQuorum, Refused
+    async def _change_all(self, client: AsyncClient, jobs: Sequence[Json]) -> None:
+        from horae_sdk import NoQuorum, Refused
 
         async def change(job: Json) -> None:
             try:

@@ -14,7 +14,7 @@ from horae.cli.support.output import Json, show
 from node.base.durations import format_duration
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 EXIT_CODES = {"succeeded": 0, "dead": 4, "cancelled": 5, "skipped": 6}
 """Exit codes of --wait by the run's final state. 1 to 3 keep the meanings that they have for every command."""
@@ -71,7 +71,7 @@ def run_job(
     if overlap_policy is not None:
         replacement["overlap_policy"] = overlap_policy
 
-    async def work(client: Client) -> tuple[Json, Json]:
+    async def work(client: AsyncClient) -> tuple[Json, Json]:
         found = await find_job(client, job, team)
         return found, await client.run_job(found["job_id"], idempotency_key=idempotency_key, **replacement)
 
@@ -92,7 +92,7 @@ def _wait(server: str, run: Json, timeout_s: float | None, **options: bool) -> J
 
     from horae.cli.job.wait import wait_for_run
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         async with asyncio.timeout(timeout_s):
             return await wait_for_run(client, run, **options)
 

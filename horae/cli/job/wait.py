@@ -7,7 +7,7 @@ import asyncio
 from horae.cli.run.logs import LogPrinter
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.output import Json, cell, sanitize
-from httpapi.client.client import RESUME_AFTER_S, Client, ClientError, NoQuorum, Unreachable
+from horae_sdk import RESUME_AFTER_S, AsyncClient, ClientError, NoQuorum, Unreachable
 from statemachine.model.records import FINAL_STATES
 
 POLL_S = 1.0
@@ -17,7 +17,7 @@ LOG_DRAIN_S = 30.0
 """Time for which the log of a finished run may deliver nothing before the wait ends without the rest of it."""
 
 
-async def wait_for_run(client: Client, run: Json, *, all_nodes: bool, log_to_stderr: bool) -> Json:
+async def wait_for_run(client: AsyncClient, run: Json, *, all_nodes: bool, log_to_stderr: bool) -> Json:
     """Print the run's log from its first attempt, and return the finished run.
 
     The result comes from the run, never from the log, which a node failure can make unavailable.
@@ -60,7 +60,7 @@ async def _print_log(printer: LogPrinter, run_id: str) -> None:
     try:
         await printer.print_run(run_id)
     except (ClientError, CommandFailed) as error:
-        printer.note(f"--- {sanitize(str(error))}")
+        printer.note(f"--- {sanitize(error.detail if isinstance(error, ClientError) else error.message)}")
 
 
 async def _next_state(printer: LogPrinter, run: Json, log: asyncio.Task[None] | None = None) -> Json:

@@ -27,7 +27,7 @@ from horae.cli.support.times import format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 
 def _selection_options(verb: str) -> Callable[[Command], Command]:
@@ -60,7 +60,7 @@ def dead(
       horae run dead nightly-report
     """
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         return await client.dead_run_groups(**await _scope(client, job, team), limit=limit, cursor=cursor)
 
     show_or_watch(server, work, output, lambda page: _groups(page, of_job=job is not None), watch=watch)
@@ -94,7 +94,7 @@ def dismiss(
     if not (run_ids or yes or sys.stdin.isatty()):
         raise click.UsageError("Dismissing needs confirmation, but input is not interactive. Pass --yes.")
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         if run_ids:
             return {"dismissed": await _one_by_one("dismissing", run_ids, client.dismiss_run)}
         scope = await _scope(client, job, team)
@@ -134,7 +134,7 @@ def redrive(
     """
     _check_selection(run_ids, job, cause, team)
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         if run_ids:
             redriven = await _one_by_one("redriving", run_ids, client.redrive_run)
             return {"redriven": redriven, "refused": 0, "remaining": False}
@@ -165,12 +165,12 @@ async def _one_by_one(label: str, run_ids: tuple[str, ...], request: Callable[[s
     return len(run_ids)
 
 
-async def _scope(client: Client, job: str | None, team: str | None) -> Json:
+async def _scope(client: AsyncClient, job: str | None, team: str | None) -> Json:
     """Return the API's filter for a job or else a team."""
     return {"team": team} if job is None else {"job_id": await find_job_id(client, job, team)}
 
 
-async def _selected_groups(client: Client, scope: Json, cause: str | None) -> Json:
+async def _selected_groups(client: AsyncClient, scope: Json, cause: str | None) -> Json:
     """Return the first page of the selected groups. Fail for a cause that the job does not have."""
     page = await client.dead_run_groups(**scope, limit=LIMIT_DEFAULT if cause is None else LIMIT_MAX)
     if cause is None:
@@ -215,7 +215,7 @@ def _group_table(groups: list[Json]) -> str:
     return fitted_table(("JOB", "TEAM", "CAUSE", "RUNS", "LAST", "ERROR"), rows)
 
 
-async def _redrive_all(client: Client, scope: Json, cause: str | None) -> Json:
+async def _redrive_all(client: AsyncClient, scope: Json, cause: str | None) -> Json:
     """Redrive dead runs page by page, newest first, visiting each run once."""
     redriven = rejected = 0
     cursor: str | None = None

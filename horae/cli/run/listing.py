@@ -29,7 +29,7 @@ from horae.cli.support.times import parse_time
 from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 LIST_DEFAULT = 20
 
@@ -86,12 +86,12 @@ def list_runs(
       horae run list nightly-report --watch
     """
 
-    async def page_at(client: Client, job_id: str | None, **at: Any) -> Json:
+    async def page_at(client: AsyncClient, job_id: str | None, **at: Any) -> Json:
         if job_id is None or selector or node is not None:
             return await client.search_runs(job_id=job_id, team=team, labels=selector, node=node, **query, **at)
         return await client.runs(job_id, **query, **at)
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         job_id = None if job is None else await find_job_id(client, job, team)
         return await page_fetcher(partial(page_at, job_id=job_id), limit=limit, cursor=cursor, every=False)(client)
 
@@ -171,14 +171,14 @@ def show_run(server: str, output: str | None, run_id: str, watch: bool) -> None:
       horae run show 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --watch
     """
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         found = await client.run(run_id)
         return {**found, "node_runs": await fetch_node_runs(client, run_id)} if "nodes" in found else found
 
     show_or_watch(server, work, output, _run_fields, watch=watch)
 
 
-async def fetch_node_runs(client: Client, run_id: str) -> list[Json]:
+async def fetch_node_runs(client: AsyncClient, run_id: str) -> list[Json]:
     return sorted([item async for item in client.node_runs(run_id)], key=lambda item: item["node"])
 
 

@@ -17,7 +17,7 @@ from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, combined
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 _CUT_MARKER = re.compile(rb"\n\[horae: \d+ bytes were omitted\]\n")
 """The text that replaces the middle of a long stored log. A followed log does not contain it."""
@@ -81,7 +81,7 @@ class TerminalFilter:
 class LogPrinter:
     """A printer of run logs. Output goes to stdout and events to stderr."""
 
-    client: Client
+    client: AsyncClient
     attempt: int | None = None
     follow: bool = False
     tail: int | None = None
@@ -116,7 +116,7 @@ class LogPrinter:
 
     async def print_run(self, run_id: str) -> None:
         """Print a run's log, or that of each of its node runs. Raises CommandFailed if output is missing."""
-        from httpapi.client.client import NoQuorum, Refused
+        from horae_sdk import NoQuorum, Refused
 
         try:
             node_runs = await fetch_node_runs(self.client, run_id)
@@ -158,7 +158,7 @@ class LogPrinter:
 
     async def _bytes_before_tail(self, run_id: str) -> int:
         """Return how many bytes of the attempt's output the stream must skip to start with the last lines."""
-        from httpapi.client.client import Refused
+        from horae_sdk import Refused
 
         try:
             log = b"" if self.tail is None else await self.client.run_log(run_id, attempt=self.attempt)
@@ -167,12 +167,10 @@ class LogPrinter:
         return len(_CUT_MARKER.sub(b"", log[: self._tail_start(log)], count=1))
 
     async def _follow(self, run_id: str) -> None:
-        from httpapi.client.client import RESUMES_MAX
-
         skip = await self._bytes_before_tail(run_id)
         attempts: set[int | None] = set()
         async for event in self.client.follow_log(
-            run_id, attempt=self.attempt, from_attempt=self.from_attempt, resumes_max=self.resumes_max or RESUMES_MAX
+            run_id, attempt=self.attempt, from_attempt=self.from_attempt, resumes_max=self.resumes_max
         ):
             self.events += 1
             if event.piece is not None:

@@ -13,7 +13,7 @@ from horae.cli.support.output import combined, output_option, sanitize
 from node.base.ulid import resembles_ulid
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client, Refused
+    from horae_sdk import AsyncClient, Refused
 
 T = TypeVar("T")
 CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
@@ -54,40 +54,41 @@ class ClusterUnavailable(click.ClickException):
     exit_code = 3
 
 
-def call(server: str, work: Callable[[Client], Awaitable[T]], *, token: str | None = None) -> T:
+def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str | None = None) -> T:
     """Run `work` with a connected client and return its result. Raises CommandFailed or ClusterUnavailable.
 
     `token` replaces the configured token with one derived from the cluster secret file.
     """
     import asyncio
 
-    from httpapi.client.client import BadAddress, BadHeader, Client, ClientError, NoQuorum, Refused, Unreachable
+    from horae_sdk import AsyncClient, BadArgument, ClientError, NoQuorum, Refused, Unreachable
 
     token, token_origin = current_token() if token is None else (token, "the cluster secret file")
     tls = current_tls()
 
     async def with_client() -> T:
-        async with Client(server, token=token, tls=tls) as client:
+        # A person is waiting, so report a failure at once. Commands that wait or watch have their own retries.
+        async with AsyncClient(server, token=token or "", retry_s=0, tls=tls) as client:
             return await work(client)
 
     try:
         return asyncio.run(with_client())
-    except (BadAddress, BadHeader) as error:
+    except BadArgument as error:
         raise click.UsageError(str(error)) from None
     except NoQuorum as error:
         if error.problem.get("type") == LOG_STORE_UNAVAILABLE:  # The cluster itself is available.
-            raise CommandFailed(sanitize(str(error))) from None
-        message = f"{sanitize(str(error))}\nRun `horae doctor` to find the cause."
+            raise CommandFailed(sanitize(error.detail)) from None
+        message = f"{sanitize(error.detail)}\nRun `horae doctor` to find the cause."
         raise ClusterUnavailable(_with_outcome(message, error)) from None
     except Refused as error:
         message = format_rejection(error) + _suggestion(error, has_token=token is not None, origin=token_origin)
         raise CommandFailed(_with_outcome(message, error)) from None
     except ClientError as error:
         if isinstance(error, Unreachable) and error.connected:
-            message = f"The cluster accepted the request but did not respond ({sanitize(str(error))}).\n{SLOW_HINT}"
+            message = f"The cluster accepted the request but did not respond ({sanitize(error.detail)}).\n{SLOW_HINT}"
         else:
             hint = CA_HINT if isinstance(error, Unreachable) and error.certificate_rejected else _connection_hint()
-            message = f"Cannot reach the cluster ({sanitize(str(error))}).\n{hint}"
+            message = f"Cannot reach the cluster ({sanitize(error.detail)}).\n{hint}"
         raise ClusterUnavailable(_with_outcome(message, error)) from None
 
 
@@ -95,7 +96,7 @@ async def optional(request: Awaitable[T]) -> T | None:
     """Return the response, or None if the request fails or takes OPTIONAL_S, so that a command can do without it."""
     import asyncio
 
-    from httpapi.client.client import ClientError
+    from horae_sdk import ClientError
 
     try:
         return await asyncio.wait_for(request, OPTIONAL_S)
@@ -144,7 +145,7 @@ def _connection_hint() -> str:
 
 def format_rejection(rejection: Refused) -> str:
     """Return an error response as text, with a line for each invalid field."""
-    lines = [sanitize(str(rejection))]
+    lines = [sanitize(rejection.detail)]
     for field in rejection.errors:
         message = sanitize(str(field.get("message")))
         if message.lower().rstrip(".") != lines[0].lower().rstrip("."):
@@ -162,7 +163,7 @@ class JobNotFound(CommandFailed):
     """No live job has the given name or ID."""
 
 
-async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any]:
+async def find_job(client: AsyncClient, text: str, team: str | None) -> dict[str, Any]:
     """Look up a job by ID or name, within `team` if given. Raises CommandFailed unless exactly one matches.
 
     A team can name its job after another team's ID, so an ID takes precedence only over a name in its own team.
@@ -172,7 +173,7 @@ async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any
     if by_id is not None and team in (None, by_id["team"]):
         found = [by_id, *(job for job in found if job["team"] != by_id["team"])]
     if len(found) == 1:
-        return found[0]
+        return dict(found[0])
     if found:
         teams = ", ".join(sorted(sanitize(job["team"]) for job in found))
         what = "named" if by_id is None else "with the name or ID"
@@ -183,7 +184,7 @@ async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any
     raise JobNotFound(f"Job {sanitize(text)} not found{where}.{hint}")
 
 
-async def find_job_id(client: Client, text: str, team: str | None) -> str:
+async def find_job_id(client: AsyncClient, text: str, team: str | None) -> str:
     """Return the ID of the job that `find_job` finds, or of a deleted job, which keeps its runs but not its name."""
     try:
         return str((await find_job(client, text, team))["job_id"])
@@ -196,7 +197,7 @@ async def find_job_id(client: Client, text: str, team: str | None) -> str:
 
 async def if_found(request: Awaitable[T]) -> T | None:
     """Return the response, or None for status 404."""
-    from httpapi.client.client import Refused
+    from horae_sdk import Refused
 
     try:
         return await request
@@ -206,7 +207,7 @@ async def if_found(request: Awaitable[T]) -> T | None:
         return None
 
 
-async def _similar_names(client: Client, text: str, team: str | None) -> list[str]:
+async def _similar_names(client: AsyncClient, text: str, team: str | None) -> list[str]:
     """Return the job names that are closest to `text`. One typo leaves its start or its end intact."""
     from difflib import get_close_matches
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 from click.shell_completion import CompletionItem
@@ -12,7 +12,8 @@ from click.shell_completion import CompletionItem
 from horae.cli.support.contexts import contexts_path, read_contexts
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
+    from horae_sdk.models import RunResponse
 
 COMPLETION_TIMEOUT_S = 1.5
 """Completion gives up after this time so that it never blocks the shell."""
@@ -23,7 +24,7 @@ _SHELL_WORD = re.compile(r"\w[\w.:/@+=-]*")
 """Bash inserts a candidate unquoted, and any team can name a job `--all` or `x;reboot`."""
 
 Candidates = list[CompletionItem]
-Fetch = Callable[["Client", str | None, str], Awaitable[Candidates]]
+Fetch = Callable[["AsyncClient", str | None, str], Awaitable[Candidates]]
 
 
 def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], Candidates]:
@@ -33,11 +34,13 @@ def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], 
         import asyncio
 
         from horae.cli.support.connection import current_tls, current_token
-        from httpapi.client.client import Client, ClientError
+        from horae_sdk import AsyncClient, ClientError
 
         async def request() -> Candidates:
             server, (token, _) = context.params.get("server") or "", current_token()
-            client = Client(server, timeout_s=COMPLETION_TIMEOUT_S, token=token, tls=current_tls())
+            client = AsyncClient(
+                server, timeout_s=COMPLETION_TIMEOUT_S, retry_s=0, token=token or "", tls=current_tls()
+            )
             async with asyncio.timeout(COMPLETION_TIMEOUT_S), client:
                 return await fetch(client, context.params.get("team"), prefix)
 
@@ -52,13 +55,13 @@ def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], 
 
 
 @_completer
-async def complete_jobs(client: Client, team: str | None, prefix: str) -> Candidates:
+async def complete_jobs(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
     page = await client.jobs(team=team, prefix=prefix or None, limit=CANDIDATES_MAX)
     return [CompletionItem(job["name"], help=f"team {job['team']}, {job['state']}") for job in page["items"]]
 
 
 @_completer
-async def complete_runs(client: Client, team: str | None, prefix: str) -> Candidates:
+async def complete_runs(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
     """Complete the IDs of dead runs and of recent runs of the jobs that are due next."""
     import asyncio
 
@@ -74,32 +77,32 @@ async def complete_runs(client: Client, team: str | None, prefix: str) -> Candid
 
 
 @_completer
-async def complete_dead_runs(client: Client, team: str | None, prefix: str) -> Candidates:
+async def complete_dead_runs(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
     return [_run_item(run, "") for run in (await client.dead_runs(limit=CANDIDATES_MAX))["items"]]
 
 
-def _run_item(run: dict[str, Any], job: str) -> CompletionItem:
+def _run_item(run: RunResponse, job: str) -> CompletionItem:
     return CompletionItem(run["run_id"], help=f"{job} {run['state']} {run['due_at']}".strip())
 
 
 @_completer
-async def complete_teams(client: Client, team: str | None, prefix: str) -> Candidates:
+async def complete_teams(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
     return [CompletionItem(item["team"]) for item in (await client.teams(limit=CANDIDATES_MAX))["items"]]
 
 
 @_completer
-async def complete_calendars(client: Client, team: str | None, prefix: str) -> Candidates:
+async def complete_calendars(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
     return [CompletionItem(item["name"]) for item in (await client.calendars(limit=CANDIDATES_MAX))["items"]]
 
 
 @_completer
-async def complete_secrets(client: Client, team: str | None, prefix: str) -> Candidates:
+async def complete_secrets(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
     page = await client.secrets(team=team, limit=CANDIDATES_MAX)
     return [CompletionItem(secret["name"], help=f"team {secret['team']}") for secret in page["items"]]
 
 
 @_completer
-async def complete_nodes(client: Client, team: str | None, prefix: str) -> Candidates:
+async def complete_nodes(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
     nodes = (await client.cluster(consistency="local"))["nodes"]
     return [CompletionItem(node["node"], help=node["role"]) for node in nodes]
 

@@ -10,7 +10,7 @@ import click
 from horae.cli.support.output import Command, Json, combined, status_line
 
 if TYPE_CHECKING:
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 LIMIT_DEFAULT = 50
 LIMIT_MAX = 500
@@ -29,13 +29,13 @@ def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callabl
 
 def page_fetcher(
     page_at: Callable[..., Awaitable[Json]], *, limit: int, cursor: str | None, every: bool
-) -> Callable[[Client], Awaitable[Json]]:
+) -> Callable[[AsyncClient], Awaitable[Json]]:
     """Return a function that fetches the first page with items or, with `every`, all pages merged into one.
 
     `page_at(client, limit=..., cursor=...)` must fetch a single page.
     """
 
-    async def work(client: Client) -> Json:
+    async def work(client: AsyncClient) -> Json:
         items: list[Json] = []
         after, searched = None if every else cursor, 0
         with status_line() as show_progress:

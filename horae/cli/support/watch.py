@@ -15,7 +15,7 @@ from horae.cli.support.output import Json, sanitize, show, wants_table
 if TYPE_CHECKING:
     from rich.console import Console
 
-    from httpapi.client.client import Client
+    from horae_sdk import AsyncClient
 
 WATCH_EVERY_S = 2.0
 
@@ -39,7 +39,7 @@ class Screen(Protocol):
 
 def show_or_watch(
     server: str,
-    work: Callable[[Client], Awaitable[Json]],
+    work: Callable[[AsyncClient], Awaitable[Json]],
     output: str | None,
     as_text: Callable[[Any], str],
     *,
@@ -59,9 +59,9 @@ def show_or_watch(
     return None
 
 
-async def poll_forever(client: Client, work: Callable[[Client], Awaitable[Json]], screen: Screen) -> None:
+async def poll_forever(client: AsyncClient, work: Callable[[AsyncClient], Awaitable[Json]], screen: Screen) -> None:
     """Poll until interrupted. Connection and quorum errors are raised on the first poll, or if `screen` gives up."""
-    from httpapi.client.client import NoQuorum, Unreachable
+    from horae_sdk import NoQuorum, Unreachable
 
     has_result = False
     while True:
@@ -69,7 +69,7 @@ async def poll_forever(client: Client, work: Callable[[Client], Awaitable[Json]]
             screen.show(await work(client))
             has_result = True
         except (NoQuorum, Unreachable) as failure:
-            if not has_result or not screen.show_error(str(failure)):
+            if not has_result or not screen.show_error(failure.detail):
                 raise
         await _pause()
 

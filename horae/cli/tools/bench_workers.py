@@ -10,8 +10,8 @@ from pathlib import Path
 import uvloop
 
 from horae.server.worker import open_agent
+from horae.server.worker_channel import WorkerConnector
 from horae.server.worker_settings import WorkerSettings
-from httpapi.client.worker_channel import WorkerConnector
 from node.base.config import GC_THRESHOLDS
 from node.telemetry.log_format import set_up_logging
 

@@ -9,7 +9,7 @@ import sys
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 from click import ClickException
@@ -19,7 +19,10 @@ from horae.cli.support.options import DURATION
 from horae.cli.tools.demo_jobs import sample_jobs, serve_sink
 from horae.cli.tools.demo_nodes import DemoNodes
 from horae.cli.tools.demo_view import Feed, line, screen
-from httpapi.client.client import Client, ClientError, Refused
+from horae_sdk import AsyncClient, ClientError, Refused
+
+if TYPE_CHECKING:
+    from horae_sdk.models import JobRequest
 
 START_TIMEOUT_S = 30.0
 POLL_S = 0.5
@@ -62,7 +65,8 @@ class Demo:
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, self._stop.set)
         try:
-            async with serve_sink() as sink, Client(self._nodes.addresses, timeout_s=CALL_TIMEOUT_S) as client:
+            client = AsyncClient(self._nodes.addresses, token="", timeout_s=CALL_TIMEOUT_S, retry_s=0)
+            async with serve_sink() as sink, client:
                 self._nodes.start()
                 self._print_nodes()
                 if await self._wait_ready(client):
@@ -79,7 +83,7 @@ class Demo:
             click.echo(f"{node.name}  pid {node.pid}  API {node.place.url}")
         click.echo(f"\nexport HORAE_URL={self._nodes.addresses}\n\nwaiting for a quorum …")
 
-    async def _wait_ready(self, client: Client) -> bool:
+    async def _wait_ready(self, client: AsyncClient) -> bool:
         """Wait for a ready node. Return False if the user interrupts first."""
         reason = "no response yet"
         with contextlib.suppress(TimeoutError):
@@ -92,12 +96,12 @@ class Demo:
                         await client.ready()
                         return True
                     except ClientError as failure:
-                        reason = str(failure)
+                        reason = failure.detail
                     await self._pause()
                 return False
         raise ClickException(f"no quorum within {START_TIMEOUT_S:g} s ({reason}):\n{self._nodes.nodes[0].log_tail()}")
 
-    async def _create_jobs(self, client: Client, sink: str) -> None:
+    async def _create_jobs(self, client: AsyncClient, sink: str) -> None:
         for request in sample_jobs(sink):
             created = await self._create(client, request)
             self._feed.add_job(created["job_id"], request["name"])
@@ -105,37 +109,37 @@ class Demo:
         await self._poll(client)
         click.echo(f"\nto watch a failover, run: {self._hint()}\n")
 
-    async def _create(self, client: Client, request: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def _create(self, client: AsyncClient, request: Mapping[str, Any]) -> Mapping[str, Any]:
         """Create a job, retrying during elections. The idempotency key makes retries safe."""
         reason = "no response yet"
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(START_TIMEOUT_S):
                 while True:
                     try:
-                        return await client.create_job(request, idempotency_key=f"demo-{request['name']}")
+                        return await client.create_job(
+                            cast("JobRequest", request), idempotency_key=f"demo-{request['name']}"
+                        )
                     except Refused as rejection:
                         if rejection.status < 500:
-                            raise ClickException(
-                                f"job {request['name']}: {rejection} {list(rejection.errors)}"
-                            ) from None
-                        reason = str(rejection)
+                            raise ClickException(f"job {request['name']}: {rejection}") from None
+                        reason = rejection.detail
                     except ClientError as failure:
-                        reason = str(failure)
+                        reason = failure.detail
                     await asyncio.sleep(POLL_S)
         raise ClickException(f"job {request['name']} could not be created within {START_TIMEOUT_S:g} s ({reason})")
 
-    async def _show(self, client: Client, duration_s: float | None) -> None:
+    async def _show(self, client: AsyncClient, duration_s: float | None) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(duration_s):
                 await (self._show_lines(client) if self._plain else self._show_screen(client))
 
-    async def _show_lines(self, client: Client) -> None:
+    async def _show_lines(self, client: AsyncClient) -> None:
         while not self._stop.is_set():
             for run in await self._poll(client):
                 click.echo(line(self._feed, run))
             await self._pause()
 
-    async def _show_screen(self, client: Client) -> None:
+    async def _show_screen(self, client: AsyncClient) -> None:
         with Live(refresh_per_second=4) as live:
             while not self._stop.is_set():
                 await self._poll(client)
@@ -143,7 +147,7 @@ class Demo:
                 live.update(screen(self._feed, self._nodes.nodes, self._cluster, hint=self._hint(), height=height))
                 await self._pause()
 
-    async def _poll(self, client: Client) -> list[Mapping[str, Any]]:
+    async def _poll(self, client: AsyncClient) -> list[Mapping[str, Any]]:
         """Return the runs that changed since the last poll."""
         runs: list[Mapping[str, Any]] = []
         try:
@@ -154,7 +158,7 @@ class Demo:
             self._is_unreachable = False
         except ClientError as failure:
             if not self._is_unreachable:
-                self._note(f"no response from the cluster: {failure}")
+                self._note(f"no response from the cluster: {failure.detail}")
             self._is_unreachable = True
         return self._feed.record(runs)
 

@@ -20,6 +20,7 @@ from horae_sdk._requests import (
     NDJSON,
     OWN_TEAM,
     UNSET,
+    batches_of,
     encode_json,
     idempotency_header,
     if_match,
@@ -132,6 +133,30 @@ class AsyncClient:
     async def delete_job(self, name: str, team: str | None = None, *, version: int | None = None) -> None:
         """Delete the job with this name. Raises NotFound."""
         await self._delete(path_of("jobs", name), version, team=team or OWN_TEAM)
+
+    async def put_jobs(
+        self, specs: Sequence[models.JobRequest | models.JobResponse], *, idempotency_key: str | None = None
+    ) -> list[dict[str, Any]]:
+        """Create or replace up to 10,000 jobs (32 MiB) in one request. The results are as for `create_jobs`."""
+        return await self._batch("PUT", "/v1/jobs:batch", specs, idempotency_key)
+
+    async def get_jobs(self, names: Sequence[str], team: str | None = None) -> list[models.JobResponse]:
+        """Return the jobs with these names, leaving out those that do not exist."""
+        jobs = []
+        for remaining in batches_of(names):
+            while remaining:
+                page = await self._json("POST", "/v1/jobs:batchGet", body=without_none(team=team, names=remaining))
+                jobs += page["items"]
+                remaining = page["remaining"]
+        return jobs
+
+    async def delete_jobs(self, names: Sequence[str], team: str | None = None) -> list[models.JobDeletionResponse]:
+        """Delete jobs and return a result per name. Its `status` is 404 if the job is gone, also by an earlier try."""
+        results = []
+        for batch in batches_of(names):
+            response = await self._json("POST", "/v1/jobs:batchDelete", body=without_none(team=team, names=batch))
+            results += response["results"]
+        return results
 
     # Jobs by ID
 
@@ -339,17 +364,18 @@ class AsyncClient:
         *,
         attempt: int | None = None,
         from_attempt: int | None = None,
-        resumes_max: int = RESUMES_MAX,
+        resumes_max: int | None = None,
     ) -> AsyncGenerator[LogEvent, None]:
         """Yield a run's log from the start and then live, until `attempt` (default: the whole run) has finished.
 
         The events are `attempt` (an attempt starts), `log` (a piece of output), `notice` (the log is unavailable) and
         `end`. A broken connection resumes at the same offset, on the next address if necessary, up to
-        `resumes_max` times in a row. Without `attempt`, the log starts with `from_attempt` (default: the latest).
+        `resumes_max` (default: 5) times in a row. Without `attempt`, the log starts with `from_attempt`
+        (default: the latest).
         """
         target = with_query(path_of("runs", run_id, "/log"), {"attempt": attempt, "follow": 1})
         last_id = None if from_attempt is None else f"{from_attempt}:0"
-        left = resumes_max
+        left = resumes_max = resumes_max or RESUMES_MAX
         while True:
             headers = {} if last_id is None else {"Last-Event-ID": last_id}
             decoder = EventDecoder()
@@ -498,6 +524,10 @@ class AsyncClient:
     ) -> models.BackfillPageResponse:
         """Return a page of a job's backfills, oldest first."""
         return await self._get(path_of("jobs", job_id, "/backfills"), limit=limit, cursor=cursor)
+
+    def all_backfills(self, job_id: str) -> AsyncIterator[models.BackfillResponse]:
+        """Iterate over all backfills of a job."""
+        return items_of(lambda cursor: self.backfills(job_id, limit=PAGE_ITEMS_MAX, cursor=cursor))
 
     async def cancel_backfill(self, backfill_id: str, *, reason: str | None = None) -> models.BackfillResponse:
         """Stop a backfill, cancel its unfinished runs and return it."""

@@ -20,6 +20,7 @@ from horae_sdk._requests import (
     NDJSON,
     OWN_TEAM,
     UNSET,
+    batches_of,
     encode_json,
     idempotency_header,
     if_match,
@@ -133,6 +134,30 @@ class Client:
     def delete_job(self, name: str, team: str | None = None, *, version: int | None = None) -> None:
         """Delete the job with this name. Raises NotFound."""
         self._delete(path_of("jobs", name), version, team=team or OWN_TEAM)
+
+    def put_jobs(
+        self, specs: Sequence[models.JobRequest | models.JobResponse], *, idempotency_key: str | None = None
+    ) -> list[dict[str, Any]]:
+        """Create or replace up to 10,000 jobs (32 MiB) in one request. The results are as for `create_jobs`."""
+        return self._batch("PUT", "/v1/jobs:batch", specs, idempotency_key)
+
+    def get_jobs(self, names: Sequence[str], team: str | None = None) -> list[models.JobResponse]:
+        """Return the jobs with these names, leaving out those that do not exist."""
+        jobs = []
+        for remaining in batches_of(names):
+            while remaining:
+                page = self._json("POST", "/v1/jobs:batchGet", body=without_none(team=team, names=remaining))
+                jobs += page["items"]
+                remaining = page["remaining"]
+        return jobs
+
+    def delete_jobs(self, names: Sequence[str], team: str | None = None) -> list[models.JobDeletionResponse]:
+        """Delete jobs and return a result per name. Its `status` is 404 if the job is gone, also by an earlier try."""
+        results = []
+        for batch in batches_of(names):
+            response = self._json("POST", "/v1/jobs:batchDelete", body=without_none(team=team, names=batch))
+            results += response["results"]
+        return results
 
     # Jobs by ID
 
@@ -336,17 +361,18 @@ class Client:
         *,
         attempt: int | None = None,
         from_attempt: int | None = None,
-        resumes_max: int = RESUMES_MAX,
+        resumes_max: int | None = None,
     ) -> Generator[LogEvent, None]:
         """Yield a run's log from the start and then live, until `attempt` (default: the whole run) has finished.
 
         The events are `attempt` (an attempt starts), `log` (a piece of output), `notice` (the log is unavailable) and
         `end`. A broken connection resumes at the same offset, on the next address if necessary, up to
-        `resumes_max` times in a row. Without `attempt`, the log starts with `from_attempt` (default: the latest).
+        `resumes_max` (default: 5) times in a row. Without `attempt`, the log starts with `from_attempt`
+        (default: the latest).
         """
         target = with_query(path_of("runs", run_id, "/log"), {"attempt": attempt, "follow": 1})
         last_id = None if from_attempt is None else f"{from_attempt}:0"
-        left = resumes_max
+        left = resumes_max = resumes_max or RESUMES_MAX
         while True:
             headers = {} if last_id is None else {"Last-Event-ID": last_id}
             decoder = EventDecoder()
@@ -491,6 +517,10 @@ class Client:
     ) -> models.BackfillPageResponse:
         """Return a page of a job's backfills, oldest first."""
         return self._get(path_of("jobs", job_id, "/backfills"), limit=limit, cursor=cursor)
+
+    def all_backfills(self, job_id: str) -> Iterator[models.BackfillResponse]:
+        """Iterate over all backfills of a job."""
+        return items_of(lambda cursor: self.backfills(job_id, limit=PAGE_ITEMS_MAX, cursor=cursor))
 
     def cancel_backfill(self, backfill_id: str, *, reason: str | None = None) -> models.BackfillResponse:
         """Stop a backfill, cancel its unfinished runs and return it."""

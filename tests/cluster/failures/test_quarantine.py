@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from statemachine.machine import Machine
 from statemachine.store.tables import open_environment
@@ -59,7 +59,7 @@ async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sin
         shutil.rmtree(cluster.places["n4"].data_dir)  # an empty node must not replay the failed entry on the fixed code
         cluster.start(*cluster.places)
         await cluster.wait_ready(*cluster.places)
-        async with Client(cluster.urls["n1"]) as client:
+        async with AsyncClient(cluster.urls["n1"], retry_s=0) as client:
             assert (await client.release_job(job["job_id"]))["state"] == "active"
 
         async def ticks_delivered() -> bool:

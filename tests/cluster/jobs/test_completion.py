@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from bench.harness.api import Api, Json
-from horae import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, http_target, until
 from tests.support.cluster.sink import RecordedRequest, Sink
@@ -51,11 +51,11 @@ async def test_async_run_completes_after_the_calling_node_is_killed(
     assert sorted(request.headers["Horae-Callback-Urls"].split()) == sorted(
         f"{url}/v1/runs/{run_id}" for url in cluster.urls.values()
     )
-    async with Client.for_callback(request.headers) as target:
+    async with AsyncClient.for_callback(request.headers) as target:
         await target.heartbeat_run(run_id, fence_token=request.token, progress="half")
     assert (await report("complete", others[1], fence_token=0, outcome="failed"))[0] == 409
     assert (await show(others[1]))["progress"] == "half"
-    async with Client.for_callback(request.headers) as target:
+    async with AsyncClient.for_callback(request.headers) as target:
         await target.complete_run(run_id, fence_token=request.token, outcome="succeeded", output="312 rows\n")
     for node in others:
         status, run = await report("complete", node, fence_token=1, outcome="succeeded", output="312 rows\n")

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from bench.harness.api import Api
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, until
 from tests.support.cluster.secret_search import VALUE, find_leaks
@@ -65,7 +65,7 @@ async def test_container_survives_a_restart_and_a_crash_of_its_node(
     async def send(signal: str) -> None:
         await asyncio.to_thread(engine_request, docker_socket, "POST", f"/containers/{held['Id']}/kill?signal={signal}")
 
-    async with Client(",".join(cluster.urls.values())) as client:
+    async with AsyncClient(",".join(cluster.urls.values()), retry_s=0) as client:
         run_id = (await client.run_job(job["job_id"]))["run_id"]
 
         async def has_output() -> bytes | None:
@@ -92,7 +92,7 @@ async def test_secret_reaches_its_container_and_does_not_leak(
     """The container prints only a digest of the value, so its output is not a leak."""
     command = ["sh", "-c", 'echo -n "$KEY" | busybox sha256sum']
     target = {"type": "container", "image": IMAGE, "command": command, "env": {"KEY": "${secret:key}"}}
-    async with Client(",".join(cluster.urls.values())) as client:
+    async with AsyncClient(",".join(cluster.urls.values()), retry_s=0) as client:
         responses: list[Any] = [await client.put_secret("key", VALUE, team="red")]
         job = await create(api, "digest", team="red", schedule=RARE_SCHEDULE, target=target | {"network": "none"})
         await client.run_job(job["job_id"])

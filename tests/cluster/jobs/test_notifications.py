@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 
 from bench.harness.api import Api
-from horae import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from tests.support.alerts import mail_server
 from tests.support.cluster.conditions import api_time, create, http_target, leader_of, until, wait_balanced
@@ -92,7 +92,7 @@ async def test_mail_has_the_output_of_members_and_workers_and_survives_a_failove
             LocalCluster(tmp_path, flags=["--allow-commands"], environment={"HORAE_SMTP_URL": mail.url})
         )
         api = await stack.enter_async_context(Api(cluster.urls))
-        client = await stack.enter_async_context(Client(",".join(cluster.urls.values())))
+        client = await stack.enter_async_context(AsyncClient(",".join(cluster.urls.values()), retry_s=0))
         await wait_balanced(api)
         leader = await leader_of(api)
         follower = next(name for name in cluster.places if name != leader)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from node.launcher.process import HORAE
 from tests.support.cluster.conditions import RARE_SCHEDULE
@@ -18,7 +18,7 @@ async def test_wait_survives_the_loss_of_the_node_that_runs_the_job_and_serves_t
     script = f"if mkdir {tmp_path}/started 2>/dev/null; then echo first; sleep 600; fi; echo second"
     job = {"name": "a", "schedule": RARE_SCHEDULE, "tz": "UTC", "lease_s": 15}
     async with LocalCluster(tmp_path / "cluster", flags=["--allow-commands"]) as cluster:
-        async with Client(",".join(cluster.urls.values())) as client:
+        async with AsyncClient(",".join(cluster.urls.values()), retry_s=0) as client:
             created = await client.create_job(job | {"target": {"type": "command", "argv": ["sh", "-c", script]}})
             run = await client.run_job(created["job_id"], idempotency_key="once")
             node = (await anext(client.follow_log(run["run_id"]))).data["node"]

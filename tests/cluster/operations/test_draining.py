@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from bench.harness.api import Api
-from httpapi.client.client import Client, Refused
+from horae_sdk import AsyncClient, Refused
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import until, wait_balanced
 
 
 async def test_leader_can_be_drained_and_undrained(cluster: LocalCluster, api: Api) -> None:
-    async with Client(",".join(cluster.urls.values())) as client:
+    async with AsyncClient(",".join(cluster.urls.values()), retry_s=0) as client:
         leader = (await client.cluster())["leader"]
         node = await client.drain(node=leader)
         assert (node["draining"], node["buckets"]) == (True, 0)
@@ -31,6 +31,6 @@ async def test_leader_can_be_drained_and_undrained(cluster: LocalCluster, api: A
         await wait_balanced(api)
 
 
-async def has_runs(client: Client, job_id: str) -> bool:
+async def has_runs(client: AsyncClient, job_id: str) -> bool:
     runs = (await client.runs(job_id))["items"]
     return sum(run["state"] == "succeeded" for run in runs) >= 3

@@ -16,7 +16,7 @@ import pytest
 
 from bench.harness.api import Api, Json, spread
 from bench.harness.stats import unix_s
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import api_time, create, final_runs_of, http_target, runs_of, until
@@ -46,7 +46,7 @@ async def test_drill_loses_no_tick_and_starts_the_long_job_once(
     cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path
 ) -> None:
     build = make_next_build(tmp_path / "next")
-    async with Client(cluster.urls["n1"]) as client:
+    async with AsyncClient(cluster.urls["n1"], retry_s=0) as client:
         await client.put_secret("key", "s3cret-value", team="default")
     target = http_target(f"{sink.url}/{RIGHT}/${{secret:key}}")
     jobs = await spread(range(JOBS), lambda i: create(api, f"tick-{i}", schedule="@every 1s", target=target))

@@ -10,7 +10,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from bench.harness.api import Api, Json
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, follower_of, http_target, until
 
@@ -56,7 +56,7 @@ async def test_run_log_can_be_followed_while_the_executing_node_is_killed(
         return found if found["state"] == "running" else None
 
     holder = (await until("the run starts", started, 20))["node"]
-    async with Client(cluster.urls[follower_of(cluster, holder)]) as client, asyncio.timeout(60):
+    async with AsyncClient(cluster.urls[follower_of(cluster, holder)], retry_s=0) as client, asyncio.timeout(60):
         events = client.follow_log(run["run_id"])
         received = [await anext(events), await anext(events)]
         assert [(event.name, event.data["attempt"]) for event in received] == [("attempt", 1), ("log", 1)]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api, Json
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, final_runs_of, runs_of, sleep_until, until
@@ -65,7 +65,7 @@ async def log_of(api: Api, run: Json, attempt: int = 1) -> str:
 
 async def test_command_survives_restarts_and_a_quorum_loss(cluster: LocalCluster, api: Api, tmp_path: Path) -> None:
     """The three events share one command, which prints a secret while its node is down."""
-    async with Client(",".join(cluster.urls.values())) as client:
+    async with AsyncClient(",".join(cluster.urls.values()), retry_s=0) as client:
         await client.put_secret("key", SECRET, team="default")
         target = {"type": "command", "argv": [str(tmp_path / "export.sh")], "env": {"KEY": "${secret:key}"}}
         job = await create(api, "export", schedule="@every 30d", timeout_s=3600, max_retries=0, target=target)

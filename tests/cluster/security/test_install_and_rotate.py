@@ -18,7 +18,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from httpapi.client.client import Client, Refused
+from horae_sdk import AsyncClient, Refused
 from node.base.access_keys import cluster_token, completion_token
 from node.base.keyring import read_keyring
 from node.launcher.cluster import LocalCluster
@@ -77,9 +77,9 @@ class Site:
         context.verify_flags |= ssl.VERIFY_X509_STRICT
         return context
 
-    def client(self, token: str | None = None, number: int = 1) -> Client:
+    def client(self, token: str | None = None, number: int = 1) -> AsyncClient:
         token = token or (self.root / "horae-cluster" / "admin.token").read_text().strip()
-        return Client(f"https://{self.address(number)}", token=token, tls=self.tls())
+        return AsyncClient(f"https://{self.address(number)}", token=token, tls=self.tls(), retry_s=0)
 
     async def wait_ready(self, *numbers: int) -> None:
         async def all_ready() -> bool:
@@ -117,7 +117,7 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
     created.ports.release()
 
 
-async def start_jobs(client: Client, sink: Sink) -> tuple[str, RecordedRequest]:
+async def start_jobs(client: AsyncClient, sink: Sink) -> tuple[str, RecordedRequest]:
     """Create the job that runs every second, and start an asynchronous attempt. Return the job's ID and the attempt."""
 
     async def respond(request: RecordedRequest) -> int:
@@ -134,7 +134,7 @@ async def start_jobs(client: Client, sink: Sink) -> tuple[str, RecordedRequest]:
     return job_id, sink.requests[0]
 
 
-async def check_every_tick_succeeded(client: Client, sink: Sink, job_id: str) -> None:
+async def check_every_tick_succeeded(client: AsyncClient, sink: Sink, job_id: str) -> None:
     await sink.wait_count(len(sink.requests) + 2, WAIT_S)
     last = max(request.due_at for request in sink.requests[1:])
 
@@ -204,7 +204,7 @@ async def test_install_and_rotation_runbooks(site: Site, sink: Sink) -> None:
 
 @pytest.mark.long
 async def test_plain_secret_is_rotated_while_a_member_is_down(cluster: LocalCluster) -> None:
-    async with Client(cluster.urls["n1"]) as client:
+    async with AsyncClient(cluster.urls["n1"], retry_s=0) as client:
         await client.put_secret("key", VALUE)
         before = await client.cluster()
         await cluster.stop("n3")

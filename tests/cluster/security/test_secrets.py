@@ -13,7 +13,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from bench.harness.api import Api
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, final_runs_of, http_target, until
 from tests.support.cluster.secret_search import VALUE, contents, find_leaks
@@ -71,7 +71,7 @@ async def test_secret_reaches_its_targets_and_does_not_leak(tmp_path: Path, targ
     root = tmp_path / "cluster"
     async with LocalCluster(root, size=1, flags=FLAGS) as cluster, Api(cluster.urls) as api:
         [url] = cluster.urls.values()
-        async with Client(url) as client:
+        async with AsyncClient(url, retry_s=0) as client:
             responses = [await client.put_secret("key", VALUE, team="red")]
             runs = []
             for name, spec in targets(target.url):

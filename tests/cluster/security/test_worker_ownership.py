@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.api import Api
-from httpapi.client.worker_channel import WorkerConnector
+from horae.server.worker_channel import WorkerConnector
 from node.base.access_keys import cluster_token
 from node.base.keyring import read_keyring
 from node.launcher.cluster import LocalCluster

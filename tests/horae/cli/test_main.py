@@ -19,6 +19,7 @@ from tests.support.horae.commands import commands
 LOADED_LATE = (
     "asyncio",
     "aiohttp",
+    "httpx",
     "msgspec",
     "rich",
     "lmdb",

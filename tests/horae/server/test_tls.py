@@ -14,7 +14,7 @@ import pytest
 from aiohttp import web
 
 from horae.server.tls import server_context
-from httpapi.client.client import Client, Unreachable
+from horae_sdk import AsyncClient, Unreachable
 from httpapi.formats.problem import PeerUnreachable
 from httpapi.framework.forwarding import Peers
 from httpapi.server import serving
@@ -60,7 +60,7 @@ async def shown_by(address: str, ca: Path) -> bytes:
 
 async def test_client_that_trusts_the_ca_connects(authority: Authority, tmp_path: Path) -> None:
     async with node_with(server_context(*authority.issue("n1"))) as address:
-        async with Client(f"https://{address}", tls=client_context(authority.file)) as client:
+        async with AsyncClient(f"https://{address}", tls=client_context(authority.file), retry_s=0) as client:
             assert (await client.cluster())["scheme"] == "https"
         response = await Peers("n2", client_context(authority.file)).request(
             "GET", address, "/v1/cluster", unreachable="?"
@@ -71,7 +71,7 @@ async def test_client_that_trusts_the_ca_connects(authority: Authority, tmp_path
 async def test_certificate_from_an_untrusted_ca_is_rejected(authority: Authority, tmp_path: Path) -> None:
     other = Authority(tmp_path, "another")
     async with node_with(server_context(*authority.issue("n1"))) as address:
-        async with Client(f"https://{address}", tls=client_context(other.file)) as client:
+        async with AsyncClient(f"https://{address}", tls=client_context(other.file), retry_s=0) as client:
             with pytest.raises(Unreachable, match="certificate") as raised:
                 await client.cluster()
             assert raised.value.certificate_rejected
@@ -84,7 +84,7 @@ async def test_certificate_from_an_untrusted_ca_is_rejected(authority: Authority
 async def test_certificate_for_another_address_is_rejected(authority: Authority) -> None:
     async with (
         node_with(server_context(*authority.issue("n1", "10.0.0.1"))) as address,
-        Client(f"https://{address}", tls=client_context(authority.file)) as client,
+        AsyncClient(f"https://{address}", tls=client_context(authority.file), retry_s=0) as client,
     ):
         with pytest.raises(Unreachable, match=r"IP address mismatch.*127\.0\.0\.1"):
             await client.cluster()
@@ -98,7 +98,7 @@ async def test_plaintext_server_is_reported(authority: Authority) -> None:
 
     server = await asyncio.start_server(handle, "127.0.0.1", 0)
     address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-    async with server, Client(f"https://{address}", tls=client_context(authority.file)) as client:
+    async with server, AsyncClient(f"https://{address}", tls=client_context(authority.file), retry_s=0) as client:
         with pytest.raises(Unreachable, match="TLS handshake"):
             await client.cluster()
 

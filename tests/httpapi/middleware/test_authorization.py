@@ -14,7 +14,7 @@ from aiohttp import ClientPayloadError
 from aiohttp.test_utils import TestClient
 
 from horae.cli.cluster import rotation
-from httpapi.client.client import Client, Refused
+from horae_sdk import AsyncClient, Refused
 from httpapi.framework import event_stream
 from httpapi.middleware import authorization
 from httpapi.middleware.authorization import Access
@@ -367,12 +367,12 @@ async def test_forwarded_request_is_authenticated_again(api: TestClient, backend
 async def test_client_sends_its_token(api: TestClient, backend: Backend) -> None:
     text = await backend.create_token("editor")
     url = str(api.make_url("/"))
-    async with Client(url, token=text) as client:
+    async with AsyncClient(url, token=text, retry_s=0) as client:
         created = await client.create_job({"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}})
         with pytest.raises(Refused) as rejected:
             await client.create_token("x", role="admin")
         assert rejected.value.status == 403
-    async with Client(url) as client:
+    async with AsyncClient(url, retry_s=0) as client:
         with pytest.raises(Refused) as rejected:
             await client.job(created["job_id"])
         assert rejected.value.status == 401

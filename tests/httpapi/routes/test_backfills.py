@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from httpapi.client.client import Client, Refused
+from horae_sdk import AsyncClient, Refused
 from tests.support.httpapi.fixtures import create_job
 
 RANGE = {"from": "2026-11-29T00:00:00Z", "to": "2026-11-29T01:00:00+00:00"}
@@ -89,7 +89,7 @@ async def test_invalid_backfill_is_rejected(api: TestClient, changes: dict[str, 
 
 async def test_client_manages_backfills(api: TestClient) -> None:
     job_id = (await create_job(api))["job_id"]
-    async with Client(str(api.make_url("/"))) as client:
+    async with AsyncClient(str(api.make_url("/")), retry_s=0) as client:
         times = {"from_": RANGE["from"], "to": RANGE["to"]}
         assert (await client.plan_backfill(job_id, **times))["count"] == 720
         created = await client.backfill_job(job_id, **times, args=[1])

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from httpapi.client.client import Client, Refused
+from horae_sdk import AsyncClient, Refused
 from tests.support.httpapi.backend import JOB
 from tests.support.httpapi.fixtures import create_job
 
@@ -71,7 +71,7 @@ async def test_job_with_an_unknown_calendar_is_rejected(api: TestClient) -> None
 
 
 async def test_client_manages_calendars(api: TestClient) -> None:
-    async with Client(str(api.make_url("/"))) as client:
+    async with AsyncClient(str(api.make_url("/")), retry_s=0) as client:
         created = await client.put_calendar("x", ["2026-12-25"], tz="UTC", version=0)
         assert await client.calendar("x") == created
         assert [item["name"] async for item in client.all_calendars()] == ["x"]

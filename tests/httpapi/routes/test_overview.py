@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from horae import Client
+from horae_sdk import AsyncClient
 from httpapi.middleware.authorization import Access
 from node.service import overview
 from tests.support.httpapi.backend import Backend
@@ -15,7 +15,7 @@ from tests.support.httpapi.fixtures import serve
 from tests.support.httpapi.overview import add_activity
 
 
-async def test_the_overview_covers_all_teams_or_one(client: Client, backend: Backend) -> None:
+async def test_the_overview_covers_all_teams_or_one(client: AsyncClient, backend: Backend) -> None:
     await add_activity(backend)
     found = await client.overview()
     assert (found["jobs"]["total"], found["jobs"]["failing"], found["running"], found["queued"]) == (4, 1, 1, 1)
@@ -44,7 +44,7 @@ async def test_a_team_token_gets_only_its_team(backend: Backend, path: str) -> N
 
 
 async def test_running_runs_are_counted_up_to_a_limit(
-    client: Client, backend: Backend, monkeypatch: pytest.MonkeyPatch
+    client: AsyncClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(overview, "RUNNING_LOADED_MAX", 2)
     job_id = await backend.create_job(overlap_policy="allow")
@@ -63,7 +63,7 @@ async def test_a_local_read_needs_no_quorum(api: TestClient, backend: Backend) -
     assert (found["jobs"]["failing"], found["cluster"]["quorum"]) == (1, False)
 
 
-async def test_a_peak_leads_to_its_jobs(client: Client, api: TestClient, backend: Backend) -> None:
+async def test_a_peak_leads_to_its_jobs(client: AsyncClient, api: TestClient, backend: Backend) -> None:
     assert (await client.forecast())["peak_24h"] is None
     for name, schedule in (("hourly", "7 * * * *"), ("a", "7 3 * * *"), ("b", "7 3 * * *"), ("other", "8 3 * * *")):
         await backend.create_job(name=name, schedule=schedule, tz="UTC")

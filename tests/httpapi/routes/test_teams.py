@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from httpapi.client.client import Client, Refused
+from horae_sdk import AsyncClient, Refused
 from tests.support.kubectl import job_template
 
 NOOP: dict[str, Any] = {"name": "beat", "team": "billing", "schedule": "@every 5s", "target": {"type": "noop"}}
@@ -115,7 +115,7 @@ async def test_invalid_team_name_is_rejected(api: TestClient) -> None:
 
 
 async def test_client_manages_teams(api: TestClient) -> None:
-    async with Client(str(api.make_url("/"))) as client:
+    async with AsyncClient(str(api.make_url("/")), retry_s=0) as client:
         assert (await client.put_team("red", {"weight": 2}, version=0))["version"] == 1
         await client.put_team("blue", {})
         assert (await client.team("red", consistency="local"))["weight"] == 2

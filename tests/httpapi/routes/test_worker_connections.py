@@ -11,8 +11,8 @@ from typing import Any, cast
 import pytest
 from aiohttp import web
 
+from horae.server.worker_channel import WorkerConnector
 from httpapi.app import build_app
-from httpapi.client.worker_channel import WorkerConnector
 from httpapi.formats.websocket import WorkerSocket
 from httpapi.server import serving
 from node.base.worker_protocol import (

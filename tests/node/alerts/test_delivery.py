@@ -14,8 +14,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from click.testing import CliRunner, Result
 
-from horae import Client
 from horae.cli.main import main
+from horae_sdk import AsyncClient
 from httpapi.app import build_app
 from node.alerts.sender import AlertSender
 from node.base.keyring import Keyring, KeyStore
@@ -33,7 +33,7 @@ class Setup:
     """A running node, and the target of its jobs, which responds with `status`."""
 
     live: LiveNode
-    client: Client
+    client: AsyncClient
     address: str
     target_url: str = ""
     status: int = 500
@@ -61,7 +61,7 @@ async def setup(tmp_path: Path, services: Services, mail: MailServer) -> AsyncIt
     async with (
         open_node(tmp_path, config, alerts=AlertSender(services, mail.url)) as live,
         TestServer(build_app(live.service, node="n1")) as api,
-        Client(address := f"http://127.0.0.1:{api.port}") as client,
+        AsyncClient(address := f"http://127.0.0.1:{api.port}", retry_s=0) as client,
     ):
         found, app = Setup(live, client, address), web.Application()
         app.router.add_route("*", "/", found.respond)

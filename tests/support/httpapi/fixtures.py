@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
-from horae import Client
+from horae_sdk import AsyncClient
 from tests.support.httpapi.backend import JOB, Backend, open_backend
 from tests.support.httpapi.openapi_check import with_openapi_check
 
@@ -52,9 +52,9 @@ async def api(backend: Backend) -> AsyncIterator[TestClient]:
 
 
 @pytest.fixture
-async def client(api: TestClient) -> AsyncIterator[Client]:
+async def client(api: TestClient) -> AsyncIterator[AsyncClient]:
     """Horae's Python client, connected to the `backend` fixture."""
-    async with Client(str(api.make_url("/"))) as client:
+    async with AsyncClient(str(api.make_url("/")), retry_s=0) as client:
         yield client
 
 

@@ -7,8 +7,8 @@ import socket
 import tomllib
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
+import httpx
 import pytest
 from click.testing import CliRunner, Result
 
@@ -159,23 +159,22 @@ class Forbidden(HoraeError):
 def test_context_token_is_sent_only_to_its_servers(
     run: Run, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    seen: list[dict[str, str]] = []
-    import httpapi.client.transport as transport
+    seen: list[str | None] = []
+    send = httpx.AsyncHTTPTransport.handle_async_request
 
-    original = transport.Transport.__init__
+    async def noted(self: httpx.AsyncHTTPTransport, request: httpx.Request) -> httpx.Response:
+        if request.url.path == "/v1/cluster":
+            seen.append(request.headers.get("Authorization"))
+        return await send(self, request)
 
-    def noted(self: Any, *arguments: Any, **options: Any) -> None:
-        original(self, *arguments, **options)
-        seen.append(self._headers)
-
-    monkeypatch.setattr(transport.Transport, "__init__", noted)
+    monkeypatch.setattr(httpx.AsyncHTTPTransport, "handle_async_request", noted)
     (tmp_path / "token").write_text("abc\n")
     run("context", "set", "prod", "--server", server.address, "--token-file", str(tmp_path / "token"))
     run("cluster", "status")
     run("cluster", "status", "--server", server.address)
     run("cluster", "status", HORAE_URL=server.address)
     run("cluster", "status", HORAE_TOKEN="xyz")
-    assert [headers.get("Authorization") for headers in seen] == ["Bearer abc", None, None, "Bearer xyz"]
+    assert seen == ["Bearer abc", None, None, "Bearer xyz"]
     (tmp_path / "token").unlink()
     assert "token file of context prod" in run("cluster", "status", exit_code=2).stderr
 

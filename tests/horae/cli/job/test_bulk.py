@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from httpapi.client.client import Client, NoQuorum, Refused
+from horae_sdk import AsyncClient, NoQuorum, Refused
 from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
 
@@ -76,14 +76,14 @@ def test_rate_limit_is_waited_out_and_an_outage_is_reported(
     horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     errors: list[Exception] = [NoQuorum({"status": 503}), Refused({"status": 429})]
-    pause_job = Client.pause_job
+    pause_job = AsyncClient.pause_job
 
-    async def unreliable(client: Client, job_id: str, **options: Any) -> Any:
+    async def unreliable(client: AsyncClient, job_id: str, **options: Any) -> Any:
         if errors:
             raise errors.pop()
         return await pause_job(client, job_id, **options)
 
-    monkeypatch.setattr(Client, "pause_job", unreliable)
+    monkeypatch.setattr(AsyncClient, "pause_job", unreliable)
     monkeypatch.setattr("horae.cli.job.selection.RATE_LIMIT_WAIT_S", 0)
     summary = json.loads(horae("job", "pause", "-l", "env=prod", exit_code=3).stdout)["summary"]
     assert (summary["paused"], summary["not_confirmed"], paused(server)) == (1, 1, "a")

@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from httpapi.client.client import Client, Unreachable
+from horae_sdk import AsyncClient, Unreachable
 from statemachine.protocol.commands import CancelRun
 from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
@@ -43,13 +43,13 @@ def test_follow_prefers_a_run_that_is_about_to_start(
 ) -> None:
     server.backend.finish(server.backend.fire(create(horae)["job_id"]), b"old\n")
     run_id = json.loads(horae("job", "run", "beat").stdout)["run_id"]
-    follow_log = Client.follow_log
+    follow_log = AsyncClient.follow_log
 
     def finish_and_follow(*arguments: Any, **options: Any) -> Any:
         server.backend.finish(run_id, b"new\n")
         return follow_log(*arguments, **options)
 
-    monkeypatch.setattr(Client, "follow_log", finish_and_follow)
+    monkeypatch.setattr(AsyncClient, "follow_log", finish_and_follow)
     assert horae("job", "logs", "beat", "-f").stdout == "new\n"
 
 
@@ -57,7 +57,7 @@ def test_follow_prefers_a_run_that_is_about_to_start(
 def on_start(monkeypatch: pytest.MonkeyPatch) -> OnStart:
     """A function that sets what happens to a manual run after it is created and before the command follows it."""
     monkeypatch.setattr("horae.cli.job.wait.POLL_S", 0.01)
-    run_job = Client.run_job
+    run_job = AsyncClient.run_job
 
     def set_action(action: Callable[[str], Any]) -> None:
         async def run_and_act(*arguments: Any, **options: Any) -> Any:
@@ -65,7 +65,7 @@ def on_start(monkeypatch: pytest.MonkeyPatch) -> OnStart:
             action(run["run_id"])
             return run
 
-        monkeypatch.setattr(Client, "run_job", run_and_act)
+        monkeypatch.setattr(AsyncClient, "run_job", run_and_act)
 
     return set_action
 
@@ -104,14 +104,14 @@ def test_result_survives_a_lost_log_and_an_outage(
 ) -> None:
     create(horae)
     on_start(lambda run: server.backend.lose_log(server.backend.finish(run, b"output")))
-    outages, read_run = [Unreachable(["down"], definite=True)] * 3, Client.run
+    outages, read_run = [Unreachable(["down"], definite=True)] * 3, AsyncClient.run
 
-    async def unreliable(client: Client, run_id: str) -> Any:
+    async def unreliable(client: AsyncClient, run_id: str) -> Any:
         if outages:
             raise outages.pop()
         return await read_run(client, run_id)
 
-    monkeypatch.setattr(Client, "run", unreliable)
+    monkeypatch.setattr(AsyncClient, "run", unreliable)
     assert "no longer on node n1" in horae("job", "run", "beat", "--wait").stderr
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from horae.cli.job.manifest import manifest_of
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from tests.support.horae.cli import Horae, shown_job
 from tests.support.httpapi.threaded import Server
 
@@ -116,13 +116,13 @@ def test_secrets_are_kept_and_replaced_independently(horae: Horae, server: Serve
 
 def test_concurrent_change_is_kept(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
     apply(horae)
-    update_job = Client.update_job
+    update_job = AsyncClient.update_job
 
-    async def update_after_another_client(client: Client, job_id: str, *spec: Any, **options: Any) -> Any:
+    async def update_after_another_client(client: AsyncClient, job_id: str, *spec: Any, **options: Any) -> Any:
         await client.patch_job(job_id, {"priority": 9})
         return await update_job(client, job_id, *spec, **options)
 
-    monkeypatch.setattr(Client, "update_job", update_after_another_client)
+    monkeypatch.setattr(AsyncClient, "update_job", update_after_another_client)
     horae("job", "update", "a", "--timeout", "9")
     assert manifest_of(shown_job(horae, "a")) == JOB | {"priority": 9, "timeout_s": 9}
 

@@ -131,6 +131,6 @@ def test_logs_fails_for_a_lost_log_but_not_for_an_empty_one(
     backend.lose_log(lost)
     assert horae("run", "logs", *flags, empty).stdout == ""
     assert "no longer on node n1" in horae("run", "logs", *flags, lost, exit_code=1).stderr
-    monkeypatch.setattr("httpapi.client.client.RESUME_AFTER_S", 0.0)
+    monkeypatch.setattr("horae_sdk._async.client.RESUME_AFTER_S", 0.0)
     backend.log_store.failures = 100
     assert "store is unavailable" in horae("run", "logs", *flags, lost, exit_code=1).stderr

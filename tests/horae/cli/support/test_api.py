@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from httpapi.formats.problem import NoSuchPath
 from node.interface.errors import FieldError, Malformed, OutcomeUnknown, TargetNotGranted, Unavailable
 from tests.support.horae.cli import Horae
@@ -68,7 +68,7 @@ def test_a_missing_grant_is_reported_once_without_a_token_hint(horae: Horae, ser
 
 
 def test_a_slow_node_is_not_reported_as_unreachable(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("httpapi.client.client.Client", partial(Client, timeout_s=0.3))
+    monkeypatch.setattr("horae_sdk.AsyncClient", partial(AsyncClient, timeout_s=0.3))
     with socket.create_server(("127.0.0.1", 0)) as silent:
         message = horae("job", "list", "--server", f"127.0.0.1:{silent.getsockname()[1]}", exit_code=3).stderr
     assert "horae doctor" in message

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_fetcher, page_options, with_page_hint
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.interface.paging import LIST_LIMIT_MAX
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
@@ -47,13 +47,13 @@ async def test_all_option_merges_pages(every: bool) -> None:
         "a": {"items": [{"n": 2}], "next_cursor": None},
     }
 
-    async def page_at(client: Client, *, limit: int, cursor: str | None) -> dict[str, Any]:
+    async def page_at(client: AsyncClient, *, limit: int, cursor: str | None) -> dict[str, Any]:
         assert limit == (LIMIT_MAX if every else 7)
         return pages[cursor]
 
     work = page_fetcher(page_at, limit=7, cursor=None, every=every)
     whole = {"items": [{"n": 1}, {"n": 2}], "next_cursor": None}
-    assert await work(Client("http://127.0.0.1:1")) == (whole if every else pages[None])
+    assert await work(AsyncClient("http://127.0.0.1:1", retry_s=0)) == (whole if every else pages[None])
 
 
 def test_page_hint_shows_the_next_cursor() -> None:

@@ -13,7 +13,7 @@ from rich.console import Console
 
 from horae.cli.support import watch
 from horae.cli.support.watch import Terminal, poll_forever
-from httpapi.client.client import NoQuorum, Unreachable
+from horae_sdk import NoQuorum, Unreachable
 from node.interface.errors import Unavailable
 from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 from aiohttp.test_utils import TestClient
 
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from node.interface.errors import Unavailable
 from tests.support.httpapi.backend import Backend
 
@@ -23,7 +23,7 @@ async def test_backup_is_streamed(backend: Backend, api: TestClient) -> None:
 
     backend.intercept("cluster.backup", two_parts)
     assert await (await api.get("/v1/cluster/snapshot")).read() == b"onetwo"
-    async with Client(str(api.make_url("/")).rstrip("/")) as client:
+    async with AsyncClient(str(api.make_url("/")).rstrip("/"), retry_s=0) as client:
         assert b"".join([part async for part in client.backup()]) == b"onetwo"
 
 

@@ -7,14 +7,14 @@ import asyncio
 import pytest
 from aiohttp.test_utils import TestClient
 
-from httpapi.client.client import Client
+from horae_sdk import AsyncClient
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import Pair
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_drain_is_forwarded_to_the_named_node(pair: Pair, node: str) -> None:
-    async with Client(str(pair.clients[node].make_url("/")).rstrip("/")) as client:
+    async with AsyncClient(str(pair.clients[node].make_url("/")).rstrip("/"), retry_s=0) as client:
         drained = await client.drain(node="n2")
         assert (drained["node"], drained["draining"], drained["buckets"]) == ("n2", True, 0)
         assert not (await client.drain(node="n2", undo=True))["draining"]

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from httpapi.client.client import Client, LogEvent, Refused
+from horae_sdk import AsyncClient, LogEvent, Refused
 from httpapi.formats.sse import Event
 from httpapi.framework import event_stream, log_follower, respond
 from tests.support.httpapi.backend import Backend
@@ -238,7 +238,7 @@ async def test_client_resumes_a_broken_stream_on_another_node(pair: Pair) -> Non
     run_id = await pair.queued_run()
     pair.n2.start(run_id, b"one ")
     urls = ",".join(str(pair.clients[node].make_url("")) for node in ("n1", "n2"))
-    async with Client(urls) as client:
+    async with AsyncClient(urls, retry_s=0) as client:
         stream = client.follow_log(run_id)
         events = [await anext(stream), await anext(stream)]
         await pair.clients["n1"].server.close()
@@ -250,7 +250,7 @@ async def test_client_resumes_a_broken_stream_on_another_node(pair: Pair) -> Non
 
 @pytest.mark.usefixtures("late_headers")
 async def test_client_raises_when_following_an_unknown_run(pair: Pair) -> None:
-    async with Client(str(pair.clients["n1"].make_url(""))) as client:
+    async with AsyncClient(str(pair.clients["n1"].make_url("")), retry_s=0) as client:
         with pytest.raises(Refused) as rejected:
             await anext(client.follow_log("0193f2c00000-01JDAAAAAAAAAAAAAAAAAAAAAA"))
     assert rejected.value.status == 404

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from httpapi.client.client import Client, Refused
+from horae_sdk import AsyncClient, Refused
 from statemachine.model.records import Run
 from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import create_job
@@ -124,7 +124,7 @@ async def test_invalid_report_names_the_field(api: TestClient, call: str, body: 
 
 async def test_client_completes_a_run_and_a_late_heartbeat_is_fenced(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
-    async with Client(str(api.make_url("/"))) as client:
+    async with AsyncClient(str(api.make_url("/")), retry_s=0) as client:
         beat = await client.heartbeat_run(run.run_id, fence_token=3, progress="half")
         assert beat["lease_until"] == "2026-11-30T01:00:35.000Z"
         done = await client.complete_run(run.run_id, fence_token=3, outcome="failed", detail="no disk")

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from httpapi.client.client import Json, if_match, items_of, query_of
+from typing import Any
+
+from horae_sdk._async.client import items_of
+from horae_sdk._requests import if_match, with_query
+
+Json = dict[str, Any]
 
 PAGES: dict[str | None, Json] = {
     None: {"items": [{"n": 1}, {"n": 2}], "next_cursor": "a"},
@@ -35,7 +40,7 @@ async def test_pages_are_fetched_lazily() -> None:
 
 
 def test_query_omits_none_values() -> None:
-    assert query_of(limit=2, cursor=None, team="billing") == [("limit", "2"), ("team", "billing")]
+    assert with_query("/p", {"limit": 2, "cursor": None, "team": "billing"}) == "/p?limit=2&team=billing"
 
 
 def test_if_match_quotes_the_version() -> None:

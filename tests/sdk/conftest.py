@@ -1,0 +1,5 @@
+"""Fixtures that serve the HTTP API in the test's process."""
+
+from tests.support.httpapi.fixtures import api, backend, client
+
+__all__ = ["api", "backend", "client"]
