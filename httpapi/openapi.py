@@ -239,7 +239,9 @@ def _patch_of(schema: Json) -> Json:
 def _partial(schema: Json) -> Json:
     members = schema.get("anyOf", [schema])
     if any("$ref" in member for member in members):
-        return {"type": "object"}
+        return {"type": "object", "additionalProperties": True}
+    if isinstance(values := schema.get("additionalProperties"), dict):  # Null removes an entry of a map.
+        schema = schema | {"additionalProperties": {"anyOf": [values, {"type": "null"}]}}
     return {name: value for name, value in schema.items() if name not in ("default", "description")}
 
 
@@ -248,6 +250,9 @@ def _complete(name: str, schema: Json) -> None:
     fields = schema.get("properties", {})
     if "properties" in schema:
         schema["additionalProperties"] = False
+    for field in fields.values():
+        if field.get("type") == "object":  # Code generators take an object without this keyword for an empty one.
+            field.setdefault("additionalProperties", True)
     if "type" in fields:
         fields["type"].setdefault("description", "Target type.")
     if "schedule" in fields and "target" in fields:

@@ -1513,9 +1513,9 @@ class JobRequestPatch(TypedDict):
     """Schedule no ticks after this time."""
     exclude_calendars: NotRequired[list[str] | None]
     """Skip ticks on the days in these calendars."""
-    labels: NotRequired[Mapping[str, str] | None]
+    labels: NotRequired[Mapping[str, str | None] | None]
     """Labels for filtering jobs."""
-    run_on: NotRequired[Mapping[str, str] | None]
+    run_on: NotRequired[Mapping[str, str | None] | None]
     """Run only on nodes that have these tags (`horae serve --tag`)."""
     all_nodes: NotRequired[bool | None]
     """Run each tick on every node that matches `run_on`, with a result per node."""
