@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from http import HTTPStatus
 from math import inf
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
 from chaos.history.events import OBSERVATION_LAG_S, History, JobAutoChanged, Operation, Pruned, Violation
@@ -117,6 +117,72 @@ def job_names_are_linearizable(history: History) -> Iterator[Violation]:
                 "linearizable-reads",
                 f"name {name}: {call.act} {during} is not linearizable; the name was held by {held}",
             )
+
+
+class Swap(NamedTuple):
+    """An operation on the value of a name: the values that it needs, if any, and the value that it leaves."""
+
+    kind: str
+    needs: Literal["anything", "a job"] | tuple[str]
+    leaves: str | None
+
+
+class ValueRegister:
+    """Sequential model of the definition that a name has, or FREE."""
+
+    initial = FREE
+
+    def after(self, state: str, act: Swap) -> str | None:
+        if act.needs in ("anything", (state,)) or (act.needs == "a job" and state != FREE):
+            return state if act.leaves is None else act.leaves
+        return None
+
+    def is_read(self, act: Swap) -> bool:
+        return act.leaves is None
+
+
+def writes_by_name_are_linearizable(history: History) -> Iterator[Violation]:
+    """Check that the puts, gets, renames and deletes of each name are linearizable, and that no put has a conflict."""
+    calls: defaultdict[str, list[Call[Swap]]] = defaultdict(list)
+    for op in history.operations:
+        if op.kind in ("put", "remind") and op.error_status in CLIENT_ERRORS:
+            yield Violation("linearizable-reads", f"a put of {op.name} was rejected: {op.error_status} {op.detail}")
+        elif (act := _swap(op)) is not None:
+            returned_s = inf if op.result == "info" else op.ended_s
+            calls[str(op.name)].append(Call(invoked_s=op.invoked_s, returned_s=returned_s, act=act))
+    for name, own in sorted(calls.items()):
+        result = linearize(own, ValueRegister(), CONFIGURATIONS_MAX)
+        if not result.decided:
+            yield Violation("linearizable-reads", f"name {name}: the search exceeded its limit", decided=False)
+        elif (call := result.unexplained) is not None:
+            during = f"from {call.invoked_s:.3f} to {call.returned_s:.3f}"
+            yield Violation("linearizable-reads", f"name {name}: {call.act} {during} is impossible in {result.states}")
+
+
+def _swap(op: Operation) -> Swap | None:
+    value = op.value or FREE
+    if op.result == "fail":
+        return Swap(op.kind, (FREE,), None) if op.kind in ("get", "remove") and op.error_status == NOT_FOUND else None
+    match op.kind, op.result:
+        case "put", "ok":
+            return Swap("put", (FREE,) if op.created else "a job", value)
+        case "put", _:
+            return Swap("put", "anything", value)
+        case "get", "ok":
+            return Swap("get", (value,), None)
+        case "rename", _:
+            return Swap("rename", (value,), FREE)
+        case "remove", _:
+            return Swap("remove", "a job", FREE)
+    return None
+
+
+def repeated_puts_create_one_job(history: History) -> Iterator[Violation]:
+    """Check that the unchanged puts of a one-off job all return one job, even after it has run and deleted itself."""
+    job_ids: dict[str | None, str | None] = {}
+    for op in acknowledged(history, "remind"):
+        if (first := job_ids.setdefault(op.name, op.subject)) != op.subject:
+            yield Violation("one-run-per-tick", f"repeating the put of {op.name} created {op.subject} after {first}")
 
 
 def calls_by_name(history: History) -> dict[str, list[Call[Act]]]:

@@ -361,6 +361,8 @@ def max_runs_counts_executions(history: History) -> Iterator[Violation]:
 def completed_jobs_auto_delete(history: History) -> Iterator[Violation]:
     """Check that a job with auto-delete is deleted soon after it completes, never earlier, and that no other job is."""
     deleted = {op.subject for op in history.operations if op.kind == "delete"}
+    names = {op.name for op in history.operations if op.kind == "remove" and op.result != "fail"}
+    deleted |= {job.job_id for job in latest_state(history).jobs.values() if job.name in names} if names else set()
     too_early = _deleted_before_last_run(history)
     for state in history.states:
         for job in state.jobs.values():

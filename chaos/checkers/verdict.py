@@ -161,6 +161,7 @@ CHECKS: tuple[Check, ...] = (
     # First, because an exception usually explains the other violations.
     Check("no-errors", convergence.no_errors, lambda history: len(history.truth), "log events"),
     Check("one-run-per-tick", ticks.one_run_per_tick, _entries(Fired), "fire commands"),
+    Check("one-run-per-tick", reads.repeated_puts_create_one_job, _operations("remind"), "repeated puts"),
     Check("one-run-per-tick", attempts.calls_have_claims, _calls, "target calls"),
     Check("no-silent-skips", ticks.every_tick_is_recorded, _runs(), "stored runs"),
     Check("no-silent-skips", timing.no_early_misfires, _entries(Fired), "fire commands"),
@@ -254,6 +255,7 @@ CHECKS: tuple[Check, ...] = (
     Check("lease-safety", leases.lost_leases_kill_attempts, _leased, "attempt leases"),
     Check("at-least-once", leases.commands_survive, _commands, "commands"),
     Check("linearizable-reads", reads.job_names_are_linearizable, _operations("read", "list"), "reads"),
+    Check("linearizable-reads", reads.writes_by_name_are_linearizable, _operations("put", "remove"), "writes by name"),
     Check("linearizable-reads", reads.listed_names_are_unique, _operations("list"), "lists"),
     Check("linearizable-reads", reads.read_indexes_are_monotonic, _operations("read", "list", "read_run"), "reads"),
     Check("linearizable-reads", reads.same_index_reads_agree, _operations("read", "list"), "reads"),

@@ -227,7 +227,10 @@ class Client:
         if job is not None:
             self._notice_automatic_changes(job)
             headers["If-Match"] = f'"{job.current.version}"'
-        response, when = self._send(verb, path, body, headers, token)
+        sent = path
+        if job is not None and not job.deleted and job.current.version % 2:  # Its name must have the same effect.
+            sent = f"{path.replace(job.job_id, job.name)}?team={job.team}"
+        response, when = self._send(verb, sent, body, headers, token)
         if verb == "GET" or not response.ok:
             return
         self._model.writes.append((int(when.first_ms), _resource(path, body), body or {}))
@@ -244,8 +247,20 @@ class Client:
             for line, result in zip(body, map(json.loads, response.body.splitlines()), strict=True):
                 exchange = batch._replace(path="/v1/jobs", body=line, status=result["status"], response=result)
                 _require(check_access(self._model, exchange))
-                if "job_id" in result:
+                if "job_id" in result and verb == "PUT":
+                    self._record_put(line, result["status"], result, when)
+                elif "job_id" in result:
                     self._record_create(line, result["job_id"], when)
+        elif verb == "PUT" and path.startswith("/v1/jobs/") and not found:
+            self._record_put(body, response.status, response.body, when)
+        elif path == "/v1/jobs:batchGet":
+            shown = {item["name"]: item["job_id"] for item in response.body["items"]}
+            for name in body["names"]:
+                self._holder(body["team"], name, shown.get(name))
+        elif path == "/v1/jobs:batchDelete":
+            for result in (one for one in response.body["results"] if one["status"] in (200, 404)):
+                if (deleted := self._holder(body["team"], result["name"], result.get("job_id"))) is not None:
+                    self._record(deleted, "DELETE", {}, result, when)
         elif path == "/v1/tokens":
             expires_at = (
                 _after(body["expires_in"], response.body["expires_at"], when)
@@ -276,6 +291,25 @@ class Client:
             if node is None or self._cluster.nodes[node].started_s * 1000 + self._cluster.epoch_ms < request.first_ms:
                 since_ms = request.last_ms + PROMPT_MS + (0 if node is None else CLAIMED_AHEAD_MS)
                 self._model.halts.append((node, Span(since_ms, at_ms)))
+
+    def _holder(self, team: str, name: str, shown_id: str | None) -> JobModel | None:
+        """Return the job that a response found under a name. Raises Failed if the model has another, or none."""
+        live = [job for job in self._model.jobs.values() if (job.team, job.name, job.deleted) == (team, name, False)]
+        if any(job.current["after_completion"] == "delete" for job in live):
+            return self._model.jobs.get(shown_id or "")
+        if [job.job_id for job in live] != ([] if shown_id is None else [shown_id]):
+            raise Failed("name", f"the name {name} gave {shown_id}, not {[job.job_id for job in live]}")
+        return live[0] if live else None
+
+    def _record_put(self, body: Json, status: int, result: Json, when: Span) -> None:
+        """Update the model after a successful PUT by name, and check that only a change makes a new version."""
+        job = self._holder(body["team"], body["name"], None if status == 201 else result["job_id"])
+        if job is None:
+            self._record_create(body, result["job_id"], when)
+        else:
+            shown = self._get(f"/v1/jobs/{job.job_id}")
+            self._record(job, "PUT", body, shown | {"effective": result["effective"]}, when)
+            self._notice_automatic_changes(job)
 
     def _record_create(self, body: Json, job_id: str, when: Span) -> None:
         model = self._model

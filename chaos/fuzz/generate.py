@@ -28,6 +28,7 @@ OFFSETS_S = (-0.05, -0.009, -0.005, -0.001, 0, 0.001, 0.004, 0.05, 0.3, 0.5)
 """Offsets of steps from a whole second. Ticks are due on whole seconds, so small offsets race with them."""
 PROGRESS_RATE = 0.1
 DURATION_TEXT_RATE = 0.3
+STEPS_BY_NAME = 15
 
 THEMES = (
     ("misfire_policy", "misfire_grace_s", "misfire_window_s", "jitter_s", "exclude_calendars"),
@@ -123,7 +124,30 @@ class _Generator:
         steps += [
             Step(draw.randint(draw.now_s // 2, draw.now_s) + START_S, "SWEEP", "api", None, one) for one in sweepers
         ]
+        steps += self.steps_by_name() if self.seed % 3 == 1 else []
         return sorted(steps, key=lambda step: step.at_s)
+
+    def steps_by_name(self) -> list[Step]:
+        """Write two more jobs by name. Each has two definitions, so that many of the puts change nothing."""
+        draw, team = Draw(-self.seed), TEAMS[self.seed // 3 % 2]
+        fields = ("schedule", "args", "max_retries", "backoff_base_s", "jitter_s")
+        versions = [{field: JOB_FIELDS[field](draw) for field in fields} for _ in range(2)]
+        versions[1] |= {"schedule": None, "run_at": draw.timestamp(10, 30)}
+        common = {"team": team, "tz": "UTC", "target": {"type": "http", "url": "http://target.test/"}}
+        steps = []
+        for number in range(STEPS_BY_NAME):
+            p, q = (draw.choice(versions) | common | {"name": name} for name in "pq")
+            actions: list[Action] = [
+                ("PUT", f"/v1/jobs/p?team={team}", p),
+                ("PUT", "/v1/jobs:batch", [p, q]),
+                ("PUT", f"/v1/jobs/q?team={team}", q),
+                ("POST", "/v1/jobs:batchDelete", {"team": team, "names": [draw.choice("pq"), "z"]}),
+                ("POST", "/v1/jobs:batchGet", {"team": team, "names": ["p", "q", "a", "b"]}),
+            ]
+            at_s = START_S + 1 + number * self.draw.now_s // STEPS_BY_NAME + draw.choice(OFFSETS_S)
+            caller = f"editor_{draw.pick(team, team, *TEAMS)}" if self.uses_tokens else None
+            steps.append(Step(round(at_s, 3), *actions[number % len(actions)], caller))
+        return steps
 
     def setup(self) -> list[Action]:
         draw = self.draw

@@ -38,6 +38,9 @@ OperationKind = Literal[
     "list_dead", "dismiss",
     "dismiss_dead",  # the dead runs of a job, up to `as_of`
     "complete", "heartbeat", "pause_cluster", "resume_cluster",
+    "put", "get", "remove",  # a job that is addressed by name
+    "rename",  # of the version that a get returned
+    "remind",  # the same put of a one-off job, many times
     "repeat",  # the same create with the same idempotency key
     "misuse",  # a different create with a used key
     "excess",  # a create that exceeds a limit
@@ -97,7 +100,7 @@ class Operation:
     client: str = ""
     subject: str | None = None
     name: str | None = None
-    """create: the job's name. flood, attack: the attack's name."""
+    """create, and requests by name: the job's name. flood, attack: the attack's name."""
     definition: JobRequest | None = None
     """create, update: the definition that the client sent."""
     job_id: str | None = None
@@ -113,6 +116,10 @@ class Operation:
     error_status: int | None = None
     """The HTTP status of a rejection."""
     detail: str = ""
+    value: str | None = None
+    """put, rename, get: the job's args, which tell the puts of one name apart."""
+    created: bool = False
+    """put, remind: True if the response said that the job is new."""
     original_job_id: str | None = None
     """repeat, misuse: the job that was first created with the key."""
     version: int | None = None

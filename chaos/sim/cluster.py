@@ -28,6 +28,7 @@ from chaos.workload.completions import finish_attempt
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.jobs import ABSENT_TAGGED, PINNED_TAGS
 from chaos.workload.leases import EDITOR_CLIENTS, LONG_JOBS, keep_changing, run_long_job
+from chaos.workload.names import CONTENDERS, NameClient
 from chaos.workload.observer import Observer
 from chaos.workload.requests import Call, Requests
 from chaos.workload.workload import Client
@@ -79,7 +80,7 @@ class SimulatedCluster:
             for number in range(1, plan.workers + 1)
         }
         """The stateless workers. Unlike `nodes`, they have no state and no API."""
-        self.clients: list[Client | HostileWorkload] = []
+        self.clients: list[Client | HostileWorkload | NameClient] = []
         self.targets: list[Requests] = []
         """Targets that accepted an attempt for asynchronous completion."""
         self.observer = Observer(tuple(self.nodes), self.call_node, self.loop.time)
@@ -113,6 +114,7 @@ class SimulatedCluster:
             "ordinary": self._ordinary_workload,
             "hostile": self._hostile_workload,
             "leases": self._lease_workload,
+            "names": self._name_workload,
         }
         for work in (*workloads[self.plan.workload](), self.observer.run()):
             self.loop.call_soon(self.loop.create_task, work, context=self._client_process.context)
@@ -182,6 +184,16 @@ class SimulatedCluster:
         long_jobs = (run_long_job(owner, number) for number, owner in enumerate(clients[:LONG_JOBS]))
         changes = (keep_changing(editor, f"edited-{number}") for number, editor in enumerate(clients[LONG_JOBS:]))
         return [*long_jobs, *changes]
+
+    def _name_workload(self) -> list[Coroutine[None, None, None]]:
+        def connect(number: int) -> NameClient:
+            rng = self.world.rng("client", number)
+            requests = Requests(f"c{number}", tuple(self.nodes), self.call_node, self.loop.time, rng)
+            return NameClient(requests, self.plan.epoch_ms)
+
+        reminder, *contenders = map(connect, range(CONTENDERS + 1))
+        self.clients += [reminder, *contenders]
+        return [reminder.remind(), *(client.contend() for client in contenders)]
 
     def _hostile_workload(self) -> list[Coroutine[None, None, None]]:
         rng = self.world.rng("hostile")
@@ -283,7 +295,7 @@ class SimulatedCluster:
     def _job_ids(self) -> set[str]:
         """Return the IDs of all jobs that a client created or deleted. A list may reveal an unacknowledged create."""
         operations = (operation for client in self.clients for operation in client.operations)
-        return {one.subject for one in operations if one.kind in ("create", "delete") and one.subject}
+        return {one.subject for one in operations if one.kind in ("create", "delete", "remind") and one.subject}
 
     def _history(self, healed_s: float) -> History:
         job_ids = self._job_ids()

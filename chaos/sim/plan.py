@@ -82,7 +82,7 @@ class Plan:
     """Number of stateless workers."""
     worker_slots: tuple[int, ...] = (1, 2, 8)
     """The slots that a worker may have. They are few, because members get only the runs that no worker has room for."""
-    workload: Literal["ordinary", "hostile", "leases"] = "ordinary"
+    workload: Literal["ordinary", "hostile", "leases", "names"] = "ordinary"
     only: frozenset[int] | None = None
     """Numbers of the faults to inject, from 1 to `steps`, or None for all."""
 

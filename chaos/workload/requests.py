@@ -7,7 +7,7 @@ import json
 import random
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from chaos.history.events import BackfillPlanned, Observation, Operation, OperationKind
 from node.interface.errors import HoraeError, OutcomeUnknown
@@ -37,6 +37,15 @@ class NodeUnreachable(Exception):
     def __init__(self, *, definite: bool) -> None:
         super().__init__("connection refused" if definite else "connection lost")
         self.definite = definite
+
+
+class Named(NamedTuple):
+    """The response to a request by name."""
+
+    job_id: str
+    version: int
+    value: str
+    created: bool = False
 
 
 Call = Callable[[Scheduler], Awaitable[Any]]
@@ -77,7 +86,7 @@ class Requests:
         """Return an args override, or None to use the job's args."""
         return {"asked": self.number()} if self.rng.random() < OVERRIDE_ARGS else None
 
-    async def repeat(self, kind: OperationKind, call: Call, **fields: Any) -> Any:
+    async def repeat(self, kind: OperationKind, call: Call, *, tries_max: int = RETRIES_MAX, **fields: Any) -> Any:
         """Send a request, retrying on random nodes, and record it. Return the response, or None if it did not succeed.
 
         `fields` are copied to the operation. Once a try is indeterminate, a later rejection does not make the operation
@@ -95,7 +104,7 @@ class Requests:
         self._pending = operation
         unknown = False
         errors: list[str] = []
-        for tries in range(1, RETRIES_MAX + 1):
+        for tries in range(1, tries_max + 1):
             node = self.rng.choice(self._nodes)
             # Only the last try of a read matters, because earlier tries have no effect.
             invoked_s = self.now() if kind in READS else operation.invoked_s
@@ -143,6 +152,8 @@ def _response_fields(value: object) -> Mapping[str, Any]:
     match value:
         case JobCreated():
             return {"subject": value.job_id, "next_ms": value.next_run_ms}
+        case Named():
+            return {"subject": value.job_id, "value": value.value, "created": value.created}
         case Run():
             return {"subject": value.run_id}
         case RunCancelled() | JobDeleted():

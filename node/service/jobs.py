@@ -706,8 +706,10 @@ def _check_preconditions(put: JobPut, stored: Job | None) -> None:
 
 def _put_by_name(view: ReadView, job: Job) -> Job:
     """Mark a job that would leave nothing behind for a repeated put to compare with."""
-    is_needed = job.run_at_ms is not None and job.after_completion == "delete" and view.cluster_version() >= 5
-    return replace(job, is_put_by_name=True) if is_needed else job
+    if job.run_at_ms is None or job.after_completion != "delete":
+        return job
+    # A new cluster has version 0 for a moment, and then the newest.
+    return job if 0 < view.cluster_version() < 5 else replace(job, is_put_by_name=True)
 
 
 def _unchanged(view: ReadView, job: Job) -> JobCreated:

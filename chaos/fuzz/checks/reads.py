@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from math import inf
@@ -185,7 +186,11 @@ def check_settings(model: Model, get: Get) -> Iterator[Finding]:
     audited = {(one["caller_name"], one["about"]) for one in get("/v1/audit?limit=500") if one["outcome"] == "ok"}
     for one in model.exchanges:
         if one.status < 300 and (one.verb in ("PUT", "DELETE") or one.status == 201):
-            created = one.response.get("token_id") or one.response.get("job_id") if one.status == 201 else None
+            is_by_name = re.match(r"/v1/jobs/\w+\?", one.path)
+            if is_by_name and one.verb == "PUT" and unix_ms(one.response["updated_at"]) < one.when.first_ms:
+                continue  # Nothing was changed.
+            has_id = one.status == 201 or is_by_name
+            created = one.response.get("token_id") or one.response.get("job_id") if has_id else None
             about = created or one.path.partition("?")[0].rpartition("/")[2]
             if ":" not in one.path and (one.token.name, about) not in audited:
                 yield Finding("audit", f"{one.verb} {one.path} by {one.token.name} is not in the audit log")

@@ -74,6 +74,7 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
     help="Test isolation between teams: one team abuses the API while another runs normal jobs.",
 )
 @click.option("--leases", is_flag=True, help="Test lease expiry, using long-running attempts and frequent job changes.")
+@click.option("--names", is_flag=True, help="Test concurrent writes to jobs that are addressed by name.")
 @click.option(
     "--faults",
     callback=partial(parse_kinds, "fault", FAULT_KINDS),
@@ -108,6 +109,7 @@ def sim(
     brief: bool,
     hostile: bool,
     leases: bool,
+    names: bool,
     faults: tuple[str, ...],
     only: tuple[int, ...] | None,
     jobs: int | None,
@@ -131,8 +133,8 @@ def sim(
     keep = page is not None or record is not None
     if keep and seeds > 1:
         raise click.UsageError("--report and --history require a single seed")
-    if hostile and leases:
-        raise click.UsageError("--hostile and --leases are different workloads; choose one")
+    if hostile + leases + names > 1:
+        raise click.UsageError("--hostile, --leases and --names are different workloads; choose one")
     if not verbose:
         _silence_nodes(click.get_current_context())
     campaign = Campaign(
@@ -143,6 +145,7 @@ def sim(
         brief=brief,
         hostile=hostile,
         leases=leases,
+        names=names,
         faults=faults,
         only=only,
         commit=commit_of_build() if keep else "",

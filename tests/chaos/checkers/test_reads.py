@@ -13,9 +13,11 @@ from chaos.checkers.reads import (
     job_names_are_linearizable,
     listed_names_are_unique,
     read_indexes_are_monotonic,
+    repeated_puts_create_one_job,
     repeats_are_accepted,
     run_reads_are_monotonic,
     same_index_reads_agree,
+    writes_by_name_are_linearizable,
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, JobAutoChanged, Observation, Operation, OperationKind, Pruned
@@ -181,7 +183,39 @@ def repeat_with_delete(deleted_s: float, **changes: Any) -> History:
     return replace(history, operations=[*history.operations, delete])
 
 
+def by_name(*steps: tuple[Any, dict[str, Any]]) -> History:
+    """Return a history of consecutive requests for one name. The first creates the value "a"."""
+    return history(
+        *(
+            Operation(kind=kind, node="n1", invoked_s=at_s, ended_s=at_s + 0.5, name="j", **{"result": "ok"} | fields)
+            for at_s, (kind, fields) in enumerate([("put", {"value": "a", "created": True}), *steps])
+        )
+    )
+
+
+NOT_THERE = {"result": "fail", "error_status": 404}
 INVALID: list[InvalidCase] = [
+    ("created twice", writes_by_name_are_linearizable, by_name(("put", {"value": "b", "created": True})), "put"),
+    (
+        "put conflicts",
+        writes_by_name_are_linearizable,
+        by_name(("put", {"result": "fail", "error_status": 409})),
+        "409",
+    ),
+    ("stale get", writes_by_name_are_linearizable, by_name(("put", {"value": "b"}), ("get", {"value": "a"})), "get"),
+    ("job vanishes", writes_by_name_are_linearizable, by_name(("remove", NOT_THERE)), "remove"),
+    (
+        "renamed job deleted",
+        writes_by_name_are_linearizable,
+        by_name(("rename", {"value": "a"}), ("remove", {})),
+        "remove",
+    ),
+    (
+        "reminder created again",
+        repeated_puts_create_one_job,
+        by_name(("remind", {"subject": JOB}), ("remind", {"subject": DELETED_JOB})),
+        DELETED_JOB,
+    ),
     (
         "read misses an auto-pause",
         job_names_are_linearizable,
@@ -389,6 +423,11 @@ VALID: list[ValidCase] = [
     ("indeterminate repeat", idempotency_keys_hold, with_request("repeat", result="info")),
     ("misused key rejected", idempotency_keys_hold, with_request("misuse", result="fail", error_status=409)),
     ("repeat of a deleted job", repeats_are_accepted, repeat_with_delete(0.5, result="fail", error_status=409)),
+    (
+        "lost delete by name",
+        writes_by_name_are_linearizable,
+        by_name(("remove", {"result": "info"}), ("get", {"value": "a"}), ("get", NOT_THERE)),
+    ),
     ("repeat accepted", repeats_are_accepted, with_request("repeat", subject=JOB)),
     ("repeat on a full disk", repeats_are_accepted, with_request("repeat", result="fail", error_status=507)),
     ("repeat without a response", repeats_are_accepted, with_request("repeat", result="fail")),

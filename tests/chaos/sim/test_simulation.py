@@ -50,6 +50,13 @@ def test_three_nodes_keep_every_guarantee(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_writes_by_name_keep_every_guarantee() -> None:
+    verdict = run_seed(0, Campaign(first_seed=0, seeds=1, nodes=3, steps=4, names=True), SystemClock().monotonic)
+    assert verdict.violations == [], verdict.replay
+    assert verdict.calls and verdict.operations > 100
+
+
+@pytest.mark.slow
 def test_five_nodes_keep_every_guarantee() -> None:
     assert_passes(run(2, nodes=5, steps=6))
 

@@ -195,12 +195,12 @@ async def test_job_by_name(backend: Backend) -> None:
     job = {field: value for field, value in JOB.items() if field != "name"}
     async with served(backend, access=TOKENS) as rpc:
         created = await rpc("ReplaceJob", token, job_id=name, job=job, if_none_match="*")
-        assert (created.job.team, created.job.name) == ("shop", name)
+        assert (created.job.definition.team, created.job.definition.name) == ("shop", name)
         assert await rpc("ReplaceJob", token, job_id=name, job=job, if_none_match="*").code() == Code.ABORTED
         assert (await rpc("PauseJob", token, job_id=name, team="shop")).job.job_id == created.job.job_id
         assert (await rpc("CreateJob", token, job=JOB)).version == 1
-        found = await rpc("BatchGetJobs", token, names=[name, "beat", "none"])
-        assert ([item.team for item in found.items], found.missing) == (["shop", "shop"], ["none"])
+        found = await rpc("BatchGetJobs", token, names=[name, "report", "none"])
+        assert ([item.definition.team for item in found.items], found.missing) == (["shop", "shop"], ["none"])
         deleted = await rpc("BatchDeleteJobs", token, names=[name, "none"])
         assert [(item.status, item.problem.status) for item in deleted.results] == [(200, 0), (404, 404)]
 

@@ -24,6 +24,7 @@ LEASES = replace(ORDINARY, seeds=8, leases=True, faults=("isolate", "one-way"))
 RESTARTS = replace(LEASES, seeds=2, faults=("leave",))
 WORKER_LEASES = replace(LEASES, seeds=4, faults=("worker",))
 WORKERS = replace(ORDINARY, seeds=8, faults=("worker",))
+NAMES = replace(ORDINARY, seeds=6, names=True)
 KILL_CHAINS = replace(ORDINARY, seeds=8, faults=("kill-chain",))
 
 
@@ -152,6 +153,17 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "async-attempt-never-times-out": Mutant(
         "statemachine.runs.attempts:expire_lease", "clock_ms < lease.until_ms", "True"
+    ),
+    # Jobs by name
+    "delete-by-name-ignores-rename": Mutant(
+        "node.service.jobs:Jobs._delete", ", expected_version=job.version", "", NAMES
+    ),
+    "concurrent-put-conflicts": Mutant("node.service.jobs:Jobs._put_result", '"name_taken"', '"never"', NAMES),
+    "repeated-put-runs-again": Mutant(
+        "statemachine.jobs.completed:record_completion", "job.is_put_by_name", "False", NAMES
+    ),
+    "unchanged-put-is-written": Mutant(
+        "node.service.jobs:Jobs._plan", "_is_same_definition(job, stored)", "False", FUZZ
     ),
     # Changes and cancellation
     "redelivery-ignores-pause": Mutant(
