@@ -441,7 +441,7 @@ class Jobs(BaseService):
             return _unchanged(view, stored)
         return PutJob(
             now_ms=now_ms,
-            job=_put_by_name(view, job) if is_by_name or stored.is_put_by_name else job,
+            job=self._put_by_name(job) if is_by_name or stored.is_put_by_name else job,
             expected_version=stored.version,
             idempotency_key=key,
             body_digest=digest,
@@ -456,15 +456,20 @@ class Jobs(BaseService):
             return None if entry is None else _repeated(view, entry.job_id, has_completed=True)
 
         try:
-            job = _put_by_name(view, self._admit(request, job_id, now_ms))
+            job = self._put_by_name(self._admit(request, job_id, now_ms))
         except Invalid:
             with suppress(Invalid):  # `run_at` may be in the past because the job has run.
-                if done := completed(_put_by_name(view, self._admit(replace(request, finished=True), job_id, now_ms))):
+                if done := completed(self._put_by_name(self._admit(replace(request, finished=True), job_id, now_ms))):
                     return done
             raise
         return completed(job) or PutJob(
             now_ms=now_ms, job=job, idempotency_key=put.idempotency_key, body_digest=digest, runs_used=request.runs_used
         )
+
+    def _put_by_name(self, job: Job) -> Job:
+        """Mark an admitted job that would leave nothing behind for a repeated put to compare with."""
+        is_needed = job.run_at_ms is not None and job.after_completion == "delete"
+        return replace(job, is_put_by_name=True) if is_needed and not 0 < self._cluster_version < 5 else job
 
     async def _put_result(self, put: JobPut, command: PutJob, reply: AnyReply | None) -> JobCreated | None:
         """Propose a put's command, unless it has a `reply`. Return None if another write came first."""
@@ -702,14 +707,6 @@ def _check_preconditions(put: JobPut, stored: Job | None) -> None:
         raise PreconditionFailed(f"The job {put.job} already exists. Omit the condition to replace it.")
     elif put.expected_version not in (None, stored.version) or put.expected_id not in (None, stored.job_id):
         raise PreconditionFailed
-
-
-def _put_by_name(view: ReadView, job: Job) -> Job:
-    """Mark a job that would leave nothing behind for a repeated put to compare with."""
-    if job.run_at_ms is None or job.after_completion != "delete":
-        return job
-    # A new cluster has version 0 for a moment, and then the newest.
-    return job if 0 < view.cluster_version() < 5 else replace(job, is_put_by_name=True)
 
 
 def _unchanged(view: ReadView, job: Job) -> JobCreated:

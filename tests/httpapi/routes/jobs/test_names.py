@@ -258,6 +258,21 @@ async def test_retried_put_does_not_undo_a_later_change(api: TestClient) -> None
     assert await call(api, "PUT", "r", reminder(20), {"Idempotency-Key": "move"}) == (200, moved)
 
 
+@pytest.mark.parametrize("after_completion", ["keep", "delete"])
+async def test_retried_put_with_a_delay_neither_moves_nor_repeats_the_run(
+    api: TestClient, backend: Backend, after_completion: str
+) -> None:
+    body = {"run_in": "10s", "target": {"type": "noop"}, "after_completion": after_completion}
+    for key, run_at_s in (("create", 10), ("move", 12)):
+        for _ in range(2):
+            _, job = await call(api, "PUT", "r", body, {"Idempotency-Key": key})
+            assert job["next_run_at"] == reminder(run_at_s)["run_at"]
+            backend.set_time(backend.clock.now_ms + 1000)
+    backend.finish(backend.fire(job["job_id"], is_last=True))
+    status, again = await call(api, "PUT", "r", body, {"Idempotency-Key": "move"})
+    assert (status, again["version"], again["next_run_at"]) == (200, 2, None)
+
+
 @pytest.mark.parametrize(("method", "path"), [("POST", ""), ("PUT", "r")])
 @pytest.mark.parametrize("later_s", [0, 3600])
 async def test_key_of_a_deleted_job(api: TestClient, backend: Backend, method: str, path: str, later_s: int) -> None:
