@@ -20,7 +20,7 @@ from chaos.history.events import (
     Violation,
 )
 from chaos.history.queries import acknowledged, backfill_id_of, latest_state, redriven_runs
-from chaos.history.tick_oracle import ticks_of
+from chaos.history.tick_oracle import job_ticks
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, SkipReason
 
 ADVANCE_S = 12.0
@@ -179,8 +179,7 @@ def _runs_by_backfill(state: FinalState) -> Mapping[str, list[Run]]:
 def _ticks_of(job: Job, from_ms: int, to_ms: int) -> set[int]:
     if job.run_at_ms is not None:
         return {job.run_at_ms} if from_ms <= job.run_at_ms < to_ms else set()
-    ends_ms = to_ms - 1 if job.ends_at_ms is None else min(to_ms - 1, job.ends_at_ms)
-    return ticks_of(job.expressions, job.tz, max(from_ms, job.starts_at_ms or 0), ends_ms)
+    return job_ticks(job, from_ms, to_ms - 1)
 
 
 def _range_of(backfill: Backfill) -> BackfillRange:

@@ -89,9 +89,10 @@ class _Job:
         if definition.run_at is not None:
             return [_unix_ms(definition.run_at)]
         from_ms, until_ms = history.wall_ms(create.ended_s), history.wall_ms(history.end_s)
-        from_ms = max(from_ms, _unix_ms(definition.starts_at)) if definition.starts_at else from_ms
+        starts_at_ms = _unix_ms(definition.starts_at) if definition.starts_at else None
         until_ms = min(until_ms, _unix_ms(definition.ends_at)) if definition.ends_at else until_ms
-        return sorted(ticks_of(self._expressions, definition.tz or "UTC", from_ms, until_ms))
+        tz, mode = definition.tz or "UTC", definition.interval_mode or "anchored"
+        return sorted(ticks_of(self._expressions, tz, from_ms, until_ms, mode=mode, starts_at_ms=starts_at_ms))
 
     def stops(self) -> Iterator[Stop]:
         reported_s = float("-inf")

@@ -41,7 +41,7 @@ from chaos.history.queries import (
     requested_retries,
     runs_of,
 )
-from chaos.history.tick_oracle import ticks_of
+from chaos.history.tick_oracle import job_ticks
 from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState, SkipReason
@@ -56,7 +56,7 @@ CLOCK_SKEW_MS = 4_000
 WITHDRAWN = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
 CALENDAR_LAG_S = 20.0
 """Time for which a replaced calendar may still apply, because a proposal that used it can be pending this long."""
-_DEFAULTED = ("tz", "misfire_policy")
+_DEFAULTED = ("tz", "misfire_policy", "interval_mode")
 """Fields that the server chooses when the request omits them."""
 
 AUTO_ACTION_S = 15.0
@@ -157,8 +157,7 @@ def _tick_violations(history: History, state: FinalState, job: Job, first_ms: in
 def _ticks_between(job: Job, from_ms: int, until_ms: int) -> set[int]:
     if job.run_at_ms is not None:
         return {job.run_at_ms}
-    ends_ms = until_ms if job.ends_at_ms is None else min(until_ms, job.ends_at_ms)
-    return ticks_of(job.expressions, job.tz, max(from_ms, job.starts_at_ms or 0), ends_ms)
+    return job_ticks(job, from_ms, until_ms)
 
 
 def has_reached_max_runs(state: FinalState, job: Job) -> bool:
@@ -238,7 +237,7 @@ def calendars_are_obeyed(history: History) -> Iterator[Violation]:
         for from_ms, until_ms, _, reason in entry.skips:
             if not reason.startswith(SkipReason.CALENDAR):
                 continue
-            for due_ms in ticks_of(job.expressions, job.tz, from_ms, until_ms):
+            for due_ms in job_ticks(job, from_ms, until_ms):
                 if not calendars.may_be_excluded(job, due_ms, since_s, entry.at_s):
                     message = f"job {job.job_id}: {due_ms} was skipped at index {entry.index}, on an allowed day"
                     yield Violation("no-silent-skips", message)

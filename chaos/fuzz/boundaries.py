@@ -39,7 +39,8 @@ def _job(name: str, **fields: Any) -> Step:
 
 
 def _every(period_s: int, first_s: int, last_s: int) -> Json:
-    return {"schedule": f"@every {period_s}s", "starts_at": _at(first_s), "ends_at": _at(last_s)}
+    bounds = {"starts_at": _at(first_s), "ends_at": _at(last_s)}
+    return {"schedule": f"@every {period_s}s", "interval_mode": "epoch"} | bounds
 
 
 def _schedules(draw: Draw) -> Iterator[Step]:

@@ -333,7 +333,9 @@ class Client:
     def _record(self, job: JobModel, action: str, body: Json, response: Json, when: Span) -> None:
         """Update the model after a successful write to a job."""
         if action in ("PUT", "PATCH"):
-            definition = _verified(response, job.current.definition | body if action == "PATCH" else body, when)
+            definition = _verified(
+                response, job.current.definition | body if action == "PATCH" else body, when, job.current.definition
+            )
             about = {name: definition[name] for name in ("description", "runbook_url")}
             if definition == job.current.definition | about:  # These fields start no revision, and so affect no run.
                 job.current.definition = definition
@@ -433,17 +435,26 @@ class Client:
         return response, Span(sent_ms, min(cluster.now_ms, commit_ms))
 
 
-def _verified(shown: Json, requested: Json, when: Span) -> Json:
+def _verified(shown: Json, requested: Json, when: Span, before: Json | None = None) -> Json:
     """Return the definition in a response, with its defaults. Raises Failed if it contradicts the request."""
     definition = {name: shown[name] for name in DEFINITION_FIELDS}
     texts = {name: text for name, text in requested.items() if name.endswith("_s") and isinstance(text, str)}
     requested = requested | {name: _duration_ms(text) / 1000 for name, text in texts.items()}
     if requested.get("run_in"):
         requested["run_at"] = _after(requested["run_in"], shown["run_at"], when)
+    requested["interval_mode"] = _interval_mode(definition, requested.get("interval_mode"), before or {})
     for name, value in definition.items():
         if not reads.contains(value, requested.get(name)):
             raise Failed("definition", f"{name} is {value!r}, but the client set it to {requested[name]!r}")
     return definition
+
+
+def _interval_mode(definition: Json, requested: str | None, before: Json) -> str | None:
+    """Return the mode that a job must have, or None if any will do. No generated interval of days lacks a start."""
+    if definition["starts_at"] is None or "@every" not in str(definition["schedule"]):
+        return None
+    is_kept = all(definition[name] == before.get(name) for name in ("schedule", "tz", "starts_at"))
+    return requested or (before["interval_mode"] if is_kept else "anchored")
 
 
 def _duration_ms(text: str) -> int:

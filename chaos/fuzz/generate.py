@@ -27,6 +27,9 @@ ALL_NODES_RATE = 0.25
 OFFSETS_S = (-0.05, -0.009, -0.005, -0.001, 0, 0.001, 0.004, 0.05, 0.3, 0.5)
 """Offsets of steps from a whole second. Ticks are due on whole seconds, so small offsets race with them."""
 PROGRESS_RATE = 0.1
+SUNDAY_NIGHT = "2026-11-01T01:30:00.000Z"
+"""02:30 in Berlin, which its clock changes skip and repeat."""
+LONG_INTERVALS = ("@every 1d", "@every 1w", "@every 3w", "@every 24h")
 DURATION_TEXT_RATE = 0.3
 STEPS_BY_NAME = 15
 
@@ -178,6 +181,7 @@ class _Generator:
         actions.append(("POST", "/v1/jobs", fleet))
         # A scenario is too short for a change of the clocks, so this job is checked only through its preview.
         nightly = {"name": "nightly", "schedule": "30 2 * * *", "tz": "Europe/Berlin", "target": {"type": "noop"}}
+        nightly |= self.form_draw.pick({}, *({"schedule": one, "starts_at": SUNDAY_NIGHT} for one in LONG_INTERVALS))
         span = {"from": "2026-11-01T00:00:00Z", "to": "2026-11-03T00:00:00Z"}
         fields = [name for name in self.featured if name not in ("run_at", "starts_at", "ends_at")]
         actions.append(("POST", "/v1/jobs", self.values(["team", "dst_gap", "dst_fold", "labels", *fields]) | nightly))
@@ -202,6 +206,8 @@ class _Generator:
     def values(self, fields: list[str]) -> Json:
         """Return values for these fields, and null for the fields that they exclude."""
         body = {field: JOB_FIELDS[field](self.draw) for field in fields}
+        if "starts_at" in body or "schedule" in body:
+            body |= self.form_draw.pick({}, {}, {}, {"interval_mode": "epoch"}, {"interval_mode": "anchored"})
         if "run_at" in body:
             return self.with_durations(body) | {"schedule": None, "starts_at": None, "ends_at": None}
         return self.with_durations(body) | ({"run_at": None} if "schedule" in body else {})

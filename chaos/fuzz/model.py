@@ -107,13 +107,18 @@ class Revision:
         """Return the definition's ticks in a closed interval, computed without the product's schedule code."""
         if self["run_at"] is not None:
             return {at_ms for at_ms in [unix_ms(self["run_at"])] if first_ms <= at_ms <= last_ms}
-        if self["starts_at"] is not None:
-            first_ms = max(first_ms, unix_ms(self["starts_at"]))
         if self["ends_at"] is not None:
             last_ms = min(last_ms, unix_ms(self["ends_at"]))
         expressions = [self["schedule"]] if isinstance(self["schedule"], str) else self["schedule"]
         return ticks_of(
-            expressions, self["tz"], int(first_ms), int(last_ms), gap=self["dst_gap"], fold=self["dst_fold"]
+            expressions,
+            self["tz"],
+            int(first_ms),
+            int(last_ms),
+            gap=self["dst_gap"],
+            fold=self["dst_fold"],
+            mode=self["interval_mode"],
+            starts_at_ms=None if self["starts_at"] is None else unix_ms(self["starts_at"]),
         )
 
 

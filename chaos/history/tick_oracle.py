@@ -5,36 +5,86 @@ It tests every minute in a range against the wall clock, and supports only the e
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
+from statemachine.model.records import Job
+
 MINUTE_MS = 60_000
 CHANGE_MINUTES_MAX = 24 * 60
 """Upper bound on a time zone's clock change."""
-_EVERY = re.compile(r"@every (\d+)s")
+_EVERY = re.compile(r"@every (\d+)([shdw])")
+_UNITS_MS = {"s": 1000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _NICKNAMES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *"}
 
 
 def ticks_of(
-    expressions: Sequence[str], tz: str, from_ms: int, until_ms: int, *, gap: str = "after", fold: str = "default"
+    expressions: Sequence[str],
+    tz: str,
+    from_ms: int,
+    until_ms: int,
+    *,
+    gap: str = "after",
+    fold: str = "default",
+    mode: str | None = None,
+    starts_at_ms: int | None = None,
 ) -> set[int]:
-    """Return the ticks in [`from_ms`, `until_ms`], in Unix milliseconds, for a job's `dst_gap` and `dst_fold`."""
-    return {tick for one in expressions for tick in _ticks(one, ZoneInfo(tz), from_ms, until_ms, gap, fold)}
+    """Return the ticks in [`from_ms`, `until_ms`], in Unix milliseconds.
+
+    `gap`, `fold` and `mode` are the job's `dst_gap`, `dst_fold` and `interval_mode`.
+    """
+    zone, from_ms = ZoneInfo(tz), max(from_ms, starts_at_ms or from_ms)
+    anchor_ms = math.ceil(starts_at_ms / 1000) * 1000 if mode == "anchored" and starts_at_ms is not None else None
+    ticks: set[int] = set()
+    for expression in expressions:
+        period_ms = period_ms_of([expression])
+        if period_ms is None:
+            ticks.update(_cron_ticks(expression, zone, from_ms, until_ms, gap, fold))
+        elif mode == "anchored" and expression[-1] in "dw":
+            found = _day_ticks(timedelta(milliseconds=period_ms), anchor_ms, zone, until_ms, gap, fold)
+            ticks.update(tick for tick in found if from_ms <= tick <= until_ms)
+        else:
+            ticks.update(range(from_ms + ((anchor_ms or 0) - from_ms) % period_ms, until_ms + 1, period_ms))
+    return ticks
+
+
+def job_ticks(job: Job, from_ms: int, until_ms: int) -> set[int]:
+    """Return the ticks of a recurring job in [`from_ms`, `until_ms`]."""
+    until_ms = until_ms if job.ends_at_ms is None else min(until_ms, job.ends_at_ms)
+    return ticks_of(job.expressions, job.tz, from_ms, until_ms, mode=job.interval_mode, starts_at_ms=job.starts_at_ms)
 
 
 def period_ms_of(expressions: Sequence[str]) -> int | None:
     """Return the interval of a schedule that is a single `@every` expression, otherwise None."""
     found = _EVERY.fullmatch(expressions[0]) if len(expressions) == 1 else None
-    return None if found is None else int(found[1]) * 1000
+    return None if found is None else int(found[1]) * _UNITS_MS[found[2]]
 
 
-def _ticks(expression: str, zone: ZoneInfo, from_ms: int, until_ms: int, gap: str, fold: str) -> Iterator[int]:
-    period_ms = period_ms_of([expression])
-    if period_ms is not None:
-        yield from range(-(-from_ms // period_ms) * period_ms, until_ms + 1, period_ms)
-        return
+def _day_ticks(
+    period: timedelta, anchor_ms: int | None, zone: ZoneInfo, until_ms: int, gap: str, fold: str
+) -> Iterator[int]:
+    """Step through the local calendar from the anchor until a few days after `until_ms`."""
+    wall = _naive(0, ZoneInfo("UTC")) if anchor_ms is None else _naive(anchor_ms, zone)
+    while wall < _naive(until_ms, zone) + timedelta(days=2):
+        passes = _instants(wall, zone)
+        if not passes and gap == "after":
+            later = (wall.replace(second=0) + timedelta(minutes=n) for n in range(1, CHANGE_MINUTES_MAX + 1))
+            passes = next(filter(None, (_instants(one, zone) for one in later)))
+        passes = [at_ms for at_ms in passes if anchor_ms is None or at_ms >= anchor_ms]
+        yield from {"both": passes, "last": passes[-1:]}.get(fold, passes[:1])
+        wall += period
+
+
+def _instants(wall: datetime, zone: ZoneInfo) -> list[int]:
+    """Return the instants at which the clock shows a local time."""
+    guesses = {round(wall.replace(tzinfo=zone, fold=fold).timestamp() * 1000) for fold in (0, 1)}
+    return sorted(at_ms for at_ms in guesses if _naive(at_ms, zone) == wall)
+
+
+def _cron_ticks(expression: str, zone: ZoneInfo, from_ms: int, until_ms: int, gap: str, fold: str) -> Iterator[int]:
     fields = _NICKNAMES.get(expression, expression).split()
     wildcard = fields[0].startswith("*") or fields[1].startswith("*")
     if fold == "default":

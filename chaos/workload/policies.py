@@ -84,6 +84,7 @@ class PolicyJobGenerator:
             times |= {"schedule": "@every 1s", "overlap_policy": "skip", "target": slow}
         if self._dice.random() < 0.5:
             times["starts_at"] = self._text(now_s + self._dice.uniform(*STARTS_IN_S))
+            times["interval_mode"] = "epoch" if which >= 0.85 else None
         if which >= 0.6:
             times["ends_at"] = self._text(now_s + STARTS_IN_S[1] + self._dice.uniform(*ENDS_IN_S))
         return {**after, **times, **self._misfire()}

@@ -13,6 +13,7 @@ from httpapi.formats.decode import unknown_names
 from node.alerts.destinations import masked as masked_destination
 from node.base.clock import rfc3339_or_none
 from node.interface.errors import FieldError, Invalid
+from node.interface.jobs import has_interval_mode
 from statemachine.model.job_spec import DEFINITION_FIELDS, EDITABLE_FIELDS, Notify
 from statemachine.model.records import (
     Job,
@@ -38,11 +39,13 @@ def with_secrets_masked(part: Target | Notify | None) -> Json | None:
 def job_definition(record: Job) -> Json:
     """Return a job's definition with every default filled in and secrets masked."""
     schedules = record.expressions
+    has_mode = has_interval_mode(schedules, record.tz, has_start=record.starts_at_ms is not None)
     converted = {
         "schedule": schedules[0] if len(schedules) == 1 else list(schedules) or None,
         "run_at": rfc3339_or_none(record.run_at_ms),
         "starts_at": rfc3339_or_none(record.starts_at_ms),
         "ends_at": rfc3339_or_none(record.ends_at_ms),
+        "interval_mode": record.interval_mode if has_mode else None,
         "args": msgspec.json.decode(record.args),
         "source": msgspec.to_builtins(record.source),
         "target": with_secrets_masked(record.target),

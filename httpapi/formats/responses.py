@@ -30,7 +30,7 @@ from node.service.teams import TeamRequest
 from node.service.tokens import TokenRequest
 from statemachine.model.fields import doc, field_doc
 from statemachine.model.health import Health
-from statemachine.model.job_spec import JobRequest, JobSpec, NotifyEvent, OverlapPolicy
+from statemachine.model.job_spec import IntervalMode, JobRequest, JobSpec, NotifyEvent, OverlapPolicy
 from statemachine.model.records import AttemptOutcome, RunKind, RunState, TokenRole
 
 Item = TypeVar("Item")
@@ -174,6 +174,7 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     run_at: Annotated[Instant | None, doc("Time of a one-off job's run.")]
     starts_at: Annotated[Instant | None, field_doc(JobRequest, "starts_at")]
     ends_at: Annotated[Instant | None, field_doc(JobRequest, "ends_at")]
+    interval_mode: Annotated[IntervalMode | None, field_doc(JobRequest, "interval_mode")]  # type: ignore[assignment]
     args: Annotated[Any, field_doc(JobRequest, "args")]
     state: Annotated[JobState, doc("Job state. Only an active job is scheduled.")]
     health: Annotated[

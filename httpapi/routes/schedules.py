@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import Annotated
+from typing import Annotated, Any
 
 from aiohttp import web
 
@@ -33,6 +33,7 @@ from httpapi.framework.routing import Routes
 from node.base.durations import DURATION_PATTERN, accepted_form, format_duration, parse_duration
 from node.service.calendars import CalendarRequest
 from node.service.scheduler import Scheduler
+from statemachine.model.job_spec import IntervalMode
 from statemachine.model.limits import SCHEDULES_MAX
 
 route = Routes(tag="schedules")
@@ -51,11 +52,14 @@ def _read_schedule(query: Query, parameter: Parameter) -> list[str]:
     return expressions
 
 
-def _read_zone(query: Query, parameter: Parameter) -> str:
-    zone = query.text(parameter)
-    if zone is not None and "schedule" not in query.request.query:
-        query.reject(parameter, "can only be used with schedule; a job is previewed in its own time zone")
-    return zone or "UTC"
+def _with_schedule_only(parameter: Parameter, default: str | None = None) -> Parameter:
+    def read(query: Query, _: Parameter) -> Any:
+        value = parameter.read(query, parameter)
+        if value is not None and "schedule" not in query.request.query:
+            query.reject(parameter, "can only be used with schedule; a job is previewed with its own settings")
+        return value or default
+
+    return replace(parameter, read=read)
 
 
 def _read_within_s(query: Query, parameter: Parameter) -> float:
@@ -72,8 +76,12 @@ SCHEDULE = Parameter(
     schema={"type": "array", "items": {"type": "string"}, "minItems": 1, "maxItems": SCHEDULES_MAX},
     read=_read_schedule,
 )
-ZONE = replace(
-    parameters.text("tz", "IANA time zone of `schedule`. Defaults to UTC.", ZONE_LENGTH_MAX), read=_read_zone
+ZONE = _with_schedule_only(
+    parameters.text("tz", "IANA time zone of `schedule`. Defaults to UTC.", ZONE_LENGTH_MAX), "UTC"
+)
+STARTS_AT = _with_schedule_only(parameters.text("starts_at", "Start of `schedule`, as in a job."))
+INTERVAL_MODE = _with_schedule_only(
+    parameters.choice("interval_mode", "Timing of `@every`, as in a job.", IntervalMode)
 )
 FROM = parameters.instant("from", "Show ticks after this time. Defaults to now.")
 UPCOMING_FROM = parameters.instant("from", "Start of the range that `within` gives the length of. Defaults to now.")
@@ -101,6 +109,8 @@ async def preview(
     api: Scheduler,
     schedule: Annotated[list[str], SCHEDULE],
     tz: Annotated[str, ZONE],
+    starts_at: Annotated[str | None, STARTS_AT],
+    interval_mode: Annotated[IntervalMode | None, INTERVAL_MODE],
     from_ms: Annotated[int | None, FROM],
     count: Annotated[int, COUNT],
     job_id: Annotated[str | None, JOB_ID],
@@ -108,7 +118,15 @@ async def preview(
     """Preview a schedule."""
     if job_id is not None:
         await scopes.check_job(api, job_id)
-    result = await api.jobs.preview(schedule=schedule, tz=tz, from_ms=from_ms, count=count, job_id=job_id)
+    result = await api.jobs.preview(
+        schedule=schedule,
+        tz=tz,
+        starts_at=starts_at,
+        interval_mode=interval_mode,
+        from_ms=from_ms,
+        count=count,
+        job_id=job_id,
+    )
     if not schedule and job_id is not None:
         job = (await api.jobs.get(job_id))[0].job
         scopes.check_owner(job.team, "job", job_id)

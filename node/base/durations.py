@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from fractions import Fraction
+from decimal import Decimal, localcontext
 
-Units = Mapping[str, Fraction | int]
+Units = Mapping[str, Decimal | int]
 
-UNITS_S: Units = {"ms": Fraction(1, 1000), "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
+UNITS_S: Units = {"ms": Decimal("0.001"), "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 UNIT_NAMES = {"s": "seconds", "d": "days"}
 """The units that a field can have."""
 DURATION_LENGTH_MAX = 512
@@ -30,12 +30,12 @@ def accepted_form(unit: str = "s") -> str:
     return f"a duration such as 90s, 1h30m or 3d (units: {', '.join(UNITS_S)}), or a number of {UNIT_NAMES[unit]}"
 
 
-def terms_of(text: str, units: Units = UNITS_S) -> list[tuple[Fraction, str]]:
+def terms_of(text: str, units: Units = UNITS_S) -> list[tuple[Decimal, str]]:
     """Return the amount and unit of each term of a duration such as 1h30m, or [] if the text is not one."""
     terms = _TERM.findall(text) if len(text) <= DURATION_LENGTH_MAX else []
     if "".join(amount + unit for amount, unit in terms if unit in units) != text:
         return []
-    return [(Fraction(amount), unit) for amount, unit in terms]
+    return [(Decimal(amount), unit) for amount, unit in terms]
 
 
 def parse_duration(text: str, unit: str = "s", units: Units = UNITS_S) -> int | float:
@@ -46,13 +46,14 @@ def parse_duration(text: str, unit: str = "s", units: Units = UNITS_S) -> int | 
     terms = terms_of(text + unit if re.fullmatch(_NUMBER, text) else text, units)
     if not terms:
         raise ValueError(f"must be {accepted_form(unit)}")
-    number = sum((amount * units[name] for amount, name in terms), Fraction()) / units[unit]
-    return int(number) if number.denominator == 1 and number < 2**53 else float(number)
+    with localcontext(prec=60):  # The sum is exact.
+        number = sum((amount * units[name] for amount, name in terms), Decimal()) / units[unit]
+    return int(number) if number == int(number) and number < 2**53 else float(number)
 
 
 def format_duration(seconds: float) -> str:
     """Format seconds, as in 1h30m or 366d. `parse_duration` reads it back."""
-    rest_s, text = Fraction(str(seconds)), ""
+    rest_s, text = Decimal(str(seconds)), ""
     for name in "dhm":
         count, rest_s = divmod(rest_s, UNITS_S[name])
         text += f"{count}{name}" if count else ""

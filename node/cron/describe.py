@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from node.cron.pattern import Pattern
 from node.cron.search import FoldPolicy, GapPolicy
 from node.cron.syntax.fields import RelativeDay
+from node.cron.ticks import UnionTicks
 from node.cron.zones import Zone
 
 TIMES_LISTED_MAX = 6
@@ -20,16 +21,16 @@ _ALSO = ", and also "
 _UNITS = (("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1))
 
 
-def describe_schedule(
-    patterns: Sequence[Pattern], periods: Sequence[int], tz: str, gap: GapPolicy, fold: FoldPolicy
-) -> str:
+def describe_schedule(ticks: UnionTicks, gap: GapPolicy, fold: FoldPolicy) -> str:
     """Describe a union of expressions in one zone: "at 02:00 on weekdays, Europe/Berlin"."""
-    parts = [_describe_cron(pattern) for pattern in patterns]
+    parts = [_describe_cron(cron.pattern) for cron in ticks.crons]
+    if ticks.days is not None:
+        parts += [_describe_days(days, ticks.days.anchor_wall_s) for days in ticks.days.periods]
     if parts:
-        parts[-1] += f", {tz}"
+        parts[-1] += f", {ticks.zone.name}"
         parts += ["left out when a clock change removes the time"] if gap == "skip" else []
         parts += [] if fold == "default" else [f"{_FOLD[fold]} when clocks go back"]
-    return "; ".join([*parts, *(_describe_interval(period_s) for period_s in periods)])
+    return "; ".join([*parts, *(_describe_interval(every.period_s) for every in ticks.intervals)])
 
 
 def describe_once(zone: Zone, at_ms: int) -> str:
@@ -57,6 +58,17 @@ def _describe_interval(period_s: int) -> str:
         if count:
             parts.append(f"{count} {unit}{'' if count == 1 else 's'}")
     return "every " + (parts[0].removeprefix("1 ") if len(parts) == 1 else " ".join(parts))
+
+
+def _describe_days(days: int, wall_s: int) -> str:
+    """Describe an interval of days that includes the local time `wall_s`: "every other Tuesday at 18:00"."""
+    day, second = divmod(wall_s, 86_400)
+    weekday = _WEEKDAYS[(day + 4) % 7]  # 1970-01-01 was a Thursday.
+    often = f"{days} days" if days % 7 else f"{days // 7} weeks on {weekday}"
+    often = {1: "day", 7: weekday, 14: f"other {weekday}"}.get(days, often)
+    return f"every {often} at {second // 3600:02}:{second // 60 % 60:02}" + (
+        f":{second % 60:02}" if second % 60 else ""
+    )
 
 
 def _join(items: Sequence[str], conjunction: str = "and") -> str:

@@ -15,15 +15,18 @@ from msgspec import Struct
 from node.cron.describe import describe_once, describe_schedule
 from node.cron.dst import ClockChange, find_clock_changes
 from node.cron.hashing import hash_resolver, stable_jitter_ms
+from node.cron.intervals import DayTicks, EveryTicks
 from node.cron.pattern import CanonicalCron, canonical, pattern_of
 from node.cron.rfc3339 import EXAMPLE_INSTANT, LAST_TEXT_S, instant_text, known_zone, parse_run_at
-from node.cron.search import CronTicks, EveryTicks, FoldPolicy, GapPolicy
+from node.cron.search import CronTicks, FoldPolicy, GapPolicy
 from node.cron.syntax.errors import InvalidSchedule, quoted
 from node.cron.syntax.fields import Hashed
 from node.cron.syntax.parser import Cron, Every
 from node.cron.ticks import OnceTicks, UnionTicks
+from node.cron.tzif import DAY_S
 from node.cron.validate import validate_expression
 from node.cron.zones import FIRST_S, LAST_S, Zone, pin_tzdata
+from statemachine.model.job_spec import IntervalMode
 from statemachine.model.limits import SCHEDULES_MAX
 
 __all__ = [
@@ -65,6 +68,8 @@ class ScheduleSpec(Struct, frozen=True, kw_only=True):
     """Earliest tick time, inclusive."""
     ends_at_ms: int | None = None
     """Latest tick time, inclusive."""
+    interval_mode: IntervalMode = "epoch"
+    """With "anchored", `@every` counts from `starts_at_ms`, and whole days follow local time."""
 
 
 class Schedule:
@@ -101,7 +106,7 @@ class Schedule:
     def count_between(self, after_ms: int, until_ms: int) -> int:
         """Count the ticks t with after_ms < t <= until_ms without listing them.
 
-        `@every` takes constant time. Cron expressions cost 1-2 microseconds per matching day.
+        Cron expressions and local days cost a few microseconds per matching day. Other intervals take constant time.
         """
         return self._ticks.count_between(*self._clipped(after_ms, until_ms))
 
@@ -134,7 +139,8 @@ class Schedule:
         """Return a description such as "at 02:00 on weekdays, Europe/Berlin"."""
         parts = [self._describe()]
         if self._spec.starts_at_ms is not None:
-            parts.append(f"not before {instant_text(self._spec.starts_at_ms)}")
+            bound = "counted from" if self._spec.interval_mode == "anchored" else "not before"
+            parts.append(f"{bound} {instant_text(self._spec.starts_at_ms)}")
         if self._ends_ms is not None:
             parts.append(f"not after {instant_text(self._ends_ms)}")
         return "; ".join(parts)
@@ -180,7 +186,12 @@ def _compile(spec: ScheduleSpec, job_id: str) -> Schedule:
         return Schedule(spec, OnceTicks(spec.run_at_ms), partial(describe_once, zone, spec.run_at_ms))
     resolve = hash_resolver(job_id)
     members = [canonical(e, resolve) if isinstance(e, Cron) else e for e in _parse_all(spec.expressions)]
-    ticks, describe = _union(tuple(dict.fromkeys(members)), zone, spec.dst_gap, spec.dst_fold)
+    anchor_s = None
+    if spec.interval_mode == "epoch":
+        members = [Every(member.period_s) if isinstance(member, Every) else member for member in members]
+    elif spec.starts_at_ms is not None:
+        anchor_s = -(-spec.starts_at_ms // 1000)  # Ticks are whole seconds, and none may precede `starts_at`.
+    ticks, describe = _union(tuple(dict.fromkeys(members)), zone, spec.dst_gap, spec.dst_fold, anchor_s)
     return Schedule(spec, ticks, describe)
 
 
@@ -195,13 +206,15 @@ def _parse_all(expressions: tuple[str, ...]) -> list[Cron | Every]:
 
 @lru_cache(maxsize=SCHEDULE_CACHE_SIZE)
 def _union(
-    members: tuple[CanonicalCron | Every, ...], zone: Zone, gap: GapPolicy, fold: FoldPolicy
+    members: tuple[CanonicalCron | Every, ...], zone: Zone, gap: GapPolicy, fold: FoldPolicy, anchor_s: int | None
 ) -> tuple[UnionTicks, Callable[[], str]]:
-    patterns = [pattern_of(member) for member in members if isinstance(member, CanonicalCron)]
-    periods = [member.period_s for member in members if isinstance(member, Every)]
-    crons = [CronTicks(pattern, zone, gap=gap, fold=fold) for pattern in patterns]
-    ticks = UnionTicks(zone, crons, [EveryTicks(period_s) for period_s in periods])
-    return ticks, partial(describe_schedule, patterns, periods, zone.name, gap, fold)
+    crons = [CronTicks(pattern_of(one), zone, gap=gap, fold=fold) for one in members if isinstance(one, CanonicalCron)]
+    everies = [member for member in members if isinstance(member, Every)]
+    intervals = [EveryTicks(every.period_s, anchor_s or 0) for every in everies if not every.is_in_days]
+    periods = [every.period_s // DAY_S for every in everies if every.is_in_days]
+    days = DayTicks(periods, anchor_s, zone, gap=gap, fold=fold) if periods else None
+    ticks = UnionTicks(zone, crons, intervals, days)
+    return ticks, partial(describe_schedule, ticks, gap, fold)
 
 
 def _check(spec: ScheduleSpec) -> None:

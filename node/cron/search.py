@@ -119,23 +119,6 @@ class CronTicks:
         return ticks
 
 
-class EveryTicks:
-    """The ticks of an `@every` expression: multiples of a period since the Unix epoch."""
-
-    def __init__(self, period_s: int) -> None:
-        self.period_s = period_s
-
-    def next(self, after_s: int) -> int | None:
-        """Return the first tick after `after_s`, or None if it would be later than LAST_S."""
-        tick_s = (max(after_s, FIRST_S) // self.period_s + 1) * self.period_s
-        return tick_s if tick_s <= LAST_S else None
-
-    def between(self, after_s: int, until_s: int, limit: int) -> range:
-        """Return the first `limit` ticks t with after_s < t <= until_s, as a lazy range."""
-        first_s = (max(after_s, FIRST_S) // self.period_s + 1) * self.period_s
-        return range(first_s, min(until_s, LAST_S) + 1, self.period_s)[: max(limit, 0)]
-
-
 def minute_from(second: int) -> int:
     """Convert seconds to minutes, rounding up."""
     return -(-second // 60)

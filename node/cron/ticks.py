@@ -8,18 +8,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from node.cron.count import count_union
-from node.cron.search import CronTicks, EveryTicks
+from node.cron.intervals import DayTicks, EveryTicks
+from node.cron.search import CronTicks
 from node.cron.zones import Zone
 
 
 class UnionTicks:
     """The deduplicated ticks of several expressions. Jobs can share it: its only state is a cached result."""
 
-    def __init__(self, zone: Zone, crons: Sequence[CronTicks], intervals: Sequence[EveryTicks]) -> None:
+    def __init__(
+        self, zone: Zone, crons: Sequence[CronTicks], intervals: Sequence[EveryTicks], days: DayTicks | None
+    ) -> None:
         self.zone = zone
         self.crons = crons
         self.intervals = intervals
-        self._members: list[CronTicks | EveryTicks] = [*crons, *intervals]
+        self.days = days
+        self._members: list[CronTicks | EveryTicks | DayTicks] = [*crons, *intervals, *([days] if days else [])]
         self._cached = (0, 0)
 
     def next(self, after_ms: int) -> int | None:
@@ -42,7 +46,7 @@ class UnionTicks:
         return [tick_s * 1000 for tick_s in merged]
 
     def count_between(self, after_ms: int, until_ms: int) -> int:
-        return count_union(self.crons, self.intervals, after_ms // 1000, until_ms // 1000)
+        return count_union(self.crons, self.intervals, self.days, after_ms // 1000, until_ms // 1000)
 
 
 class OnceTicks:

@@ -43,6 +43,15 @@ def job_state(job: Job) -> JobState:
     return "active" if job.paused_ms is None else "paused"
 
 
+def has_interval_mode(expressions: Sequence[str], tz: str, *, has_start: bool) -> bool:
+    """Return whether `interval_mode` can affect a schedule: it has `@every` with a start, or with days outside UTC."""
+    if has_start or tz != "UTC":
+        for text in expressions:
+            if "@every" in (lower := text.lower()) and (has_start or lower.rstrip().endswith(("d", "w"))):
+                return True
+    return False
+
+
 def has_labels(labels: Mapping[str, str], wanted: Sequence[tuple[str, str | None]]) -> bool:
     """Return whether `labels` has each (name, value). A value of None matches any value."""
     return all(name in labels and value in (None, labels[name]) for name, value in wanted)

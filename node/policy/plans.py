@@ -45,6 +45,7 @@ def spec_of(job: Job) -> ScheduleSpec:
         dst_fold=job.dst_fold,
         starts_at_ms=job.starts_at_ms,
         ends_at_ms=job.ends_at_ms,
+        interval_mode=job.interval_mode,
     )
 
 

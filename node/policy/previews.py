@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
 from node.cron.schedule import (
     CLOCK_CHANGE_HORIZON_MS,
     InvalidSchedule,
     Schedule,
     ScheduleSpec,
     compile_schedule,
+    parse_run_at,
     stable_jitter_ms,
 )
 from node.cron.zones import LAST_S
@@ -19,6 +24,16 @@ from statemachine.model.records import Job
 
 UNKNOWN_JOB = "preview"
 """Placeholder job id that seeds H fields when there is no job. The resulting ticks are only an example."""
+
+
+def spec_to_preview(expressions: Sequence[str], tz: str, starts_at: str | None, job: Job | None) -> ScheduleSpec:
+    """Return a schedule with the DST policies of `job`, if given. Raises Invalid for an invalid start time."""
+    try:
+        starts_at_ms = None if starts_at is None else parse_run_at(starts_at, tz, field="starts_at")
+    except InvalidSchedule as error:
+        raise Invalid(errors=[field_error(error)]) from error
+    spec = ScheduleSpec(expressions=tuple(expressions), tz=tz, starts_at_ms=starts_at_ms)
+    return spec if job is None else replace(spec, dst_gap=job.dst_gap, dst_fold=job.dst_fold)
 
 
 def preview(

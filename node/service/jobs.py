@@ -14,7 +14,6 @@ from typing import Any, TypeVar, Unpack
 from msgspec.structs import replace
 
 from node.base.isolation import contain
-from node.cron.schedule import ScheduleSpec
 from node.interface.errors import (
     AlreadyDeleted,
     Conflict,
@@ -53,7 +52,15 @@ from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, make_plan, spec_of
 from node.policy.resume_point import resume_point, skipped_range
-from node.policy.validation import Before, admit, has_same_ticks, local_times_of, parse_args, with_no_retry_default
+from node.policy.validation import (
+    Before,
+    admit,
+    has_same_ticks,
+    local_times_of,
+    parse_args,
+    with_interval_mode,
+    with_no_retry_default,
+)
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.create_groups import CreateGroups
 from node.service.core.idempotency import request_digest
@@ -66,7 +73,8 @@ from node.service.search.job_listing import find_jobs, labels_in_use, listing_of
 from node.service.search.upcoming import UPCOMING, key_of, place_of, upcoming
 from raftlog.base.interface import Lane
 from statemachine.access.idempotency import completion_key
-from statemachine.model.job_spec import JobRequest, OverlapPolicy
+from statemachine.model.cluster_version import VERSION_MAX
+from statemachine.model.job_spec import IntervalMode, JobRequest, OverlapPolicy
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
     DISCONNECTED,
@@ -182,20 +190,24 @@ class Jobs(BaseService):
         *,
         schedule: Sequence[str],
         tz: str,
+        starts_at: str | None = None,
+        interval_mode: IntervalMode | None = None,
         from_ms: int | None = None,
         count: int = 10,
         job_id: str | None = None,
     ) -> Preview:
         """Describe a schedule and its next ticks. With `job_id`, apply that job's H values, jitter and calendars."""
-        spec = ScheduleSpec(expressions=tuple(schedule), tz=tz)
         from_ms = self._clock.wall_ms() if from_ms is None else from_ms
-        if job_id is None:
-            return previews.preview(spec, from_ms=from_ms, count=count)
-        with await self._reads.open() as (view, _):
-            job = live_job(view, job_id)
-            excluded = excluded_days_of(view, job)
-        own = spec_of(job)
-        spec = replace(spec, dst_gap=own.dst_gap, dst_fold=own.dst_fold) if schedule else own
+        with self._reads.open_at(0) if job_id is None else await self._reads.open() as (view, _):
+            job = None if job_id is None else live_job(view, job_id)
+            excluded = None if job is None else excluded_days_of(view, job)
+            version = view.cluster_version() or VERSION_MAX
+        if job is not None and not schedule:
+            spec = spec_of(job)
+        else:
+            spec = with_interval_mode(
+                previews.spec_to_preview(schedule, tz, starts_at, job), interval_mode, job, version
+            )
         return previews.preview(spec, from_ms=from_ms, count=count, job=job, excluded=excluded)
 
     async def _read_back(self, job_id: str, index: int | None = None) -> JobView:
@@ -252,14 +264,22 @@ class Jobs(BaseService):
             return JobValidated(runs_used=used, jobs_left=left)
 
     def _admit(self, request: JobRequest, job_id: str, now_ms: int, before: Before | None = None) -> Job:
-        job = admit(request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=before)
-        if job.notify is not None:
-            stored = None if before is None else before.job.notify
-            job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
         if self._cluster_version < 5:  # It never falls.
             with self._reads.open_at(0) as (view, _):
                 self._cluster_version = view.cluster_version()
-        if 0 < self._cluster_version < 5:  # A cluster without a version is new.
+        version = self._cluster_version or VERSION_MAX  # A cluster without a version is new.
+        job = admit(
+            request,
+            job_id=job_id,
+            now_ms=now_ms,
+            allow_link_local=self._deps.allow_link_local,
+            before=before,
+            cluster_version=version,
+        )
+        if job.notify is not None:
+            stored = None if before is None else before.job.notify
+            job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
+        if version < 5:
             return job
         replaced = None if before is None else before.job
         if local_times := local_times_of(request, job, replaced):

@@ -1082,13 +1082,17 @@ class JobResponse(TypedDict):
     """Stop after this many ticks have run. Skipped ticks do not count."""
     jitter_s: float
     """Delay every run by a fixed per-job offset of up to this many seconds."""
+    interval_mode: Literal["anchored", "epoch"] | None
+    """Timing of `@every`. `anchored` counts from `starts_at`, and days and weeks follow local time. `epoch` ticks
+    at multiples of the interval since 1970-01-01T00:00Z. Defaults to `anchored`, but an update that keeps
+    `schedule`, `tz` and `starts_at` keeps the mode. It is null where it makes no difference."""
     dst_gap: Literal["after", "skip"]
     """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
     dst_fold: Literal["both", "default", "first", "last"]
     """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
     time and `both` for a wildcard schedule."""
     starts_at: str | None
-    """Schedule no ticks before this time."""
+    """Schedule no ticks before this time. `@every` counts from it."""
     ends_at: str | None
     """Schedule no ticks after this time."""
     exclude_calendars: list[str]
@@ -1221,13 +1225,17 @@ class JobChangedResponse(TypedDict):
     """Stop after this many ticks have run. Skipped ticks do not count."""
     jitter_s: float
     """Delay every run by a fixed per-job offset of up to this many seconds."""
+    interval_mode: Literal["anchored", "epoch"] | None
+    """Timing of `@every`. `anchored` counts from `starts_at`, and days and weeks follow local time. `epoch` ticks
+    at multiples of the interval since 1970-01-01T00:00Z. Defaults to `anchored`, but an update that keeps
+    `schedule`, `tz` and `starts_at` keeps the mode. It is null where it makes no difference."""
     dst_gap: Literal["after", "skip"]
     """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
     dst_fold: Literal["both", "default", "first", "last"]
     """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
     time and `both` for a wildcard schedule."""
     starts_at: str | None
-    """Schedule no ticks before this time."""
+    """Schedule no ticks before this time. `@every` counts from it."""
     ends_at: str | None
     """Schedule no ticks after this time."""
     exclude_calendars: list[str]
@@ -1403,13 +1411,17 @@ class JobRequest(TypedDict):
     """Stop after this many ticks have run. Skipped ticks do not count."""
     jitter_s: NotRequired[timedelta | float | str]
     """Delay every run by a fixed per-job offset of up to this many seconds."""
+    interval_mode: NotRequired[Literal["anchored", "epoch"] | None]
+    """Timing of `@every`. `anchored` counts from `starts_at`, and days and weeks follow local time. `epoch` ticks
+    at multiples of the interval since 1970-01-01T00:00Z. Defaults to `anchored`, but an update that keeps
+    `schedule`, `tz` and `starts_at` keeps the mode. It is null where it makes no difference."""
     dst_gap: NotRequired[Literal["after", "skip"]]
     """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
     dst_fold: NotRequired[Literal["both", "default", "first", "last"]]
     """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
     time and `both` for a wildcard schedule."""
     starts_at: NotRequired[datetime | str | None]
-    """Schedule no ticks before this time."""
+    """Schedule no ticks before this time. `@every` counts from it."""
     ends_at: NotRequired[datetime | str | None]
     """Schedule no ticks after this time."""
     exclude_calendars: NotRequired[list[str]]
@@ -1502,13 +1514,17 @@ class JobRequestPatch(TypedDict):
     """Stop after this many ticks have run. Skipped ticks do not count."""
     jitter_s: NotRequired[timedelta | float | str | None]
     """Delay every run by a fixed per-job offset of up to this many seconds."""
+    interval_mode: NotRequired[Literal["anchored", "epoch"] | None | None]
+    """Timing of `@every`. `anchored` counts from `starts_at`, and days and weeks follow local time. `epoch` ticks
+    at multiples of the interval since 1970-01-01T00:00Z. Defaults to `anchored`, but an update that keeps
+    `schedule`, `tz` and `starts_at` keeps the mode. It is null where it makes no difference."""
     dst_gap: NotRequired[Literal["after", "skip"] | None]
     """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
     dst_fold: NotRequired[Literal["both", "default", "first", "last"] | None]
     """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
     time and `both` for a wildcard schedule."""
     starts_at: NotRequired[datetime | str | None | None]
-    """Schedule no ticks before this time."""
+    """Schedule no ticks before this time. `@every` counts from it."""
     ends_at: NotRequired[datetime | str | None | None]
     """Schedule no ticks after this time."""
     exclude_calendars: NotRequired[list[str] | None]

@@ -34,6 +34,7 @@ DEFAULT_TEAM = "default"
 
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
 MisfirePolicy = Literal["skip", "run_once", "catch_up"]
+IntervalMode = Literal["anchored", "epoch"]
 DeliveryMode = Literal["at_least_once", "at_most_once"]
 NotifyEvent = Literal["dead", "failed", "recovered", "late", "skipped", "output", "unhealthy", "overdue"]
 """dead: a run used all its attempts. failed: an attempt failed. recovered: a run succeeded after a failure
@@ -303,6 +304,16 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
         float,
         doc("Delay every run by a fixed per-job offset of up to this many seconds.", "Jitter (s)", ge=0, le=DAY_S),
     ] = 0.0
+    interval_mode: Annotated[
+        IntervalMode,
+        doc(
+            "Timing of `@every`. `anchored` counts from `starts_at`, and days and weeks follow local time. `epoch` "
+            "ticks at multiples of the interval since 1970-01-01T00:00Z. Defaults to `anchored`, but an update that "
+            "keeps `schedule`, `tz` and `starts_at` keeps the mode. It is null where it makes no difference.",
+            "Interval mode",
+        ),
+        since(5),
+    ] = "epoch"
     dst_gap: Annotated[
         Literal["after", "skip"],
         doc(
@@ -400,13 +411,16 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
             le=3660 * DAY_S,
         ),
     ] = None
-    starts_at: Annotated[str | None, doc("Schedule no ticks before this time.", "Start time")] = None
+    starts_at: Annotated[
+        str | None, doc("Schedule no ticks before this time. `@every` counts from it.", "Start time")
+    ] = None
     ends_at: Annotated[str | None, doc("Schedule no ticks after this time.", "End time")] = None
     tz: Annotated[str | None, field_doc(JobSpec, "tz")] = None  # type: ignore[assignment]
     args: Annotated[Any, field_doc(JobSpec, "args")] = None
     max_retries: Annotated[int | None, field_doc(JobSpec, "max_retries")] = None  # type: ignore[assignment]
     priority: Annotated[int | Literal["low", "normal", "high"], field_doc(JobSpec, "priority")] = 5  # type: ignore[assignment]
     misfire_policy: Annotated[MisfirePolicy | None, field_doc(JobSpec, "misfire_policy")] = None  # type: ignore[assignment]
+    interval_mode: Annotated[IntervalMode | None, field_doc(JobSpec, "interval_mode")] = None  # type: ignore[assignment]
     runs_used: Annotated[
         int,
         doc(

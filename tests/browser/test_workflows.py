@@ -7,6 +7,7 @@ from pathlib import Path
 
 from selenium.webdriver.common.keys import Keys
 
+from node.base.clock import unix_ms
 from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 
@@ -29,6 +30,22 @@ def test_create_job_with_a_live_schedule_preview(screen: Screen, node: DevNode) 
     [job] = node.call("GET", "/v1/jobs?name=made-in-a-browser")["items"]
     assert (job["schedule"], job["tz"], job["labels"]) == ("0 2 * * mon-fri", "Europe/Berlin", {"env": "prod"})
     assert screen.driver.current_url == f"{node.url}/ui/jobs/{job['job_id']}"
+
+
+def test_form_previews_an_anchored_interval_and_creates_a_delayed_job(screen: Screen, node: DevNode) -> None:
+    weekly = node.create("anchored", schedule="@every 1w", starts_at="2099-01-06T18:00:00", tz="Europe/Berlin")
+    screen.open(f"/ui/jobs/{weekly}/edit")
+    screen.fill("Schedule", "@every 2w")
+    screen.see("other Tuesday at 18:00", "#preview")
+    screen.open("/ui/new")
+    screen.fill("Name", "delayed")
+    screen.click("fieldset .radios label:nth-child(3) input[type=radio]")
+    screen.fill("Run in", "3d")
+    screen.field("Type").send_keys("noop")
+    screen.press("Create job")
+    screen.see("delayed", "h1")
+    job = node.call("GET", "/v1/jobs/delayed")
+    assert unix_ms(job["run_at"]) - unix_ms(job["created_at"]) == 3 * 86_400_000
 
 
 def test_validation_errors_appear_at_their_fields(screen: Screen, node: DevNode) -> None:

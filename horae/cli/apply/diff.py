@@ -182,6 +182,8 @@ def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
             old.pop("source", None)  # The server keeps it.
         new = {name: value for name, value in desired.definition.items() if name in old}
         new["target"] = _as_stored(new["target"], old["target"])
+        if "interval_mode" in old and _keeps_interval_mode(desired, current):
+            new["interval_mode"] = old["interval_mode"]
         found = list(_differences("", old, new))
     before = "active" if current is None else current["state"]
     if current is not None and before == "quarantined":
@@ -194,6 +196,12 @@ def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
 def is_unchanged(before: Json, after: Json) -> bool:
     """Return whether an update left the job as it was. A new description or runbook keeps the version."""
     return all(before.get(name) == after.get(name) for name in ("version", "description", "runbook_url"))
+
+
+def _keeps_interval_mode(desired: DesiredJob, current: Json) -> bool:
+    """Return whether the server keeps the `interval_mode` of `current` (see node/policy/validation.py)."""
+    is_same_schedule = all(desired.definition[name] == current[name] for name in ("schedule", "tz", "starts_at"))
+    return is_same_schedule and desired.request.get("interval_mode") is None
 
 
 def _as_stored(target: Json, current: Json) -> Json:
@@ -246,6 +254,10 @@ def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     patch = merge_patch(old, new | {"target": target})
     if desired.definition["target"]["type"] != current["target"]["type"]:
         patch["target"] = target  # The server keeps no field of the old type.
+    if "interval_mode" not in current:  # Release 0.4.0 does not have the field.
+        patch.pop("interval_mode", None)
+    elif "interval_mode" in patch:
+        patch["interval_mode"] = desired.request.get("interval_mode")  # With null, the server chooses.
     if (delay_s := desired.request.get("run_in")) is not None:
         patch |= {"run_at": None, "run_in": delay_s}
     for part in desired.new_secrets:

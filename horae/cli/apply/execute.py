@@ -294,7 +294,10 @@ async def update_job(client: AsyncClient, desired: DesiredJob, current: Mapping[
         patch = cast("JobRequestPatch", build_patch(desired, current))
         after = await client.patch_job(job_id, patch, version=after["version"])
     elif desired.has_secret or paths - {"state"}:
-        after = await client.update_job(job_id, _typed(_for_update(desired.request)), version=after["version"])
+        request = _for_update(desired.request)
+        if "interval_mode" not in current and request.get("interval_mode") == "epoch":
+            del request["interval_mode"]  # Release 0.4.0 has only this mode, and no field for it.
+        after = await client.update_job(job_id, _typed(request), version=after["version"])
     if "state" in paths and desired.state == "active":
         after = await client.resume_job(job_id, version=after["version"])
     return after

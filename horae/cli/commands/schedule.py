@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Sequence
-from typing import Annotated, BinaryIO, Literal
+from typing import Annotated, Any, BinaryIO, Literal, get_args
 
 import click
 import msgspec
@@ -23,6 +23,8 @@ from node.cron.schedule import (
     parse_run_at,
 )
 from node.cron.zones import LAST_S, Zone, pin_tzdata, tzdata_version
+from node.interface.jobs import has_interval_mode
+from statemachine.model.job_spec import IntervalMode
 
 TICKS_MAX = 10_000
 LINE_BYTES_MAX = 64 * 1024
@@ -39,6 +41,22 @@ class PreviewRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     job_id: str = ""
     dst_gap: Literal["after", "skip"] = "after"
     dst_fold: Literal["default", "first", "both", "last"] = "default"
+    starts_at: str | None = None
+    interval_mode: IntervalMode = "anchored"
+
+    def compiled(self) -> Schedule:
+        """Return the schedule that a new job with these fields would have. Raises InvalidSchedule."""
+        expressions, tz = (self.schedule,) if isinstance(self.schedule, str) else tuple(self.schedule), self.tz or ""
+        has_mode = has_interval_mode(expressions, tz, has_start=self.starts_at is not None)
+        spec = ScheduleSpec(
+            expressions=expressions,
+            tz=tz,
+            dst_gap=self.dst_gap,
+            dst_fold=self.dst_fold,
+            starts_at_ms=None if self.starts_at is None else parse_run_at(self.starts_at, tz, field="starts_at"),
+            interval_mode=self.interval_mode if has_mode else "epoch",
+        )
+        return compile_schedule(spec, self.job_id)
 
 
 @click.group()
@@ -78,6 +96,14 @@ def schedule() -> None:
     help="Occurrence to run when a local time repeats because clocks go back. 'default' means first for fixed "
     "times and both for wildcard expressions.",
 )
+@click.option("--starts-at", help="Time of the first tick of @every, and the earliest of any other expression.")
+@click.option(
+    "--interval-mode",
+    type=click.Choice(get_args(IntervalMode)),
+    default="anchored",
+    show_default=True,
+    help="Timing of @every: from --starts-at with days in local time, or multiples of the interval since 1970 in UTC.",
+)
 @output_option
 @click.option(
     "--batch",
@@ -90,10 +116,9 @@ def preview(
     from_text: str | None,
     count: int,
     job_id: str,
-    dst_gap: Literal["after", "skip"],
-    dst_fold: Literal["default", "first", "both", "last"],
     output: str | None,
     batch: BinaryIO | None,
+    **fields: Any,
 ) -> None:
     """Describe a schedule and show its next ticks.
 
@@ -102,6 +127,7 @@ def preview(
     \b
     Examples:
       horae schedule preview --tz Europe/Berlin --from 2026-03-28T12:00:00 -n 5 "30 2 * * *"
+      horae schedule preview --tz Europe/Berlin --starts-at 2030-01-08T18:00:00 "@every 2w"
       echo '{"schedule": "@daily", "tz": "UTC", "from": "2026-01-01T00:00:00Z", "n": 2}' |
         horae schedule preview --batch -
     """
@@ -114,9 +140,8 @@ def preview(
         raise click.UsageError('Specify an expression, such as "0 2 * * *", or --batch.')
     if tz is None:
         raise click.UsageError("A time zone is required. Pass --tz, for example --tz Europe/Berlin.")
-    spec = ScheduleSpec(expressions=expressions, tz=tz, dst_gap=dst_gap, dst_fold=dst_fold)
     try:
-        compiled = compile_schedule(spec, job_id)
+        compiled = PreviewRequest(schedule=list(expressions), tz=tz, from_="", job_id=job_id, **fields).compiled()
         from_ms = SystemClock().wall_ms() if from_text is None else parse_run_at(from_text, tz, field="from")
     except InvalidSchedule as rejected:
         raise click.ClickException(str(rejected)) from None
@@ -169,11 +194,8 @@ def _ticks(line: bytes | None) -> list[str]:
     if line is None:
         raise msgspec.DecodeError(f"the line is longer than {LINE_BYTES_MAX} bytes")
     request = _REQUEST.decode(line)
-    expressions = (request.schedule,) if isinstance(request.schedule, str) else tuple(request.schedule)
-    tz = request.tz or ""
-    spec = ScheduleSpec(expressions=expressions, tz=tz, dst_gap=request.dst_gap, dst_fold=request.dst_fold)
-    compiled = compile_schedule(spec, request.job_id)
-    from_ms = parse_run_at(request.from_, tz, field="from")
+    compiled = request.compiled()
+    from_ms = parse_run_at(request.from_, request.tz or "", field="from")
     return [instant_text(tick_ms) for tick_ms in compiled.between(from_ms, LAST_S * 1000, request.n)]
 
 

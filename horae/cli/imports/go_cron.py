@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from fractions import Fraction
+from decimal import Decimal
 from typing import Any
 
 from node.base.durations import UNITS_S, Units, parse_duration, terms_of
@@ -25,7 +25,7 @@ _ZONE = re.compile(r"(?:CRON_)?TZ=(\S*)\s+")
 _ITEM = re.compile(r"(?:[*?]|(\w+)(?:-(\w+))?)(?:/(\d{1,9}))?", re.ASCII)
 _GO_UNITS_S: Units = {
     **{name: UNITS_S[name] for name in ("ms", "s", "m", "h")},
-    **{name: Fraction(1, 10**digits) for name, digits in (("ns", 9), ("us", 6), ("µs", 6))},
+    **{name: Decimal(10) ** -digits for name, digits in (("ns", 9), ("us", 6), ("µs", 6))},
 }
 
 
@@ -39,7 +39,7 @@ def convert_schedule(schedule: str, tz: str, notes: list[str]) -> dict[str, Any]
     """Return the job fields for five fields or a descriptor, and add to `notes`. Raises ValueError."""
     if schedule.startswith("@every "):
         period_s = max(1, int(duration_s(schedule.removeprefix("@every ").strip())))
-        notes.append("@every ticks at multiples of the interval since 1970, not since the previous run")
+        notes.append("@every counts from starts_at, or else from 1970, and not from the previous run")
         return {"schedule": schedule if re.fullmatch(r"@every (\d+[hms])+", schedule) else f"@every {period_s}s"}
     texts = NICKNAMES.get(schedule, schedule).split()
     if len(texts) != len(KINDS):

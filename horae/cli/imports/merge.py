@@ -22,7 +22,7 @@ from statemachine.model.targets import Target
 
 Path = tuple[str, ...]
 
-MERGED_FIELDS = tuple(name for name in DEFINITION_FIELDS if name not in ("name", "team", "source"))
+MERGED_FIELDS = tuple(name for name in DEFINITION_FIELDS if name not in ("name", "team", "source", "interval_mode"))
 STATE = "state"
 DIGEST_LENGTH = 12
 

@@ -259,7 +259,7 @@ def export(server: str, output: str, selection: Selection) -> None:
     jobs = call(server, selection.jobs)
     if not jobs:
         raise CommandFailed("No jobs match the selection.")
-    manifests = [manifest_of(job) | _pause(job) | _progress(job) | _source(job) for job in jobs]
+    manifests = [manifest_of(job) | _interval_mode(job) | _pause(job) | _progress(job) | _source(job) for job in jobs]
     if output == "json":
         show({"items": manifests}, "json", str)
     else:
@@ -273,6 +273,15 @@ def export(server: str, output: str, selection: Selection) -> None:
         )
     for manifest, paths in masked:
         click.echo(sanitize(f"  {manifest['team']}/{manifest['name']}: {', '.join(paths)}"), err=True)
+
+
+def _interval_mode(job: Json) -> dict[str, Any]:
+    """Return the field that keeps the ticks of a job from release 0.4.0, which does not report it."""
+    from node.interface.jobs import has_interval_mode
+
+    expressions = [job["schedule"]] if isinstance(job["schedule"], str) else job["schedule"] or []
+    has_mode = has_interval_mode(expressions, job["tz"], has_start=job["starts_at"] is not None)
+    return {"interval_mode": job.get("interval_mode", "epoch")} if has_mode else {}
 
 
 def _pause(job: Json) -> dict[str, Any]:

@@ -50,6 +50,7 @@ _SECTIONS = {
         "tz",
         "starts_at",
         "ends_at",
+        "interval_",
         "jitter",
         "dst_",
         "exclude_",

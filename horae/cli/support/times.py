@@ -16,7 +16,7 @@ def format_relative(time: str) -> str:
     """Format an RFC 3339 time by its approximate distance from now, as in "5m ago" or "in 2d"."""
     ahead_s = datetime.fromisoformat(time).timestamp() - SystemClock().wall_ms() / 1000
     name = next((name for name in "dhm" if abs(ahead_s) >= 2 * UNITS_S[name]), "s")
-    distance = f"{abs(ahead_s) // UNITS_S[name]:.0f}{name}"
+    distance = f"{abs(ahead_s) // float(UNITS_S[name]):.0f}{name}"
     return f"in {distance}" if ahead_s > 0 else f"{distance} ago"
 
 

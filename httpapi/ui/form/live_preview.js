@@ -14,6 +14,7 @@ export function livePreview({ form, jobId, signal }) {
   const box = element("div", { class: "place", "aria-live": "polite", id: "preview" });
   let latestRequest = 0;
   let timer = null;
+  const anchors = form.more.filter((field) => ["starts_at", "interval_mode"].includes(field.path));
 
   async function load() {
     const requestId = ++latestRequest;
@@ -24,6 +25,7 @@ export function livePreview({ form, jobId, signal }) {
     }
     try {
       const query = { schedule: lines, tz: form.zone.value, n: TICKS, job_id: jobId };
+      for (const field of anchors) query[field.path] = field.value;
       const result = await preview(query, signal);
       if (requestId !== latestRequest || signal.aborted) return;
       form.schedule.showError(null);
@@ -49,8 +51,7 @@ export function livePreview({ form, jobId, signal }) {
     clearTimeout(timer);
     timer = setTimeout(load, DEBOUNCE_MS);
   };
-  form.schedule.control.addEventListener("input", refresh);
-  form.zone.control.addEventListener("input", refresh);
+  for (const field of [form.schedule, form.zone, ...anchors]) field.control.addEventListener("input", refresh);
   everySecond(() => refreshCountdowns(box), signal);
   load();
   return { refresh: load, root: element("section", { class: "card aside", "aria-label": "Schedule preview" }, element("h2", {}, "Preview"), box) };

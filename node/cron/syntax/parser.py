@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from node.base.durations import parse_duration, terms_of
 from node.cron.syntax.errors import ParseError, quoted
 from node.cron.syntax.fields import KINDS, Field, parse_field
 
@@ -20,8 +21,7 @@ NICKNAMES: Mapping[str, str] = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-_EVERY = re.compile(r"@every[ \t]+((?:\d{1,9}[smhd])+)", re.ASCII | re.IGNORECASE)
-_UNIT_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+_EVERY = re.compile(r"@every[ \t]+(\S+)")
 ZONE_PREFIX = re.compile(r"(?:CRON_)?TZ=(\S*)\s*", re.ASCII | re.IGNORECASE)
 
 
@@ -46,9 +46,11 @@ class Cron(NamedTuple):
 
 
 class Every(NamedTuple):
-    """An `@every` expression, which ticks at multiples of its period since the Unix epoch in any time zone."""
+    """An `@every` expression."""
 
     period_s: int
+    is_in_days: bool = False
+    """True if it is written in whole days or weeks, which can follow local time."""
 
 
 def parse(text: str) -> Cron | Every:
@@ -82,13 +84,15 @@ def check_characters(text: str) -> None:
 def _parse_every(text: str) -> Every:
     if not text.lower().startswith("@every"):
         raise ParseError(_invalid_nickname_reason(text))
-    found = _EVERY.fullmatch(text)
-    if found is None:
-        raise ParseError(f"{quoted(text)} needs an interval in whole s, m, h or d, such as 90s or 1h30m")
-    period_s = sum(int(number) * _UNIT_S[unit] for number, unit in re.findall(r"(\d+)([smhd])", found[1].lower()))
+    found = _EVERY.fullmatch(text.lower())
+    if found is None or not (terms := terms_of(found[1])):
+        raise ParseError(f"{quoted(text)} needs an interval with the units s, m, h, d or w, such as 90s or 1h30m")
+    period_s = parse_duration(found[1])
     if not 1 <= period_s <= EVERY_S_MAX:
         raise ParseError(f"the interval must be between 1 second and {EVERY_S_MAX // 86_400} days, got {period_s}s")
-    return Every(period_s)
+    if not isinstance(period_s, int):
+        raise ParseError(f"the interval must be a whole number of seconds, got {period_s}s")
+    return Every(period_s, period_s % 86_400 == 0 and all(unit in ("d", "w") for _, unit in terms))
 
 
 def _field_count_reason(fields: int) -> str:

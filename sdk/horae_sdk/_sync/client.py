@@ -281,12 +281,21 @@ class Client:
         *,
         schedule: Sequence[str] = (),
         tz: str | None = None,
+        starts_at: str | datetime | None = None,
         from_: str | datetime | None = None,
         n: int | None = None,
         job_id: str | None = None,
     ) -> models.PreviewResponse:
         """Return the next `n` ticks and a description of the given expressions, or of a job's schedule."""
-        return self._get("/v1/schedules:preview", schedule=list(schedule), tz=tz, from_=from_, n=n, job_id=job_id)
+        return self._get(
+            "/v1/schedules:preview",
+            schedule=list(schedule),
+            tz=tz,
+            starts_at=starts_at,
+            from_=from_,
+            n=n,
+            job_id=job_id,
+        )
 
     # Runs
 

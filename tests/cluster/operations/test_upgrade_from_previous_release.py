@@ -61,6 +61,11 @@ async def test_rolling_upgrade_keeps_every_job_and_tick(
         api, "failing", schedule="@every 1s", target=http_target("http://127.0.0.1:1/"), max_retries=0
     )
 
+    weekly = {"schedule": "@every 7d", "starts_at": "2099-01-06T18:00:00", "tz": "Europe/Berlin"}
+    weekly_at = (await create(api, "weekly", **weekly, target=http_target(sink.url)))["next_run_at"]
+    exported = (await horae("job", "export", "weekly", "--server", next(iter(cluster.urls.values()))))[1]
+    assert "interval_mode: epoch" in exported
+
     # The first node is also rolled back, which must work until the last one is upgraded.
     steps = [("n1", THIS_BUILD), ("n1", previous), ("n1", THIS_BUILD), ("n2", THIS_BUILD), ("n3", THIS_BUILD)]
     for number, (name, build) in enumerate(steps):
@@ -71,6 +76,10 @@ async def test_rolling_upgrade_keeps_every_job_and_tick(
     await wait_cluster_version(api, VERSION_MAX)
     assert await releases_of(api) == {version("horae"): 3}
     await sink.wait_count(len(sink.requests) + 8 * len(beats), 60)  # past the runs that were claimed before the rise
+
+    kept = await api.call("PUT", "/v1/jobs/weekly", json=weekly | {"target": http_target(sink.url), "priority": 1})
+    assert (kept["interval_mode"], kept["next_run_at"]) == ("epoch", weekly_at)
+    await api.call("DELETE", "/v1/jobs/weekly")
 
     names = [job["name"] for job in await api.pages("/v1/jobs?sort=name")]
     assert names == sorted(["failing", *beats, *(f"step-{number}" for number in range(len(steps)))])

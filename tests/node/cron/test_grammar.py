@@ -181,10 +181,19 @@ def test_nicknames_are_case_insensitive(nickname: str, meaning: str) -> None:
 
 @pytest.mark.parametrize(
     ("text", "period_s"),
-    [("@every 90s", 90), ("@EVERY 1H30M", 5400), ("@every\t2d", 172_800), ("@every 1m1m", 120), ("@every 060s", 60)],
+    [
+        ("@every 90s", 90),
+        ("@EVERY 1H30M", 5400),
+        ("@every\t2d", 172_800),
+        ("@every 1m1m", 120),
+        ("@every 060s", 60),
+        ("@every 2w", 1_209_600),
+        ("@every 1.5h", 5400),
+        ("@every 1d24h", 172_800),
+    ],
 )
 def test_every_parses_its_interval(text: str, period_s: int) -> None:
-    assert validate_expression(text) == Every(period_s)
+    assert validate_expression(text) == Every(period_s, is_in_days=text.endswith(("d", "w")))
 
 
 @pytest.mark.parametrize(
@@ -249,7 +258,7 @@ INVALID_EXPRESSIONS = [
     ("@dayly", None, "nickname", "@daily"),
     ("@every", None, "interval", None),
     ("@every 0s", None, "interval", None),
-    ("@every 1.5h", None, "interval", "@every 1h30m"),
+    ("@every 1.5 hours", None, "interval", "@every 1h30m"),
     ("@every 5 minutes", None, "interval", "@every 5m"),
     ("@every 1h 30m", None, "interval", "@every 1h30m"),
     ("@every 99999d", None, "3660 days", None),

@@ -78,6 +78,13 @@ async def pair(backend: Backend, api: TestClient) -> AsyncIterator[Pair]:
         yield Pair(backend, peer, {"n1": api, "n2": client})
 
 
+async def send(api: TestClient, verb: str, path: str, body: Any = None, *, status: int = 200) -> Any:
+    """Send a JSON request, check the status of the response, and return its body."""
+    response = await api.request(verb, path, json=body)
+    assert response.status == status, await response.text()
+    return await response.json()
+
+
 async def create_job(api: TestClient, **fields: Any) -> dict[str, Any]:
     """Create JOB over HTTP with the given fields replaced, and return the response body."""
     response = await api.post("/v1/jobs", json=JOB | fields)

@@ -12,16 +12,11 @@ from httpapi.formats.decode import with_durations
 from node.base.clock import rfc3339
 from statemachine.model.job_spec import JobRequest
 from tests.support.httpapi.backend import JOB, NOW_MS, Backend
+from tests.support.httpapi.fixtures import send
 
 DAY_MS = 86_400_000
 ONCE = {"name": "once", "run_in": "3d", "target": {"type": "noop"}}
 NOTIFY = {"url": "https://a.example/"}
-
-
-async def send(api: TestClient, verb: str, path: str, body: Any = None, *, status: int = 200) -> Any:
-    response = await api.request(verb, path, json=body)
-    assert response.status == status, await response.text()
-    return await response.json()
 
 
 async def errors(api: TestClient, body: Any, path: str = "/v1/jobs") -> dict[str, str]:
@@ -105,3 +100,13 @@ async def test_openapi_offers_text_in_requests_only(api: TestClient) -> None:
         assert [member["type"] for member in schemas[schema]["properties"][field]["anyOf"]][:2] == ["number", "string"]
     assert schemas["JobResponse"]["properties"]["timeout_s"]["type"] == "number"
     assert "run_in" in schemas["JobRequestPatch"]["properties"]
+
+
+async def test_put_with_run_in_moves_the_job_unless_it_is_a_retry(api: TestClient, backend: Backend) -> None:
+    body, times = {"run_in": "3d", "target": {"type": "noop"}}, []
+    for key in "aabb":
+        backend.clock.now_ms += 1000
+        times.append(
+            (await (await api.put("/v1/jobs/once", json=body, headers={"Idempotency-Key": key})).json())["run_at"]
+        )
+    assert times[0] == times[1] < times[2] == times[3]

@@ -1,0 +1,68 @@
+"""`interval_mode`: new jobs count from their start, and jobs from cluster version 4 keep their ticks."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient
+
+from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.fixtures import send
+from tests.support.statemachine.driver import set_version
+
+TIMES = {"schedule": "@every 14d", "starts_at": "2027-01-05T18:00:00", "tz": "Europe/Berlin"}
+JOB: dict[str, Any] = {"name": "payroll", "target": {"type": "noop"}} | TIMES
+PATH = "/v1/jobs/payroll"
+ANCHORED, EPOCH = ("anchored", "2027-01-05T17:00:00.000Z"), ("epoch", "2027-01-14T00:00:00.000Z")
+
+
+def timing(job: dict[str, Any]) -> tuple[str | None, str]:
+    return job["interval_mode"], job["next_run_at"]
+
+
+async def test_new_job_and_its_previews_start_at_the_anchor(api: TestClient) -> None:
+    job = await send(api, "PUT", PATH, JOB, status=201)
+    assert timing(job) == ANCHORED
+    for query in (TIMES, {"job_id": job["job_id"]}):
+        preview = await (await api.get("/v1/schedules:preview", params=query)).json()
+        assert preview["ticks"][::6] == [ANCHORED[1], "2027-03-30T16:00:00.000Z"]
+    assert (await api.get("/v1/schedules:preview", params=TIMES | {"starts_at": "soon"})).status == 422
+
+
+async def test_backfill_counts_from_a_past_anchor(api: TestClient) -> None:
+    await send(api, "PUT", PATH, JOB | {"starts_at": "2026-10-06T18:00:00"}, status=201)
+    span = {"from": "2026-01-01T00:00:00Z", "to": "2026-11-10T00:00:00Z", "dry_run": True}
+    plan = await send(api, "POST", f"{PATH}:backfill", span)
+    assert (plan["count"], plan["last_at"]) == (3, "2026-11-03T17:00:00.000Z")
+
+
+async def test_job_from_version_4_keeps_its_ticks_until_they_are_changed(api: TestClient, backend: Backend) -> None:
+    set_version(backend.log.machine, 4)
+    await send(api, "POST", "/v1/jobs", JOB, status=201)
+    set_version(backend.log.machine, 5)
+    job = await send(api, "GET", PATH)
+    assert timing(job) == EPOCH
+    for body in (job, JOB):
+        assert (await send(api, "PUT", PATH, body))["version"] == 1
+    assert timing(await send(api, "PATCH", PATH, {"timeout_s": 5})) == EPOCH
+    assert timing(await send(api, "PUT", PATH, JOB | {"ends_at": "2030-01-01T00:00:00"})) == EPOCH
+    assert timing(await send(api, "PUT", PATH, JOB | {"schedule": "@every 2w"})) == ANCHORED
+    assert timing(await send(api, "PATCH", PATH, {"interval_mode": "epoch"})) == EPOCH
+
+
+@pytest.mark.parametrize(
+    "change", [{"schedule": "@every 2w"}, {"schedule": "@every 1.5h"}, {"interval_mode": "anchored"}]
+)
+async def test_version_4_rejects_what_its_nodes_cannot_schedule(api: TestClient, backend: Backend, change: Any) -> None:
+    set_version(backend.log.machine, 4)
+    response = await api.post("/v1/jobs", json=JOB | change)
+    assert not response.ok
+    assert "version 5" in await response.text()
+
+
+async def test_mode_is_null_until_it_matters(api: TestClient) -> None:
+    job = await send(api, "PUT", PATH, JOB | {"schedule": "@every 2h", "starts_at": None}, status=201)
+    assert job["interval_mode"] is None
+    assert timing(await send(api, "PATCH", PATH, {"starts_at": JOB["starts_at"]})) == ANCHORED
+    assert (await send(api, "PATCH", PATH, {"schedule": "@daily"}))["interval_mode"] is None
