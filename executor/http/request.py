@@ -17,7 +17,7 @@ from yarl import URL
 from executor.base.interface import Assignment
 from executor.base.secret_refs import BODY_IS_SECRET
 from executor.base.status_codes import parse_codes
-from executor.http.signing import signature_headers, signing_key
+from executor.http.signing import attempt_signature, signature_headers, signing_key
 from executor.http.tls import TlsSettings, tls_settings
 from executor.http.urls import Endpoint, endpoint_of, parse_url, split_credentials
 
@@ -74,17 +74,20 @@ class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         )
         if traceparent := assignment.traceparent or self.traceparent:
             lines += f"traceparent: {traceparent}\r\n"
+        callbacks = token = ""
         if (urls := assignment.api_urls) and not self.is_other_host:
             path = f"/v1/runs/{assignment.run_id}"
-            lines += f"Horae-Callback-Url: {urls[0]}{path}\r\nHorae-Callback-Urls: {f'{path} '.join(urls)}{path}\r\n"
+            callbacks = f"{f'{path} '.join(urls)}{path}"
+            lines += f"Horae-Callback-Url: {urls[0]}{path}\r\nHorae-Callback-Urls: {callbacks}\r\n"
         if assignment.completion_token is not None and not self.is_other_host:
-            lines += f"Horae-Completion-Token: {assignment.completion_token}\r\n"
+            token = assignment.completion_token
+            lines += f"Horae-Completion-Token: {token}\r\n"
         if self.signing_key is not None:
-            lines += _header_lines(
-                signature_headers(
-                    self.signing_key, message_id=assignment.run_id, timestamp_s=int(unix_s), body=self.body
-                )
-            )
+            key = self.signing_key
+            headers = signature_headers(key, message_id=assignment.run_id, timestamp_s=int(unix_s), body=self.body)
+            values = (assignment.run_id, assignment.attempt, assignment.due_at, assignment.fence_token)
+            signature = attempt_signature(key, headers["webhook-signature"], (*values, callbacks, token))
+            lines += f"{_header_lines(headers)}Horae-Signature: {signature}\r\n"
         if not keep_alive:
             lines += CLOSE
         return b"".join((self.head, lines.encode(), b"\r\n", self.body))

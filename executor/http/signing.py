@@ -1,11 +1,11 @@
-"""Request signatures according to Standard Webhooks, version 1 (standardwebhooks.com)."""
+"""Request signatures according to Standard Webhooks, version 1 (standardwebhooks.com), and of Horae's headers."""
 
 from __future__ import annotations
 
 import base64
 import binascii
-import hashlib
 import hmac
+from collections.abc import Iterable
 
 PREFIX = "whsec_"
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
@@ -43,10 +43,17 @@ def _plain_key(secret: str) -> bytes:
 
 def signature_headers(key: bytes, *, message_id: str, timestamp_s: int, body: bytes) -> dict[str, str]:
     """Return the three signature headers. `message_id` is the same for every attempt, so receivers can deduplicate."""
-    signed = f"{message_id}.{timestamp_s}.".encode() + body
-    signature = base64.b64encode(hmac.new(key, signed, hashlib.sha256).digest()).decode()
     return {
         "webhook-id": message_id,
         "webhook-timestamp": str(timestamp_s),
-        "webhook-signature": f"v1,{signature}",
+        "webhook-signature": _sign(key, f"{message_id}.{timestamp_s}.".encode() + body),
     }
+
+
+def attempt_signature(key: bytes, webhook_signature: str, values: Iterable[object]) -> str:
+    """Return `Horae-Signature`, which binds the values of an attempt's headers to the signed id, time and body."""
+    return _sign(key, "\n".join((webhook_signature, *map(str, values))).encode())
+
+
+def _sign(key: bytes, message: bytes) -> str:
+    return f"v1,{base64.b64encode(hmac.digest(key, message, 'sha256')).decode()}"

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Annotated, Unpack
 
 import msgspec
 
 from executor.base.secret_refs import NAME_RULE, is_secret_name
 from node.base.clock import rfc3339
-from node.base.encryption import MissingKey, SecretCipher
+from node.base.encryption import DecryptionError, MissingKey, SecretCipher
 from node.base.names import identifier_error
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unavailable
 from node.interface.paging import Consistency, Page, PageOptions, Read
@@ -87,12 +89,17 @@ class Secrets(BaseService):
         return await self._reads.page(listing, items_after, lambda secret: f"{secret.team}\0{secret.name}", page)
 
     async def put(self, name: str, request: SecretRequest, *, expected_version: int | None = None) -> SecretResponse:
-        """Create or replace a secret. Attempts that start later use the new value."""
+        """Create or replace a secret. Attempts that start later use the new value.
+
+        Without `expected_version`, saving the stored value again changes nothing.
+        """
         team = DEFAULT_TEAM if request.team is None else request.team
         _validate(name, team, request.value)
         await self._check_key()
         for _ in range(TRIES_MAX):
             version = await self._version_of(team, name) if expected_version is None else expected_version
+            if expected_version is None and (stored := await self._with_value(team, name, request.value)):
+                return _metadata(stored)
             reply = await self._proposer.propose(self._put_command(team, name, version, request.value))
             if reply.code == "secrets_limit":
                 raise Conflict(f"The limit on secrets is reached: {reply.detail}. Delete one first.")
@@ -130,6 +137,15 @@ class Secrets(BaseService):
                 "The secret was not saved: this node missed a rotation of the encryption key. Copy the current cluster "
                 "secret file to it."
             )
+
+    async def _with_value(self, team: str, name: str, value: str) -> Secret | None:
+        """Return the secret if it has this value. Guessing gains nothing, because a wrong value replaces the secret."""
+        with await self._reads.open() as (view, _):
+            found = view.secret(team, name)
+        with suppress(DecryptionError, MissingKey):
+            if found is not None and hmac.compare_digest(self._cipher.decrypt(found).encode(), value.encode()):
+                return found
+        return None
 
     async def _version_of(self, team: str, name: str) -> int:
         with await self._reads.open() as (view, _):

@@ -54,6 +54,21 @@ async def test_a_request_is_signed_with_its_body(http: HttpExecutor, method: str
         assert 0 <= int(headers["webhook-timestamp"]) - STARTED_MS // 1000 < 60
 
 
+@pytest.mark.parametrize(("urls", "token"), [((), None), (("http://n1:8101", "http://n2:8101"), "hrc_1_mac")])
+async def test_the_headers_of_an_attempt_are_signed(
+    http: HttpExecutor, urls: tuple[str, ...], token: str | None
+) -> None:
+    recorder = Recorder()
+    async with serving(recorder.record) as url:
+        attempt = assignment(url, signing_secret=SECRET)
+        await run(http, replace(attempt, attempt=3, fence_token=9, api_urls=urls, completion_token=token))
+    [(request, _)] = recorder.requests
+    names = ("Run-Id", "Attempt", "Due-At", "Fence-Token", "Callback-Urls", "Completion-Token")
+    values = [request.headers["webhook-signature"], *(request.headers.get(f"Horae-{name}", "") for name in names)]
+    digest = hmac.digest(signing_key(SECRET), "\n".join(values).encode(), "sha256")
+    assert request.headers["Horae-Signature"] == f"v1,{base64.b64encode(digest).decode()}"
+
+
 async def test_webhook_id_is_the_same_for_every_attempt(http: HttpExecutor) -> None:
     recorder = Recorder()
     async with serving(recorder.record) as url:

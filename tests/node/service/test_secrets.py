@@ -47,6 +47,12 @@ async def test_value_is_encrypted_before_it_is_proposed(node: LiveNode) -> None:
     assert "hunter2" not in repr(SecretRequest(value=VALUE, team="red"))
 
 
+async def test_saving_the_same_value_changes_nothing(node: LiveNode) -> None:
+    values = (VALUE, VALUE, "other", VALUE)
+    saved = [await node.service.secrets.put("key", SecretRequest(value=value)) for value in values]
+    assert [secret.version for secret in saved] == [1, 1, 2, 3]
+
+
 async def test_value_is_encrypted_again_after_a_version_conflict(
     node: LiveNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
