@@ -36,3 +36,10 @@ def test_example_is_valid_listed_and_run_by_a_test(file: Path) -> None:
     assert text.startswith("# "), "start the file with a comment that says what it does"
     assert f"]({file.name})" in (EXAMPLES / "README.md").read_text()
     assert file.stem in names_in_tests(), f'no test calls run_example("{file.stem}", ...)'
+
+
+def test_fastapi_example_is_short_and_shown_unchanged() -> None:
+    application, test = ((EXAMPLES / "fastapi" / name).read_text() for name in ("app.py", "test_app.py"))
+    assert len([line for line in application.splitlines() if line]) <= 25
+    assert f"```python\n{application}```" in (ROOT / "README.md").read_text()
+    assert f"```python\n{test}```" in (ROOT / "docs" / "applications.md").read_text()

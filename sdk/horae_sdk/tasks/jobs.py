@@ -1,0 +1,101 @@
+"""The jobs and the secret that represent an application in the cluster.
+
+A schedule is the job APPLICATION.TASK, and a one-off is APPLICATION.TASK.KEY. The first two parts contain no dot, so
+applications, tasks and keys cannot collide. The job's `args` name the task and hold its arguments: they are the signed
+body of the request, and Horae never expands references in them.
+"""
+
+from __future__ import annotations
+
+import base64
+import logging
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, ClassVar, cast
+
+from horae_sdk._sync.client import Client
+from horae_sdk.errors import BadArgument, Conflict, NotFound
+from horae_sdk.models import JobRequest, JobResponse
+
+HEARTBEAT_S = 30.0
+"""The time after which Horae gives up on a silent process. It covers several elections."""
+TIMEOUT_S = 3600.0
+SCHEDULE_LABEL = "horae/schedule-of"
+OPTIONS = frozenset(JobRequest.__annotations__) - {
+    *("name", "team", "schedule", "run_at", "run_in", "target", "args", "source", "all_nodes"),
+    *("idempotency_key", "runs_used", "finished"),
+}
+"""The job fields that a task may set."""
+
+log = logging.getLogger("horae_sdk.tasks")
+
+
+class Jobs:
+    """Builds and stores the jobs of one application."""
+
+    test_client: ClassVar[Client | None] = None
+    """Replaces the client of every application while the pytest fixture is in use."""
+
+    def __init__(self, application: str, *, url: str, team: str | None, client: Client) -> None:
+        self.application = application
+        self.team = team
+        self._url = url
+        self._client = client
+        self._secret_name = f"{application}.signing-key"
+
+    @property
+    def client(self) -> Client:
+        return self.test_client or self._client
+
+    def name(self, *parts: str) -> str:
+        return ".".join((self.application, *parts))
+
+    def spec(self, task: str, key: str | None, arguments: Mapping[str, Any], fields: Mapping[str, Any]) -> JobRequest:
+        """Return the job of a one-off, or of a schedule if `key` is None."""
+        labels = {"app": self.application, "task": task, **fields.get("labels", {})}
+        spec = {
+            "timeout_s": TIMEOUT_S,
+            **({} if key is None else {"after_completion": "delete"}),
+            **fields,
+            **({} if self.team is None else {"team": self.team}),
+            "name": self.name(task) if key is None else self.name(task, key),
+            "labels": labels | ({SCHEDULE_LABEL: self.application} if key is None else {}),
+            "args": {"task": task, "arguments": arguments},
+            "target": {
+                "type": "http",
+                "url": self._url,
+                "signing_secret": f"${{secret:{self._secret_name}}}",
+                "heartbeat_s": HEARTBEAT_S,
+                "success_codes": "202",  # A login page or a catch-all route must not count as completed work.
+            },
+        }
+        return cast(JobRequest, spec)
+
+    def find(self, name: str) -> JobResponse | None:
+        try:
+            return self.client.get_job(name, self.team)
+        except NotFound:
+            return None
+
+    def sync(self, signing_key: bytes, schedules: Sequence[JobRequest]) -> None:
+        """Store the key and the schedules, then delete the application's other schedules."""
+        value = f"whsec_{base64.b64encode(signing_key).decode()}"
+        team = self.client.put_secret(self._secret_name, value, team=self.team)["team"]
+        labelled = self.client.all_jobs(team=team, label=f"{SCHEDULE_LABEL}={self.application}")
+        stored = {job["name"]: job for job in labelled if self._is_own_schedule(job)}
+        for spec in schedules:
+            name = spec["name"]
+            before = stored.pop(name, None) or self.find(name)
+            if before is not None and not self._is_own_schedule(before):
+                raise BadArgument(f"The job {name} was not created by this application. Rename the job or the task.")
+            if (before and before["version"]) != self.client.put_job(spec)["version"]:
+                log.info("Saved the schedule %s", name)
+        for name, job in stored.items():
+            with suppress(NotFound, Conflict):  # Another replica was faster.
+                self.client.delete_job_by_id(job["job_id"], version=job["version"])
+                log.warning("Deleted the schedule %s, which the application no longer declares", name)
+
+    def _is_own_schedule(self, job: JobResponse) -> bool:
+        """Check the name too, because a copy that someone made of a schedule has its labels."""
+        task = job["args"].get("task") if isinstance(job["args"], dict) else None
+        return job["labels"].get(SCHEDULE_LABEL) == self.application and job["name"] == self.name(str(task))

@@ -1,0 +1,142 @@
+"""The pytest fixture `horae`, which records what an application schedules and runs its tasks without a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+import re
+import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import Any
+from urllib.parse import unquote
+
+import httpx
+import pytest
+
+from horae_sdk._sync.client import Client
+from horae_sdk.tasks.context import CURRENT_RUN, Run
+from horae_sdk.tasks.jobs import Jobs
+from horae_sdk.tasks.signing import SECRET_VARIABLE
+from horae_sdk.tasks.task import Key, Scheduled, Task
+
+ARGS_BYTES_MAX = 64 * 1024
+_UNITS_S = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
+_NUMBER = r"(?:[0-9]+\.?[0-9]*|\.[0-9]+)"
+_TERM = re.compile(rf"({_NUMBER})({'|'.join(_UNITS_S)})")
+
+
+@pytest.fixture
+def horae(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+    """Replace the cluster of every `Tasks` object for one test."""
+    cluster = FakeCluster()
+    monkeypatch.setattr(Jobs, "test_client", cluster.client)
+    monkeypatch.setenv(SECRET_VARIABLE, uuid.uuid4().hex)
+    return cluster
+
+
+class FakeCluster:
+    """Jobs in memory. Nothing runs until the test asks for it, and cron expressions and options are not validated."""
+
+    def __init__(self) -> None:
+        self.jobs: dict[str, dict[str, Any]] = {}
+        """The stored jobs by name, with the fields that the application has set."""
+        self.client = Client("http://horae.invalid", token="", transport=httpx.MockTransport(self._respond))
+
+    def scheduled(self, task: Task[..., Any]) -> list[Scheduled]:
+        """Return the task's one-offs that have not run, earliest first."""
+        prefix = task.jobs.name(task.name, "")
+        found = [
+            Scheduled(
+                key=name.removeprefix(prefix),
+                at=datetime.fromisoformat(job["run_at"]),
+                arguments=task.parameters.decode(job["args"]["arguments"]),
+            )
+            for name, job in self.jobs.items()
+            if name.startswith(prefix)
+        ]
+        return sorted(found, key=lambda scheduled: scheduled.at)
+
+    def run(self, task: Task[..., Any], key: Key | None = None, *, attempt: int = 1) -> Any:
+        """Run the one-off with this key now, or without a key one tick of a schedule. Raises LookupError.
+
+        Return the function's result, or raise its exception. As in a cluster, a one-off is kept only if it fails.
+        """
+        with self._running(task, key, attempt) as call:
+            return asyncio.run(result) if inspect.iscoroutine(result := call()) else result
+
+    async def arun(self, task: Task[..., Any], key: Key | None = None, *, attempt: int = 1) -> Any:
+        """Run a task as `run` does, from an async test."""
+        with self._running(task, key, attempt) as call:
+            return await result if inspect.iscoroutine(result := call()) else result
+
+    @contextmanager
+    def _running(self, task: Task[..., Any], key: Key | None, attempt: int) -> Iterator[partial[Any]]:
+        name, job, due_at, stored = task.jobs.name(task.name, str(key)), None, datetime.now(UTC), {}
+        if key is not None:
+            if (job := self.jobs.get(name)) is None:
+                keys = [scheduled.key for scheduled in self.scheduled(task)]
+                raise LookupError(f"{task.name} is not scheduled with the key {key!r}. Its keys are {keys}.")
+            due_at, stored = datetime.fromisoformat(job["run_at"]), job["args"]["arguments"]
+        run_id = (uuid.uuid4() if job is None else uuid.uuid5(uuid.UUID(job["job_id"]), job["run_at"])).hex
+        previous = CURRENT_RUN.set(Run(run_id=run_id, attempt=attempt, due_at=due_at, fence_token=attempt))
+        try:
+            yield partial(task.function, **task.parameters.decode(stored))
+        finally:
+            CURRENT_RUN.reset(previous)
+        if job is not None and self.jobs.get(name) is job and job["after_completion"] == "delete":
+            del self.jobs[name]  # The function has not scheduled the key again.
+
+    def _respond(self, request: httpx.Request) -> httpx.Response:
+        """Answer the requests that `horae_sdk.tasks` sends."""
+        resource, _, segment = request.url.raw_path.decode().partition("?")[0].removeprefix("/v1/").partition("/")
+        if resource == "secrets":
+            return httpx.Response(200, json={"team": "default"})
+        if not segment:
+            label, _, value = request.url.params["label"].partition("=")
+            items = [job for job in self.jobs.values() if job["labels"].get(label) == value]
+            return httpx.Response(200, json={"items": items, "next_cursor": None})
+        name = next((name for name, job in self.jobs.items() if job["job_id"] == segment), unquote(segment))
+        if request.method == "PUT":
+            return self._put(name, json.loads(request.content))
+        if name not in self.jobs:
+            return _problem(404, f"There is no job {name}.")
+        if request.method == "PATCH":
+            return self._put(name, self.jobs[name] | json.loads(request.content))
+        return httpx.Response(200, json=self.jobs.pop(name) if request.method == "DELETE" else self.jobs[name])
+
+    def _put(self, name: str, job: dict[str, Any]) -> httpx.Response:
+        if len(json.dumps(job.get("args"), ensure_ascii=False, separators=(",", ":")).encode()) > ARGS_BYTES_MAX:
+            return _invalid("args", f"must be at most {ARGS_BYTES_MAX} bytes")
+        if (delay := job.pop("run_in", None)) is not None:
+            if (delay_s := _seconds(delay)) is None:
+                return _invalid("run_in", "must be a duration such as 90s, 1h30m or 3d")
+            job["run_at"] = (datetime.now(UTC) + timedelta(seconds=delay_s)).isoformat()
+        if job.get("run_at") is not None:
+            job["run_at"] = datetime.fromisoformat(job["run_at"]).astimezone(UTC).isoformat(timespec="milliseconds")
+        before = self.jobs.get(name, {"job_id": uuid.uuid4().hex, "version": 0})
+        job = {"run_at": None, "args": None, "labels": {}, **job, "job_id": before["job_id"]}
+        if job | {"version": before["version"]} != before:
+            self.jobs[name] = job | {"version": before["version"] + 1}
+        return httpx.Response(200, json=self.jobs[name])
+
+
+def _seconds(delay: str | float) -> float | None:
+    if not isinstance(delay, str) or re.fullmatch(_NUMBER, delay):
+        return float(delay)
+    if not delay or _TERM.sub("", delay):
+        return None
+    return sum(float(amount) * _UNITS_S[unit] for amount, unit in _TERM.findall(delay))
+
+
+def _invalid(path: str, message: str) -> httpx.Response:
+    return _problem(422, "The job is not valid.", errors=[{"path": path, "message": message}])
+
+
+def _problem(status: int, detail: str, **fields: object) -> httpx.Response:
+    return httpx.Response(
+        status, json={"detail": detail, **fields}, headers={"Content-Type": "application/problem+json"}
+    )

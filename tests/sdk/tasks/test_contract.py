@@ -1,0 +1,210 @@
+"""The pytest fixture and a real node give an application the same behaviour."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import pydantic
+import pytest
+
+from horae_sdk import BadArgument, Client, Invalid, NotFound
+from horae_sdk.tasks import DoNotRetry, Scheduled, Task, Tasks, current_run
+from horae_sdk.testing import FakeCluster, horae  # noqa: F401
+from tests.support.applications import SECRET, Nodes, eventually, flask_application, running_nodes
+
+LATER = datetime(2035, 1, 1, 9, tzinfo=ZoneInfo("Europe/Berlin"))
+
+
+@dataclass
+class Line:
+    price: Decimal
+    day: date
+
+
+class Customer(pydantic.BaseModel):
+    id: UUID
+
+
+@dataclass
+class Fake:
+    cluster: FakeCluster
+    tasks: Tasks
+    client: Client
+
+    def application(self, name: str) -> Tasks:
+        return Tasks(name, url="http://127.0.0.1:9/horae", signing_secret=SECRET)
+
+    def run(self, task: Task[..., Any], key: str) -> str:
+        try:
+            self.cluster.run(task, key)
+        except Exception as error:
+            return repr(error).partition("(")[0]
+        return "succeeded"
+
+
+@dataclass
+class Real:
+    nodes: Nodes
+    tasks: Tasks
+    client: Client
+
+    def application(self, name: str) -> Tasks:
+        return self.nodes.tasks(name)
+
+    def run(self, task: Task[..., Any], key: str) -> str:
+        self.tasks.sync()
+        assert task.reschedule(key, "0s")
+        run = self.nodes.run_of(task.jobs.name(task.name, key), "succeeded", "dead")
+        return (run["attempts"][-1].get("detail") or run["state"]).partition(":")[0].rpartition(".")[2]
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
+    with running_nodes(tmp_path_factory.mktemp("nodes"), size=1) as started:
+        yield started
+
+
+@pytest.fixture(params=["fake", pytest.param("real", marks=pytest.mark.cluster)])
+def backend(request: pytest.FixtureRequest) -> Iterator[Fake | Real]:
+    if request.param == "fake":
+        cluster = request.getfixturevalue("horae")
+        yield Fake(cluster, Tasks("app", url="http://127.0.0.1:9/horae"), cluster.client)
+    else:
+        nodes = request.getfixturevalue("nodes")
+        with flask_application(nodes) as (tasks, _):
+            yield Real(nodes, tasks, nodes.client)
+
+
+@pytest.fixture
+def remind(backend: Fake | Real) -> Task[..., None]:
+    @backend.tasks.task
+    def remind(text: str = "") -> None: ...
+
+    return remind
+
+
+def stored(backend: Fake | Real, name: str) -> Any:
+    try:
+        return backend.client.get_job(name)
+    except NotFound:
+        return None
+
+
+@pytest.mark.parametrize("key", [7, UUID(int=7), "a/b c?d#e%2F.ü:pause"])
+def test_schedule_move_and_cancel_by_key(remind: Task[..., None], key: Any) -> None:
+    assert (remind.get(key), remind.reschedule(key, LATER), remind.cancel(key)) == (None, False, False)
+    remind.schedule("other", LATER)
+    remind.schedule(key, "3d", "first")
+    remind.schedule(key, LATER, text="second")
+    assert remind.get(key) == Scheduled(key=str(key), at=LATER, arguments={"text": "second"})
+    assert remind.reschedule(key, LATER + timedelta(days=1))
+    assert remind.get(key) == Scheduled(key=str(key), at=LATER + timedelta(days=1), arguments={"text": "second"})
+    assert (remind.cancel(key), remind.get(key), remind.cancel(key)) == (True, None, False)
+    remind.schedule(key, LATER)
+    assert remind.get(key) is not None
+    assert remind.get("other") is not None
+
+
+def test_async_methods(remind: Task[..., None]) -> None:
+    async def use() -> tuple[object, ...]:
+        await remind.aschedule("k", "3d", text="hello")
+        return await remind.areschedule("k", LATER), await remind.aget("k"), await remind.acancel("k")
+
+    assert asyncio.run(use()) == (True, Scheduled(key="k", at=LATER, arguments={"text": "hello"}), True)
+
+
+def test_delays(remind: Task[..., None]) -> None:
+    for delay in ("1.5d", "1d12h", "2160m", "129600", timedelta(hours=36)):
+        before = datetime.now(UTC) - timedelta(milliseconds=1)
+        remind.schedule("k", delay)
+        assert before <= remind.get("k").at - timedelta(hours=36) <= datetime.now(UTC)
+    for delay in ("", "3 days", "-1h", "1h30", "2035-01-01"):
+        with pytest.raises(Invalid, match="run_in"):
+            remind.schedule("k", delay)
+    with pytest.raises(Invalid, match="args"):
+        remind.schedule("k", "1h", "x" * 65_536)
+
+
+def test_past_time_is_due_now(remind: Task[..., None]) -> None:
+    for key, when in enumerate((datetime(2020, 1, 1, tzinfo=UTC), timedelta(hours=-1))):
+        remind.schedule(key, when)
+        eventually(lambda: remind.get(key) is None)  # noqa: B023
+        assert (remind.reschedule(key, LATER), remind.cancel(key)) == (False, False)
+
+
+def test_arguments_arrive_unchanged_and_the_one_off_is_removed(backend: Fake | Real) -> None:
+    calls = []
+
+    @backend.tasks.task
+    async def bill(customer: Customer, lines: list[Line], note, key: int = 0, when: bytes = b"") -> None:
+        calls.append(((customer, lines, note, key, when), current_run()))
+
+    note = {"text": "${secret:x} $${secret:x} ${run:id} ${run:due} \x00 ü", "big": 2**70, "small": 0.1}
+    arguments = (Customer(id=UUID(int=1)), [Line(Decimal("0.10"), date(2030, 1, 1))], note, 5, b"\xff")
+    bill.schedule("k", LATER, *arguments[:3], key=5, when=b"\xff")
+    assert backend.run(bill, "k") == "succeeded"
+    [(received, run)] = calls
+    assert (received, run.attempt, run.due_at.utcoffset(), run.stop.is_set()) == (arguments, 1, timedelta(0), False)
+    eventually(lambda: stored(backend, bill.jobs.name("bill", "k")) is None)
+
+
+def test_task_can_schedule_its_own_key_again(backend: Fake | Real) -> None:
+    @backend.tasks.task
+    def poll(count: int) -> None:
+        poll.schedule("k", LATER, count + 1)
+
+    poll.schedule("k", "1h", 1)
+    assert backend.run(poll, "k") == "succeeded"
+    assert poll.get("k") == Scheduled(key="k", at=LATER, arguments={"count": 2})
+
+
+def test_failed_one_off_is_kept(backend: Fake | Real) -> None:
+    @backend.tasks.task
+    def fail() -> None:
+        raise DoNotRetry("no")
+
+    fail.schedule("k", LATER)
+    assert backend.run(fail, "k") == "DoNotRetry"
+    assert stored(backend, fail.jobs.name("fail", "k")) is not None
+
+
+def test_sync_removes_only_its_own_stale_schedules(backend: Fake | Real) -> None:
+    def deploy(application: str, **schedules: str) -> Task[..., None]:
+        tasks = backend.application(application)
+        for name, schedule in schedules.items():
+            tasks.cron(schedule, name=name, tz="UTC", max_retries=7)(lambda: None)
+        task = tasks.task(name="once")(lambda: None)
+        try:
+            tasks.sync()
+        finally:
+            tasks.close()
+        return task
+
+    def versions() -> dict[str, int]:
+        names = ("a.kept", "a.changed", "a.stale", "a.stale.1", "a.once.1", "a.manual", "a.copy", "a-b.stale")
+        return {name: job["version"] for name in names if (job := stored(backend, name))}
+
+    once = deploy("a", kept="@yearly", changed="@yearly", stale="@yearly")
+    deploy("a-b", stale="@yearly")
+    backend.client.put_job(once.jobs.spec("once", "1", {}, {"run_at": LATER}))
+    backend.client.put_job(once.jobs.spec("stale", "1", {}, {"run_at": LATER}))
+    manual = {"name": "a.manual", "schedule": "@yearly", "tz": "UTC", "target": {"type": "noop"}}
+    backend.client.put_job(manual)
+    backend.client.put_job(manual | {"name": "a.copy"} | {f: stored(backend, "a.stale")[f] for f in ("labels", "args")})
+    expected = versions() | {"a.changed": 2}
+    del expected["a.stale"]
+    assert len(expected) == 7
+    for _ in range(2):
+        deploy("a", kept="@yearly", changed="@monthly")
+        assert versions() == expected
+    assert stored(backend, "a.kept")["max_retries"] == 7
+    with pytest.raises(BadArgument, match=r"a\.manual"):
+        deploy("a", manual="@daily")
+    assert versions() == expected
