@@ -21,7 +21,7 @@ from aiohttp import web
 from chaos.history.events import TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail
 from chaos.workload.hostile import INTERIM
-from chaos.workload.jobs import REFUSAL_SHARE, call_duration_s
+from chaos.workload.jobs import REFUSAL_SHARES, REFUSING, call_duration_s
 from node.base.clock import SystemClock
 
 ENTRY = "from chaos.live.sink import main; main()"
@@ -131,7 +131,7 @@ class Sink:
         rng, response = random.Random(f"{self._seed} {run} {token}"), None
         try:
             how = await self._act(request, rng)
-            if how == "failed" and request.match_info["script"] == "failing" and rng.random() < 2 * REFUSAL_SHARE:
+            if how == "failed" and rng.random() < 2 * REFUSAL_SHARES.get(request.match_info["script"], 0):
                 never = web.Response(status=FAILED, headers={"Horae-Retry": "never"})
                 response = rng.choice([web.Response(status=410), never])
         finally:
@@ -156,7 +156,8 @@ class Sink:
         if script == "deadly" and rng.random() < 0.1 and request.transport is not None:
             request.transport.abort()  # The call took effect, but its response is lost.
             return "failed"
-        return "failed" if script == "broken" or (script == "failing" and rng.random() < 0.7) else "succeeded"
+        fails = script in ("broken", REFUSING) or (script == "failing" and rng.random() < 0.7)
+        return "failed" if fails else "succeeded"
 
 
 async def serve(host: str, port: int, record: Record, seed: str) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from chaos.workload.hostile import INTERIM, STALL
-from chaos.workload.policies import ALWAYS_FAILS, LASTING, LASTING_S, LEASE_S, PolicyJobGenerator
+from chaos.workload.policies import LASTING, LASTING_S, LEASE_S, PolicyJobGenerator
 from node.service.teams import TeamRequest
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.targets import CommandTarget, HttpTarget, NoopTarget
@@ -19,8 +19,10 @@ PERIODS_S = (1, 2, 3, 5)
 LATER = "later"
 """Script of a target that responds with 202 and completes the attempt later."""
 SCRIPTS = ("quick", "quick", "slow", "hang", "failing", "deadly", LATER, LATER)
-REFUSAL_SHARE = 0.1
-"""Fraction of the failures of /failing that answer 410, and also the fraction that sends `Horae-Retry: never`."""
+REFUSING = "refusing"
+"""Script of a target that always fails, and usually refuses a retry."""
+REFUSAL_SHARES = {"failing": 0.1, REFUSING: 0.4}
+"""By script, the fraction of failures that answer 410, and also the fraction that sends `Horae-Retry: never`."""
 ATTEMPT_S = 4.0
 """Attempt timeout."""
 COMMANDS_S = {"slow": "1.5", "hang": "1.1", "failing": "0.05"}
@@ -143,10 +145,10 @@ class JobGenerator:
     def stopped(self, serial: int) -> list[JobRequest]:
         """Return jobs that never work, so that every test has stops to report: no node matches, and runs fail."""
         usual = msgspec.structs.replace(self.steady(serial), schedule="@every 5s", max_retries=0)
-        broken = HttpTarget(url=f"http://sink.example/{ALWAYS_FAILS}")
+        broken = HttpTarget(url=f"http://sink.example/{REFUSING}")
         return [
             msgspec.structs.replace(usual, name=f"{usual.name}-unmatched", run_on={"zone": "nowhere"}),
-            msgspec.structs.replace(usual, name=f"{usual.name}-broken", target=broken),
+            msgspec.structs.replace(usual, name=f"{usual.name}-broken", target=broken, max_retries=1),
         ]
 
     def valid(self, serial: int, now_s: float) -> JobRequest:

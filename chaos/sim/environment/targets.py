@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from chaos.history.events import Notification, TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notifications
-from chaos.workload.jobs import LATER, REFUSAL_SHARE, call_duration_s
+from chaos.workload.jobs import LATER, REFUSAL_SHARES, REFUSING, call_duration_s
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
@@ -116,8 +116,9 @@ async def _wait_for_connection(assignment: Assignment) -> None:
 class ScriptedHttp:
     """An HTTP executor whose behaviour is selected by the URL path.
 
-    The paths are /quick, /slow, /hang, /failing (usually fails), /broken (always fails), /deadly (may kill the node
-    before it reports the result), /long (large output) and /later (completes asynchronously).
+    The paths are /quick, /slow, /hang, /failing (usually fails), /broken (always fails), /refusing (also refuses
+    retries), /deadly (may kill the node before it reports the result), /long (large output) and /later (completes
+    asynchronously).
     """
 
     def __init__(
@@ -161,9 +162,9 @@ class ScriptedHttp:
         if script == LATER:
             return ACCEPTED
         if (draw := self._rng.random()) < self._failure_rate(script):
-            share = draw / self._failure_rate(script)
-            if script == "failing" and share > 1 - 2 * REFUSAL_SHARE:
-                return GONE if share > 1 - REFUSAL_SHARE else NEVER
+            share, refusals = draw / self._failure_rate(script), REFUSAL_SHARES.get(script, 0)
+            if share > 1 - 2 * refusals:
+                return GONE if share > 1 - refusals else NEVER
             return STALE if assignment.may_redeliver and share < STALE_SHARE else FAILED
         if script == "long":
             output.write(LONG_OUTPUT)
@@ -176,7 +177,7 @@ class ScriptedHttp:
             await asyncio.sleep(0)  # The process is dead, so this never returns unless the faults were healed.
 
     def _failure_rate(self, script: str) -> float:
-        return {"failing": 0.7, "broken": 1.0}.get(script, self._failing)
+        return {"failing": 0.7, "broken": 1.0, REFUSING: 1.0}.get(script, self._failing)
 
     async def close(self) -> None:
         """Do nothing; there are no resources to release."""
