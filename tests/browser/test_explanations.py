@@ -63,3 +63,14 @@ def test_job_page_shows_a_script_and_resumes_the_job_from_its_explanation(screen
     quote = "return import('/ui/assets/lib/format.js').then((format) => format.commandLine(arguments[0]))"
     line = screen.until("the words are quoted", quote, ["printf", "%s|", *words])
     assert subprocess.check_output(["sh", "-c", line], text=True).split("|")[:-1] == words
+
+
+def test_job_page_has_the_runbook_and_says_why_there_was_no_retry(screen: Screen, node: DevNode) -> None:
+    target = {"type": "command", "argv": ["sh", "-c", "exit 64"], "no_retry_codes": "64-78"}
+    about = {"description": "Sends <b>invoices</b>.", "runbook_url": "https://wiki.example/invoices?a=b"}
+    job = node.create("described", target=target, **about)
+    node.wait_for_state(node.run(job), "dead")
+    screen.open(f"/ui/jobs/{job}")
+    screen.see("Sends <b>invoices</b>.", ".job-about")
+    assert screen.find(".job-about a").get_attribute("href") == about["runbook_url"]
+    screen.see("not retried, because 64 is in no_retry_codes", STATUS)
