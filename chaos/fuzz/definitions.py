@@ -17,6 +17,8 @@ START_S = 4
 """Start time of a scenario's steps, which gives the cluster time to become ready."""
 TEAMS = ("default", "other")
 SECRET, OTHER_SECRET = "${secret:key}", "${secret:cert}"
+RUN_VALUES = "${run:id} ${run:attempt} ${run:due_at} ${run:fence_token} $${run:id} ${run:-x}"
+INCREMENTAL = f"after=${{run:previous_success_due_at}} {RUN_VALUES}"
 SIGNING_KEY = f"{CONFIDENTIAL}-literal-signing-key"
 """The only literal signing secret, because the API does not show which one a job has."""
 ALL_GRANTS = {"target_types": list(TARGET_TYPES), "namespaces": ["batch", "web"]}
@@ -68,7 +70,7 @@ def _tls(draw: Draw) -> Json:
 
 def _http(draw: Draw) -> Json:
     moved = f"moved/{draw.pick(302, 303, 307, 308)}/{draw.pick('target.test', 'other.test')}"
-    path = draw.pick("", "a?b=c", f"{SECRET}?key={OTHER_SECRET}", moved, moved)
+    path = draw.pick("", "a?b=${run:id}", f"{SECRET}?key={OTHER_SECRET}", moved, moved)
     oauth2 = {"token_url": "https://login.test/token", "client_id": "cron", "client_secret": SECRET}
     oauth2 |= draw.some(client_auth="body", scopes=["read", "write"], audience="api", params={"resource": "a b"})
     aws = {"region": "eu-west-1", "access_key_id": "AKID", "secret_access_key": SECRET}
@@ -76,7 +78,7 @@ def _http(draw: Draw) -> Json:
     options = draw.some(
         method=draw.pick("GET", "HEAD", "PUT", "DELETE"),
         headers={"X-Env": "test", "X-Key": SECRET} | draw.some(Accept="text/csv"),
-        body=draw.pick("text", f"key={SECRET}"),
+        body=draw.pick(INCREMENTAL, f"key={SECRET}"),
         success_codes=draw.choice(list(STATUSES)),
         no_retry_codes=draw.choice(list(filter(None, NO_RETRY_STATUSES))),
         follow_redirects=True,
@@ -93,12 +95,16 @@ def _command(draw: Draw) -> Json:
         memory_mb=64, cpu_s=5, open_files=32, user="batch", allow_daemons=True, no_retry_codes=NO_RETRY_CODES
     )
     return (
-        {"type": "command", "argv": ["/bin/true"]} | limits | draw.some(env={"KEY": SECRET}, cwd="/srv", stdin=SECRET)
+        {"type": "command", "argv": ["/bin/true", RUN_VALUES]}
+        | limits
+        | draw.some(env={"KEY": SECRET}, cwd="/srv", stdin=f"{SECRET} {INCREMENTAL}")
     )
 
 
 def _container(draw: Draw) -> Json:
-    image = draw.some(pull="always", registry_auth=f"robot:{SECRET}", entrypoint=["/bin/sh"], command=["-c", "true"])
+    image = draw.some(
+        pull="always", registry_auth=f"robot:{SECRET}", entrypoint=["/bin/sh"], command=["-c", INCREMENTAL]
+    )
     limits = draw.some(cpu=0.5, memory_mb=64, network="none", user="1000", workdir="/srv", mounts=["data:/data:ro"])
     return (
         {"type": "container", "image": "busybox:1"}
@@ -110,7 +116,9 @@ def _container(draw: Draw) -> Json:
 
 def _grpc(draw: Draw) -> Json:
     descriptors = b64encode(b"\n\x09\n\x07a.proto").decode()
-    options = draw.some(request=f'{{"key": "{SECRET}"}}', metadata={"key": SECRET}, descriptor_set=descriptors)
+    options = draw.some(
+        request=f'{{"key": "{SECRET}"}}', metadata={"key": SECRET, "run": RUN_VALUES}, descriptor_set=descriptors
+    )
     security = draw.some(tls=_tls(draw)) or {"plaintext": True}
     return (
         {"type": "grpc", "address": "target.test:443", "rpc": "a.Jobs/Run"}
@@ -121,7 +129,7 @@ def _grpc(draw: Draw) -> Json:
 
 
 def _kubernetes(draw: Draw) -> Json:
-    pod = {"restartPolicy": "Never", "containers": [{"name": "main", "image": "busybox:1"}]}
+    pod = {"restartPolicy": "Never", "containers": [{"name": "main", "image": "busybox:1", "args": [RUN_VALUES]}]}
     template = {"spec": {"template": {"spec": pod}}}
     target = {"type": "kubernetes", "namespace": draw.pick("batch", "batch", "web"), "job_template": template}
     return target | draw.some(no_retry_codes=NO_RETRY_CODES)

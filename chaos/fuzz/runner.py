@@ -18,6 +18,7 @@ from chaos.fuzz import invariants
 from chaos.fuzz.checks.oracle import check_model
 from chaos.fuzz.checks.policies import check_policies
 from chaos.fuzz.checks.receivers import check_receivers
+from chaos.fuzz.checks.run_values import check_previous_successes
 from chaos.fuzz.checks.timing import check_timing
 from chaos.fuzz.client import Client, Failed
 from chaos.fuzz.cluster import MemoryCluster
@@ -59,7 +60,7 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
                     return findings
             client.finish()
             findings += _check_state(cluster)
-            for check in (check_model, check_receivers, check_timing, check_policies):
+            for check in (check_model, check_receivers, check_previous_successes, check_timing, check_policies):
                 findings += check(model)
         except Failed as failure:
             findings.append(failure.finding)

@@ -15,6 +15,7 @@ from math import inf
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
+from chaos.fuzz.checks.run_values import with_run_values
 from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.definitions import SIGNING_KEY
 from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, SECRET_REFERENCE, Finding, JobModel, Model, Revision
@@ -63,7 +64,7 @@ def _check_call(model: Model, job: JobModel, call: Call) -> Iterator[Finding]:
         revision
         for revision in job.revisions
         if revision.started.first_ms <= call.at_ms
-        and target in _expansions(model, job.team, revision["target"], since_ms, call.at_ms)
+        and target in _expansions(model, job.team, with_run_values(revision["target"], job, call), since_ms, call.at_ms)
         and _has_limits(revision, call)
     ]
     if not revisions:

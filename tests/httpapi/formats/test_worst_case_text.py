@@ -28,7 +28,7 @@ from tests.support.httpapi.backend import JOB, Backend
 
 pytestmark = pytest.mark.slow
 
-UNITS = (*"a1 :/.-,@%$\\\né", "${", "${secret:", "a.", "a:", "1,", "1-", "*/", "?a=&", "a@")
+UNITS = (*"a1 :/.-,@%$\\\né", "${", "${secret:", "${run:id", "a.", "a:", "1,", "1-", "*/", "?a=&", "a@")
 """Repeated to fill a text. Each is a token or a separator of some syntax that Horae parses."""
 ENDING = "?\n\x00!"
 """Makes a pattern fail at the very end, so that it backtracks."""

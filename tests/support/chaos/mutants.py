@@ -271,6 +271,12 @@ MUTANTS: dict[str, Mutant] = {
     "redirect-keeps-credentials": Mutant(
         "executor.http.redirects:redirected", "url.origin() != call.url.origin()", "False", FUZZ
     ),
+    "failed-run-counts-as-previous-success": Mutant(
+        "statemachine.runs.lifecycle:_end", " and run.state is RunState.SUCCEEDED", "", FUZZ
+    ),
+    "previous-success-not-recorded": Mutant(
+        "statemachine.runs.lifecycle:_end", "record_success(ctx, run)", "pass", FUZZ
+    ),
     "signature-omits-body": Mutant("executor.http.signing:signature_headers", ".encode() + body", ".encode()", FUZZ),
     "success-codes-ignored": Mutant(
         "executor.http.request:build_call", 'target.get("success_codes", "2xx")', '"2xx"', FUZZ
