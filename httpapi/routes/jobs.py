@@ -9,7 +9,6 @@ import msgspec
 from aiohttp import web
 
 from httpapi.formats import examples, render
-from httpapi.formats.decode import build
 from httpapi.formats.job_definition import merged
 from httpapi.formats.operations import NDJSON, Response
 from httpapi.formats.problem import UnsupportedMediaType, problem
@@ -478,8 +477,7 @@ async def patch(api: Scheduler, request: web.Request, job_id: JobRef, version: I
         scopes.check_owner(job.team, "job", str(job_id))  # the update below fails if the job changes meanwhile
         if version not in (None, job.version):
             raise PreconditionFailed
-        patched = build(JobRequest, merged(job, body))
-        scopes.check_team(patched.team)
+        patched = job_request(merged(job, body))
         try:
             return _changed(await api.jobs.update(job.job_id, patched, expected_version=job.version))
         except PreconditionFailed:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, client_options
+from horae.cli.support.api import CommandFailed, call, client_options, own_team
 from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json, sanitize, show
 
@@ -34,7 +34,7 @@ COMPLETED = "it finished and was deleted; to run it again, give it another name"
     help="Manifest file or directory, or - for standard input. Can be repeated.",
 )
 @click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
-@click.option("--team", help="Team for jobs that do not specify one. Also limits --prune to this team.")
+@click.option("--team", help="Team for jobs without one, instead of the token's. Also limits --prune to this team.")
 @click.option("--dry-run", "--diff", is_flag=True, help="Show the changes field by field without applying them.")
 @click.option("--prune", is_flag=True, help="Delete the jobs that came from these files and are no longer in them.")
 @click.option(
@@ -78,7 +78,11 @@ def apply(
     documents, read_errors = read_manifests(files, is_recursive=recursive, may_be_empty=not prune)
     if not documents and not read_errors and not prune:
         raise click.UsageError("-f: no jobs found in the input.")
-    elsewhere = _jobs_in_subfolders(files, team, read_errors) if prune and not recursive else set()
+    # Unlike --team, the token's team does not widen --prune to a team that the files no longer mention.
+    default_team = team or own_team(server)
+    for body in (document.body for document in documents if default_team and isinstance(document.body, dict)):
+        body.setdefault("team", default_team)
+    elsewhere = _jobs_in_subfolders(files, default_team, read_errors) if prune and not recursive else set()
     file_set = FileSet(files, name=source, is_recursive=recursive)
 
     def new_pass(*, dry_run: bool) -> Applier:

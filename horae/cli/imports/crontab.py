@@ -38,7 +38,7 @@ def crontab() -> None:
 @crontab.command("import")
 @click.argument("files", nargs=-1, required=True, metavar="FILE|DIR|-...")
 @click.option("--tz", help="Time zone of the schedules, such as Europe/Berlin. CRON_TZ overrides it.")
-@click.option("--team", default="default", show_default=True, help="Team that will own the jobs.")
+@click.option("--team", help="Team that will own the jobs. [default: the token's team, or default]")
 @click.option("--user", help="User that runs the commands of a crontab without a user column.")
 @click.option(
     "--system/--no-system",
@@ -53,7 +53,7 @@ def import_crontab(
     options: ImportOptions,
     files: tuple[str, ...],
     tz: str | None,
-    team: str,
+    team: str | None,
     user: str | None,
     system: bool | None,
     run_on: tuple[str, ...],
@@ -79,7 +79,7 @@ def import_crontab(
     from horae.cli.imports.crontab_convert import convert_crontab
     from horae.cli.imports.importer import run_import
 
-    tags = parse_tags("--run-on", run_on)
+    team, tags = team or "default", parse_tags("--run-on", run_on)
     given = {
         "team": team,
         "tz": tz,

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from horae.cli.imports.entry import DEFAULT_CLUSTER
-from horae.cli.support.api import client_options
+from horae.cli.support.api import client_options, own_team
 from horae.cli.support.output import combined
 
 
@@ -49,11 +49,16 @@ _options = combined(
 
 
 def import_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the shared options to a command, which receives them as `options: ImportOptions`."""
+    """Add the shared options to a command, which receives them as `options: ImportOptions`.
+
+    The command's `team` defaults to the token's, except for YAML output, which does not use the cluster.
+    """
 
     @functools.wraps(command)
     def with_options(**values: Any) -> None:
         shared = {field.name: values.pop(field.name) for field in fields(ImportOptions)}
+        if values["team"] is None and shared["output"] != "yaml":
+            values["team"] = own_team(shared["server"])
         command(options=ImportOptions(**shared), **values)
 
     return _options(with_options)

@@ -104,6 +104,12 @@ async def optional(request: Awaitable[T]) -> T | None:
         return None
 
 
+def own_team(server: str) -> str | None:
+    """Return the team that the token is limited to, or None if there is none or the cluster does not say."""
+    caller = call(server, lambda client: optional(client.whoami())) if current_token()[0] else None
+    return None if caller is None else caller["team"]
+
+
 def _suggestion(error: Refused, *, has_token: bool, origin: str) -> str:
     if error.status == UNAUTHORIZED and not has_token:
         return (

@@ -46,6 +46,20 @@ def test_a_job_without_a_source_or_limit_is_not_remembered(owned: Driver) -> Non
     assert owned.table("completed_jobs") == {}
 
 
+def test_one_off_that_was_put_by_name_is_not_created_again(owned: Driver) -> None:
+    by_name: dict[str, Any] = {"is_put_by_name": True, "run_at_ms": 1000, "expressions": ()}
+    first = f"J{owned.index}"
+    complete(owned, "a", **by_name)
+    again = owned.apply(put_job("A", name="a", **by_name, **FINISHED)).reply
+    assert (again.code, again.job_id, owned.table("jobs")) == ("existing", first, {})
+    complete(owned, "a", **by_name | {"run_at_ms": 2000})
+    complete(owned, "b", **by_name)
+    owned.put("B", name="a", after_completion="delete")
+    owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="B"))
+    with owned.read_view() as view:
+        assert [view.has_completed(view.job(job_id)) for job_id in (first, "B")] == [True, False]
+
+
 def test_version_4_remembers_nothing() -> None:
     with scratch_driver(4) as driver:
         driver.open()

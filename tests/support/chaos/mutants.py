@@ -163,7 +163,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.jobs.completed:record_completion", "job.is_put_by_name", "False", NAMES
     ),
     "unchanged-put-is-written": Mutant(
-        "node.service.jobs:Jobs._plan", "_is_same_definition(job, stored)", "False", FUZZ
+        "node.service.jobs:Jobs._plan", "is_same_definition(job, stored)", "False", FUZZ
     ),
     # Changes and cancellation
     "redelivery-ignores-pause": Mutant(

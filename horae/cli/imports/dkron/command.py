@@ -20,7 +20,7 @@ def dkron() -> None:
 @dkron.command("import")
 @click.argument("files", nargs=-1, required=True, metavar="FILE|DIR|-...")
 @click.option("--tz", help="Time zone of Dkron's servers, for jobs without their own. [default: UTC]")
-@click.option("--team", help="Team that will own the jobs. [default: default]")
+@click.option("--team", help="Team that will own the jobs. [default: the token's team, or default]")
 @click.option("--one-node", is_flag=True, help="Run each tick on one node, even if Dkron runs it on several.")
 @click.option("--notify-owner", is_flag=True, help="Send failure and recovery notifications to owner_email.")
 @import_options

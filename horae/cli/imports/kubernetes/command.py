@@ -23,7 +23,7 @@ def k8s() -> None:
 @k8s.command("import")
 @click.argument("files", nargs=-1, required=True, metavar="FILE|DIR|-...")
 @click.option("--tz", help="Time zone for CronJobs without spec.timeZone. [default: UTC]")
-@click.option("--team", help="Team that will own the jobs. [default: the namespace]")
+@click.option("--team", help="Team that will own the jobs. [default: the token's team, or the namespace]")
 @click.option("-n", "--namespace", help="Namespace of CronJobs that do not name one. [default: default]")
 @click.option(
     "--target",

@@ -8,6 +8,7 @@ from typing import Annotated
 import pytest
 
 from node.interface.errors import Conflict
+from node.interface.jobs import JobName, JobPut
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN, since
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
@@ -61,3 +62,12 @@ async def test_run_values_are_rejected_while_a_member_is_outdated(idle: LiveNode
         await idle.service.jobs.create(job_request("a", target=HttpTarget(url="http://a/${run:id}")))
     assert [error.path for error in caught.value.errors] == ["target"]
     await idle.service.jobs.create(job_request("a", target=HttpTarget(url="http://a/", body="${run:-x}")))
+
+
+async def test_put_by_name_works_while_a_member_is_outdated(idle: LiveNode) -> None:
+    set_version(idle.log.machine, 4)
+    idle.log.apply([open_session("n1", version_max=4)])
+    for version, year in enumerate((2100, 2101), start=1):
+        job = job_request("a", schedule=None, run_at=f"{year}-01-01T00:00:00Z", after_completion="delete")
+        put = JobPut(job=JobName(job.team, "a"), request=job, idempotency_key=str(year))
+        assert (await idle.service.jobs.put(put)).view.job.version == version
