@@ -6,7 +6,7 @@ from typing import Literal, get_args
 
 from statemachine.model.job_spec import DEFAULT_EVENTS, Notify
 from statemachine.model.limits import ERROR_LENGTH_MAX
-from statemachine.model.records import Job, JobError, JobStats, RollupEntry, RunState, SkipReason
+from statemachine.model.records import NOT_RETRYABLE, Job, JobError, JobStats, RollupEntry, RunState, SkipReason
 
 Health = Literal["quarantined", "paused", "failing", "late", "new", "healthy"]
 HEALTHS: tuple[Health, ...] = get_args(Health)
@@ -62,7 +62,7 @@ def follows_health(notify: Notify) -> bool:
 def job_error_of(run_id: str, at_ms: int, reason: str | None, detail: str | None) -> JobError:
     """Build an error from a run's reason, which may carry its own detail, and the detail of its last attempt."""
     code, _, own_detail = (reason or "failed").partition(": ")
-    text = own_detail or detail
+    text = (detail or own_detail) if code == NOT_RETRYABLE else (own_detail or detail)
     return JobError(run_id=run_id, at_ms=at_ms, reason=code, detail=text and text[:ERROR_LENGTH_MAX])
 
 

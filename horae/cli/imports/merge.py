@@ -18,7 +18,7 @@ import msgspec
 from horae.cli.apply.diff import MISSING, Change, DesiredJob, merge_patch
 from horae.cli.support.output import Json
 from statemachine.model.job_spec import DEFINITION_FIELDS, JobSpec, Notify
-from statemachine.model.targets import Target
+from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT, Target
 
 Path = tuple[str, ...]
 
@@ -120,6 +120,8 @@ def _defaults(target_type: str) -> dict[Path, str]:
         defaults = {item.name: item.default for item in msgspec.structs.fields(kind)}
         given = {name: value for name, value in defaults.items() if value is not msgspec.NODEFAULT}
         found |= {path: digest(value) for path, value in _leaves(prefix, given)}
+    if target_type == "http":
+        found["target", "no_retry_codes"] = digest(HTTP_NO_RETRY_DEFAULT)  # The server fills it in.
     return found
 
 

@@ -7,10 +7,12 @@ from typing import Any
 import pytest
 
 from executor.http.executor import HttpExecutor
+from node.explain.job import current_error
 from node.interface.runs import Completion
 from node.policy.validation import admit, with_no_retry_default
+from node.service.core.reads import stored_job
 from statemachine.model.job_spec import Notify
-from statemachine.model.records import Job, Run, RunState
+from statemachine.model.records import Job, JobError, Run, RunState
 from statemachine.model.targets import HttpTarget, NoopTarget, Target
 from tests.support.executor.servers import assignment, run_as
 from tests.support.node.explanations import codes, finding
@@ -53,6 +55,13 @@ async def test_refused_run_is_listed_explained_and_redriven(live: LiveNode, sink
     found, _ = await live.service.explanations.explain(run.job_id)
     assert codes(found) == ["http_status", "not_retryable"]
     assert finding(found, "not_retryable").commands == [f"horae run redrive {run.run_id}"]
+
+    def last_error() -> JobError | None:
+        with live.read_view() as view:
+            return current_error(view, stored_job(view, run.job_id))
+
+    error = await live.wait_until(last_error)
+    assert (error.reason, error.detail) == ("not_retryable", "HTTP 410 Gone")
     sink.status = 200
     await live.service.runs.redrive(run.run_id)
     await live.wait_for_run(run, RunState.SUCCEEDED)

@@ -167,7 +167,7 @@ async def test_http_target_gets_the_values_while_the_job_keeps_the_references(no
     assert body.decode() == VALUE + " and ${secret:key}"
     assert request.headers["webhook-signature"].startswith("v1,")
     view, _ = await node.service.jobs.get(run.job_id)
-    assert view.job.target == target
+    assert view.job.target == msgspec.structs.replace(target, no_retry_codes="410")
     assert b"hunter2" not in b"".join(node.log.commands)
 
 
