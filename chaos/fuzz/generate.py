@@ -250,6 +250,7 @@ class _Generator:
         draw = self.draw
         actions: list[Action] = [
             ("POST", "/v1/jobs:validate", self.job(self.names[0])),
+            ("POST", "/v1/jobs:validate", {"name": "unused", "schedule": "@every 1h", "target": {"type": "noop"}}),
             ("POST", "/v1/notifications:test", {"team": draw.choice(TEAMS), "to": ["test@example.test"]}),
             ("POST", "/v1/cluster/history:forget", {"dry_run": draw.pick(True, False)}),
             ("PUT", "/v1/calendars/unused", {"days": ["2026-12-01"]}),
