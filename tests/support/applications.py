@@ -88,6 +88,10 @@ class Nodes:
     def kill(self, name: str) -> None:
         asyncio.run(self.cluster.kill(name))
 
+    def restart(self, name: str) -> None:
+        self.cluster.start(name)
+        asyncio.run(self.cluster.wait_ready(name))
+
 
 @contextmanager
 def running_nodes(root: Path, size: int) -> Iterator[Nodes]:

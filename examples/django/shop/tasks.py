@@ -11,8 +11,8 @@ tasks = Tasks(
 
 
 @tasks.cron("0 2 * * *", tz="Europe/Berlin", overlap_policy="skip")
-def nightly_report():
-    print(f"{Cart.objects.count()} carts are open on {current_run().due_at:%F}")
+async def nightly_report():
+    print(f"{await Cart.objects.acount()} carts are open on {current_run().due_at:%F}")
 
 
 @tasks.task

@@ -52,10 +52,10 @@ class Tasks:
             raise BadArgument("threads must be at least 1.")
         self._tasks: dict[str, Task[..., Any]] = {}
         self._schedules: dict[str, str | list[str]] = {}
-        self._keys = partial(signing_keys, name, signing_secret)
-        self._jobs = Jobs(name, url=url, team=team, client=Client(addresses, token=token, tls=tls))
+        keys = partial(signing_keys, name, signing_secret)
+        self._jobs = Jobs(name, url=url, team=team, client=Client(addresses, token=token, tls=tls), keys=keys)
         self._runner = Runner(threads, tls)
-        self._endpoint = Endpoint(self._tasks, self._jobs, self._runner, self._keys)
+        self._endpoint = Endpoint(self._tasks, self._jobs, self._runner, keys)
 
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
@@ -105,7 +105,7 @@ class Tasks:
             self._jobs.spec(name, None, {}, {**self._tasks[name].options, "schedule": schedule})
             for name, schedule in self._schedules.items()
         ]
-        self._jobs.sync(self._keys()[0], schedules)
+        self._jobs.sync(schedules)
 
     @asynccontextmanager
     async def lifespan(self, app: object = None) -> AsyncIterator[None]:

@@ -4,8 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
 from datetime import datetime
 from functools import partial
 from typing import Any, NamedTuple
@@ -56,8 +62,12 @@ class Endpoint:
         *,
         loop: asyncio.AbstractEventLoop | None = None,
         scope: Callable[[], AbstractContextManager[object]] = nullcontext,
+        async_scope: Callable[[], AbstractAsyncContextManager[object]] = nullcontext,
     ) -> Response:
-        """Answer a request without blocking. Async tasks run on `loop` if it is given, and others within `scope`."""
+        """Answer a request without blocking.
+
+        Async tasks run within `async_scope`, on `loop` if it is given. Tasks that get a thread run within `scope`.
+        """
         if len(body) > BODY_BYTES_MAX:
             return _response(413, f"The body is larger than {BODY_BYTES_MAX} bytes.")
         headers = {name.lower(): value for name, value in headers.items()}
@@ -78,6 +88,7 @@ class Endpoint:
             call = partial(task.function, **task.parameters.decode(request.arguments))
         except TypeError as error:
             return _retry_later(f"The stored arguments do not fit the deployed function. {error}")
+        is_async = inspect.iscoroutinefunction(task.function)
         callbacks = [url.rpartition("/v1/runs/")[0] for url in headers.get("horae-callback-urls", "").split()]
         attempt = Attempt(
             task=task.name,
@@ -87,8 +98,8 @@ class Endpoint:
                 due_at=datetime.fromisoformat(headers["horae-due-at"]),
                 fence_token=int(headers["horae-fence-token"]),
             ),
-            call=call,
-            loop=loop if inspect.iscoroutinefunction(task.function) else None,
+            call=partial(_within, async_scope, call) if is_async else call,
+            loop=loop if is_async else None,
             scope=scope,
             # The application may reach the cluster only through a load balancer.
             addresses=list(dict.fromkeys([self._jobs.client.address, *callbacks])),
@@ -115,7 +126,9 @@ class Endpoint:
         async def horae_tasks(request: Any) -> Any:
             loop = asyncio.get_running_loop() if hasattr(request, "scope") else None  # A WSGI request's loop ends.
             body = request.read(BODY_BYTES_MAX + 1)
-            text, status, headers = self.handle(request.headers, body, loop=loop, scope=_django_connections)
+            text, status, headers = self.handle(
+                request.headers, body, loop=loop, scope=_django_connections, async_scope=_django_shared_connections
+            )
             return HttpResponse(text, status=status, headers=headers)
 
         vars(horae_tasks).update(csrf_exempt=True, login_required=False)  # The signature authenticates the request.
@@ -142,6 +155,24 @@ def _django_connections() -> Iterator[None]:
         yield
     finally:
         connections.close_all()
+
+
+@asynccontextmanager
+async def _django_shared_connections() -> AsyncIterator[None]:
+    """Drop broken and expired connections of the one thread in which all async tasks use the ORM."""
+    from asgiref.sync import sync_to_async
+    from django.db import close_old_connections
+
+    await sync_to_async(close_old_connections)()
+    try:
+        yield
+    finally:
+        await sync_to_async(close_old_connections)()
+
+
+async def _within(scope: Callable[[], AbstractAsyncContextManager[object]], call: Callable[[], Awaitable[Any]]) -> None:
+    async with scope():
+        await call()
 
 
 def _retry_later(text: str) -> Response:

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import base64
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, ClassVar, cast
 
 from horae_sdk._sync.client import Client
 from horae_sdk.errors import BadArgument, Conflict, NotFound
-from horae_sdk.models import JobRequest, JobResponse
+from horae_sdk.models import JobRequest, JobResponse, SecretResponse
 
 HEARTBEAT_S = 30.0
 """The time after which Horae gives up on a silent process. It covers several elections."""
@@ -36,12 +36,16 @@ class Jobs:
     test_client: ClassVar[Client | None] = None
     """Replaces the client of every application while the pytest fixture is in use."""
 
-    def __init__(self, application: str, *, url: str, team: str | None, client: Client) -> None:
+    def __init__(
+        self, application: str, *, url: str, team: str | None, client: Client, keys: Callable[[], Sequence[bytes]]
+    ) -> None:
         self.application = application
         self.team = team
         self._url = url
         self._client = client
         self._secret_name = f"{application}.signing-key"
+        self._keys = keys
+        self._has_key = False
 
     @property
     def client(self) -> Client:
@@ -77,10 +81,24 @@ class Jobs:
         except NotFound:
             return None
 
-    def sync(self, signing_key: bytes, schedules: Sequence[JobRequest]) -> None:
+    def put_one_off(self, spec: JobRequest) -> None:
+        """Store a job, and the key if no sync has stored it yet. Without one, the job would fail once it is due."""
+        if not self._has_key:
+            try:
+                self.client.secret(self._secret_name, team=self.team)
+            except NotFound:
+                with suppress(Conflict):
+                    self._put_key(version=0)
+            self._has_key = True
+        self.client.put_job(spec)
+
+    def _put_key(self, version: int | None = None) -> SecretResponse:
+        value = f"whsec_{base64.b64encode(self._keys()[0]).decode()}"
+        return self.client.put_secret(self._secret_name, value, team=self.team, version=version)
+
+    def sync(self, schedules: Sequence[JobRequest]) -> None:
         """Store the key and the schedules, then delete the application's other schedules."""
-        value = f"whsec_{base64.b64encode(signing_key).decode()}"
-        team = self.client.put_secret(self._secret_name, value, team=self.team)["team"]
+        team = self._put_key()["team"]
         labelled = self.client.all_jobs(team=team, label=f"{SCHEDULE_LABEL}={self.application}")
         stored = {job["name"]: job for job in labelled if self._is_own_schedule(job)}
         for spec in schedules:

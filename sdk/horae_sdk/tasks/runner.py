@@ -240,7 +240,8 @@ class Runner:
     def _may_start(self, attempt: Attempt) -> bool:
         if time.monotonic() - attempt.confirmed_s > jobs.HEARTBEAT_S / 2:
             attempt.is_submitted = False  # The lease may have ended during the wait. The next heartbeat decides.
-        return attempt.is_submitted and not attempt.run.stop.is_set()
+            return False
+        return not attempt.run.stop.is_set()
 
     def _call(self, attempt: Attempt) -> None:
         if self._may_start(attempt):
@@ -288,7 +289,10 @@ def _stop(attempt: Attempt) -> None:
 
 def _failure(error: BaseException) -> dict[str, Any]:
     summary = "".join(traceback.format_exception_only(error)).partition("\n")[0][:DETAIL_LENGTH_MAX]
-    trace = "".join(traceback.format_exception(error))
+    frames = error.__traceback__
+    while frames is not None and frames.tb_frame.f_globals.get("__package__") == __package__:
+        frames = frames.tb_next
+    trace = "".join(traceback.format_exception(type(error), error, frames))
     if len(trace) > TRACEBACK_LENGTH_MAX:
         trace = f"{trace[: TRACEBACK_LENGTH_MAX // 2]}\n[truncated]\n{trace[-TRACEBACK_LENGTH_MAX // 2 :]}"
     detail, output = (text.encode(errors="backslashreplace").decode() for text in (summary, trace))

@@ -68,7 +68,7 @@ class Task(Generic[P, R]):
         Raises TypeError if the arguments do not fit the function's signature.
         """
         arguments = self.parameters.encode(self.parameters.bind(*args, **kwargs))
-        self.jobs.client.put_job(self.jobs.spec(self.name, self._key(key), arguments, {**self.options, **_time(when)}))
+        self.jobs.put_one_off(self.jobs.spec(self.name, self._key(key), arguments, {**self.options, **_time(when)}))
 
     def get(self, key: Key) -> Scheduled | None:
         """Return the one-off with this key, or None if there is none or it is already due."""

@@ -8,10 +8,15 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
+from functools import partial
+from unittest.mock import Mock
 
+import fastapi
 import flask
 import pytest
+import uvicorn
 
+from horae_sdk import BadArgument, Unreachable
 from horae_sdk.tasks import DoNotRetry, Tasks, current_run, runner
 from tests.support.applications import SECRET, Nodes, eventually, flask_application, running_nodes
 from tests.support.ports import free_port
@@ -44,8 +49,7 @@ def test_exception_is_retried_and_its_traceback_is_logged(nodes: Nodes, tasks: T
         seen.append((current_run(), flask.current_app.name))
         raise [KeyError("\udcff" * 100_000), SystemExit(3), DoNotRetry("gone")][len(seen) - 1]
 
-    tasks.sync()
-    flaky.schedule("k", "0s")
+    flaky.schedule("k", "0s")  # This also stores the signing key.
     run = nodes.run_of(flaky.jobs.name("flaky", "k"), "dead")
     assert outcomes(run) == ["failed"] * 3
     assert [(one.run_id, one.attempt, one.due_at, app) for one, app in seen] == [
@@ -96,6 +100,38 @@ def test_shutdown_reports_unfinished_tasks(nodes: Nodes, tasks: Tasks) -> None:
     tasks.close(0)
     assert outcomes(nodes.run_of(long.jobs.name("long", "k"), "retrying")) == ["failed"]
     long.cancel("k")
+
+
+async def test_lifespan_retries_the_sync_and_runs_async_tasks_on_its_loop(
+    nodes: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    port, events = free_port(), asyncio.Queue()
+    tasks = nodes.tasks("lifespan", url=f"http://127.0.0.1:{port}/horae")
+    (app := fastapi.FastAPI(lifespan=tasks.lifespan)).add_route("/horae", tasks.fastapi_view, ["POST"])
+
+    @tasks.cron("@every 1s", max_runs=1)
+    async def long() -> None:
+        events.put_nowait(asyncio.get_running_loop())
+        try:
+            await asyncio.sleep(60)
+        except asyncio.CancelledError:
+            events.put_nowait("cancelled")
+            raise
+
+    with pytest.raises(BadArgument, match="no tasks"):
+        await nodes.tasks().lifespan().__aenter__()
+    outage, sync = Mock(side_effect=[Unreachable(["down"]), None]), tasks.sync
+    monkeypatch.setattr(tasks, "sync", lambda: outage() or sync())
+    monkeypatch.setattr(tasks, "close", partial(tasks.close, 0))
+    monkeypatch.setattr("horae_sdk.tasks.app.SYNC_RETRY_S", 0)
+    server = uvicorn.Server(uvicorn.Config(app, port=port, log_config=None, ws="none"))
+    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
+        group.create_task(server.serve())
+        assert await events.get() is asyncio.get_running_loop()
+        server.should_exit = True
+        assert await events.get() == "cancelled"
+    assert outcomes(nodes.run_of("lifespan.long", "retrying")) == ["failed"]
+    nodes.client.delete_job("lifespan.long")
 
 
 def test_rejections_are_visible_and_pending_tasks_follow_a_new_secret(nodes: Nodes) -> None:
@@ -182,6 +218,20 @@ def test_run_is_retried_when_the_application_dies(nodes: Nodes) -> None:
     assert outcomes(nodes.run_of("dying.long.k", "dead"))[0] == "timed_out"
 
 
+def test_result_is_reported_during_an_election(nodes: Nodes) -> None:
+    """The application knows only the leader's address, and the function returns just after the leader has died."""
+    leader, calls, killed = nodes.client.cluster()["leader"], [], threading.Event()
+    with flask_application(nodes, addresses=nodes.cluster.urls[leader]) as (tasks, _):
+        long = tasks.task(name="long")(lambda: (calls.append(current_run().attempt), killed.wait(60)))
+        long.schedule("k", "0s")
+        eventually(lambda: calls)
+        nodes.kill(leader)
+        killed.set()
+        run = nodes.run_of(long.jobs.name("long", "k"), "succeeded")
+    nodes.restart(leader)
+    assert (outcomes(run), calls) == (["succeeded"], [1])
+
+
 def test_task_runs_once_if_its_node_dies_before_the_202_is_committed(nodes: Nodes) -> None:
     """The first process accepts the request, but the node never sees the response. Another gets the redelivery."""
     first, calls, callers, killed = nodes.tasks("window"), [], [], threading.Event()
@@ -207,5 +257,5 @@ def test_task_runs_once_if_its_node_dies_before_the_202_is_committed(nodes: Node
         run = nodes.run_of("window.long.k", "succeeded")
         eventually(lambda: not first._runner._attempts)
         first.close()
+    nodes.restart(caller)
     assert (status, outcomes(run), calls) == (202, ["lost", "succeeded"], [("second", 2)])
-    nodes.cluster.start(caller)
