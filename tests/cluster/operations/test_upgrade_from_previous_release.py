@@ -79,6 +79,7 @@ async def test_rolling_upgrade_keeps_every_job_and_tick(
 
     kept = await api.call("PUT", "/v1/jobs/weekly", json=weekly | {"target": http_target(sink.url), "priority": 1})
     assert (kept["interval_mode"], kept["next_run_at"]) == ("epoch", weekly_at)
+    assert kept["target"]["no_retry_codes"] is None
     await api.call("DELETE", "/v1/jobs/weekly")
 
     names = [job["name"] for job in await api.pages("/v1/jobs?sort=name")]
