@@ -133,7 +133,7 @@ def test_exported_jobs_apply_unchanged(horae: Horae) -> None:
     assert summary(horae("job", "apply", "-f", "-", input=listed)) == {"unchanged": 2}
     shown = yaml.safe_load(horae("job", "show", "report", "-o", "yaml").stdout)
     missing = [name for name in JobRequest.__struct_fields__ if name not in shown]
-    assert missing == ["idempotency_key"]
+    assert missing == ["run_in", "idempotency_key"]
 
 
 def test_rejected_document_does_not_block_the_others(horae: Horae, file: Path) -> None:
