@@ -44,7 +44,7 @@ def ticks_of(
         if period_ms is None:
             ticks.update(_cron_ticks(expression, zone, from_ms, until_ms, gap, fold))
         elif mode == "anchored" and expression[-1] in "dw":
-            found = _day_ticks(timedelta(milliseconds=period_ms), anchor_ms, zone, until_ms, gap, fold)
+            found = _day_ticks(timedelta(milliseconds=period_ms), anchor_ms, zone, from_ms, until_ms, gap, fold)
             ticks.update(tick for tick in found if from_ms <= tick <= until_ms)
         else:
             ticks.update(range(from_ms + ((anchor_ms or 0) - from_ms) % period_ms, until_ms + 1, period_ms))
@@ -64,11 +64,14 @@ def period_ms_of(expressions: Sequence[str]) -> int | None:
 
 
 def _day_ticks(
-    period: timedelta, anchor_ms: int | None, zone: ZoneInfo, until_ms: int, gap: str, fold: str
+    period: timedelta, anchor_ms: int | None, zone: ZoneInfo, from_ms: int, until_ms: int, gap: str, fold: str
 ) -> Iterator[int]:
-    """Step through the local calendar from the anchor until a few days after `until_ms`."""
+    """Step through the local calendar from the anchor, and yield the ticks in and near the range."""
     wall = _naive(0, ZoneInfo("UTC")) if anchor_ms is None else _naive(anchor_ms, zone)
-    while wall < _naive(until_ms, zone) + timedelta(days=2):
+    first, last = _naive(from_ms, zone) - timedelta(days=2), _naive(until_ms, zone) + timedelta(days=2)
+    while wall < first:
+        wall += period
+    while wall < last:
         passes = _instants(wall, zone)
         if not passes and gap == "after":
             later = (wall.replace(second=0) + timedelta(minutes=n) for n in range(1, CHANGE_MINUTES_MAX + 1))
