@@ -98,9 +98,10 @@ mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catc
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (15 minutes)
 	$(VENV)/bin/horae chaos fuzz --duration 15m
 
-wheel: $(RUNTIME)  ## Build the wheel in dist/
-	rm -rf build/lib dist/*.whl
-	$(PIP) wheel --no-deps --wheel-dir dist .
+wheel: $(RUNTIME)  ## Build the server's and the SDK's wheel in dist/
+	rm -rf build/lib sdk/build dist/*.whl
+	$(PIP) wheel --no-deps --wheel-dir dist . ./sdk
+	rm -rf sdk/build sdk/*.egg-info
 
 dist: dist/horae  ## Build dist/horae, a standalone binary that needs no Python
 

@@ -105,7 +105,7 @@ def test_image_includes_all_packages_and_runs_as_non_root() -> None:
     sources = [source for words in copied for source in words.split()[:-1]]
     assert [source for source in sources if not (ROOT / source).exists()] == []
     packages = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"]
-    assert {pattern.rstrip("*") for pattern in packages["find"]["include"]} <= set(sources)
+    assert {*(pattern.rstrip("*") for pattern in packages["find"]["include"]), "sdk/horae_sdk"} <= set(sources)
     instructions = dict(parsed)
     assert instructions["USER"] == "7101:7101"
     assert all(words.split()[0].rpartition(":")[2] not in ("latest", "") for name, words in parsed if name == "FROM")

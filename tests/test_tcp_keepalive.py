@@ -17,6 +17,7 @@ from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
 from executor.http.proxy import parse_proxy
 from executor.kubernetes.api import KubernetesApi
+from horae.cli.support.api import connect as cli_client
 from horae.server.worker_channel import WorkerConnector
 from horae_sdk import AsyncClient
 from httpapi.framework.forwarding import Peers
@@ -81,6 +82,11 @@ async def client(address: str, folder: Path) -> None:
         await opened.cluster()
 
 
+async def cli(address: str, folder: Path) -> None:
+    async with cli_client(address, None, None) as opened:
+        await opened.cluster()
+
+
 async def worker(address: str, folder: Path) -> None:
     connector = WorkerConnector("token", tls=None)
     try:
@@ -102,7 +108,7 @@ async def raft(address: str, folder: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "connect", [http_target, proxy, grpc_target, kubernetes, s3, client, worker, forwarded_request, raft]
+    "connect", [http_target, proxy, grpc_target, kubernetes, s3, client, cli, worker, forwarded_request, raft]
 )
 async def test_outgoing_connection_has_keepalive(
     connect: Callable[[str, Path], Awaitable[None]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -115,7 +121,7 @@ async def test_outgoing_connection_has_keepalive(
         accepted, address = await asyncio.wait_for(asyncio.get_running_loop().sock_accept(silent), 30)
         with accepted:
             try:
-                if connect is client:  # httpx sets the options between connecting and sending.
+                if connect in (client, cli):  # These set the options between connecting and sending.
                     await asyncio.get_running_loop().sock_recv(accepted, 1)
                 assert_keepalive(address)
             finally:

@@ -11,6 +11,7 @@ import horae.cli.quiet_interrupt  # noqa: F401 (installs its hook on import, bef
 
 import importlib
 import os
+import sys
 from difflib import get_close_matches
 from typing import NamedTuple
 
@@ -138,5 +139,7 @@ def main() -> None:
       horae status
       horae job explain hello
     """
+    # httpx would spend 0.1 s on loading a command line of its own. None makes that optional import fail.
+    sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]
     if os.environ.get("NO_COLOR"):
         click.get_current_context().color = False

@@ -18,8 +18,6 @@ from horae_sdk.errors import ClientError, NoQuorum, RateLimited, Refused, Unreac
 
 BACKOFF_S = 0.1
 BACKOFF_S_MAX = 2.0
-RETRY_CONFLICT_STATUSES = (404, 409, 412)
-"""Error statuses that a retry can get because an earlier try of the same request succeeded."""
 DETAIL_LENGTH_MAX = 200
 """Maximum characters quoted from an error response that is not Horae's, such as a proxy's error page."""
 
@@ -73,7 +71,7 @@ class Tries:
         if isinstance(error, NoQuorum | RateLimited | Unreachable):
             self._record(address, error)
             return None
-        return self._with_outcome(error) if error.status in (401, 403, *RETRY_CONFLICT_STATUSES) else error
+        return self._with_outcome(error)
 
     def error(self) -> ClientError:
         """Merge the errors of the last round, preferring a node's response."""

@@ -23,6 +23,7 @@ NDJSON = "application/x-ndjson"
 OWN_TEAM = "-"
 """The `team` parameter that stands for the token's team, or for `default`."""
 BATCH_NAMES_MAX = 500
+PATH_DEPTH_MAX = 16
 UNSET: Any = object()
 """The default of an argument for which None is a value."""
 
@@ -97,7 +98,20 @@ def encode_json(value: Any) -> bytes:
         return _ENCODER.encode(value).encode()
     except (TypeError, ValueError, RecursionError) as error:
         reason = "a string is not valid Unicode" if isinstance(error, UnicodeError) else error
-        raise BadArgument(f"The request cannot be encoded as JSON: {reason}.") from None
+        field = "" if isinstance(error, RecursionError) else _failing_path(value).removeprefix(".")
+        raise BadArgument(f"The request cannot be encoded as JSON. {field or 'body'}: {reason}") from None
+
+
+def _failing_path(value: Any, depth: int = PATH_DEPTH_MAX) -> str:
+    """Return the path of the first part of a value that cannot be encoded, such as `.args[2]`."""
+    parts = {f".{name}": part for name, part in value.items()} if isinstance(value, Mapping) else {}
+    parts |= {f"[{index}]": part for index, part in enumerate(value)} if isinstance(value, list | tuple) else {}
+    for step, part in parts.items() if depth else ():
+        try:
+            _ENCODER.encode(part).encode()
+        except (TypeError, ValueError, RecursionError):
+            return step + _failing_path(part, depth - 1)
+    return ""
 
 
 def _plain(value: Any) -> Any:
@@ -136,8 +150,10 @@ def if_match(version: int | None) -> dict[str, str]:
     return {} if version is None else {"If-Match": f'"{version}"'}
 
 
-def idempotency_header(key: str | None) -> dict[str, str]:
-    """Return the header for the caller's key, or for a random one."""
+def idempotency_header(key: str | None, spec: Mapping[str, Any] | None = None) -> dict[str, str]:
+    """Return the header for the caller's key, or for a random one unless the job `spec` has a key."""
+    if key is None and spec is not None and spec.get("idempotency_key") is not None:
+        return {}
     return {"Idempotency-Key": key or secrets.token_hex(16)}
 
 

@@ -43,13 +43,13 @@ def outside_source_tree(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_wheel_contains_every_module_and_dashboard_file(wheel: Path) -> None:
-    packages = [path.parent for path in ROOT.glob("*/__init__.py")]
+    packages = [path.parent for path in ROOT.glob("*/__init__.py")] + [ROOT / "sdk/horae_sdk"]
     sources = [path for package in packages for path in package.rglob("*.py")]
     sources += [path for path in (ROOT / "httpapi/ui").rglob("*") if path.is_file()]
-    sources += [*ROOT.glob("*/py.typed"), ROOT / "httpapi/grpc/horae.proto"]
+    sources += [*ROOT.glob("*/py.typed"), ROOT / "sdk/horae_sdk/py.typed", ROOT / "httpapi/grpc/horae.proto"]
     with zipfile.ZipFile(wheel) as archive:
         packaged = {name for name in archive.namelist() if ".dist-info/" not in name}
-    assert packaged == {path.relative_to(ROOT).as_posix() for path in sources}
+    assert packaged == {path.relative_to(ROOT).as_posix().removeprefix("sdk/") for path in sources}
 
 
 def test_installed_node_runs_a_command_and_serves_the_dashboard(venv_bin: Path, tmp_path: Path) -> None:
@@ -65,6 +65,6 @@ def test_installed_node_runs_a_command_and_serves_the_dashboard(venv_bin: Path, 
 
 
 def test_client_is_imported_from_the_installed_package(venv_bin: Path) -> None:
-    program = "import horae, httpapi; from horae import Client; print(horae.__file__, httpapi.__file__)"
+    program = "import horae, horae_sdk; print(horae.__file__, horae_sdk.__file__)"
     files = subprocess.check_output([venv_bin / "python", "-c", program], text=True).split()
     assert [Path(file).is_relative_to(venv_bin.parent) for file in files] == [True, True]

@@ -76,7 +76,7 @@ def _definition(name: str, schema: Schema, is_request: bool) -> str:
         kind = _type(value, is_request)
         if is_request and field.endswith("_at"):
             kind = f"datetime | {kind}"
-        if is_request and field.endswith(("_s", "_in")):
+        if is_request and field.endswith(("_s", "_days", "_in")):
             kind = f"timedelta | {kind}"
         fields[field] = kind if field in schema.get("required", ()) else f"NotRequired[{kind}]"
     if any(keyword.iskeyword(field) or not field.isidentifier() for field in fields):

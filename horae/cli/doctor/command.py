@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.doctor.checks import Facts, Finding, run_checks
-from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, CommandFailed, client_options
+from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, CommandFailed, client_options, connect
 from horae.cli.support.connection import current_tls, current_token
 from horae.cli.support.output import Json, show, table
 
@@ -80,15 +80,12 @@ async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, j
     """Ask every address for the diagnostics, and a node with a quorum for the jobs that no node can run."""
     import asyncio
 
-    from horae_sdk import AsyncClient, ClientError, NoQuorum, Refused, parse_addresses
-
-    def connect(address: str) -> AsyncClient:
-        return AsyncClient(address, token=token or "", tls=tls, timeout_s=REQUEST_TIMEOUT_S, retry_s=0)
+    from horae_sdk import ClientError, NoQuorum, Refused, parse_addresses
 
     facts = Facts()
 
     async def ask(address: str) -> None:
-        async with connect(address) as client:
+        async with connect(address, token, tls, timeout_s=REQUEST_TIMEOUT_S) as client:
             try:
                 facts.diagnostics[address] = await client.diagnostics()
             except ClientError as error:
@@ -101,7 +98,7 @@ async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, j
         address for address, item in facts.diagnostics.items() if item["reports"][item["node"]]["status"]["quorum"]
     ]
     if usable:
-        async with connect(",".join(usable)) as client:
+        async with connect(",".join(usable), token, tls, timeout_s=REQUEST_TIMEOUT_S) as client:
             try:
                 facts.jobs = await _check_jobs(client, jobs_max)
                 overview: Json = await client.overview()

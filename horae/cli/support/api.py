@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -13,6 +14,8 @@ from horae.cli.support.output import combined, output_option, sanitize
 from node.base.ulid import resembles_ulid
 
 if TYPE_CHECKING:
+    import ssl
+
     from horae_sdk import AsyncClient, Refused
 
 T = TypeVar("T")
@@ -54,6 +57,18 @@ class ClusterUnavailable(click.ClickException):
     exit_code = 3
 
 
+@asynccontextmanager
+async def connect(
+    server: str, token: str | None, tls: ssl.SSLContext | None, **options: Any
+) -> AsyncIterator[AsyncClient]:
+    """Yield a client that tries each address once, because a person is waiting. Raises BadArgument."""
+    from horae.cli.support.transport import Transport
+    from horae_sdk import AsyncClient
+
+    async with Transport(tls) as transport:
+        yield AsyncClient(server, token=token or "", retry_s=0, transport=transport, **options)
+
+
 def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str | None = None) -> T:
     """Run `work` with a connected client and return its result. Raises CommandFailed or ClusterUnavailable.
 
@@ -61,14 +76,13 @@ def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str
     """
     import asyncio
 
-    from horae_sdk import AsyncClient, BadArgument, ClientError, NoQuorum, Refused, Unreachable
+    from horae_sdk import BadArgument, ClientError, NoQuorum, Refused, Unreachable
 
     token, token_origin = current_token() if token is None else (token, "the cluster secret file")
     tls = current_tls()
 
     async def with_client() -> T:
-        # A person is waiting, so report a failure at once. Commands that wait or watch have their own retries.
-        async with AsyncClient(server, token=token or "", retry_s=0, tls=tls) as client:
+        async with connect(server, token, tls) as client:
             return await work(client)
 
     try:

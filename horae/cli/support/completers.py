@@ -33,15 +33,13 @@ def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], 
     def complete(context: click.Context, parameter: click.Parameter, prefix: str) -> Candidates:
         import asyncio
 
+        from horae.cli.support.api import connect
         from horae.cli.support.connection import current_tls, current_token
-        from horae_sdk import AsyncClient, ClientError
+        from horae_sdk import ClientError
 
         async def request() -> Candidates:
             server, (token, _) = context.params.get("server") or "", current_token()
-            client = AsyncClient(
-                server, timeout_s=COMPLETION_TIMEOUT_S, retry_s=0, token=token or "", tls=current_tls()
-            )
-            async with asyncio.timeout(COMPLETION_TIMEOUT_S), client:
+            async with asyncio.timeout(COMPLETION_TIMEOUT_S), connect(server, token, current_tls()) as client:
                 return await fetch(client, context.params.get("team"), prefix)
 
         try:

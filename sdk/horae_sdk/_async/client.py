@@ -123,7 +123,7 @@ class AsyncClient:
     ) -> models.JobChangedResponse:
         """Create the job with the spec's team and name, or replace its definition, and return the job."""
         path = with_query(path_of("jobs", spec["name"]), {"team": spec.get("team") or OWN_TEAM})
-        headers = idempotency_header(idempotency_key) | if_match(version)
+        headers = idempotency_header(idempotency_key, spec) | if_match(version)
         return await self._json("PUT", path, headers=headers, body=spec)
 
     async def get_job(self, name: str, team: str | None = None) -> models.JobResponse:
@@ -167,8 +167,7 @@ class AsyncClient:
 
         Repeating the request with the same key and spec returns the original job.
         """
-        has_own_key = idempotency_key is None and spec.get("idempotency_key") is not None
-        headers = {} if has_own_key else idempotency_header(idempotency_key)
+        headers = idempotency_header(idempotency_key, spec)
         return await self._json("POST", "/v1/jobs", headers=headers, body=spec)
 
     async def validate_job(self, spec: models.JobRequest, *, job_id: str | None = None) -> models.JobValidatedResponse:

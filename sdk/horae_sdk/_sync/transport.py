@@ -52,7 +52,7 @@ class Transport:
         self.addresses = tuple(addresses)
         self._timeout_s = timeout_s
         self._retry_s = retry_s
-        self._tls = tls or default_tls(addresses)
+        self._tls = tls or default_tls(addresses if custom is None else ())
         self._custom = custom
         self._headers = encode_headers(
             {"User-Agent": "horae"} | ({"Authorization": f"Bearer {token}"} if token else {})

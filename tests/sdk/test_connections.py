@@ -1,0 +1,193 @@
+"""The blocking client, the asyncio client and the CLI's transport, against servers that send scripted bytes."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from horae.cli.support.api import connect
+from horae.server.tls import server_context
+from horae_sdk import AsyncClient, BadArgument, Client, Unreachable
+from tests.support.certificates import Authority
+
+OK = b'HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\n{"a":1}'
+Call = Callable[..., Awaitable[Any]]
+
+
+@dataclass
+class Server:
+    address: str = ""
+    requests: list[tuple[int, bytes]] = field(default_factory=list)
+    """The client's port and the head of each request."""
+
+    @property
+    def connections(self) -> int:
+        return len({port for port, _ in self.requests})
+
+
+@asynccontextmanager
+async def scripted(response: bytes, *, closes: bool = False, tls: ssl.SSLContext | None = None) -> AsyncIterator[Server]:
+    seen, writers = Server(), []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers.append(writer)
+        with suppress(asyncio.IncompleteReadError, OSError):
+            while not writer.is_closing():
+                seen.requests.append((writer.get_extra_info("peername")[1], await reader.readuntil(b"\r\n\r\n")))
+                writer.write(response)
+                if closes:
+                    writer.close()
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=tls) as server:
+        seen.address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        try:
+            yield seen
+        finally:
+            for writer in writers:
+                writer.transport.abort()
+            await asyncio.sleep(0)
+
+
+@pytest.fixture(params=["blocking", "asyncio", "cli"])
+async def client_of(request: pytest.FixtureRequest) -> AsyncIterator[Callable[..., Awaitable[Call]]]:
+    """A factory of clients of each kind. A client is a function that takes a method's name and arguments."""
+    async with AsyncExitStack() as stack:
+
+        async def create(address: str, tls: ssl.SSLContext | None = None, **options: Any) -> Call:
+            if request.param == "blocking":
+                blocking = stack.enter_context(Client(address, tls=tls, retry_s=0, **options))
+                return lambda method, *arguments: asyncio.to_thread(getattr(blocking, method), *arguments)
+            client = await stack.enter_async_context(
+                connect(address, None, tls, **options)
+                if request.param == "cli"
+                else AsyncClient(address, tls=tls, retry_s=0, **options)
+            )
+            return lambda method, *arguments: getattr(client, method)(*arguments)
+
+        yield create
+
+
+@pytest.mark.parametrize(
+    ("response", "closes", "connections"),
+    [
+        (OK, False, 1),
+        (OK, True, 2),
+        (b"HTTP/1.1 103 Early Hints\r\nLink: </>\r\n\r\n" + OK, False, 1),
+        (b'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{"\r\n5\r\na":1}\r\n0\r\n\r\n', False, 1),
+        (b'HTTP/1.0 200 OK\r\n\r\n{"a":1}', True, 2),
+        (OK.replace(b"OK\r\n", b"OK\r\nConnection: close\r\n"), False, 2),
+    ],
+    ids=["keep-alive", "closed", "informational", "chunked", "unframed", "connection-close"],
+)
+async def test_response_is_read(client_of: Any, response: bytes, closes: bool, connections: int) -> None:
+    async with scripted(response, closes=closes) as server:
+        call = await client_of(server.address)
+        assert [await call("cluster"), await call("cluster")] == [{"a": 1}] * 2
+        assert server.connections == connections
+
+
+@pytest.mark.parametrize(
+    "response",
+    [b"", b"SSH-2.0-OpenSSH\r\n\r\n", OK[:-1], OK[:20], b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 100_000],
+    ids=["nothing", "not-http", "cut-body", "cut-head", "endless-head"],
+)
+async def test_broken_response_is_an_error(client_of: Any, response: bytes) -> None:
+    async with scripted(response, closes=True) as server:
+        call = await client_of(server.address)
+        with pytest.raises(Unreachable) as read:
+            await call("run_log", "r")
+        with pytest.raises(Unreachable) as write:
+            await call("delete_job", "a")
+    assert (read.value.definite, write.value.definite) == (True, False)
+
+
+@pytest.mark.parametrize("response", [b"", OK[:-1]])
+async def test_silent_server_times_out(client_of: Any, response: bytes) -> None:
+    async with scripted(response) as server:
+        with pytest.raises(Unreachable, match=r"no response within 0\.2 s") as failure:
+            await (await client_of(server.address, timeout_s=0.2))("delete_job", "a")
+    assert (failure.value.connected, failure.value.definite) == (True, False)
+
+
+async def test_refused_connection_is_definite_and_hides_the_password(client_of: Any) -> None:
+    with pytest.raises(Unreachable) as failure:
+        await (await client_of("http://user:hunter2@127.0.0.1:1"))("delete_job", "a")
+    assert (failure.value.detail, failure.value.definite) == ("http://127.0.0.1:1: connection refused", True)
+
+
+async def test_certificate_is_verified(client_of: Any, tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    async with scripted(OK, tls=server_context(*authority.issue("n1"))) as server:
+        trusting = await client_of(f"https://{server.address}", ssl.create_default_context(cafile=authority.file))
+        assert await trusting("cluster") == {"a": 1}
+        with pytest.raises(Unreachable, match="HORAE_CACERT") as failure:
+            await (await client_of(f"https://{server.address}"))("cluster")
+    assert failure.value.certificate_rejected
+
+
+async def test_proxy_variables_are_ignored(client_of: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with scripted(OK) as server, scripted(OK) as proxy:
+        monkeypatch.setenv("http_proxy", f"http://{proxy.address}")
+        monkeypatch.setenv("no_proxy", "")
+        await (await client_of(server.address))("cluster")
+    assert (len(server.requests), proxy.requests) == (1, [])
+
+
+async def test_concurrent_calls_share_a_client(client_of: Any) -> None:
+    async with scripted(OK) as server:
+        call = await client_of(server.address)
+        for _ in range(3):
+            assert await asyncio.gather(*(call("cluster") for _ in range(10))) == [{"a": 1}] * 10
+    assert server.connections <= 10
+
+
+async def test_settings_come_from_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    authority = Authority(tmp_path)
+    async with scripted(OK, tls=server_context(*authority.issue("n1"))) as server:
+        monkeypatch.setenv("HORAE_URL", f"https://{server.address}")
+        monkeypatch.setenv("HORAE_TOKEN", "hor_secret\n")
+        monkeypatch.setenv("HORAE_CACERT", str(authority.file))
+        callback = AsyncClient.for_callback({"Horae-Callback-Url": f"https://{server.address}/v1/runs/r:complete"})
+        for client in (AsyncClient(), AsyncClient(token=""), callback):
+            async with client:
+                await client.cluster()
+            assert "hor_secret" not in repr([client, vars(client)])
+    assert [b"Bearer hor_secret\r\n" in head for _, head in server.requests] == [True, False, False]
+    monkeypatch.setenv("HORAE_CACERT", str(tmp_path / "missing"))
+    with pytest.raises(BadArgument, match="HORAE_CACERT"):
+        Client()
+
+
+FORK = """
+client = horae_sdk.Client(sys.argv[1], retry_s=0)
+client.cluster()
+if os.fork() == 0:
+    client.cluster()
+    client.close()
+    sys.exit()
+assert os.wait()[1] == 0
+client.cluster()
+"""
+TWO_LOOPS = """
+client = horae_sdk.AsyncClient(sys.argv[1], retry_s=0)
+asyncio.run(client.cluster())
+asyncio.run(client.cluster())
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("program", "on_first"), [(FORK, [True, False, True]), (TWO_LOOPS, [True, False])], ids=["fork", "loops"])
+async def test_connection_is_not_shared_with_another_process_or_loop(program: str, on_first: list[bool]) -> None:
+    async with scripted(OK) as server:
+        command = [sys.executable, "-c", f"import asyncio, os, sys, horae_sdk\n{program}", server.address]
+        await asyncio.to_thread(subprocess.run, command, check=True, timeout=60)
+    assert [port == server.requests[0][0] for port, _ in server.requests] == on_first
