@@ -1440,7 +1440,7 @@ class JobRequest(TypedDict):
     """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
     keep_runs: NotRequired[int | None]
     """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
-    keep_days: NotRequired[float | str | None]
+    keep_days: NotRequired[timedelta | float | str | None]
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
     source: NotRequired[JobSource | None]
     """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
@@ -1543,7 +1543,7 @@ class JobRequestPatch(TypedDict):
     """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
     keep_runs: NotRequired[int | None | None]
     """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
-    keep_days: NotRequired[float | str | None | None]
+    keep_days: NotRequired[timedelta | float | str | None | None]
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
     source: NotRequired[Mapping[str, Any] | None]
     """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
@@ -1983,7 +1983,7 @@ class TeamRequest(TypedDict):
     """Default notification settings for the team's jobs."""
     keep_runs: NotRequired[int | None]
     """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
-    keep_days: NotRequired[float | str | None]
+    keep_days: NotRequired[timedelta | float | str | None]
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
     target_types: NotRequired[list[Literal["command", "container", "grpc", "http", "kubernetes", "noop"]] | None]
     """Target types allowed besides noop. Defaults to http if tokens are required, otherwise all types."""

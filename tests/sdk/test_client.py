@@ -194,16 +194,15 @@ async def test_write_whose_retry_cannot_connect_is_indefinite() -> None:
     assert not failure.value.definite
 
 
-async def test_version_conflict_caused_by_an_earlier_try_is_indefinite(backend: Backend) -> None:
+async def test_earlier_try_is_replayed_or_makes_a_version_conflict_indefinite(backend: Backend) -> None:
     job_id = await backend.create_job()
-    lost = 0
+    lost: set[str] = set()
 
     @web.middleware
     async def drop_first_response(request: web.Request, handler: Handler) -> web.StreamResponse:
-        nonlocal lost
         response = await handler(request)
-        if request.method == "PUT" and not lost:
-            lost += 1
+        if request.method not in lost:
+            lost.add(request.method)
             assert request.transport is not None
             request.transport.close()
         return response
@@ -211,9 +210,10 @@ async def test_version_conflict_caused_by_an_earlier_try_is_indefinite(backend: 
     app = backend.app()
     app.middlewares.insert(0, drop_first_response)
     async with TestServer(app) as server, AsyncClient(f"127.0.0.1:{server.port}") as client:
+        assert (await client.update_job(job_id, dict(JOB) | {"priority": 9}, version=1))["version"] == 2
         with pytest.raises(Refused) as moved:
-            await client.update_job(job_id, dict(JOB) | {"priority": 9}, version=1)
-        assert (moved.value.status, moved.value.definite, lost) == (412, False, 1)
+            await client.patch_job(job_id, {"priority": 8}, version=2)
+        assert (moved.value.status, moved.value.definite, lost) == (412, False, {"PUT", "PATCH"})
         with pytest.raises(Refused) as moved:
             await client.update_job(job_id, dict(JOB) | {"priority": 9}, version=1)
         assert (moved.value.status, moved.value.definite) == (412, True)

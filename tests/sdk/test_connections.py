@@ -35,7 +35,9 @@ class Server:
 
 
 @asynccontextmanager
-async def scripted(response: bytes, *, closes: bool = False, tls: ssl.SSLContext | None = None) -> AsyncIterator[Server]:
+async def scripted(
+    response: bytes, *, closes: bool = False, tls: ssl.SSLContext | None = None
+) -> AsyncIterator[Server]:
     seen, writers = Server(), []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -185,7 +187,9 @@ asyncio.run(client.cluster())
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("program", "on_first"), [(FORK, [True, False, True]), (TWO_LOOPS, [True, False])], ids=["fork", "loops"])
+@pytest.mark.parametrize(
+    ("program", "on_first"), [(FORK, [True, False, True]), (TWO_LOOPS, [True, False])], ids=["fork", "loops"]
+)
 async def test_connection_is_not_shared_with_another_process_or_loop(program: str, on_first: list[bool]) -> None:
     async with scripted(OK) as server:
         command = [sys.executable, "-c", f"import asyncio, os, sys, horae_sdk\n{program}", server.address]

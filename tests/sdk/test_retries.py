@@ -11,7 +11,18 @@ from typing import Any
 import httpx
 import pytest
 
-from horae_sdk import AuthError, Client, ClientError, Conflict, Invalid, NoQuorum, NotFound, RateLimited, Refused, Unreachable
+from horae_sdk import (
+    AuthError,
+    Client,
+    ClientError,
+    Conflict,
+    Invalid,
+    NoQuorum,
+    NotFound,
+    RateLimited,
+    Refused,
+    Unreachable,
+)
 from horae_sdk._async.client import RETRY_S
 from horae_sdk._failover import BACKOFF_S_MAX
 
@@ -52,7 +63,9 @@ class Script:
 def script(monkeypatch: pytest.MonkeyPatch) -> Script:
     script = Script()
     for module in ("_failover", "_sync.transport"):
-        monkeypatch.setattr(f"horae_sdk.{module}.time", SimpleNamespace(monotonic=lambda: script.now_s, sleep=script.sleep))
+        monkeypatch.setattr(
+            f"horae_sdk.{module}.time", SimpleNamespace(monotonic=lambda: script.now_s, sleep=script.sleep)
+        )
     return script
 
 
@@ -119,7 +132,16 @@ def test_write_without_a_key_is_repeated_only_if_it_was_not_applied(script: Scri
 
 @pytest.mark.parametrize(
     ("status", "kind"),
-    [(400, Invalid), (422, Invalid), (401, AuthError), (403, AuthError), (404, NotFound), (409, Conflict), (412, Conflict), (500, Refused)],
+    [
+        (400, Invalid),
+        (422, Invalid),
+        (401, AuthError),
+        (403, AuthError),
+        (404, NotFound),
+        (409, Conflict),
+        (412, Conflict),
+        (500, Refused),
+    ],
 )
 def test_conclusive_error_is_not_retried(script: Script, status: int, kind: type[Refused]) -> None:
     with pytest.raises(Refused) as failure:
@@ -127,7 +149,9 @@ def test_conclusive_error_is_not_retried(script: Script, status: int, kind: type
     assert (type(failure.value), len(script.requests)) == (kind, 1)
 
 
-@pytest.mark.parametrize("error", [NoQuorum({"detail": "No.", "status": 503}, 2), Unreachable(["a: down"], definite=True)])
+@pytest.mark.parametrize(
+    "error", [NoQuorum({"detail": "No.", "status": 503}, 2), Unreachable(["a: down"], definite=True)]
+)
 def test_error_can_be_copied_to_another_process(error: ClientError) -> None:
     copied = copy.deepcopy(error)  # as pickle does
     assert (str(copied), vars(copied)) == (str(error), vars(error))

@@ -103,6 +103,7 @@ async def test_value_that_is_not_json_names_the_field(client: AsyncClient, field
 APPLICATION = """
 from datetime import timedelta
 from horae_sdk import AsyncClient, Client
+from horae_sdk.models import JobRequest
 
 client = Client()
 job = client.put_job({"name": "a", "run_in": timedelta(days=3), "target": {"type": "http", "url": "https://a/"}})
@@ -111,6 +112,7 @@ client.put_job(client.get_job("a"))
 client.put_job({"name": "a", "shedule": "@daily", "target": {"type": "noop"}})  # wrong
 client.create_job({"name": "a", "target": {"type": "http", "ulr": "https://a/"}})  # wrong
 client.patch_job("a", {"overlap_policy": "skipp"})  # wrong
+spec: JobRequest = {"name": "a", "shedule": "@daily", "target": {"type": "noop"}}  # wrong
 job["next_run"]  # wrong
 
 async def main() -> None:

@@ -35,6 +35,7 @@ class Transport(httpx.AsyncBaseTransport):
     def __init__(self, tls: ssl.SSLContext | None) -> None:
         self._tls = tls
         self._idle: defaultdict[tuple[str, bytes], list[_Connection]] = defaultdict(list)
+        self._opened: list[asyncio.StreamWriter] = []
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
         """Send a request and return when the response's headers have arrived. Raises httpx.TransportError."""
@@ -53,9 +54,9 @@ class Transport(httpx.AsyncBaseTransport):
         return httpx.Response(incoming.status, headers=incoming.headers, stream=incoming)
 
     async def aclose(self) -> None:
-        for idle in self._idle.values():
-            while idle:
-                idle.pop().writer.transport.abort()
+        """Close every connection, including those of responses that were not read to the end."""
+        for writer in self._opened:
+            writer.transport.abort()
         await asyncio.sleep(0)  # The sockets close in the next iteration of the event loop.
 
     async def _connect(self, url: httpx.URL, timeout_s: float) -> _Connection:
@@ -70,6 +71,7 @@ class Transport(httpx.AsyncBaseTransport):
                     ssl=self._tls if is_tls else None,
                     happy_eyeballs_delay=0.25,
                 )
+            self._opened = [*(other for other in self._opened if not other.is_closing()), writer]
             enable_keepalive(writer.get_extra_info("socket"))
         except TimeoutError:
             raise httpx.ConnectTimeout("") from None

@@ -220,7 +220,8 @@ class AsyncClient:
 
         `effective` in the response is true once no run of the previous definition can start.
         """
-        return await self._json("PUT", path_of("jobs", job_id), headers=if_match(version), body=spec)
+        headers = idempotency_header(None) | if_match(version)
+        return await self._json("PUT", path_of("jobs", job_id), headers=headers, body=spec)
 
     async def patch_job(
         self, job_id: str, patch: models.JobRequestPatch, *, version: int | None = None

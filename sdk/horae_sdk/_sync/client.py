@@ -124,7 +124,7 @@ class Client:
     ) -> models.JobChangedResponse:
         """Create the job with the spec's team and name, or replace its definition, and return the job."""
         path = with_query(path_of("jobs", spec["name"]), {"team": spec.get("team") or OWN_TEAM})
-        headers = idempotency_header(idempotency_key) | if_match(version)
+        headers = idempotency_header(idempotency_key, spec) | if_match(version)
         return self._json("PUT", path, headers=headers, body=spec)
 
     def get_job(self, name: str, team: str | None = None) -> models.JobResponse:
@@ -166,8 +166,7 @@ class Client:
 
         Repeating the request with the same key and spec returns the original job.
         """
-        has_own_key = idempotency_key is None and spec.get("idempotency_key") is not None
-        headers = {} if has_own_key else idempotency_header(idempotency_key)
+        headers = idempotency_header(idempotency_key, spec)
         return self._json("POST", "/v1/jobs", headers=headers, body=spec)
 
     def validate_job(self, spec: models.JobRequest, *, job_id: str | None = None) -> models.JobValidatedResponse:
@@ -220,7 +219,8 @@ class Client:
 
         `effective` in the response is true once no run of the previous definition can start.
         """
-        return self._json("PUT", path_of("jobs", job_id), headers=if_match(version), body=spec)
+        headers = idempotency_header(None) | if_match(version)
+        return self._json("PUT", path_of("jobs", job_id), headers=headers, body=spec)
 
     def patch_job(
         self, job_id: str, patch: models.JobRequestPatch, *, version: int | None = None
