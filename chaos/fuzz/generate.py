@@ -249,7 +249,7 @@ class _Generator:
         """Send the writes that have no effect on jobs and runs."""
         draw = self.draw
         actions: list[Action] = [
-            ("POST", "/v1/jobs:validate", self.job(self.names[0])),
+            ("POST", "/v1/jobs:validate", self.job(self.names[0]) | {"name": "unused"}),
             ("POST", "/v1/jobs:validate", {"name": "unused", "schedule": "@every 1h", "target": {"type": "noop"}}),
             ("POST", "/v1/notifications:test", {"team": draw.choice(TEAMS), "to": ["test@example.test"]}),
             ("POST", "/v1/cluster/history:forget", {"dry_run": draw.pick(True, False)}),
