@@ -143,6 +143,10 @@ class ValueRegister:
 
 def writes_by_name_are_linearizable(history: History) -> Iterator[Violation]:
     """Check that the puts, gets, renames and deletes of each name are linearizable, and that no put has a conflict."""
+    renamed = {op.subject for op in acknowledged(history, "rename")} - {None}
+    for op in acknowledged(history, "remove"):
+        if op.subject in renamed:
+            yield Violation("linearizable-reads", f"deleting {op.name} removed {op.subject}, which was renamed")
     calls: defaultdict[str, list[Call[Swap]]] = defaultdict(list)
     for op in history.operations:
         if op.kind in ("put", "remind") and op.error_status in CLIENT_ERRORS:

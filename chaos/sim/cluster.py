@@ -188,8 +188,10 @@ class SimulatedCluster:
     def _name_workload(self) -> list[Coroutine[None, None, None]]:
         def connect(number: int) -> NameClient:
             rng = self.world.rng("client", number)
-            requests = Requests(f"c{number}", tuple(self.nodes), self.call_node, self.loop.time, rng)
-            return NameClient(requests, self.plan.epoch_ms)
+            own, rival = (
+                Requests(f"{c}{number}", tuple(self.nodes), self.call_node, self.loop.time, rng) for c in "cr"
+            )
+            return NameClient(own, rival, self.plan.epoch_ms)
 
         reminder, *contenders = map(connect, range(CONTENDERS + 1))
         self.clients += [reminder, *contenders]

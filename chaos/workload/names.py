@@ -28,16 +28,17 @@ NEVER = "2100-01-01T00:00:00Z"
 
 
 class NameClient:
-    """A sequential client. `epoch_ms` is the Unix time at which `requests.now()` was 0."""
+    """A client with a second connection, `rival`, for races. `epoch_ms` is the Unix time of their second 0."""
 
-    def __init__(self, requests: Requests, epoch_ms: int) -> None:
+    def __init__(self, requests: Requests, rival: Requests, epoch_ms: int) -> None:
+        self._rival = rival
         self._requests = requests
         self._epoch_ms = epoch_ms
         self._stopping = False
 
     @property
     def operations(self) -> list[Operation]:
-        return self._requests.operations
+        return [*self._requests.operations, *self._rival.operations]
 
     def stop(self) -> None:
         self._stopping = True
@@ -72,7 +73,7 @@ class NameClient:
         await self._send_put("put", name.name, JobPut(job=name, request=_idle_job(name, self._requests.key())))
 
     async def _rewrite(self, name: JobName) -> None:
-        """Read the job, and then either put it back unchanged or rename it."""
+        """Read the job, and then either put it back unchanged or rename it while deleting its name."""
 
         async def get(scheduler: Scheduler) -> Named:
             job = (await scheduler.jobs.get(name))[0].job
@@ -86,12 +87,11 @@ class NameClient:
             await self._send_put("put", name.name, JobPut(job=name, request=job))
         else:
             renamed = replace(job, name=f"renamed/{self._requests.key()}")
-            await self._send_put(
-                "rename", name.name, JobPut(job=found.job_id, request=renamed, expected_version=found.version)
-            )
+            rename = JobPut(job=found.job_id, request=renamed, expected_version=found.version)
+            await asyncio.gather(self._send_put("rename", name.name, rename), self._delete(name))
 
     async def _delete(self, name: JobName) -> None:
-        await self._requests.repeat("remove", lambda api: api.jobs.delete(name), tries_max=1, name=name.name)
+        await self._rival.repeat("remove", lambda api: api.jobs.delete(name), tries_max=1, name=name.name)
 
     async def _send_put(self, kind: OperationKind, name: str, put: JobPut) -> None:
         """Send a put once, because a second try would be another write."""

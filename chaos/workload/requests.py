@@ -156,7 +156,9 @@ def _response_fields(value: object) -> Mapping[str, Any]:
             return {"subject": value.job_id, "value": value.value, "created": value.created}
         case Run():
             return {"subject": value.run_id}
-        case RunCancelled() | JobDeleted():
+        case JobDeleted():
+            return {"subject": value.job_id, "effective": value.effective}
+        case RunCancelled():
             return {"effective": value.effective}
         case Heartbeat():
             return {"until_ms": value.until_ms}

@@ -103,3 +103,21 @@ def test_without_quorum_local_data_is_shown_with_its_age(dashboard: Screen) -> N
         dashboard.see("13 s")
         assert dashboard.check("contrast") == []
         dashboard.driver.get("about:blank")
+
+
+def test_new_job_belongs_to_the_tokens_team(dashboard: Screen) -> None:
+    with serve_in_thread(requiring_tokens) as server:
+        dashboard.url, token = server.address, server.backend.create_token("editor", "red")
+        dashboard.driver.get(dashboard.url + "/ui/jobs")
+        dashboard.see("Authentication required", "dialog")
+        dashboard.driver.switch_to.active_element.send_keys(token, Keys.ENTER)
+        dashboard.see("editor", "header .who")
+        dashboard.open("/ui/new")
+        dashboard.fill("Name", "ours")
+        assert dashboard.field("Team").get_attribute("value") == "red"
+        dashboard.fill("Schedule", "@every 1h")
+        dashboard.field("Type").send_keys("noop")
+        dashboard.press("Create job")
+        dashboard.see("ours", "h1")
+        assert [job.team for job in server.backend.jobs()] == ["red"]
+        dashboard.console_errors()  # The first request was rejected.
