@@ -94,6 +94,14 @@ def stale_completions_are_fenced(history: History) -> Iterator[Violation]:
                     yield Violation("fencing", f"run {entry.run_id}: {message}")
 
 
+def leases_have_one_holder(history: History) -> Iterator[Violation]:
+    """Check that the heartbeats that got an attempt's lease all name the same holder."""
+    holders: dict[tuple[str | None, int | None], str] = {}
+    for beat in acknowledged(history, "heartbeat"):
+        if beat.name and beat.until_ms and holders.setdefault((beat.subject, beat.token), beat.name) != beat.name:
+            yield Violation("fencing", f"run {beat.subject}: two holders got the lease of token {beat.token}")
+
+
 def successes_match_target(history: History) -> Iterator[Violation]:
     """Check that every successful run has a successful response or completion from its target, under the same token."""
     reported = {(end.run_id, end.token) for end in history.call_ends if end.outcome == "succeeded"}

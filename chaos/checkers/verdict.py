@@ -187,6 +187,7 @@ CHECKS: tuple[Check, ...] = (
     Check("fencing", attempts.tokens_increase, _entries(Claimed, Finished), "claims and results"),
     Check("fencing", attempts.call_tokens_never_decrease, _calls, "target calls"),
     Check("fencing", attempts.stale_completions_are_fenced, _entries(Completed), "completions"),
+    Check("fencing", attempts.leases_have_one_holder, _operations("heartbeat"), "heartbeats"),
     Check("at-least-once", convergence.no_stuck_runs, _runs(), "stored runs"),
     Check("at-least-once", timing.deadlines_are_enforced, _runs(), "stored runs"),
     Check("at-least-once", timing.no_starts_after_deadline, _entries(Claimed), "claims"),

@@ -19,6 +19,8 @@ REFUSES_AFTER_S = 1.5
 LATE_S = (0.5, 6.0)
 """Bounds on the time by which a late completion misses the timeout."""
 HEARTBEAT_EVERY_S = 1.5
+HOLDERS = ("first", "first", "second")
+"""The holder that each heartbeat names. The second stands for a process that got a copy of the request."""
 OTHER: dict[CompletionOutcome, CompletionOutcome] = {"succeeded": "failed", "failed": "succeeded"}
 
 
@@ -32,16 +34,20 @@ async def finish_attempt(requests: Requests, run_id: str, token: int, timeout_s:
     if behaviour == LATE:
         work_s = timeout_s + rng.uniform(*LATE_S)
     if beats and behaviour != LATE:
-        for _ in range(rng.randint(1, 3)):
+        for holder in HOLDERS[: rng.randint(1, 3)]:
             await asyncio.sleep(min(work_s, HEARTBEAT_EVERY_S))
-            call = lambda scheduler: scheduler.runs.heartbeat(run_id, token=token, progress="working")  # noqa: E731
-            await requests.repeat("heartbeat", call, subject=run_id, token=token)
+            await _heartbeat(requests, run_id, token, holder)
     else:
         await asyncio.sleep(work_s)
     outcome: CompletionOutcome = "failed" if behaviour == FAILED else "succeeded"
     await _complete(requests, run_id, token, outcome, retry=behaviour != FAILED or work_s < REFUSES_AFTER_S)
     if behaviour == DOUBLED:
         await _complete(requests, run_id, token, rng.choice([outcome, OTHER[outcome]]))
+
+
+async def _heartbeat(requests: Requests, run_id: str, token: int, holder: str) -> None:
+    call = lambda scheduler: scheduler.runs.heartbeat(run_id, token=token, progress="working", holder=holder)  # noqa: E731
+    await requests.repeat("heartbeat", call, subject=run_id, token=token, name=holder)
 
 
 async def _complete(

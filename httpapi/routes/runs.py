@@ -39,6 +39,7 @@ from node.interface.access import CALLER
 from node.interface.runs import Completion, CompletionOutcome, RunFilter
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
+from statemachine.model.limits import HOLDER_LENGTH_MAX
 
 route = Routes(tag="runs")
 
@@ -74,6 +75,14 @@ class HeartbeatBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     fence_token: Annotated[int, doc("Fencing token of the attempt.")]
     progress: Annotated[str | None, doc("Progress text to show on the run.")] = None
+    holder: Annotated[
+        str | None,
+        doc(
+            "Random ID of the process that does the work. Once one has the lease, other holders get 409.",
+            min_length=1,
+            max_length=HOLDER_LENGTH_MAX,
+        ),
+    ] = None
 
 
 @route("GET", "/v1/jobs/{job_id}/runs", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE)
@@ -219,7 +228,8 @@ async def heartbeat(api: Scheduler, run_id: str, body: HeartbeatBody, _key: Idem
     Resets its heartbeat timeout. Fails with 409 if the attempt has ended, in which case the target can stop its work.
     """
     _check_attempt(body.fence_token)
-    lease = await api.runs.heartbeat(run_id, token=body.fence_token, progress=on_one_line(body.progress))
+    progress = on_one_line(body.progress)
+    lease = await api.runs.heartbeat(run_id, token=body.fence_token, progress=progress, holder=body.holder)
     return json_response(render.heartbeat(run_id, lease))
 
 

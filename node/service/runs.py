@@ -268,14 +268,21 @@ class Runs(BaseService):
                 self._logs.close(log)
         return run
 
-    async def heartbeat(self, run_id: str, *, token: int, progress: str | None = None) -> Heartbeat:
+    async def heartbeat(
+        self, run_id: str, *, token: int, progress: str | None = None, holder: str | None = None
+    ) -> Heartbeat:
         """Report that an asynchronous attempt is still running, which resets its heartbeat timeout.
 
-        Raise Fenced if the attempt has ended.
+        Raise Fenced if the attempt has ended, or if an earlier heartbeat named another `holder`.
         """
         progress = await self._masked_text(run_id, progress)
+        with await self._reads.open("local") as (view, _):
+            if view.cluster_version() < 5:  # A rejected heartbeat would end the attempt.
+                holder = None
         now_ms = self._clock.wall_ms()
-        command = commands.Heartbeat(now_ms=now_ms, run_id=run_id, token=_clamped(token), progress=progress)
+        command = commands.Heartbeat(
+            now_ms=now_ms, run_id=run_id, token=_clamped(token), progress=progress, holder=holder
+        )
         reply = await self._report(command, token)
         assert isinstance(reply, LeaseReply)
         return Heartbeat(until_ms=reply.until_ms)

@@ -10,6 +10,7 @@ TIME_MS_MAX = 2**47 - 1
 INT_MAX = 2**53
 """The largest count or sequence number: every JSON parser represents it exactly."""
 
+HOLDER_LENGTH_MAX = 64
 JOB_ID_LENGTH_MAX = 40
 """A ULID has 26 characters."""
 JOB_ID_PATTERN = rf"[0-9A-Za-z_]{{1,{JOB_ID_LENGTH_MAX}}}"

@@ -233,6 +233,8 @@ class Lease(Record, frozen=True, kw_only=True):
     """Retry delay if the lease expires. The proposer computes it because it includes random jitter."""
     progress: str | None = None
     """Progress text from the last heartbeat."""
+    holder: Annotated[str | None, since(5)] = None
+    """The first of the target's processes that named itself in a heartbeat."""
 
 
 class AttemptLease(Record, frozen=True, kw_only=True):

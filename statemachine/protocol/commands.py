@@ -23,6 +23,7 @@ from statemachine.model.limits import (
     DETAIL_LENGTH_MAX,
     DIGEST_BYTES_MAX,
     HISTORY_FILES_REMOVED_MAX,
+    HOLDER_LENGTH_MAX,
     IDEMPOTENCY_KEY_LENGTH_MAX,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
@@ -588,11 +589,12 @@ class Detach(Command, frozen=True, kw_only=True, tag="detach"):
 
 
 class Heartbeat(Command, frozen=True, kw_only=True, tag="heartbeat"):
-    """Extend the lease of a detached attempt, at most to its timeout."""
+    """Extend the lease of a detached attempt, at most to its timeout. The first `holder` fences all others."""
 
     run_id: RunId
     token: Count
     progress: str | None = None
+    holder: Annotated[Annotated[str, Meta(max_length=HOLDER_LENGTH_MAX)] | None, since(5)] = None
 
 
 class Complete(Command, frozen=True, kw_only=True, tag="complete"):

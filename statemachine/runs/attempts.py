@@ -324,9 +324,14 @@ def heartbeat(ctx: ApplyContext, command: Heartbeat) -> Reply:
     if run.lease is None:
         return LeaseReply()
     lease = run.lease
+    holder = lease.holder or command.holder
+    if command.holder not in (None, holder):
+        ctx.count("fenced_writes")
+        return PlainReply(code="fenced", detail="running under another holder")
     until_ms = max(lease.until_ms, min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms))
     progress = lease.progress if command.progress is None else command.progress[:DETAIL_LENGTH_MAX]
-    change(ctx, run, Transition.EXTEND, lease=msgspec.structs.replace(lease, until_ms=until_ms, progress=progress))
+    extended = msgspec.structs.replace(lease, until_ms=until_ms, progress=progress, holder=holder)
+    change(ctx, run, Transition.EXTEND, lease=extended)
     return LeaseReply(until_ms=until_ms)
 
 

@@ -491,12 +491,14 @@ class Client:
         body = without_none(fence_token=fence_token, outcome=outcome, detail=detail, output=output, retry=retry)
         return self._json("POST", path_of("runs", run_id, ":complete"), body=body)
 
-    def heartbeat_run(self, run_id: str, *, fence_token: int, progress: str | None = None) -> models.HeartbeatResponse:
+    def heartbeat_run(
+        self, run_id: str, *, fence_token: int, progress: str | None = None, holder: str | None = None
+    ) -> models.HeartbeatResponse:
         """Report that an asynchronous attempt is still running. Return `run_id` and the new deadline, `lease_until`.
 
-        The request fails with 409 if the fencing token is no longer current.
+        The request fails with 409 if the fencing token is no longer current, or if another `holder` has the lease.
         """
-        body = without_none(fence_token=fence_token, progress=progress)
+        body = without_none(fence_token=fence_token, progress=progress, holder=holder)
         return self._json("POST", path_of("runs", run_id, ":heartbeat"), body=body)
 
     # Backfills

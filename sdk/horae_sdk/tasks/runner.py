@@ -2,7 +2,8 @@
 
 The endpoint answers 202 before a function starts, and the function starts only once a heartbeat returns a lease. The
 lease proves that the cluster has committed the 202, so the calling node no longer matters. If that node dies earlier,
-the heartbeat is fenced and only the redelivery runs, in whichever process receives it.
+the heartbeat is fenced and only the redelivery runs, in whichever process receives it. If a proxy or an attacker sends
+one request to two processes, the cluster fences the second to name itself as the lease's holder.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import contextvars
 import heapq
 import inspect
 import itertools
+import secrets
 import ssl
 import threading
 import time
@@ -66,6 +68,7 @@ class Attempt:
     addresses: Sequence[str]
     completion_token: str
 
+    holder: str = field(default_factory=partial(secrets.token_hex, 8))
     confirmed_s: float = field(default_factory=time.monotonic)
     """The time of the request, and then that of the last heartbeat that returned a lease."""
     has_lease: bool = False
@@ -208,9 +211,12 @@ class Runner:
 
     def _heartbeat(self, attempt: Attempt) -> bool:
         """Return whether the attempt has a lease, and start it if so."""
-        sent_s = time.monotonic()
+        run, sent_s = attempt.run, time.monotonic()
         with self._client(attempt) as client:
-            if client.heartbeat_run(attempt.run.run_id, fence_token=attempt.run.fence_token)["lease_until"] is None:
+            if (
+                client.heartbeat_run(run.run_id, fence_token=run.fence_token, holder=attempt.holder)["lease_until"]
+                is None
+            ):
                 return False
         attempt.has_lease, attempt.confirmed_s = True, sent_s
         if not attempt.is_submitted:

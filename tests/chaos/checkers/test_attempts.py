@@ -14,6 +14,7 @@ from chaos.checkers.attempts import (
     calls_have_claims,
     completions_are_durable,
     heartbeats_extend_leases,
+    leases_have_one_holder,
     silent_targets_time_out,
     stale_completions_are_fenced,
     successes_match_target,
@@ -108,7 +109,14 @@ PREEMPTED = replace(
     with_calls(target_call(8, 2), target_call(8, 1, at_s=9.3)), outages=[paused(8.1, 9.2)], preemptive_pauses=True
 )
 
+
+def held_by(*holders: str) -> History:
+    beat = replace(operation("heartbeat", ASYNC_RUN_ID), token=1, until_ms=EPOCH_MS)
+    return replace(GOOD, operations=[replace(beat, name=holder) for holder in holders])
+
+
 INVALID: list[InvalidCase] = [
+    ("two holders of a lease", leases_have_one_holder, held_by("p", "q"), "fencing"),
     ("token not increased", tokens_increase, with_truth(claimed(8, 1)), "token 1 issued after 1"),
     ("stale result accepted", tokens_increase, with_truth(claimed(8, 2), finished(8, 1)), "stale token 1"),
     ("result accepted twice", tokens_increase, with_truth(finished(8, 1)), "two results"),
@@ -273,6 +281,7 @@ VALID: list[ValidCase] = [
         ),
     ),
     ("rejected completion", completions_are_durable, after_request(complete_op(result="fail"), TIMED_OUT)),
+    ("one holder of a lease", leases_have_one_holder, held_by("p", "p")),
     ("repeated completion", stale_completions_are_fenced, replayed(claimed(2), completed(), completed())),
     (
         "late repeated completion",

@@ -61,6 +61,27 @@ def test_exception_is_retried_and_its_traceback_is_logged(nodes: Nodes, tasks: T
         eventually(lambda: b"in flaky\n    raise" in nodes.client.run_log(run["run_id"], attempt=number))  # noqa: B023
 
 
+def test_copy_of_a_request_runs_nothing_in_another_process(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
+    calls, body = [], b'{"task":"export","arguments":{}}'
+    with flask_application(nodes) as (tasks, app):
+        replica = nodes.tasks(tasks._jobs.application)
+
+        @app.before_request
+        def copy_request() -> None:
+            calls.append(replica.handle(dict(flask.request.headers), body).status)
+
+        def export() -> None:
+            calls.append("export")
+            eventually(lambda: "another holder" in caplog.text)
+
+        replica.task(export)
+        task = tasks.task(export)
+        task.schedule("k", "0s")
+        assert outcomes(nodes.run_of(task.jobs.name("export", "k"), "succeeded")) == ["succeeded"]
+        replica.close(0)
+    assert calls == [202, "export"]
+
+
 def test_cancelled_run_stops_its_function(nodes: Nodes, tasks: Tasks) -> None:
     started, stopped = [], []
 
