@@ -8,6 +8,8 @@ INSTALL := $(PIP) install --constraint requirements.lock
 PYTEST := $(VENV)/bin/python -m pytest
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
+# Optional imports of httpx and other libraries would pull these from a development environment into the binary.
+DEV_ONLY_MODULES := trio hypothesis pytest _pytest pydantic django
 FAST := (smoke or not (slow or cluster))
 SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,restart,disk-full,clock,pause-worker,kill-gateway
 export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
@@ -108,7 +110,8 @@ dist: dist/horae  ## Build dist/horae, a standalone binary that needs no Python
 dist/horae: $(DIST) $(SOURCES) scripts/pyinstaller/hook-pyarrow.py
 	$(VENV)/bin/pyinstaller --onefile --name horae --noconfirm --clean --log-level WARN --distpath dist \
 		--workpath build/dist --specpath build/dist --paths . --paths sdk \
-		$(addprefix --collect-submodules ,$(notdir $(PACKAGES)) opentelemetry) \
+		$(addprefix --collect-submodules ,$(filter-out sdk/%,$(PACKAGES)) opentelemetry) \
+		$(addprefix --exclude-module ,$(DEV_ONLY_MODULES)) \
 		--collect-all apprise --collect-data httpapi --collect-data tzdata --additional-hooks-dir scripts/pyinstaller \
 		$(addprefix --copy-metadata ,horae opentelemetry-api opentelemetry-sdk) horae/standalone.py
 

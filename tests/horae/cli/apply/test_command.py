@@ -276,16 +276,16 @@ def test_version_conflict_is_retried(horae: Horae, server: Server, file: Path) -
     edit(file, "0 2 * * *", "0 3 * * *")
     tries = []
 
-    async def late(update_job: Any, job_id: str, request: JobRequest, *, expected_version: int | None = None) -> Any:
-        tries.append(expected_version)
+    async def late(put_job: Any, put: Any) -> Any:
+        tries.append(put.expected_version)
         if len(tries) == 1:
             raise PreconditionFailed
-        return await update_job(job_id, request, expected_version=expected_version)
+        return await put_job(put)
 
-    server.backend.intercept("jobs.update", late)
+    server.backend.intercept("jobs.put", late)
     assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1, "unchanged": 1}
     assert tries == [1, 1]
-    server.backend.intercept("jobs.update", lambda *_, **__: late_always())
+    server.backend.intercept("jobs.put", lambda *_, **__: late_always())
     edit(file, "0 3 * * *", "0 4 * * *")
     assert "concurrently" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 
