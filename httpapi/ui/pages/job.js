@@ -113,7 +113,7 @@ export function showJob(page) {
 /** Return the job's description and a link to its runbook, or null if it has neither. */
 function aboutOf({ description, runbook_url: url }) {
   const attributes = { href: url, target: "_blank", rel: "noopener noreferrer", title: url, "data-key": "runbook" };
-  const link = /^https?:\/\//i.test(url ?? "") && element("a", attributes, "Runbook");
+  const link = /^https?:/i.test(url ?? "") && element("a", attributes, "Runbook");
   return description || link ? element("p", { class: "job-about" }, [description, description && link && " ", link].filter(Boolean)) : null;
 }
 

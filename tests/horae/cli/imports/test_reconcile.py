@@ -45,8 +45,9 @@ class Cluster:
         )
 
         @click.command()
+        @click.option("--team")
         @import_options
-        def command(options: ImportOptions) -> None:
+        def command(options: ImportOptions, team: str | None) -> None:
             run_import([Imported(file="f", line=1, text="a", source="test", key="a", body=body)], options, noun="jobs")
 
         result = CliRunner().invoke(command, ["--server", self.address])
