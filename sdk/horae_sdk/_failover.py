@@ -14,7 +14,15 @@ from typing import Any
 import httpx
 
 from horae_sdk._requests import without_password
-from horae_sdk.errors import ClientError, NoQuorum, RateLimited, Refused, Unreachable, from_problem
+from horae_sdk.errors import (
+    FOREIGN_PROBLEM_TYPE,
+    ClientError,
+    NoQuorum,
+    RateLimited,
+    Refused,
+    Unreachable,
+    from_problem,
+)
 
 BACKOFF_S = 0.1
 BACKOFF_S_MAX = 2.0
@@ -142,7 +150,10 @@ def _response_error(
     if problem is None:  # A proxy responded, so the outcome of a write is unknown.
         text = " ".join(content[: DETAIL_LENGTH_MAX * 4].decode("utf-8", "replace").split())[:DETAIL_LENGTH_MAX]
         title = httpx.codes.get_reason_phrase(status) or "Unknown status"
-        problem = {"type": "about:blank", "title": title, "detail": f"Status {status}: {text or title}"}
+        if status == HTTPStatus.NOT_FOUND:
+            text = "this response is not from Horae. Check the address, and the routes of any proxy."
+        detail = f"Status {status} from {without_password(address)}: {text or title}"
+        problem = {"type": FOREIGN_PROBLEM_TYPE, "title": title, "detail": detail}
         problem |= {} if read_only else {"outcome": "indefinite"}
     retry_after = response.headers.get("Retry-After", "")
     return from_problem(problem | {"status": status}, float(retry_after) if retry_after.isdecimal() else 0)

@@ -157,6 +157,14 @@ def idempotency_header(key: str | None, spec: Mapping[str, Any] | None = None) -
     return {"Idempotency-Key": key or secrets.token_hex(16)}
 
 
+def name_of(spec: Mapping[str, Any]) -> str:
+    """Return a job's name. Raises BadArgument if it has none."""
+    name = spec.get("name")
+    if not (isinstance(name, str) and name):
+        raise BadArgument("name: a job needs a name, as a string.")
+    return name
+
+
 def batches_of(names: Sequence[str]) -> list[list[str]]:
     """Split names into lists that each fit in a request. Raises BadArgument for a single string."""
     if isinstance(names, str):

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+FOREIGN_PROBLEM_TYPE = "about:blank"
+"""The `type` of the problem that stands for an error page of a proxy or another server."""
+
 
 class ClientError(Exception):
     """Base class of all client errors. `detail` states the problem; `str()` adds the invalid fields and the remedy."""
@@ -133,4 +136,7 @@ _BY_STATUS: Mapping[int, type[Refused]] = {
 
 def from_problem(problem: Mapping[str, Any], retry_after_s: float = 0) -> Refused:
     """Return the exception for a problem document, such as the `problem` in a result of a batch."""
-    return _BY_STATUS.get(problem.get("status", 0), Refused)(problem, retry_after_s)
+    kind = _BY_STATUS.get(problem.get("status", 0), Refused)
+    if kind is NotFound and problem.get("type") == FOREIGN_PROBLEM_TYPE:
+        kind = Refused  # A proxy without a route says nothing about the object.
+    return kind(problem, retry_after_s)

@@ -149,6 +149,16 @@ def test_conclusive_error_is_not_retried(script: Script, status: int, kind: type
     assert (type(failure.value), len(script.requests)) == (kind, 1)
 
 
+@pytest.mark.parametrize("before", [[], [LOST]])
+@pytest.mark.parametrize("body", ["", "404 page not found", '{"detail": "Not Found"}'])
+def test_404_from_another_server_is_not_a_missing_job(script: Script, before: list[Any], body: str) -> None:
+    client = script.client(*before, httpx.Response(404, text=body))
+    for call in (client.delete_job, client.get_job):
+        with pytest.raises(Refused, match=r"404 from http://[ab].*not from Horae") as failure:
+            call("a")
+        assert type(failure.value) is Refused
+
+
 @pytest.mark.parametrize(
     "error", [NoQuorum({"detail": "No.", "status": 503}, 2), Unreachable(["a: down"], definite=True)]
 )

@@ -130,3 +130,9 @@ def test_type_checker_finds_misspelled_fields(tmp_path: Path) -> None:
     wrong = {str(number) for number, line in enumerate(APPLICATION.splitlines(), 1) if line.endswith("# wrong")}
     assert set(re.findall(r"app\.py:(\d+): error", report)) == wrong, report
     assert '"shedule"' in report
+
+
+@pytest.mark.parametrize("name", [{}, {"name": None}, {"name": ""}, {"name": 42}])
+async def test_put_needs_a_name(client: AsyncClient, name: Any) -> None:
+    with pytest.raises(BadArgument, match="name: "):
+        await client.put_job({"run_in": 60, "target": {"type": "noop"}} | name)

@@ -24,6 +24,7 @@ from horae_sdk._requests import (
     encode_json,
     idempotency_header,
     if_match,
+    name_of,
     parse_addresses,
     path_of,
     with_query,
@@ -122,7 +123,7 @@ class AsyncClient:
         idempotency_key: str | None = None,
     ) -> models.JobChangedResponse:
         """Create the job with the spec's team and name, or replace its definition, and return the job."""
-        path = with_query(path_of("jobs", spec["name"]), {"team": spec.get("team") or OWN_TEAM})
+        path = with_query(path_of("jobs", name_of(spec)), {"team": spec.get("team") or OWN_TEAM})
         headers = idempotency_header(idempotency_key, spec) | if_match(version)
         return await self._json("PUT", path, headers=headers, body=spec)
 

@@ -13,7 +13,7 @@ import httpx
 
 from horae_sdk._failover import Tries, network_error
 from horae_sdk._requests import SOCKET_OPTIONS, default_tls, encode_headers
-from horae_sdk.errors import BadArgument
+from horae_sdk.errors import BadArgument, NotFound
 
 CONNECTIONS_MAX = 100
 CONNECT_TIMEOUT_S = 3.0
@@ -93,7 +93,7 @@ class AsyncTransport:
                 return body
             if rejection := tries.rejected(address, response, body):
                 self._prefer(address)
-                if method == "DELETE" and rejection.status == 404 and not tries.definite:
+                if method == "DELETE" and isinstance(rejection, NotFound) and not tries.definite:
                     return b""
                 raise rejection
         raise tries.error()

@@ -68,7 +68,7 @@ class Parameters:
 
 def _dump_model(value: Any) -> Any:
     if not hasattr(value, "model_dump"):  # Pydantic
-        raise TypeError(f"a {type(value).__name__} cannot be stored as JSON. Pass its ID or a dataclass instead.")
+        raise TypeError(f"{type(value).__name__} cannot be stored as JSON. Pass its ID or a dataclass instead.")
     return value.model_dump(mode="json", by_alias=True, round_trip=True)
 
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any, ClassVar, cast
 
 from horae_sdk._sync.client import Client
-from horae_sdk.errors import BadArgument, Conflict, NotFound
+from horae_sdk.errors import BadArgument, Conflict, Invalid, NotFound
 from horae_sdk.models import JobRequest, JobResponse, SecretResponse
 
 HEARTBEAT_S = 30.0
@@ -90,7 +90,13 @@ class Jobs:
                 with suppress(Conflict):
                     self._put_key(version=0)
             self._has_key = True
-        self.client.put_job(spec)
+        self._put(spec)
+
+    def _put(self, spec: JobRequest) -> JobResponse:
+        try:
+            return self.client.put_job(spec)
+        except Invalid as error:  # The traceback of a sync does not show which declaration is wrong.
+            raise Invalid({**error.problem, "detail": f"{spec['name']}: {error.detail}"}) from None
 
     def _put_key(self, version: int | None = None) -> SecretResponse:
         value = f"whsec_{base64.b64encode(self._keys()[0]).decode()}"
@@ -106,7 +112,7 @@ class Jobs:
             before = stored.pop(name, None) or self.find(name)
             if before is not None and not self._is_own_schedule(before):
                 raise BadArgument(f"The job {name} was not created by this application. Rename the job or the task.")
-            if (before and before["version"]) != self.client.put_job(spec)["version"]:
+            if (before and before["version"]) != self._put(spec)["version"]:
                 log.info("Saved the schedule %s", name)
         for name, job in stored.items():
             with suppress(NotFound, Conflict):  # Another replica was faster.

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from difflib import get_close_matches
 from functools import partial, update_wrapper
 from typing import Any, Generic, ParamSpec, TypeVar, cast
 from uuid import UUID
@@ -49,7 +50,9 @@ class Task(Generic[P, R]):
 
     def __init__(self, function: Callable[P, R], name: str, options: Mapping[str, Any], jobs: Jobs) -> None:
         if unknown := sorted(options.keys() - OPTIONS):
-            raise TypeError(f"{name}: {unknown[0]} is not an option. Use one of {', '.join(sorted(OPTIONS))}.")
+            similar = get_close_matches(unknown[0], OPTIONS, n=1, cutoff=0.7)
+            remedy = f"Did you mean {similar[0]}?" if similar else f"Use one of {', '.join(sorted(OPTIONS))}."
+            raise TypeError(f"{name}: {unknown[0]} is not an option. {remedy}")
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"{name}: a generator cannot be a task. Remove its yield.")
         update_wrapper(self, function, updated=())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -126,7 +127,7 @@ def test_delays(remind: Task[..., None]) -> None:
         remind.schedule("k", delay)
         assert before <= remind.get("k").at - timedelta(hours=36) <= datetime.now(UTC)
     for delay in ("", "3 days", "-1h", "1h30", "2035-01-01"):
-        with pytest.raises(Invalid, match="run_in"):
+        with pytest.raises(Invalid, match=r"\.remind\.k: .*\n  run_in"):
             remind.schedule("k", delay)
     with pytest.raises(Invalid, match="args"):
         remind.schedule("k", "1h", "x" * 65_536)
@@ -208,3 +209,11 @@ def test_sync_removes_only_its_own_stale_schedules(backend: Fake | Real) -> None
     with pytest.raises(BadArgument, match=r"a\.manual"):
         deploy("a", manual="@daily")
     assert versions() == expected
+
+
+@pytest.mark.cluster
+def test_sync_names_the_invalid_schedule(nodes: Nodes) -> None:
+    tasks = nodes.tasks("typo")
+    tasks.cron("0 25 * * *", name="report", tz="UTC")(lambda: None)
+    with closing(tasks), pytest.raises(Invalid, match=r"typo\.report: .*\n  schedule: hour"):
+        tasks.sync()

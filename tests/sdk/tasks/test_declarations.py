@@ -71,7 +71,9 @@ def test_invalid_declarations() -> None:
     for declare, named in [
         (lambda: tasks.task(remind.function), "Two tasks"),
         (lambda: tasks.task(name="a.b")(lambda: None), "name"),
-        (lambda: tasks.task(name="a", retries=3)(lambda: None), "max_retries"),
+        (lambda: tasks.task(name="a", retries=3)(lambda: None), "mean max_retries"),
+        (lambda: tasks.task(name="a", timeout=3)(lambda: None), "mean timeout_s"),
+        (lambda: tasks.task(name="a", bind=True)(lambda: None), "one of .*max_retries"),
         (lambda: tasks.task(name="a", target={})(lambda: None), "target"),
         (lambda: tasks.task(name="a")(lambda *values: None), "values"),
         (lambda: tasks.task(generator), "generator"),
