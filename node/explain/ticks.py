@@ -157,11 +157,14 @@ def not_started(evidence: Evidence, at_ms: int) -> Iterator[Finding]:
     starts_ms = evidence.job.starts_at_ms
     if starts_ms is not None and at_ms < starts_ms:
         is_ahead = evidence.now_ms < starts_ms
+        remedy = "To start now, remove the start time."
+        if evidence.job.interval_mode == "anchored":
+            remedy += " That also moves the ticks, because the interval counts from it."
         yield Finding(
             code="not_started",
             severity="info",
             message=f"The schedule has no tick before its starts_at, {instant(starts_ms)}.",
-            remedy="To start now, remove the start time." if is_ahead else None,
+            remedy=remedy if is_ahead else None,
             commands=[evidence.command("update", "--unset starts_at")] if is_ahead else [],
         )
 

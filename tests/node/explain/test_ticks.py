@@ -157,6 +157,12 @@ def test_limits_of_the_schedule(cluster: ExplainedCluster) -> None:
     assert codes(cluster.explain(once)) == ["schedule_ended"]
 
 
+@pytest.mark.parametrize(("schedule", "is_anchor"), [("@every 2w", True), ("@every 90m", True), ("0 18 * * 2", False)])
+def test_remedy_warns_if_the_start_is_an_anchor(cluster: ExplainedCluster, schedule: str, is_anchor: bool) -> None:
+    job = cluster.create(schedule=schedule, tz="Europe/Berlin", starts_at=instant(EPOCH_MS + DAY_MS))
+    assert ("moves the ticks" in str(finding(cluster.explain(job), "not_started").remedy)) is is_anchor
+
+
 def test_jitter_and_daylight_saving_time(cluster: ExplainedCluster) -> None:
     jittered = cluster.create(schedule="@every 1h", jitter_s=3000)
     assert codes(cluster.explain(jittered, at_ms=EPOCH_MS + DAY_MS)) == ["jitter"]
