@@ -93,7 +93,7 @@ class FakeCluster:
     def _respond(self, request: httpx.Request) -> httpx.Response:
         """Answer the requests that `horae_sdk.tasks` sends."""
         resource, _, segment = request.url.raw_path.decode().partition("?")[0].removeprefix("/v1/").partition("/")
-        if resource == "secrets":
+        if resource in ("secrets", "jobs:validate"):
             return httpx.Response(200, json={"team": "default"})
         if not segment:
             label, _, value = request.url.params["label"].partition("=")

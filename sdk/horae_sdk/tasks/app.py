@@ -51,7 +51,6 @@ class Tasks:
         if threads < 1:
             raise BadArgument("threads must be at least 1.")
         self._tasks: dict[str, Task[..., Any]] = {}
-        self._schedules: dict[str, str | list[str]] = {}
         keys = partial(signing_keys, name, signing_secret)
         self._jobs = Jobs(name, url=url, team=team, client=Client(addresses, token=token, tls=tls), keys=keys)
         self._runner = Runner(threads, tls)
@@ -90,7 +89,7 @@ class Tasks:
         task = Task(function, name, options, self._jobs)
         if schedule is not None:
             task.parameters.bind()  # A schedule passes no arguments.
-            self._schedules[name] = schedule
+            self._jobs.schedules[name] = schedule
         self._tasks[name] = task
         return task
 
@@ -103,9 +102,12 @@ class Tasks:
             raise BadArgument("The application has no tasks. Import the modules that declare them before sync().")
         schedules = [
             self._jobs.spec(name, None, {}, {**self._tasks[name].options, "schedule": schedule})
-            for name, schedule in self._schedules.items()
+            for name, schedule in self._jobs.schedules.items()
         ]
         self._jobs.sync(schedules)
+        for name, task in self._tasks.items():
+            if task.options and name not in self._jobs.schedules:
+                self._jobs.check_options(name, task.options)
 
     @asynccontextmanager
     async def lifespan(self, app: object = None) -> AsyncIterator[None]:

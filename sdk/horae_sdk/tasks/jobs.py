@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import base64
 import logging
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+import uuid
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any, ClassVar, cast
 
 from horae_sdk._sync.client import Client
@@ -30,6 +31,15 @@ OPTIONS = frozenset(JobRequest.__annotations__) - {
 log = logging.getLogger("horae_sdk.tasks")
 
 
+@contextmanager
+def _naming(name: str) -> Iterator[None]:
+    """Put a job's name in a validation error, because the traceback of a sync does not show the declaration."""
+    try:
+        yield
+    except Invalid as error:
+        raise Invalid({**error.problem, "detail": f"{name}: {error.detail}"}) from None
+
+
 class Jobs:
     """Builds and stores the jobs of one application."""
 
@@ -41,6 +51,8 @@ class Jobs:
     ) -> None:
         self.application = application
         self.team = team
+        self.schedules: dict[str, str | list[str]] = {}
+        """The declared schedules by task."""
         self._url = url
         self._client = client
         self._secret_name = f"{application}.signing-key"
@@ -84,6 +96,7 @@ class Jobs:
     def put_one_off(self, spec: JobRequest) -> None:
         """Store a job, and the key if no sync has stored it yet. Without one, the job would fail once it is due."""
         if not self._has_key:
+            self._warn_of_missing_schedules()
             try:
                 self.client.secret(self._secret_name, team=self.team)
             except NotFound:
@@ -92,11 +105,25 @@ class Jobs:
             self._has_key = True
         self._put(spec)
 
+    def _warn_of_missing_schedules(self) -> None:
+        """One-offs work without a sync, so nothing else would show that it was forgotten."""
+        if self.schedules and self.test_client is None:
+            stored = self._stored_schedules(self.team)
+            if missing := [task for task in self.schedules if self.name(task) not in stored]:
+                log.warning("The cron tasks %s will not run until you call Tasks.sync()", ", ".join(missing))
+
+    def _stored_schedules(self, team: str | None) -> dict[str, JobResponse]:
+        labelled = self.client.all_jobs(team=team, label=f"{SCHEDULE_LABEL}={self.application}")
+        return {job["name"]: job for job in labelled if self._is_own_schedule(job)}
+
+    def check_options(self, task: str, options: Mapping[str, Any]) -> None:
+        """Raise Invalid if the cluster would reject every one-off of the task."""
+        with _naming(self.name(task)), suppress(Conflict):  # A team at its job limit can still deploy.
+            self.client.validate_job(self.spec(task, uuid.uuid4().hex, {}, {**options, "run_in": 0}))
+
     def _put(self, spec: JobRequest) -> JobResponse:
-        try:
+        with _naming(spec["name"]):
             return self.client.put_job(spec)
-        except Invalid as error:  # The traceback of a sync does not show which declaration is wrong.
-            raise Invalid({**error.problem, "detail": f"{spec['name']}: {error.detail}"}) from None
 
     def _put_key(self, version: int | None = None) -> SecretResponse:
         value = f"whsec_{base64.b64encode(self._keys()[0]).decode()}"
@@ -104,9 +131,7 @@ class Jobs:
 
     def sync(self, schedules: Sequence[JobRequest]) -> None:
         """Store the key and the schedules, then delete the application's other schedules."""
-        team = self._put_key()["team"]
-        labelled = self.client.all_jobs(team=team, label=f"{SCHEDULE_LABEL}={self.application}")
-        stored = {job["name"]: job for job in labelled if self._is_own_schedule(job)}
+        stored = self._stored_schedules(self._put_key()["team"])
         for spec in schedules:
             name = spec["name"]
             before = stored.pop(name, None) or self.find(name)

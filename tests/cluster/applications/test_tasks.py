@@ -16,7 +16,7 @@ import flask
 import pytest
 import uvicorn
 
-from horae_sdk import BadArgument, Unreachable
+from horae_sdk import BadArgument, Invalid, Unreachable
 from horae_sdk.tasks import DoNotRetry, Tasks, current_run, runner
 from tests.support.applications import SECRET, Nodes, eventually, flask_application, running_nodes
 from tests.support.ports import free_port
@@ -173,6 +173,17 @@ def test_rejections_are_visible_and_pending_tasks_follow_a_new_secret(nodes: Nod
         nodes.client.put_job(known.jobs.spec("newer", "k", {}, {"run_in": 0}))
         assert b"'newer'" in nodes.client.run_log(nodes.run_of("rolling.newer.k", "retrying")["run_id"])
         nodes.client.delete_job("rolling.newer.k")
+
+
+def test_forgotten_sync_and_invalid_options_are_reported(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
+    tasks = nodes.tasks()
+    tasks.cron("@every 365d", name="report")(lambda: None)
+    tasks.task(name="remind")(lambda: None).schedule("k", "365d")
+    assert "report will not run" in caplog.text
+    tasks.task(name="eager", max_retries=101)(lambda: None)
+    with pytest.raises(Invalid, match=r"(?s)\.eager: .*max_retries"):
+        tasks.sync()
+    tasks.close()
 
 
 def test_replicas_sync_at_once(nodes: Nodes) -> None:
