@@ -100,6 +100,12 @@ def parse_run_at(text: str, tz: str, *, field: str = "run_at") -> int:
     return at_s * 1000 + int((fraction or "0").ljust(3, "0")[:3])
 
 
+def is_in_gap(local_text: str, tz: str) -> bool:
+    """Return whether a clock change skips this valid timestamp, which has no UTC offset."""
+    at_ms = parse_run_at(local_text, tz)
+    return at_ms + 1000 * known_zone(tz).segment_at(at_ms // 1000).offset_s != parse_run_at(local_text, "UTC")
+
+
 def instant_of(local_zone: Zone, wall_s: int) -> int:
     """Convert local seconds to Unix seconds, using the first occurrence in a fold and the end of a gap."""
     at_s = max(wall_s - 2 * DAY_S, FIRST_S)

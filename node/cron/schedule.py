@@ -17,7 +17,7 @@ from node.cron.dst import ClockChange, find_clock_changes
 from node.cron.hashing import hash_resolver, stable_jitter_ms
 from node.cron.intervals import DayTicks, EveryTicks
 from node.cron.pattern import CanonicalCron, canonical, pattern_of
-from node.cron.rfc3339 import EXAMPLE_INSTANT, LAST_TEXT_S, instant_text, known_zone, parse_run_at
+from node.cron.rfc3339 import EXAMPLE_INSTANT, LAST_TEXT_S, instant_text, is_in_gap, known_zone, parse_run_at
 from node.cron.search import CronTicks, FoldPolicy, GapPolicy
 from node.cron.syntax.errors import InvalidSchedule, quoted
 from node.cron.syntax.fields import Hashed
@@ -37,6 +37,7 @@ __all__ = [
     "ScheduleSpec",
     "compile_schedule",
     "instant_text",
+    "is_in_gap",
     "parse_run_at",
     "pin_tzdata",
     "stable_jitter_ms",
@@ -134,6 +135,11 @@ class Schedule:
         ticks = (self.last_between(at_ms - RULE_SHIFT_MAX_MS - 1, at_ms), later_ms)
         near = [tick_ms for tick_ms in ticks if tick_ms is not None and tick_ms <= at_ms + RULE_SHIFT_MAX_MS]
         return min(near, key=lambda tick_ms: abs(tick_ms - at_ms), default=at_ms)
+
+    @property
+    def has_local_days(self) -> bool:
+        """Whether an interval repeats the local time of its start."""
+        return isinstance(self._ticks, UnionTicks) and self._ticks.days is not None
 
     def describe(self) -> str:
         """Return a description such as "at 02:00 on weekdays, Europe/Berlin"."""

@@ -26,6 +26,7 @@ from node.cron.schedule import (
     ScheduleSpec,
     compile_schedule,
     instant_text,
+    is_in_gap,
     parse_run_at,
     stable_jitter_ms,
 )
@@ -312,6 +313,8 @@ def _parse_times(
                 spec, request.interval_mode, None if before is None else before.job, cluster_version
             )
         schedule = compile_schedule(spec, job_id)
+        if request.starts_at is not None and schedule.has_local_days:
+            _check_anchor(request.starts_at, spec.tz)
         if cluster_version < 5:
             _check_version_4_syntax(spec.expressions)
         if before is not None and has_same_ticks(spec, before.job):
@@ -345,6 +348,13 @@ def with_interval_mode(
     else:
         default = "anchored" if cluster_version >= 5 else "epoch"
     return msgspec.structs.replace(spec, interval_mode=requested or default)
+
+
+def _check_anchor(starts_at: str, tz: str) -> None:
+    """Reject a start in a gap. It is stored as the end of the gap, so every tick would have that local time."""
+    if not _OFFSET.search(starts_at) and is_in_gap(starts_at, tz):
+        reason = f"does not exist in {tz}, because the clocks go forward; start one interval earlier or later"
+        raise InvalidSchedule(field="starts_at", reason=reason)
 
 
 def _check_version_4_syntax(expressions: Sequence[str]) -> None:

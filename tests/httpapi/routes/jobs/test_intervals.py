@@ -66,3 +66,22 @@ async def test_mode_is_null_until_it_matters(api: TestClient) -> None:
     assert job["interval_mode"] is None
     assert timing(await send(api, "PATCH", PATH, {"starts_at": JOB["starts_at"]})) == ANCHORED
     assert (await send(api, "PATCH", PATH, {"schedule": "@daily"}))["interval_mode"] is None
+
+
+@pytest.mark.parametrize(
+    ("change", "status"),
+    [
+        ({}, 422),
+        ({"schedule": ["@every 90s", "@every 1d"]}, 422),
+        ({"starts_at": "2027-03-28T02:00:00"}, 422),
+        ({"starts_at": "2027-03-28T03:00:00"}, 201),
+        ({"starts_at": "2027-03-28T02:30:00+01:00"}, 201),
+        ({"starts_at": "2027-10-31T02:30:00"}, 201),
+        ({"schedule": "@every 24h"}, 201),
+        ({"schedule": "30 2 * * *"}, 201),
+        ({"interval_mode": "epoch"}, 201),
+    ],
+)
+async def test_days_cannot_start_at_a_skipped_local_time(api: TestClient, change: Any, status: int) -> None:
+    response = await send(api, "PUT", PATH, JOB | {"starts_at": "2027-03-28T02:30:00"} | change, status=status)
+    assert [error["path"] for error in response.get("errors", ())] == ["starts_at"] * (status == 422)
