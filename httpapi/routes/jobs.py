@@ -466,7 +466,9 @@ async def replace(
     responses=CHANGED,
     errors=(409,),
 )
-async def patch(api: Scheduler, request: web.Request, job_id: JobRef, version: IfMatch) -> web.Response:
+async def patch(
+    api: Scheduler, request: web.Request, job_id: JobRef, version: IfMatch, key: IdempotencyKey
+) -> web.Response:
     """Update fields of a job.
 
     The body is a JSON merge patch (RFC 7396). Null resets a field to its default.
@@ -478,8 +480,9 @@ async def patch(api: Scheduler, request: web.Request, job_id: JobRef, version: I
         if version not in (None, job.version):
             raise PreconditionFailed
         patched = job_request(merged(job, body))
+        put = JobPut(job=job.job_id, request=patched, idempotency_key=key, expected_version=job.version, patch=body)
         try:
-            return _changed(await api.jobs.update(job.job_id, patched, expected_version=job.version))
+            return _changed(await api.jobs.put(put))
         except PreconditionFailed:
             if version is not None:
                 raise

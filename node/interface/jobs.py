@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -166,6 +166,8 @@ class JobPut(msgspec.Struct, frozen=True, kw_only=True):
     expected_id: str | None = None
     """The ID that the job must have. Versions start again at 1 when a name is reused."""
     must_exist: bool = False
+    patch: Mapping[str, Any] | None = None
+    """The merge patch that produced `request`. It identifies a repeated request, whose merged result may differ."""
 
 
 class JobValidated(msgspec.Struct, frozen=True, kw_only=True):

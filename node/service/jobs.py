@@ -446,7 +446,8 @@ class Jobs(BaseService):
         """
         request, key, now_ms = put.request, put.idempotency_key, self._clock.wall_ms()
         is_by_name = isinstance(put.job, JobName)
-        digest = request_digest("put", job_id=None if is_by_name else put.job, job=request) if key else b""
+        body = {"job": request} if put.patch is None else {"patch": put.patch}
+        digest = request_digest("put", job_id=None if is_by_name else put.job, **body) if key else b""
         if entry := self._key_entry(view, request.team, key):
             if entry.digest != digest:
                 expect_ok(JobReply(code="idempotency_conflict"))

@@ -75,6 +75,8 @@ def script(monkeypatch: pytest.MonkeyPatch) -> Script:
         lambda client: client.put_job(JOB),
         lambda client: client.create_job(JOB),
         lambda client: client.put_jobs([JOB]),
+        lambda client: client.update_job("a", JOB),
+        lambda client: client.patch_job("a", {"run_in": 0}),
         lambda client: client.run_job("a"),
     ],
 )

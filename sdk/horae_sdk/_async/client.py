@@ -228,7 +228,8 @@ class AsyncClient:
         self, job_id: str, patch: models.JobRequestPatch, *, version: int | None = None
     ) -> models.JobChangedResponse:
         """Apply a JSON merge patch (RFC 7396; null resets a field) and return the job, as `update_job` does."""
-        return await self._json("PATCH", path_of("jobs", job_id), headers=if_match(version), body=patch)
+        headers = idempotency_header(None) | if_match(version)
+        return await self._json("PATCH", path_of("jobs", job_id), headers=headers, body=patch)
 
     async def delete_job_by_id(self, job_id: str, *, version: int | None = None) -> models.JobDeletedResponse:
         """Delete a job and return `job_id` and `effective`."""

@@ -97,14 +97,14 @@ async def test_invalid_patch_is_rejected(api: TestClient, patch: Any, path: str)
 async def test_patch_without_a_version_is_retried_after_a_concurrent_change(backend: Backend, api: TestClient) -> None:
     conflicts = 0
 
-    async def conflicting(update_job: Any, *args: Any, **options: Any) -> JobChanged:
+    async def conflicting(put: Any, *args: Any, **options: Any) -> JobChanged:
         nonlocal conflicts
         if conflicts:
             conflicts -= 1
             raise PreconditionFailed
-        return await update_job(*args, **options)
+        return await put(*args, **options)
 
-    backend.intercept("jobs.update", conflicting)
+    backend.intercept("jobs.put", conflicting)
     path = f"/v1/jobs/{(await create_job(api))['job_id']}"
     for count, status in ((1, 200), (PATCH_TRIES_MAX, 503)):
         conflicts = count

@@ -50,6 +50,20 @@ async def test_patch_with_run_in_moves_a_one_off_job(api: TestClient) -> None:
     assert await send(api, "PATCH", f"/v1/jobs/{job_id}", {"run_in": None}) == moved
 
 
+async def test_retried_patch_does_not_move_the_job_again(api: TestClient, backend: Backend) -> None:
+    await send(api, "POST", "/v1/jobs", ONCE, status=201)
+
+    async def move(key: str, run_in: str = "1h") -> Any:
+        backend.clock.now_ms += 1000
+        response = await api.patch("/v1/jobs/once", json={"run_in": run_in}, headers={"Idempotency-Key": key})
+        return (await response.json()).get("run_at", response.status)
+
+    first = await move("a")
+    await send(api, "PATCH", "/v1/jobs/once", {"priority": 1})  # The retry now merges into another definition.
+    assert await move("a") == first < await move("b")
+    assert await move("a", "2h") == 409
+
+
 @pytest.mark.parametrize("other", [{"schedule": "@every 1h"}, {"run_at": "2030-01-01T00:00:00Z"}])
 async def test_run_in_excludes_other_times(api: TestClient, other: dict[str, str]) -> None:
     assert list(await errors(api, ONCE | other)) == ["run_in"]
