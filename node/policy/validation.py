@@ -34,7 +34,8 @@ from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
 from node.policy.plans import spec_of
 from statemachine.model.cluster_version import VERSION_MAX
-from statemachine.model.fields import ErrorAt, limit_errors, non_default_reader
+from statemachine.model.defaults import non_default_reader
+from statemachine.model.fields import ErrorAt, limit_errors
 from statemachine.model.job_spec import IntervalMode, JobRequest, JobSpec, Notify
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,

@@ -13,6 +13,8 @@ import msgspec
 from msgspec import NODEFAULT, UNSET, Struct
 from msgspec.structs import astuple, replace
 
+from statemachine.model.defaults import FieldReader, non_default_reader
+
 VERSION_FIRST = 4
 """The version of everything that has no `since`."""
 VERSION_MIN = 4
@@ -137,20 +139,21 @@ def _parts(annotation: Any) -> Iterator[Any]:
 
 def newest_feature(value: Struct) -> Feature:
     """Return the newest feature that a struct uses. A field that has its default value is not used."""
-    newest, fields = _new_parts(type(value))
-    for name, default, version, values in fields:
-        if (content := getattr(value, name)) is not default and content != default:
-            inner = _newest_in(content, values)
-            if version > newest.version or inner.version > newest.version:
-                path = f"{name}.{inner.path}" if inner.path and inner.version > version else name
-                newest = Feature(max(version, inner.version), path)
+    newest, fields, read = _new_parts(type(value))
+    for name, content in read(value).items():
+        _, _, version, values, _ = fields[name]
+        inner = _newest_in(content, values)
+        if version > newest.version or inner.version > newest.version:
+            path = f"{name}.{inner.path}" if inner.path and inner.version > version else name
+            newest = Feature(max(version, inner.version), path)
     return newest
 
 
 @cache
-def _new_parts(kind: Any) -> tuple[Feature, list[tuple[str, Any, int, Mapping[str, int]]]]:
-    """Return the feature that a struct class itself is, and the fields that can hold a newer one."""
-    return Feature(version_of(kind)), [field[:4] for field in versioned_fields(kind) if field.is_new]
+def _new_parts(kind: Any) -> tuple[Feature, dict[str, VersionedField], FieldReader]:
+    """Return the feature that a struct class itself is, the fields that can hold a newer one, and their reader."""
+    fields = {field.name: field for field in versioned_fields(kind) if field.is_new}
+    return Feature(version_of(kind)), fields, non_default_reader(kind, fields)
 
 
 def _newest_in(content: Any, values: Mapping[str, int]) -> Feature:
@@ -201,14 +204,13 @@ def _convert_items(items: Sequence[Any], version: int) -> list[Any]:
 def _map_converter(kind: Any, version: int) -> Callable[[Struct], Struct]:
     fields = versioned_fields(kind)
     omitted = {field.name: UNSET for field in fields if field.version}
-    known = [field[:3] for field in fields if field.version <= version]
+    # A default is left alone, because `omit_defaults` would write a converted one.
+    read = non_default_reader(kind, {field.name for field in fields if field.version <= version})
 
     def convert(value: Struct) -> Struct:
         changes = omitted.copy()
-        for name, default, is_optional in known:
-            # A default is left alone, because `omit_defaults` would write a converted one.
-            if (content := getattr(value, name)) is not default and not (is_optional and content == default):
-                changes[name] = _converter(content.__class__, version)(content) if content else content
+        for name, content in read(value).items():
+            changes[name] = _converter(content.__class__, version)(content) if content else content
         return replace(value, **changes)
 
     return convert

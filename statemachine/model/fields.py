@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
-from msgspec import NODEFAULT
 
 from statemachine.model.cluster_version import since
+from statemachine.model.defaults import FieldReader, non_default_reader
 
 ErrorAt = tuple[str, str]
 """A field path such as `target.url`, and an error message."""
 
 _Check = Callable[[str, Any, list[ErrorAt]], None]
 """A function that appends the errors in the value at a path."""
-FieldReader = Callable[[Any], dict[str, Any]]
 
 _SCHEMA_KEYWORDS = {
     "ge": "minimum",
@@ -51,25 +50,6 @@ def field_doc(struct: type[msgspec.Struct], name: str) -> Any:
     """Return the `doc` annotation of a field, to reuse it where the field has another type or default."""
     annotations = next(field.type.__metadata__ for field in msgspec.structs.fields(struct) if field.name == name)
     return next(item for item in annotations if isinstance(item, msgspec.Meta))
-
-
-def non_default_reader(kind: type[msgspec.Struct], names: Container[str] | None = None) -> FieldReader:
-    """Return a function that gives the fields of a struct that differ from their defaults, in order, by name.
-
-    It reads only `names`, if given. Most of a job's fields have their default, and each new job is read several times.
-    So the function is generated, as in `dataclasses`: with one line per field, it is several times faster than a loop.
-    """
-    scope: dict[str, Any] = {}
-    lines = ["def read(struct):", "    found = {}"]
-    for field in msgspec.structs.fields(kind):
-        if names is None or field.name in names:
-            name, default = field.name, f"default_{field.name}"
-            scope[default] = field.default if field.default_factory is NODEFAULT else field.default_factory()
-            lines.append(f"    if struct.{name} is not {default} and struct.{name} != {default}:")
-            lines.append(f"        found[{name!r}] = struct.{name}")
-    exec("\n".join([*lines, "    return found"]), scope)  # noqa: S102  (only field names are inserted)
-    read: FieldReader = scope["read"]
-    return read
 
 
 def limit_errors(struct: msgspec.Struct, prefix: str = "") -> list[ErrorAt]:

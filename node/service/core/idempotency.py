@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from statemachine.model.fields import non_default_reader
+from statemachine.model.defaults import non_default_reader
 
 _encode = msgspec.json.Encoder(order="deterministic").encode
 _reader_of = cache(non_default_reader)

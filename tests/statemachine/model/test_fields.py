@@ -6,7 +6,8 @@ from typing import Annotated, Any, get_args
 import msgspec
 import pytest
 
-from statemachine.model.fields import doc, limit_errors, non_default_reader
+from statemachine.model.defaults import non_default_reader
+from statemachine.model.fields import doc, limit_errors
 from statemachine.model.job_spec import Notify, NotifyEvent
 
 
