@@ -95,7 +95,7 @@ def encode_all(values: Iterable[Any]) -> list[bytes]:
 
 def encode_run(run: Run) -> bytes:
     """Return `encode(run)`, several times faster: if no field depends on the version, the last four are omitted."""
-    if run.fan_out or run.attempt_lease or run.waits or run.death or run.previous_success_ms is not None:
+    if run.lease or run.fan_out or run.attempt_lease or run.waits or run.death or run.previous_success_ms is not None:
         return encode(run)
     return _RUN_START + _pack(run)[3:-4]
 
