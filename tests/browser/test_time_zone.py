@@ -97,7 +97,7 @@ def test_one_off_time_is_entered_in_the_chosen_zone_and_survives_a_switch(site: 
     screen.open("/ui/new")
     screen.fill("Name", "once")
     screen.field("Type").send_keys("noop")
-    screen.click("fieldset label:last-child input")
+    screen.click("fieldset .radios label:nth-child(2) input")
     switch_zone(screen, "new york", "America/New_York")
     control = screen.find("[name=run_at]")
     enter = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('input'))"

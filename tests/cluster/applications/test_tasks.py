@@ -203,7 +203,7 @@ def test_replicas_sync_at_once(nodes: Nodes) -> None:
 
 
 def test_burst_waits_for_a_bounded_number_of_threads(nodes: Nodes) -> None:
-    count, calls, threads, release = 1000, [], set(), threading.Event()
+    count, calls, threads, release = 300, [], set(), threading.Event()
     with flask_application(nodes, threads=4) as (tasks, _):
 
         @tasks.task

@@ -15,7 +15,17 @@ from statemachine.history.retention import RetentionRule
 from statemachine.model.cluster_version import may_omit_fields, versioned_fields
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import FAN_OUT_MAX
-from statemachine.model.records import FINAL_STATES, Attempt, AttemptLease, AttemptOutcome, Death, FanOut, Run, RunKind
+from statemachine.model.records import (
+    FINAL_STATES,
+    Attempt,
+    AttemptLease,
+    AttemptOutcome,
+    Death,
+    FanOut,
+    Lease,
+    Run,
+    RunKind,
+)
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification, decode_run, encode, encode_run
@@ -635,6 +645,7 @@ def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monke
         replace(DEAD_RUN, death=Death(stamp=1, cause="timeout")),
         replace(DEAD_RUN, fan_out=FanOut()),
         replace(DEAD_RUN, attempt_lease=LEASE),
+        replace(DEAD_RUN, lease=Lease(until_ms=1, ends_ms=2, heartbeat_ms=1, backoff_ms=0)),
     ],
 )
 def test_fast_encoder_of_runs_matches_the_general_one(run: Run) -> None:

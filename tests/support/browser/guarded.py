@@ -45,6 +45,7 @@ def guarded_dashboard(driver: Chrome) -> Iterator[Guarded]:
     """Serve a new node, and check afterwards that no script failed and no other origin was contacted."""
     with serve_in_thread(lambda backend: backend.app(access=Access(requires_tokens=True))) as server:
         screen = Screen(driver, server.address)
+        driver.get("about:blank")  # An earlier test's page may still be sending requests to its own node.
         screen.console_errors(), screen.requested_urls()
         try:
             with screen.emulate():
