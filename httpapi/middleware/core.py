@@ -51,10 +51,10 @@ def problems(slices: TimeSlices) -> Middleware:
 
 
 async def _from_aiohttp(request: web.Request, cause: HTTPException) -> web.StreamResponse:
-    # A misspelled custom method matches the routes of a job, whose name may contain a colon.
-    is_unknown_action = request.method == "POST" and ":" in request.path and request.path.startswith("/v1/jobs/")
-    if isinstance(cause, web.HTTPMethodNotAllowed) and not is_unknown_action:
-        allowed = ", ".join(sorted(cause.allowed_methods))
+    # A custom method, even a misspelled one, also matches the routes of a job, whose name may contain a colon.
+    is_action = ":" in request.path and request.path.startswith("/v1/jobs/")
+    if isinstance(cause, web.HTTPMethodNotAllowed) and not (is_action and request.method == "POST"):
+        allowed = "POST" if is_action and "POST" in cause.allowed_methods else ", ".join(sorted(cause.allowed_methods))
         error: HoraeError = MethodNotAllowed(f"{request.path} supports {allowed}, not {cause.method}.")
         return problem_response(error, method=request.method, headers={"Allow": allowed})
     if isinstance(cause, web.HTTPNotFound | web.HTTPMethodNotAllowed):

@@ -189,6 +189,8 @@ async def test_unknown_path_returns_404(api: TestClient, path: str) -> None:
         ("PUT", "/v1/jobs", "GET, HEAD, POST"),
         ("POST", "/v1/jobs/a", "DELETE, GET, HEAD, PATCH, PUT"),
         ("GET", "/v1/runs/a:cancel", "POST"),
+        ("OPTIONS", "/v1/jobs/a:run", "POST"),
+        ("OPTIONS", "/v1/jobs/a:b", "DELETE, GET, HEAD, PATCH, PUT"),
         ("DELETE", "/v1/cluster", "GET, HEAD"),
         ("PATCH", "/metrics", "GET, HEAD"),
     ],
