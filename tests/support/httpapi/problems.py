@@ -18,7 +18,7 @@ async def problem_of(response: ClientResponse, status: int) -> dict[str, Any]:
     assert list(body)[:4] == ["type", "title", "status", "detail"]
     assert body["status"] == status
     assert body["type"].startswith("urn:horae:error:")
-    assert ("outcome" in body) == (response.method not in ("GET", "HEAD"))
+    assert ("outcome" in body) == (response.method not in ("GET", "HEAD", "OPTIONS"))
     return body
 
 
