@@ -105,8 +105,9 @@ def replicas_agree(history: History) -> Iterator[Violation]:
     for index, found in sorted(digests.items()):
         if len(found) > 1:
             yield Violation("replica-agreement", f"{len(found)} different states at index {index}")
-    if digests and max(digests) - min(digests) > LAG_MAX:
-        yield Violation("replica-agreement", f"a replica lags behind: applied indexes are {sorted(digests)}")
+    indexes = sorted(history.indexes_before_stop or digests)
+    if indexes and indexes[-1] - indexes[0] > LAG_MAX:
+        yield Violation("replica-agreement", f"a replica lags behind: applied indexes are {indexes}")
 
 
 def leader_is_elected(history: History) -> Iterator[Violation]:

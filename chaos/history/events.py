@@ -634,6 +634,8 @@ class History:
     """Tags by node name."""
     caught_up_s: float | None = None
     """Time at which every node had applied all entries from before healing, or None if that never happened."""
+    indexes_before_stop: Sequence[int] = field(default=())
+    """Applied index of each real node before the final shutdown, during which some go on for longer than others."""
     recorded_targets: Sequence[str] = field(default=("http", "noop", "command"))
     """Target types whose calls are recorded."""
     preemptive_pauses: bool = False

@@ -82,6 +82,7 @@ class LiveRun:
         self._backlog = Backlog()
         self._drained_s: float | None = None
         self._caught_up_s: float | None = None
+        self._indexes_before_stop: list[int] = []
         self._leader_agreed_s: float | None = None
         self._healed_s = 0.0
         self._index_at_healing = 0
@@ -220,6 +221,7 @@ class LiveRun:
         cluster = self._cluster
         cluster.check_exits()
         self._progress(f"{cluster.now():7.1f} s  stopping")
+        self._indexes_before_stop = [cluster.applied(name) for name in cluster.nodes]
         for nodes in (cluster.workers, cluster.nodes):
             left = await asyncio.gather(*(node.stop() for node in nodes.values()))
             for name, in_time in zip(nodes, left, strict=True):
@@ -276,6 +278,7 @@ class LiveRun:
             workers=tuple(cluster.workers),
             tags={name: PINNED_TAGS if name == cluster.pinned_node else {} for name in cluster.processes},
             caught_up_s=self._caught_up_s,
+            indexes_before_stop=self._indexes_before_stop,
             recorded_targets=("http",),
             preemptive_pauses=True,
             metadata=Metadata(

@@ -85,6 +85,7 @@ INVALID: list[InvalidCase] = [
         "run_now manual run",
     ),
     ("replicas differ", replicas_agree, replace(GOOD, states=[state(RUNS), state(RUNS, digest="e")]), "2 different"),
+    ("running replica lags", replicas_agree, replace(GOOD, indexes_before_stop=[90, 10]), "[10, 90]"),
     ("replica lags", replicas_agree, replace(GOOD, states=[state(RUNS), state(RUNS, applied_index=10)]), "[10, 90]"),
     ("no leader", leader_is_elected, replace(GOOD, leader_agreed_s=None), "None"),
     ("leader elected too late", leader_is_elected, replace(GOOD, leader_agreed_s=58.0), "58"),
@@ -108,6 +109,11 @@ INVALID: list[InvalidCase] = [
     ("call never ends", every_call_ends, OPEN, "open for 15 s"),
 ]
 VALID: list[ValidCase] = [
+    (
+        "replica exits before the others",
+        replicas_agree,
+        replace(GOOD, states=[state(RUNS), state(RUNS, applied_index=10)], indexes_before_stop=[8, 9]),
+    ),
     ("recently released run", no_stuck_runs, with_runs(run(90, RunState.CLAIMED))),
     ("immediate leader", leader_is_elected, replace(GOOD, leader_agreed_s=50.0)),
     ("late retry of a timely start", backlog_drains, with_calls(target_call(8, 2, at_s=85.0))),
