@@ -161,7 +161,7 @@ def leader_changes(history: History) -> int:
     since_s = history.end_s if history.leader_agreed_s is None else history.leader_agreed_s
     led = [seen for seen in history.leaders if seen.node is not None]
     before = [seen.node for seen in led if seen.at_s <= since_s]
-    after = [seen.node for seen in led if seen.at_s > since_s]
+    after = [seen.node for seen in led if since_s < seen.at_s <= history.end_s]  # The final shutdown follows.
     return sum(
         old != new and not (old is not None and history.went_down(old, since_s, since_s + DRAIN_EXIT_S))
         for old, new in pairwise([*before[-1:], *after])

@@ -128,6 +128,7 @@ VALID: list[ValidCase] = [
             outages=[Outage(node=node, from_s=63.0, until_s=64.0, kind="down") for node in ("n1", "n2")],
         ),
     ),
+    ("transfers in the final shutdown", leader_is_stable, led((1, "n1"), (96, "n2"), (98, "n3"))),
     ("same leader observed again", leader_is_stable, led((1, "n1"), (60, None), (61, "n1"), (63, None), (64, "n1"))),
     ("consecutive sessions", every_session_ends, with_truth(TWO_SESSIONS[0])),
     ("restarted node", every_session_ends, replace(with_truth(TWO_SESSIONS[0]), outages=[down(20.0, 60.0)])),
