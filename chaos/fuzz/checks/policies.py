@@ -86,11 +86,14 @@ class _Policies:
         return unix_ms(tick["due_at"]) + self.settings.jitter_ms
 
     def _check_attempts(self, run: Json) -> Iterator[Finding]:
-        """Check that a dead run had all its retries, and had them again after each redrive."""
+        """Check that a dead run had all the retries that its target allowed, and again after each redrive."""
         path, calls = f"/v1/runs/{run['run_id']}", self.calls[run["run_id"]]
         if run["state"] != "dead" or self.settings["run_timeout_s"] or self.model.requested("/v1/runs:redrive"):
             return
-        expected = (1 + self.settings["max_retries"]) * (1 + len(self.model.requested(f"{path}:redrive")))
+        expected, limit = 0, 1 + self.settings["max_retries"]
+        for _ in range(1 + len(self.model.requested(f"{path}:redrive"))):
+            cycle = calls[expected : expected + limit]
+            expected += next((number for number, call in enumerate(cycle, 1) if call.refuses_retry), limit)
         if len(calls) != expected and not self.model.requested(f"{path}:complete"):
             yield Finding("attempts", f"died after {len(calls)} calls, not {expected}")
 

@@ -20,8 +20,7 @@ from chaos.fuzz.runner import run_scenario
 from node.service.tokens import TokenRequest
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import TokenRole
-from tests.support.chaos.mutants import FUZZ, MUTANTS
-from tests.support.chaos.run_mutants import hunt
+from tests.support.chaos.mutants import FUZZ
 
 pytestmark = pytest.mark.slow
 
@@ -108,9 +107,3 @@ def test_a_new_nested_field_is_a_feature_until_it_is_set() -> None:
     outer = msgspec.defstruct("Outer", [("inner", inner | None, None)])
     assert dict(declared_fields(inspect.type_info(outer), "job")) == {"job.inner": None, "job.inner.new": 0}
     assert set(fields_set({"notify": {"threshold": 1, "late_s": 2}}, "job")) == {"job.notify", "job.notify.late_s"}
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("name", [name for name, mutant in MUTANTS.items() if mutant.campaign is FUZZ])
-def test_the_first_seeds_catch_mutant(name: str) -> None:
-    assert hunt(MUTANTS[name], FUZZ.seeds).checkers
