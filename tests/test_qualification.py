@@ -84,6 +84,11 @@ class TestDriver:
         assert recorded("soak")["result"] == "interrupted"
         assert run("soak") == first
 
+    def test_keeps_the_result_of_a_concurrent_driver(self) -> None:
+        set_recipe(f"test $@ = fuzz || PYTHONPATH={ROOT} {sys.executable} -m tests.support.qualification.driver fuzz")
+        run("soak")
+        assert recorded("soak")["result"] == recorded("fuzz")["result"] == "passed"
+
     @pytest.mark.parametrize("path", ["Makefile", "new.py"])
     def test_refuses_a_dirty_tree(self, path: str) -> None:
         Path(path).write_text("")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import re
 import secrets
@@ -54,19 +55,26 @@ def has_code_of(commit: str) -> bool:
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
-def save(record: dict[str, Outcome]) -> None:
-    partial = LOGS / RECORD
-    partial.write_bytes(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
-    partial.replace(RECORD)
+def load() -> dict[str, Outcome]:
+    return msgspec.json.decode(RECORD.read_bytes(), type=dict[str, Outcome]) if RECORD.exists() else {}
 
 
-def run_step(step: str, record: dict[str, Outcome]) -> None:
+def save(step: str, outcome: Outcome) -> None:
+    """Replace a step's outcome, and keep those that other drivers have saved meanwhile."""
+    with (LOGS / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        partial = LOGS / RECORD
+        partial.write_bytes(msgspec.json.format(msgspec.json.encode(load() | {step: outcome})) + b"\n")
+        partial.replace(RECORD)
+
+
+def run_step(step: str, previous: Outcome | None) -> None:
     """Run a step and save its outcome. A step keeps its seed until it passes, so that a rerun cannot dodge a bug."""
     seed = secrets.randbelow(10**9) if step in SEEDED else None
-    if step in record and record[step].result != "passed":
-        seed = record[step].first_seed
+    if previous and previous.result != "passed":
+        seed = previous.first_seed
     command, log = ["make", step, *([] if seed is None else [f"SEED={seed}"])], LOGS / f"{step}.log"
-    outcome = record[step] = Outcome(
+    outcome = Outcome(
         result="interrupted",
         commit=git("rev-parse", "HEAD"),
         command=" ".join(command),
@@ -74,7 +82,7 @@ def run_step(step: str, record: dict[str, Outcome]) -> None:
         started_at=datetime.now(UTC).isoformat(timespec="seconds"),
         machine={name: value for name, value in describe_machine(LOGS).items() if name != "commit"},
     )
-    save(record)
+    save(step, outcome)
     click.echo(f"{outcome.started_at}  {outcome.command} > {log}")
     # The caller's options for make and pytest could shorten the step or hide its failures.
     environment = {**os.environ, "MAKEFLAGS": "", "PYTEST_ADDOPTS": "-rfEs --color=no", "PYTHONUNBUFFERED": "1"}
@@ -86,7 +94,7 @@ def run_step(step: str, record: dict[str, Outcome]) -> None:
     if not has_code_of(outcome.commit):
         outcome.problems.append("the code changed while the step ran")
     outcome.result = "failed" if code else "incomplete" if outcome.problems else "passed"
-    save(record)
+    save(step, outcome)
     click.echo("\n  ".join([f"  {outcome.result} after {outcome.duration_s} s", *outcome.problems]))
 
 
@@ -94,13 +102,14 @@ def run_step(step: str, record: dict[str, Outcome]) -> None:
 @click.argument("steps", nargs=-1, type=click.Choice(STEPS))
 def qualify(steps: tuple[str, ...]) -> None:
     """Run those of the STEPS (default: all) that have not passed on this code. Exits with 1 unless they all pass."""
-    record = msgspec.json.decode(RECORD.read_bytes(), type=dict[str, Outcome]) if RECORD.exists() else {}
     LOGS.mkdir(parents=True, exist_ok=True)
     for step in steps or STEPS:
         if changes := git("status", "--porcelain", "--", f":!{RECORD}"):
             raise click.ClickException(f"the record names a commit, so commit or remove these changes:\n{changes}")
-        if step not in record or record[step].status != "passed":
-            run_step(step, record)
+        previous = load().get(step)
+        if previous is None or previous.status != "passed":
+            run_step(step, previous)
+    record = load()
     statuses = {step: record[step].status if step in record else "not run" for step in STEPS}
     click.echo("\n".join(f"{step:16} {status}" for step, status in statuses.items()))
     if any(statuses[step] != "passed" for step in steps or STEPS):
