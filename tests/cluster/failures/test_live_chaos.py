@@ -18,7 +18,8 @@ from tests.support.next_build import NEXT_VERSION, make_next_build
 
 WITHOUT_LEASE_CHECK = """
 from node.base.config import ClusterSettings
-ClusterSettings.fence_s, ClusterSettings.kill_s = 1e6, 2e6
+ClusterSettings.fence_s = ClusterSettings.member_fence_s = 1e6
+ClusterSettings.kill_s, ClusterSettings.lease_kill_s = 2e6, lambda settings, lease_s: 2e6
 ClusterSettings.errors = lambda settings: []
 from horae.cli.main import main
 main()
