@@ -28,8 +28,6 @@ from statemachine.protocol.commands import Command, Finish, ReportStall
 SHUTDOWN_MS = 10_000
 RECOVERY_MS = 10_000
 """Time after a restart for the node's old session to expire and its buckets to move."""
-CLAIMED_AHEAD_MS = 5_000
-"""Time by which a claim precedes its run. A drained node takes no new claims, but starts those that it has."""
 HISTORY_EVERY_S = 25.0
 """Interval between history reads. Finished runs are kept for at least a minute, so no final state is missed."""
 COMMIT_LATENCIES = 16
@@ -316,8 +314,7 @@ class Client:
             faults[faults.index(Span(request.first_ms, inf))] = Span(request.first_ms, at_ms + RECOVERY_MS)
             # A restart ends a drain.
             if node is None or self._cluster.nodes[node].started_s * 1000 + self._cluster.epoch_ms < request.first_ms:
-                since_ms = request.last_ms + PROMPT_MS + (0 if node is None else CLAIMED_AHEAD_MS)
-                self._model.halts.append((node, Span(since_ms, at_ms)))
+                self._model.halts.append((node, Span(request.last_ms + PROMPT_MS, at_ms)))
 
     def _holder(self, team: str, name: str, shown_id: str | None) -> JobModel | None:
         """Return the job that a response found under a name. Raises Failed if the model has another, or none."""

@@ -76,7 +76,7 @@ class SessionLost:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ShuttingDown:
-    """Event: the node is shutting down or past its drain deadline. Unstarted claims are withdrawn until `on` is False,
+    """Event: the node is shutting down or draining. Unstarted claims are withdrawn until `on` is False,
     including any that arrive later.
     """
 

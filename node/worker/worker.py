@@ -204,9 +204,11 @@ class Worker:
         self._wakeup.wake()
 
     def set_draining(self, on: bool, deadline_s: float | None = None) -> None:
-        """Stop or resume accepting claims. After `deadline_s` seconds, the remaining claims go to other nodes."""
+        """Stop or resume starting attempts. After `deadline_s` seconds, the running ones go to other nodes too."""
         self._drain_by_s = self._clock.monotonic() + deadline_s if on and deadline_s is not None else None
-        if not self._keeper.shutting_down:
+        if on:
+            self._withdraw_unstarted()  # With jitter or before a burst, runs are claimed minutes ahead.
+        elif not self._keeper.shutting_down:
             self._timer_events.append(ShuttingDown(on=False))
         self.on_session_event(SetDraining(on=on))
 
@@ -346,7 +348,6 @@ class Worker:
     def _enforce_drain_deadline(self) -> None:
         if self._drain_by_s is not None and self._clock.monotonic() >= self._drain_by_s:
             self._drain_by_s = None
-            self._withdraw_unstarted()
             if stopped := self.attempts.kill("node_drained"):
                 logger.warning("drain deadline reached: stopping %d attempts; their runs are requeued", stopped)
 

@@ -243,6 +243,23 @@ def test_drain_deadline_redelivers_without_using_a_retry(cluster: Cluster, kind:
     assert moved.node != run.node
 
 
+@pytest.mark.parametrize("deadline_s", [None, 3600])
+@pytest.mark.parametrize("fields", [{}, {"overlap_policy": "skip"}, {"delivery": "at_most_once"}])
+def test_drain_moves_the_runs_that_are_claimed_ahead(
+    cluster: Cluster, fields: dict[str, Any], deadline_s: float | None
+) -> None:
+    target = HttpTarget(url="http://target/1")
+    for number in range(12):
+        job = JobRequest(name=f"j{number}", schedule="@every 20s", jitter_s=15, max_retries=0, target=target, **fields)
+        assert cluster.call(lambda service, job=job: service.jobs.create(job))
+    cluster.run(20 - cluster.now_s)
+    cluster.drain(HOLDER, deadline_s=deadline_s)
+    drained_s = cluster.now_s
+    cluster.run(17)
+    assert len(cluster.attempts) == len({attempt.job_id for attempt in cluster.attempts}) == 12
+    assert HOLDER not in {attempt.node for attempt in cluster.attempts if attempt.begun_s > drained_s}
+
+
 def test_undo_cancels_the_deadline_and_restores_the_node(cluster: Cluster) -> None:
     run = cluster.begin("command", 8)
     cluster.drain(HOLDER, deadline_s=3)
