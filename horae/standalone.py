@@ -14,6 +14,12 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+CA_BUNDLES = (
+    "/etc/ssl/certs/ca-certificates.crt",  # Debian, Ubuntu, Arch
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # Fedora, RHEL, Amazon Linux
+    "/etc/ssl/ca-bundle.pem",  # SUSE
+)
+
 
 def main(arguments: Sequence[str]) -> None:
     """Run the `horae` command, or act as a Python interpreter for `-m` and `-c`."""
@@ -29,6 +35,12 @@ def main(arguments: Sequence[str]) -> None:
         command()
 
 
+def use_system_cas() -> None:
+    """Point the bundled OpenSSL at this system's CAs. By default, it looks where the build machine keeps them."""
+    if "SSL_CERT_DIR" not in os.environ and (bundle := next(filter(os.path.isfile, CA_BUNDLES), None)):
+        os.environ.setdefault("SSL_CERT_FILE", bundle)
+
+
 def _lock_unpacked_files() -> None:
     """Keep the launchers of other builds, and systemd-tmpfiles, from deleting the files until this process exits."""
     fcntl.flock(os.open(Path(sys.executable).parent, os.O_RDONLY | os.O_DIRECTORY), fcntl.LOCK_SH)
@@ -37,5 +49,6 @@ def _lock_unpacked_files() -> None:
 if __name__ == "__main__":
     if getattr(sys, "frozen", False):
         _lock_unpacked_files()
+        use_system_cas()
         multiprocessing.freeze_support()
     main(sys.argv[1:])
