@@ -48,8 +48,11 @@ def demo(duration: float | None, plain: bool) -> None:
       horae demo
       horae demo --duration 30 --plain
     """
-    with tempfile.TemporaryDirectory(prefix="horae-demo-", ignore_cleanup_errors=True) as directory:
-        asyncio.run(Demo(Path(directory), plain=plain or not sys.stdout.isatty()).run(duration))
+    with (
+        asyncio.Runner() as runner,  # It closes last, so its signal handlers also protect the deletion.
+        tempfile.TemporaryDirectory(prefix="horae-demo-", ignore_cleanup_errors=True) as directory,
+    ):
+        runner.run(Demo(Path(directory), plain=plain or not sys.stdout.isatty()).run(duration))
 
 
 class Demo:
@@ -68,6 +71,8 @@ class Demo:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, self._stop.set)
+        if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # nohup ignores it
+            loop.add_signal_handler(signal.SIGHUP, self._stop.set)
         try:
             client = AsyncClient(self._nodes.addresses, token="", timeout_s=CALL_TIMEOUT_S, retry_s=0)
             async with serve_sink() as sink, client:
@@ -77,10 +82,9 @@ class Demo:
                     await self._create_jobs(client, sink)
                     await self._show(client, duration_s)
         finally:
-            click.echo("stopping the nodes")
+            with contextlib.suppress(OSError):  # The terminal or pipe may be closed.
+                click.echo("stopping the nodes")
             await self._nodes.stop()
-            for number in (signal.SIGINT, signal.SIGTERM):
-                loop.remove_signal_handler(number)
 
     def _print_nodes(self) -> None:
         for node in self._nodes.nodes:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -26,7 +25,7 @@ class DemoNodes:
 
     def __init__(self, directory: Path, on_change: Callable[[str], None], **options: Any) -> None:
         are_free = all(free_port(port) == port for port in PORTS)
-        self._cluster = LocalCluster(directory, ports=PORTS if are_free else (), environment=os.environ, **options)
+        self._cluster = LocalCluster(directory, ports=PORTS if are_free else (), **options)
         self.nodes = list(self._cluster.processes.values())
         self.addresses = ",".join(self._cluster.urls.values())
         self._on_change = on_change

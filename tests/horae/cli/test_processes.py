@@ -101,12 +101,14 @@ def test_the_demo_suggests_steps_that_work_and_leaves_nothing_behind(tmp_path: P
     assert list(tmp_path.iterdir()) == []
 
 
-def test_demo_stops_on_ctrl_c(tmp_path: Path) -> None:
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
+def test_demo_stops_on_ctrl_c_or_hangup(tmp_path: Path, number: int) -> None:
     environment = os.environ | {"TMPDIR": str(tmp_path)}
-    with subprocess.Popen([*HORAE, "demo"], env=environment, stdout=subprocess.PIPE, text=True) as demo:
+    command = ["env", "--default-signal=HUP", *HORAE, "demo"]  # The tests may run under nohup.
+    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as demo:
         assert demo.stdout is not None
         assert any("waiting for a quorum" in line for line in iter(demo.stdout.readline, ""))
-        demo.send_signal(signal.SIGINT)
+        demo.send_signal(number)
         rest = demo.stdout.read()
         assert demo.wait(10) == 0
     assert "stopping the nodes" in rest

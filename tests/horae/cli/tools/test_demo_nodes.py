@@ -119,3 +119,15 @@ async def test_preferred_ports_are_used_unless_one_is_taken(tmp_path: Path, monk
     ports = {int(address.partition(":")[2]) for one in nodes.nodes for address in (one.place.http, one.place.raft)}
     assert len(ports - set(preferred)) == 6
     assert all(PORT_FIRST <= port <= PORT_LAST for port in ports)
+
+
+@pytest.mark.cluster
+async def test_nodes_ignore_the_settings_of_a_real_cluster(
+    tmp_path: Path, notes: Notes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HORAE_BACKUP_STORE", "s3://production")
+    nodes = DemoNodes(tmp_path, notes.put_nowait, program=["sh", "-c", "echo ${HORAE_BACKUP_STORE-unset}"])
+    nodes.start()
+    await nodes.nodes[0].wait()
+    await nodes.stop()
+    assert nodes.nodes[0].log_tail() == "unset"
