@@ -118,6 +118,7 @@ class Proposer:
         if not path:
             return UpgradeRequired(f"This operation {message}. {remedy}")
         path = path.partition(".")[2] or path  # The request has no wrapper such as PutJob's `job`.
+        path = path.removesuffix("_ms")  # A pause's `until_ms` is `until` in the request.
         subject = f"The value of `{path}`"
         if path == "has_run_values":  # The server derives it from the target.
             path, subject = "target", "A run value in `target`, such as ${run:id},"

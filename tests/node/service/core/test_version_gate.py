@@ -81,3 +81,12 @@ async def test_put_by_name_works_while_a_member_is_outdated(idle: LiveNode) -> N
         job = job_request("a", schedule=None, run_at=f"{year}-01-01T00:00:00Z", after_completion="delete")
         put = JobPut(job=JobName(job.team, "a"), request=job, idempotency_key=str(year))
         assert (await idle.service.jobs.put(put)).view.job.version == version
+
+
+async def test_rejected_pause_names_the_field_of_the_request(idle: LiveNode) -> None:
+    set_version(idle.log.machine, 4)
+    idle.log.apply([open_session("n1", version_max=4)])
+    job = await idle.service.jobs.create(job_request("a"))
+    with pytest.raises(Conflict) as caught:
+        await idle.service.jobs.pause(job.job_id, until="1h")
+    assert [error.path for error in caught.value.errors] == ["until"]
