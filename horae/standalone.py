@@ -41,6 +41,17 @@ def use_system_cas() -> None:
         os.environ.setdefault("SSL_CERT_FILE", bundle)
 
 
+def _restore_environment() -> None:
+    """Undo PyInstaller's changes, which would make `git` or an editor load the bundled libraries instead of its own.
+
+    The dynamic linker has already read the path, and a subprocess that runs this program sets it again.
+    """
+    for name in [name for name in os.environ if name.startswith("_PYI") or name == "LD_LIBRARY_PATH"]:
+        del os.environ[name]
+    if original := os.environ.pop("LD_LIBRARY_PATH_ORIG", None):
+        os.environ["LD_LIBRARY_PATH"] = original
+
+
 def _lock_unpacked_files() -> None:
     """Keep the launchers of other builds, and systemd-tmpfiles, from deleting the files until this process exits."""
     fcntl.flock(os.open(Path(sys.executable).parent, os.O_RDONLY | os.O_DIRECTORY), fcntl.LOCK_SH)
@@ -49,6 +60,7 @@ def _lock_unpacked_files() -> None:
 if __name__ == "__main__":
     if getattr(sys, "frozen", False):
         _lock_unpacked_files()
+        _restore_environment()
         use_system_cas()
         multiprocessing.freeze_support()
     main(sys.argv[1:])

@@ -25,7 +25,7 @@ from node.alerts.message import Message
 from node.alerts.protocol import PACKET_BYTES_MAX, TIMEOUT_S, Connect, Done, Send
 
 MODULE = "node.alerts.apprise_process"
-INHERITED_VARIABLES = ("PYTHON", "SSL_CERT_", "LD_LIBRARY_PATH", "TZ", "_PYI")
+INHERITED_VARIABLES = ("PYTHON", "SSL_CERT_", "LD_LIBRARY_PATH", "TZ")
 """Prefixes of the environment variables that the process gets. The others may hold credentials or proxy settings."""
 NO_APPRISE = "needs Apprise, which is not installed on this node; run `pip install 'horae[notify]'` on every member"
 NO_SMTP = (

@@ -335,3 +335,11 @@ def of_node(binary: Binary, node: str) -> list[str]:
     """Return the command lines of a node's processes, except its supervisor, which outlives it."""
     lines = binary.processes_left().values()
     return [line for line in lines if str(binary.folder / node) in line and SUPERVISOR not in line]
+
+
+@pytest.mark.parametrize("own", [{}, {"LD_LIBRARY_PATH": "/opt/lib"}])
+def test_other_programs_do_not_get_the_bundled_libraries(binary: Binary, own: dict[str, str]) -> None:
+    helper = "import os, ssl; assert '/_internal/libssl' in open('/proc/self/maps').read(); os.system('/usr/bin/env')"
+    node = f"import subprocess, sys; subprocess.check_call([sys.executable, '-c', {helper!r}])"
+    output = subprocess.check_output([binary.program, "-c", node], env=binary.environment | own, text=True)
+    assert dict(re.findall(r"^(LD_\w+|_PYI\w+)=(.*)", output, re.MULTILINE)) == own
