@@ -254,7 +254,7 @@ class Client:
             headers["If-Match"] = f'"{job.current.version}"'
         sent = path
         if job is not None and not job.deleted and job.current.version % 2:  # Its name must have the same effect.
-            sent = f"{path.replace(job.job_id, job.name)}?team={job.team}"
+            sent = f"{path.replace(job.job_id, job.current_name)}?team={job.team}"
         response, when = self._try_and_send(dry_runs.change_of(verb, path, body, job), verb, sent, body, headers, token)
         if verb == "GET" or not response.ok:
             return
@@ -318,7 +318,8 @@ class Client:
 
     def _holder(self, team: str, name: str, shown_id: str | None) -> JobModel | None:
         """Return the job that a response found under a name. Raises Failed if the model has another, or none."""
-        live = [job for job in self._model.jobs.values() if (job.team, job.name, job.deleted) == (team, name, False)]
+        jobs = self._model.jobs.values()
+        live = [job for job in jobs if (job.team, job.current_name, job.deleted) == (team, name, False)]
         if any(job.current["after_completion"] == "delete" for job in live):
             return self._model.jobs.get(shown_id or "")
         if [job.job_id for job in live] != ([] if shown_id is None else [shown_id]):

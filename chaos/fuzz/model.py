@@ -156,6 +156,11 @@ class JobModel:
         return self.revisions[-1]
 
     @property
+    def current_name(self) -> str:
+        """The name in the API. Scenarios and findings keep using `name` after an update has changed it."""
+        return str(self.current["name"])
+
+    @property
     def team(self) -> str:
         return str(self.current["team"])
 

@@ -28,7 +28,7 @@ def change_of(verb: str, path: str, body: Json | None, job: JobModel | None) -> 
     if job is not None and not job.deleted and (action := _JOB_OPERATIONS.get(path.partition(":")[2] or verb)):
         if verb == "PUT" and "idempotency_key" in (body or {}):
             return None  # `update_job` is a PUT by ID, which rejects the field. The client may send this one by name.
-        return {"operation": f"{action}_job", "team": job.team, "name": job.name, "body": body or {}}
+        return {"operation": f"{action}_job", "team": job.team, "name": job.current_name, "body": body or {}}
     return None
 
 
