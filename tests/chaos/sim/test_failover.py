@@ -30,7 +30,7 @@ def play(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
     """Return a function that runs the lease workload and applies one fault to the leader."""
 
     def run(fault: Fault, *, seed: int = 0, at_s: float = FAULT_AT_S) -> History:
-        plan = Plan.draw(seed, nodes=3, steps=0, faults=("kill",))
+        plan = replace(Plan.draw(seed, nodes=3, steps=0, faults=("kill",)), faults_from_s=3.0)
         plan = replace(plan, workload="leases", delay_s=0.002, delay_tail_s=0.0, commit_s=0.004, has_learner=False)
         cluster = SimulatedCluster(seed, replace(plan, slots=64, ahead=64, clock_offset_s=0.0), tmp_path)
 
