@@ -170,7 +170,14 @@ def compile_schedule(spec: ScheduleSpec, job_id: str) -> Schedule:
 
     Raises InvalidSchedule with the field, the reason and a suggested value.
     """
+    if spec.run_at_ms is not None:
+        return _compile_one_off(spec)
     return _compile_cached(spec) or _compile(spec, job_id)
+
+
+@lru_cache(maxsize=256)  # Most one-off times are needed briefly, so they must not evict recurring schedules.
+def _compile_one_off(spec: ScheduleSpec) -> Schedule:
+    return _compile(spec, "")
 
 
 @lru_cache(maxsize=SCHEDULE_CACHE_SIZE)

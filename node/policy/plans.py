@@ -75,7 +75,7 @@ class PlanCache:
         if job is None or job.deleted_ms is not None or job.version != version:
             return None
         plan = make_plan(structs.replace(job, target=NoopTarget(), args=b"", labels={}, notify=None))
-        self._store(job_id, plan)
+        self._store(plan)
         return self._refresh_exclusions(view, plan)
 
     def _refresh_exclusions(self, view: ReadView, plan: Plan) -> Plan:
@@ -84,11 +84,14 @@ class PlanCache:
             return plan
         excluded = excluded_days_of(view, plan.job)
         if plan.excluded is not excluded:
-            plan = self._plans[plan.job.job_id] = replace(plan, excluded=excluded)
+            plan = replace(plan, excluded=excluded)
+            self._store(plan)
         return plan
 
-    def _store(self, job_id: str, plan: Plan) -> None:
+    def _store(self, plan: Plan) -> None:
+        if plan.job.run_at_ms is not None:  # A one-off job fires once, and would only evict recurring ones.
+            return
         if len(self._plans) >= PLANS_KEPT_MAX:
             for old in list(self._plans)[: PLANS_KEPT_MAX // 2]:
                 del self._plans[old]
-        self._plans[job_id] = plan
+        self._plans[plan.job.job_id] = plan
