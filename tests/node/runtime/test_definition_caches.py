@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.base.config import NodeConfig
+from node.cron.schedule import SCHEDULE_CACHE_SIZE, ScheduleSpec, compile_schedule
 from node.policy.plans import PlanCache
 from node.worker import assignment
 from node.worker.target_secrets import StepSecrets
@@ -42,3 +43,20 @@ async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.Monke
     finally:
         tracemalloc.stop()
     assert retained_bytes < 10 * ARGS_BYTES
+
+
+async def test_only_recurring_plans_are_cached(idle: LiveNode) -> None:
+    once = await idle.service.jobs.create(job_request(name="once", schedule=None, run_in=3600))
+    hourly = await idle.service.jobs.create(job_request(name="hourly", schedule="@every 1h"))
+    plans = PlanCache()
+    with idle.read_view() as view:
+        assert plans.plan(view, hourly.job_id, 1) is plans.plan(view, hourly.job_id, 1)
+        assert plans.plan(view, once.job_id, 1) is not plans.plan(view, once.job_id, 1)
+
+
+def test_one_off_times_do_not_evict_a_recurring_schedule() -> None:
+    spec = ScheduleSpec(expressions=("0 2 * * *",), tz="UTC")
+    nightly = compile_schedule(spec, "job")
+    for second in range(SCHEDULE_CACHE_SIZE):
+        compile_schedule(ScheduleSpec(run_at_ms=1_800_000_000_000 + second * 1000, tz="UTC"), "job")
+    assert compile_schedule(spec, "job") is nightly
