@@ -52,7 +52,10 @@ class Release:
         await asyncio.to_thread(run, *command, *wait, "-f", "-", stdin=json.dumps(values))
 
     def uninstall(self) -> None:
-        run("helm", "uninstall", "horae", "-n", self.namespace, "--ignore-not-found", "--cascade=foreground", "--wait")
+        run("helm", "uninstall", "horae", "-n", self.namespace, "--ignore-not-found", "--cascade=foreground")
+        # Helm 4.2's --wait sometimes fails at once, while a resource is still terminating.
+        kinds = "statefulsets,deployments,pods,services"
+        self.kubectl("wait", "--for=delete", kinds, "--all", f"--timeout={TIMEOUT_S}s")
 
     def secret(self, name: str, key: str) -> str:
         return base64.b64decode(json.loads(self.kubectl("get", "secret", name, "-o", "json"))["data"][key]).decode()
