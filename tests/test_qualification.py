@@ -52,6 +52,7 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("repository")
 class TestDriver:
+    @pytest.mark.slow
     def test_resumes_with_the_failed_step_and_its_seed(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv("MAKEFLAGS", "--ignore-errors")
         Path("build/fuzz.fails").touch()
@@ -72,6 +73,7 @@ class TestDriver:
         commit("node/tests.py", "")
         assert run("chaos")[1] not in ([], first)
 
+    @pytest.mark.slow
     def test_repeats_a_pass_on_an_unknown_commit(self) -> None:
         run("mutants")
         RECORD.write_text(RECORD.read_text().replace(git("rev-parse", "HEAD"), "1" * 40))
@@ -84,6 +86,7 @@ class TestDriver:
         assert recorded("soak")["result"] == "interrupted"
         assert run("soak") == first
 
+    @pytest.mark.slow
     def test_keeps_the_result_of_a_concurrent_driver(self) -> None:
         set_recipe(f"test $@ = fuzz || PYTHONPATH={ROOT} {sys.executable} -m tests.support.qualification.driver fuzz")
         run("soak")
@@ -95,6 +98,7 @@ class TestDriver:
         assert run() == (1, [])
         assert not RECORD.exists()
 
+    @pytest.mark.slow
     @pytest.mark.parametrize(
         "recipe",
         [f"PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 {sys.executable} -m pytest -q tests", "echo >>Makefile"],
@@ -125,6 +129,7 @@ def test_seed_reaches_every_command_of_a_step(step: str) -> None:
     assert commands and all("--seed 77" in command for command in commands)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("leak", "resources"),
     [("0", []), ("b'x' * 8_000_000", ["memory"]), ("[os.dup(0) for _ in range(8)]", ["descriptors"])],

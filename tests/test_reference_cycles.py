@@ -44,6 +44,7 @@ async def test_resolved_commands_are_freed() -> None:
     assert result() is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_tls", [False, True])
 async def test_closed_connection_is_freed(has_tls: bool) -> None:
     http = HttpExecutor()

@@ -6,6 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 import msgspec
+import pytest
 
 from bench.large_table.generate import MEMBERS, TARGET, generate_cluster, job_name, team_of
 from node.base.clock import SystemClock
@@ -15,6 +16,7 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.reader import StateReader
 
 
+@pytest.mark.slow
 def test_members_have_the_jobs_that_the_api_would_create(tmp_path: Path) -> None:
     generate_cluster(tmp_path / "large", 300, SystemClock(), print)
     for member in MEMBERS:

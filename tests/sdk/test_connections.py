@@ -112,6 +112,7 @@ async def test_broken_response_is_an_error(client_of: Any, response: bytes) -> N
     assert (read.value.definite, write.value.definite) == (True, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("response", [b"", OK[:-1]])
 async def test_silent_server_times_out(client_of: Any, response: bytes) -> None:
     async with scripted(response) as server:

@@ -110,6 +110,7 @@ ABSENCES: dict[str, tuple[Step, Step]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("absence", ABSENCES)
 @pytest.mark.parametrize(
     ("policy", "started"),
@@ -124,6 +125,7 @@ def test_policy_applies_to_every_kind_of_absence(driver: Driver, absence: str, p
     assert {str(run.reason).partition(":")[0] for run in cluster.runs(RunState.SKIPPED)} <= {"misfire"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "overlap", "started"),
     [
@@ -312,6 +314,7 @@ def test_catch_up_stops_firing_while_its_node_is_absent(driver: Driver, monkeypa
     assert (cluster.next_tick, cluster.runs(RunState.SKIPPED)) == (6, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "started", "dead"),
     [("skip", [], 10), ("run_once", [[6, 7, 8, 9, 10]], 0), ("catch_up", one_by_one(1, 6), 4)],

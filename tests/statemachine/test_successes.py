@@ -155,6 +155,7 @@ def test_each_node_has_its_own_value(job: History) -> None:
     assert not job.driver.table("success_marks")
 
 
+@pytest.mark.slow
 def test_the_marks_of_forgotten_workers_do_not_accumulate(job: History) -> None:
     job.apply(worker_token())
     job.put(all_nodes=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import permutations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -89,6 +90,7 @@ def few_calls(draw: st.DrawFn) -> list[Call[Act]]:
     return calls
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(calls=few_calls())
 def test_search_agrees_with_brute_force(calls: list[Call[Act]]) -> None:

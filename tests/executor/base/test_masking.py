@@ -63,6 +63,7 @@ WORDS = st.text(alphabet=st.characters(exclude_categories=("Cs",)), min_size=8, 
 )
 
 
+@pytest.mark.slow
 @given(value=WORDS, before=st.text(alphabet="xyz ", max_size=260))
 def test_no_long_fragment_survives_masking(value: str, before: str) -> None:
     reported = masked(one_line(f"{before} {value} after"), [value])
@@ -79,6 +80,7 @@ def streamed(text: str, values: list[str], size: int) -> str:
     return output.getvalue().decode()
 
 
+@pytest.mark.slow
 @given(values=st.lists(st.text("abcü\n", min_size=4, max_size=200), min_size=1, max_size=3), size=st.integers(1, 300))
 def test_a_stream_is_masked_wherever_it_is_split(values: list[str], size: int) -> None:
     assert streamed("".join(f"<{value}>" for value in values), values, size) == "<***>" * len(values)

@@ -123,6 +123,7 @@ def test_reference_in_the_host_is_rejected(url: str) -> None:
         expand(URL_TARGET | {"url": url}, VALUES.__getitem__)
 
 
+@pytest.mark.slow
 @given(value=st.text(min_size=1, max_size=30))
 def test_value_cannot_change_the_url_structure(value: str) -> None:
     url = expand(URL_TARGET | {"url": "https://a.example/v1/${secret:x}/end?k=${secret:x}&z=1#f"}, lambda name: value)[

@@ -50,6 +50,7 @@ def spin_in_nested_steps() -> None:
             watchdog.call("other", "inner", spin, 0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hog", [spin, spin_and_ignore_errors, backtrack, spin_in_nested_steps])
 async def test_a_hog_is_interrupted_and_only_its_tenant_is_paused(
     stalls: list[Stall], hog: Callable[[], None], caplog: pytest.LogCaptureFixture
@@ -140,6 +141,7 @@ async def test_stalled_output_is_attributed_to_its_run(stalls: list[Stall]) -> N
     assert stalls == [Stall("red", "run-1", "spin")]
 
 
+@pytest.mark.slow
 async def test_waiting_importing_and_collecting_are_not_stalls(
     stalls: list[Stall], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -162,6 +164,7 @@ async def test_waiting_importing_and_collecting_are_not_stalls(
     assert not stalls and not watchdog.pause_s("red")
 
 
+@pytest.mark.slow
 async def test_a_stall_outside_any_step_is_logged_but_not_interrupted(
     stalls: list[Stall], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -68,6 +68,7 @@ def server_credentials(authority: Authority, name: str, *, wants_client: bool = 
     return grpc.ssl_server_credentials(pairs, authority.file.read_bytes() if wants_client else None, wants_client)
 
 
+@pytest.mark.slow
 async def test_example(tmp_path: Path) -> None:
     async def echo_token(request: Any, context: Any) -> bytes:
         return Report(title=dict(context.invocation_metadata())["authorization"], rows=request.days).SerializeToString()
@@ -192,6 +193,7 @@ async def test_timeout_does_not_kill_a_starting_converter() -> None:
         await executor.close()
 
 
+@pytest.mark.slow
 async def test_tls_verifies_the_name_and_sends_the_client_certificate(executor: GrpcExecutor, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("client")
@@ -287,6 +289,7 @@ async def test_response_that_expands_to_gigabytes_is_not_shown_and_the_call_succ
         assert (await attempt(executor, server.address, **fields))[0].detail is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{}, {"descriptor_set": DESCRIPTORS}])
 async def test_call_that_never_connected_is_unsent(executor: GrpcExecutor, fields: dict[str, Any]) -> None:
     refused, _ = await attempt(executor, f"127.0.0.1:{free_port()}", **fields)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
 from aiohttp import web
 
 from tests.support.examples import run_example
@@ -16,6 +17,7 @@ from tests.support.node.http_sink import Sink, sink
 __all__ = ["sink"]
 
 
+@pytest.mark.slow
 async def test_http_example(tmp_path: Path, sink: Sink) -> None:
     address = {"https://billing.example.com/reports": sink.url}
     result = await run_example("http", tmp_path, address, secrets={"billing-token": "s3cret-token"})
@@ -36,6 +38,7 @@ async def test_incremental_example(tmp_path: Path) -> None:
     assert body == {"file": f"orders-{headers['Horae-Run-Id']}.csv", "attempt": 1}
 
 
+@pytest.mark.slow
 async def test_oauth2_example(tmp_path: Path) -> None:
     provider = OAuth2Server()
     async with serving(provider.handle) as url:

@@ -262,6 +262,7 @@ async def test_a_slow_handshake_delays_only_its_own_team(http: HttpExecutor, mon
 # TLS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 async def test_sessions_are_resumed_within_a_team_for_a_limited_time(
     http: HttpExecutor, version: ssl.TLSVersion, monkeypatch: pytest.MonkeyPatch

@@ -47,6 +47,7 @@ async def test_refused_tunnel_is_unsent() -> None:
         assert not await is_unsent("http://192.0.2.1/", EgressRules(proxy=parse_proxy(proxy)))  # It got the request.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scheme", "expected"), [("https", True), ("http", False)])
 async def test_timeout_is_unsent_only_before_the_request(scheme: str, expected: bool) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -34,6 +34,7 @@ def test_ambiguous_urls_are_rejected(url: str) -> None:
     assert [path for path, _ in check_target({"type": "http", "url": url})] == ["target.url"]
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(url=URLS, secret=NOISE, location=URLS | NOISE)
 @example(url="http://u:p%5B@[::1]:9/", secret="", location="//[::1]@")

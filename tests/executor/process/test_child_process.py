@@ -20,6 +20,7 @@ def server() -> Iterator[ForkServer]:
     created.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("request_of", "resume", "code"),
     [

@@ -63,6 +63,7 @@ async def test_job_can_set_path_and_working_directory(
     assert (outcome.kind, output.data) == (OutcomeKind.SUCCEEDED, f"{tmp_path}, nothing to read\n".encode())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("home", "directory"), [("/usr", b"/usr\n"), ("/nonexistent", b"/\n")])
 async def test_default_working_directory_is_home(
     command: InProcessExecutor, output: RecordedOutput, home: str, directory: bytes
@@ -71,6 +72,7 @@ async def test_default_working_directory_is_home(
     assert output.data == directory
 
 
+@pytest.mark.slow
 async def test_stdin_is_passed_whether_or_not_it_is_read(command: InProcessExecutor, output: RecordedOutput) -> None:
     text = "é" * 65_535 + "\n"  # more than a pipe holds
     for program in ("true", "cat"):
@@ -100,6 +102,7 @@ async def test_command_inherits_no_file_descriptors(command: InProcessExecutor, 
 # Outcome
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "kind", "status", "detail"),
     [
@@ -116,6 +119,7 @@ async def test_the_exit_code_is_the_outcome(
     assert await command.run(shell(line), output) == Outcome(kind=kind, status=status, detail=detail)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("assigned", "detail"),
     [
@@ -137,6 +141,7 @@ async def test_start_failure_is_explained(
     assert detail in (outcome.detail or "")
 
 
+@pytest.mark.slow
 async def test_file_with_an_invalid_executable_format_fails(
     command: InProcessExecutor, output: RecordedOutput, tmp_path: Path
 ) -> None:
@@ -150,6 +155,7 @@ def open_files() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["os.pipe2", "executor.process.linux.memory_file"])
 async def test_descriptor_exhaustion_fails_the_attempt_without_leaks(
     command: InProcessExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch, call: str
@@ -182,6 +188,7 @@ async def test_stdout_and_stderr_are_streamed_in_order(command: InProcessExecuto
     await asyncio.wait([running])
 
 
+@pytest.mark.slow
 async def test_output_that_fits_a_run_log_is_copied_completely(
     command: InProcessExecutor, output: RecordedOutput
 ) -> None:

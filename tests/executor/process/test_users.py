@@ -65,6 +65,7 @@ async def test_own_user_can_be_reserved_for_a_team(output: RecordedOutput, tmp_p
             assert (await command.run(attempt("true"), output)).kind == kind
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("user", "reason"), [("nobody", "--allow-users nobody@blue"), ("no-such-user", "not exist")])
 async def test_unusable_user_fails_the_attempt(
     switching: InProcessExecutor, output: RecordedOutput, user: str, reason: str

@@ -18,6 +18,7 @@ from tests.support.executor.commands import owner, shell, until
 LINE = "trap 'echo term' TERM; echo up; while :; do sleep 600 & wait; done"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "cancel_s", "term_s", "kill_s", "kind"),
     [

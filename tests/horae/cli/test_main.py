@@ -66,6 +66,7 @@ def test_every_command_has_an_example_in_its_help() -> None:
         assert command.help, path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "allowed"),
     [

@@ -197,6 +197,7 @@ async def test_a_snapshot_is_streamed_and_its_removed_entries_are_a_gap(
     assert ([item.levelname for item in caplog.records], member.metric("missed_total")) == (["WARNING"], 5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "socket"])
 async def test_a_slow_reader_of_the_nodes_log_leaves_room_for_other_messages(
     member: Member, monkeypatch: pytest.MonkeyPatch, kind: str

@@ -66,6 +66,7 @@ Json = st.recursive(
 Bodies = st.dictionaries(st.sampled_from(JobRequest.__struct_fields__) | st.text(max_size=8), Json, max_size=8)
 
 
+@pytest.mark.slow
 @given(Bodies)
 def test_any_json_yields_a_request_or_field_errors(body: dict[str, Any]) -> None:
     try:
@@ -77,6 +78,7 @@ def test_any_json_yields_a_request_or_field_errors(body: dict[str, Any]) -> None
         assert msgspec.json.decode(msgspec.json.encode(spec), type=JobRequest) == spec
 
 
+@pytest.mark.slow
 @given(Bodies)
 def test_build_accepts_exactly_what_msgspec_accepts(body: dict[str, Any]) -> None:
     # `build` checks field by field only to produce better messages, so it must accept exactly the same bodies.

@@ -26,6 +26,7 @@ async def session(backend: Backend) -> AsyncIterator[aiohttp.ClientSession]:
         yield opened
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["", "/ops/horae"])
 async def test_links_have_the_prefix_whether_or_not_the_proxy_strips_it(
     session: aiohttp.ClientSession, prefix: str

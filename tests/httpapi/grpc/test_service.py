@@ -155,6 +155,7 @@ async def test_unknown_corrupt_and_oversized_messages_are_rejected(rpc: Api) -> 
     assert await rpc.start("CreateJob", bytes(2_000_000)).code() == Code.RESOURCE_EXHAUSTED
 
 
+@pytest.mark.slow
 async def test_calls_beyond_the_limit_of_a_connection_wait(rpc: Api) -> None:
     await rpc("ListJobs")
     calls = [rpc("GetJob", job_id="missing") for _ in range(3 * CALLS_PER_CONNECTION_MAX)]

@@ -52,6 +52,7 @@ def revoke(backend: Backend, headers: dict[str, str]) -> None:
 # Authentication
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "headers",
     [
@@ -80,6 +81,7 @@ async def test_unknown_path_returns_401_without_a_token(api: TestClient, backend
     assert (await api.get("/v1/nothing", headers=await backend.auth("viewer"))).status == 404
 
 
+@pytest.mark.slow
 async def test_probes_and_docs_need_no_token_but_metrics_do(api: TestClient, backend: Backend) -> None:
     for path in ("/healthz", "/readyz", "/openapi.json", "/docs"):
         assert (await api.get(path)).status == 200, path
@@ -135,6 +137,7 @@ async def test_stream_ends_when_its_token_is_revoked(
 # Roles
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", [*ROLES, "worker"])
 async def test_each_role_has_exactly_its_permissions(api: TestClient, backend: Backend, role: Any) -> None:
     headers = await backend.auth(role)

@@ -287,6 +287,7 @@ async def test_every_paged_list_has_a_case(api: TestClient) -> None:
     assert paged == {*CASES, UNRUNNABLE_PATH, "/v1/verification"}  # tests/node/verify adds up its pages.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bounds", BOUNDS)
 @pytest.mark.parametrize("path", CASES)
 async def test_pages_concatenate_to_the_whole_list(backend: Backend, api: TestClient, path: str, bounds: str) -> None:

@@ -126,6 +126,7 @@ async def test_unread_responses_are_limited_to_the_tenants_share() -> None:
         assert await status_of(await server.send(SMALL)) == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("header", [b"Content-Length: %d" % MIB, b"Transfer-Encoding: chunked"])
 async def test_large_request_bodies_are_limited_to_the_tenants_share(
     header: bytes, monkeypatch: pytest.MonkeyPatch

@@ -54,6 +54,7 @@ async def test_cancelling_a_run_stops_its_attempt(member: Member) -> None:
     assert not agent.worker.attempts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["pause", "delete", "pause the cluster"])
 async def test_a_change_withdraws_an_unstarted_claim(member: Member, change: str) -> None:
     await member.start_worker()
@@ -69,6 +70,7 @@ async def test_a_change_withdraws_an_unstarted_claim(member: Member, change: str
     assert not member.target.assignments
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 100_000, 3_000_000])
 async def test_the_result_and_the_whole_log_survive_a_lost_connection(member: Member, size: int) -> None:
     agent, _ = await member.start_worker()

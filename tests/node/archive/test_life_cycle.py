@@ -211,6 +211,7 @@ async def test_manual_backup_repairs_a_corrupt_copy(nodes: Nodes, api: TestClien
     assert "the copy on node n1 is corrupt" in await (await api.get(f"/v1/cluster/history/{file.name}")).text()
 
 
+@pytest.mark.slow
 async def test_scheduled_backup_repairs_a_corrupt_copy(nodes: Nodes, tmp_path: Path) -> None:
     await archive_runs(*nodes)
     [file] = files_of(nodes[0])

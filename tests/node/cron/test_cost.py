@@ -16,6 +16,7 @@ YEAR_MS = 365 * 86_400_000
 TICKS = 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "lines_max"),
     [

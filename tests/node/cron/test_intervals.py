@@ -88,6 +88,7 @@ EXPRESSIONS = [
 ]
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(
     change=st.sampled_from(CHANGES),

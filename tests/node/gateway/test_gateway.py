@@ -68,6 +68,7 @@ async def test_greeting_is_rejected(member: Member) -> None:
     assert not member.channels[0].is_closed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "frame",
     [
@@ -152,6 +153,7 @@ def logged_renewal(member: Member) -> int:
     return session.renewal
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [{"draining": True}, {"running": 1}, {"down": ("http",)}, {"wall_ms": 0}])
 async def test_a_renewal_is_logged_only_if_it_changes_the_session(member: Member, change: dict[str, object]) -> None:
     channel, idle = await open_idle_worker(member)

@@ -61,6 +61,7 @@ def stored(member: Member, run: Run) -> Run:
         return view.run(run.run_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("owner", ["v", None])
 @pytest.mark.parametrize("state", ["connected", "expired", "stopped", "forgotten"])
 async def test_another_team_gains_nothing_from_the_name_of_a_worker(
@@ -88,6 +89,7 @@ async def test_another_team_gains_nothing_from_the_name_of_a_worker(
     assert await (await connect(member, own)).open(8) == "ok"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("owner", ["v", None])
 @pytest.mark.parametrize("name", [NAME, "n2-w1"])
 async def test_a_team_that_uses_a_name_first_locks_nobody_out(member: Member, owner: str | None, name: str) -> None:
@@ -137,6 +139,7 @@ async def test_a_team_cannot_take_the_id_of_a_local_worker_at_version_4(old_memb
     await connect(old_member, old_member.token_id, "n4-w12")
 
 
+@pytest.mark.slow
 async def test_an_upgrade_keeps_attempts_and_ends_the_hold_of_a_squatter(old_member: Member) -> None:
     member, other = old_member, await token_of(old_member, "a")
     member.token_id = await token_of(member, "v")

@@ -140,6 +140,7 @@ async def test_hanging_receiver_does_not_block_others(idle: LiveNode) -> None:
     assert outbox(idle) == []
 
 
+@pytest.mark.slow
 async def test_concurrent_deliveries_are_bounded(idle: LiveNode) -> None:
     receiver = Receiver()
     receiver.open.clear()
@@ -168,6 +169,7 @@ async def test_delivery_interrupted_by_shutdown_stays_in_the_outbox(idle: LiveNo
     assert len(outbox(idle)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 async def test_no_notification_is_lost_across_crashes_and_lost_responses(idle: LiveNode, seed: int) -> None:
     """Each notification is delivered at least once, always with the same id, and the outbox ends up empty."""

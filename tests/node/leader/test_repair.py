@@ -281,6 +281,7 @@ async def test_unenforced_deadline_is_repaired(idle: LiveNode) -> None:
     assert state_of(idle, run_id) is RunState.SKIPPED
 
 
+@pytest.mark.slow
 async def test_repair_without_a_response_is_retried(idle: LiveNode) -> None:
     run_id = await failed_run(idle)
     loop = loop_of(idle)

@@ -132,6 +132,7 @@ def test_staggered_jumps_of_different_sizes_are_not_accepted(cluster: Cluster) -
     assert cluster.jump is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @pytest.mark.parametrize("by_ms", [3000, -10_000, YEAR])
 def test_one_wrong_clock_never_moves_the_cluster(cluster: Cluster, node: str, by_ms: int) -> None:

@@ -55,6 +55,7 @@ async def test_short_output_creates_no_file(live: LiveLog, tmp_path: Path) -> No
     assert recovered_log(tmp_path) == TruncatedLog(head=b"") and not (tmp_path / "live").exists()
 
 
+@pytest.mark.slow
 @given(sizes=st.lists(st.integers(0, RETAINED_BYTES_MAX), min_size=1, max_size=6))
 def test_head_and_tail_are_retained_and_omitted_bytes_counted(
     tmp_path_factory: pytest.TempPathFactory, sizes: list[int]

@@ -147,6 +147,7 @@ class SegmentsModel(RuleBasedStateMachine):
         assert {key: data for key, data in found.items() if data is not None} == self._expected
 
 
+@pytest.mark.slow
 def test_segments_behave_like_a_dict(tmp_path: Path) -> None:
     class Machine(SegmentsModel):
         directory = tmp_path

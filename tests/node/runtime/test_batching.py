@@ -59,6 +59,7 @@ def create_stream(cluster: MemoryCluster, leads_s: list[float]) -> dict[str, flo
     return {one.job_id: one.begun_s - due_s[one.job_id] for one in cluster.attempts if one.number == 1}
 
 
+@pytest.mark.slow
 def test_a_stream_of_one_off_jobs_is_fired_and_finished_in_batches(cluster: MemoryCluster, proposed: Proposed) -> None:
     begun_ms = cluster.now_ms
     delays = create_stream(cluster, [3] * JOBS)
@@ -69,6 +70,7 @@ def test_a_stream_of_one_off_jobs_is_fired_and_finished_in_batches(cluster: Memo
     assert 0 < len(proposed[Finish]) <= 1.5 * batches
 
 
+@pytest.mark.slow
 def test_a_tick_that_is_due_soon_does_not_wait_for_the_batch(cluster: MemoryCluster) -> None:
     delays = create_stream(cluster, [3, 3, 3, 0.05] * 15)
     assert len(delays) == 60

@@ -52,6 +52,7 @@ def check_rate(cluster: MemoryCluster, count: int, per_s: float) -> None:
         assert last - first <= per_s * (to_s - from_s + GROUP_WINDOW_MS / 1000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("per_s", "count"), [(0.1, 4), (50, 200), pytest.param(1000, 2500, marks=pytest.mark.long)])
 def test_a_group_reaches_its_rate(cluster: MemoryCluster, per_s: float, count: int) -> None:
     submit(cluster, count, GroupSpec(max_per_s=per_s))
@@ -68,6 +69,7 @@ def test_a_lock_is_handed_on_without_delay(cluster: MemoryCluster) -> None:
         assert before.token < after.token
 
 
+@pytest.mark.slow
 def test_redeliveries_keep_the_rate(cluster: MemoryCluster) -> None:
     submit(cluster, 150, GroupSpec(max_per_s=20))
     cluster.run(1)
@@ -76,6 +78,7 @@ def test_redeliveries_keep_the_rate(cluster: MemoryCluster) -> None:
     check_rate(cluster, 150, 20)
 
 
+@pytest.mark.slow
 def test_stalled_nodes_do_not_catch_up(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     submit(cluster, 100, GroupSpec(max_per_s=20))
     with monkeypatch.context() as patch:
@@ -85,6 +88,7 @@ def test_stalled_nodes_do_not_catch_up(cluster: MemoryCluster, monkeypatch: pyte
     check_rate(cluster, 100, 20)
 
 
+@pytest.mark.slow
 def test_a_log_slower_than_the_window_stops_no_group(cluster: MemoryCluster) -> None:
     cluster.latency_s = 0.6
     submit(cluster, 5, GroupSpec(max_per_s=20), delivery="at_most_once")
@@ -131,6 +135,7 @@ def test_a_waiting_run_names_only_the_holders_of_its_own_group(cluster: MemoryCl
     assert sorted(named) == [(run.run_id, run.node) for run in holders]
 
 
+@pytest.mark.slow
 def test_a_waiting_run_says_when_the_lease_of_a_lost_holder_ends(cluster: MemoryCluster) -> None:
     submit(cluster, 2, GroupSpec(max_concurrent=1), target=HttpTarget(url="http://target/500000"), timeout_s=600)
     cluster.run(30)
@@ -156,6 +161,7 @@ def test_a_tick_that_is_not_due_does_not_count_as_waiting(cluster: MemoryCluster
     assert cluster.call(lambda service: service.groups.list()).items[0].waiting == 0
 
 
+@pytest.mark.slow
 def test_the_queue_of_a_paused_group_is_bounded(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.runs.groups.GROUP_WAITING_MAX", 5)
     submit(cluster, 0, GroupSpec(paused=True))

@@ -47,6 +47,7 @@ def runs(cluster: MemoryCluster, job_id: str) -> list[Run]:
     return cluster.read(lambda view: view.runs_of_job(job_id).items)[::-1]
 
 
+@pytest.mark.slow
 def test_max_runs_ignores_ticks_skipped_for_overlap(cluster: MemoryCluster) -> None:
     job_id = create(cluster, 7000, max_runs=3, overlap_policy="skip", after_completion="delete")
     cluster.run(40)
@@ -55,6 +56,7 @@ def test_max_runs_ignores_ticks_skipped_for_overlap(cluster: MemoryCluster) -> N
     assert job is not None and job.deleted_ms is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["allow", "skip"])
 @pytest.mark.parametrize("event", ["pause", "reschedule", "crash"])
 def test_max_runs_is_exact_when_reserved_ticks_do_not_execute(cluster: MemoryCluster, policy: str, event: str) -> None:
@@ -73,6 +75,7 @@ def test_max_runs_is_exact_when_reserved_ticks_do_not_execute(cluster: MemoryClu
     assert len(cluster.attempts) == 3
 
 
+@pytest.mark.slow
 def test_a_run_that_kills_its_nodes_dies_alone(cluster: MemoryCluster) -> None:
     """Only one node takes work, so the innocent runs are redelivered to the culprit's node every time."""
     for name in NAMES[1:]:
@@ -146,6 +149,7 @@ def test_a_start_granted_after_the_lease_lapsed_is_redelivered(
     assert call.token > 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["skipped", "cancelled"])
 def test_a_pause_or_cancel_overtakes_a_committed_start(
     cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch, state: str
@@ -162,6 +166,7 @@ def test_a_pause_or_cancel_overtakes_a_committed_start(
     assert runs(cluster, job_id)[0].state == state
 
 
+@pytest.mark.slow
 def test_a_loss_does_not_grow_the_backoff(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     original = Target.run
 

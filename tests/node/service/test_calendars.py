@@ -165,6 +165,7 @@ async def test_next_run_time_skips_excluded_days(idle: LiveNode) -> None:
     assert again is not None and again < idle.clock.wall_ms() + 3_600_000
 
 
+@pytest.mark.slow
 async def test_calendar_change_applies_to_the_next_tick(live: LiveNode) -> None:
     """Excluded ticks are recorded as skips. Removing the day makes the job run again."""
     today = datetime.datetime.fromtimestamp(live.clock.wall_ms() / 1000, datetime.UTC).date()

@@ -294,6 +294,7 @@ async def test_pause_with_the_same_key_applies_once(idle: LiveNode) -> None:
         await idle.service.jobs.pause(job_id, reason="else", idempotency_key="k")
 
 
+@pytest.mark.slow
 async def test_change_gives_up_after_repeated_conflicts(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     job_id = (await idle.service.jobs.create(job_request())).job_id
     await idle.service.jobs.create(job_request("b"))
@@ -302,6 +303,7 @@ async def test_change_gives_up_after_repeated_conflicts(idle: LiveNode, monkeypa
         await idle.service.jobs.update(job_id, job_request("b"))
 
 
+@pytest.mark.slow
 async def test_pause_withdraws_runs_created_ahead(live: LiveNode) -> None:
     """The next few seconds' ticks already have runs, and none of them may start after the pause."""
     job_id = (await live.service.jobs.create(job_request(schedule="@every 1s"))).job_id

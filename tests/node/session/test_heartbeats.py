@@ -35,6 +35,7 @@ def session(cluster: MemoryCluster, node: str = "n2") -> Session:
     return found
 
 
+@pytest.mark.slow
 def test_an_idle_cluster_logs_few_entries_and_still_compares_its_replicas(cluster: MemoryCluster) -> None:
     index = cluster.index
     cluster.run(120)

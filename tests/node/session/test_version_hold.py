@@ -48,6 +48,7 @@ def version_and_holders(cluster: MemoryCluster) -> tuple[int, list[str]]:
     return status.cluster_version, status.cluster_version_held_by
 
 
+@pytest.mark.slow
 def test_version_rises_when_the_last_hold_is_released(held: MemoryCluster) -> None:
     for number, name in enumerate(NAMES):
         assert version_and_holders(held) == (VERSION_MIN, list(NAMES[number:]))
@@ -55,6 +56,7 @@ def test_version_rises_when_the_last_hold_is_released(held: MemoryCluster) -> No
     assert version_and_holders(held) == (VERSION_MAX, [])
 
 
+@pytest.mark.slow
 def test_member_that_is_down_keeps_its_hold(held: MemoryCluster) -> None:
     *others, last = NAMES
     for name in others:

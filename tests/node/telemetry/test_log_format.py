@@ -59,6 +59,7 @@ def test_extra_values_become_json_fields(capsys: pytest.CaptureFixture[str]) -> 
     assert record["time"] != "never"
 
 
+@pytest.mark.slow
 def test_every_log_call_about_a_run_passes_run_id_as_a_field() -> None:
     found, missing = 0, []
     for file in sorted(

@@ -177,6 +177,7 @@ def test_every_kind_of_schedule_has_the_same_result_before_and_after_archiving(c
     assert cluster.record(jobs[0], 30) is None
 
 
+@pytest.mark.slow
 def test_edits_near_a_tick_and_pauses(cluster: Cluster, small_pages: None) -> None:
     job = f"jobs/{cluster.create()}"
     cluster.until(14.9)
@@ -193,6 +194,7 @@ def test_edits_near_a_tick_and_pauses(cluster: Cluster, small_pages: None) -> No
     assert cluster.verify() == {"due": 7, "ran": 5, "skipped paused": 2}
 
 
+@pytest.mark.slow
 def test_no_tick_is_due_while_max_runs_is_used_up(cluster: Cluster) -> None:
     job = f"jobs/{cluster.create(max_runs=1)}"
     cluster.until(12)
@@ -208,6 +210,7 @@ def test_no_tick_is_due_while_max_runs_is_used_up(cluster: Cluster) -> None:
         assert cluster.verify() == {"due": 1, "ran": 1}
 
 
+@pytest.mark.slow
 def test_ticks_that_wait_are_pending(cluster: Cluster) -> None:
     fields = {"starts_at": at(20)}
     quarantined, deleted, other = (cluster.create(name, **fields) for name in "abc")
@@ -234,6 +237,7 @@ def test_misfire_policies_after_an_outage_of_days(cluster: Cluster, small_pages:
     assert cluster.verify(job_id=jobs["skip"], **{"from": at(DAY_S)}) == {"due": 4, "skipped misfire": 4}
 
 
+@pytest.mark.slow
 def test_runs_that_are_archived_during_a_page_count_once(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     job_id, stored = cluster.create(), verification._stored
 
@@ -346,6 +350,7 @@ def test_a_skipped_range_must_count_its_ticks(cluster: Cluster, small_pages: Non
         assert sorted(cluster.problems) == [("doubled", at(60), 1), ("unexpected", at(68), 1)]
 
 
+@pytest.mark.slow
 def test_a_ticker_that_passes_over_ticks_is_caught(cluster: Cluster) -> None:
     mutant = Mutant("node.policy.misfire:account_ticks", "next_ms=due_ms", "next_ms=due_ms and ticks.next(due_ms)")
     with mutant.planted():
@@ -397,6 +402,7 @@ def test_expired_files_stay_excused_after_the_retention_is_raised(cluster: Clust
         assert cluster.verify() == {"due": 6, "ran": 1, "unverifiable earlier_retention": 4, "unaccounted": 1}
 
 
+@pytest.mark.slow
 def test_an_unreadable_file_fails_the_check_until_it_is_forgotten(cluster: Cluster) -> None:
     cluster.create(ends_at=at(5))
     cluster.until(60)
@@ -409,6 +415,7 @@ def test_an_unreadable_file_fails_the_check_until_it_is_forgotten(cluster: Clust
     assert cluster.verify() == {"due": 1, "unverifiable file_removed": 1}
 
 
+@pytest.mark.slow
 def test_jobs_from_cluster_version_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LeaderLoop, "_check_version", lambda *_: None)
     old = Mutant(

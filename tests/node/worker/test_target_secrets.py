@@ -171,6 +171,7 @@ async def test_http_target_gets_the_values_while_the_job_keeps_the_references(no
     assert b"hunter2" not in b"".join(node.log.commands)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("allow_commands", [True])
 async def test_command_gets_the_value_in_its_environment(node: LiveNode) -> None:
     await node.service.secrets.put("key", SecretRequest(value=VALUE))

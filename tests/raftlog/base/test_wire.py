@@ -32,6 +32,7 @@ def frames_of(parser: FrameParser) -> list[bytes]:
     return list(iter(parser.next_frame, None))
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=200)), st.data())
 def test_frames_do_not_depend_on_how_the_stream_is_split(contents: list[bytes], data: st.DataObject) -> None:
     stream = b"".join(frame(content, LIMIT_BYTES) for content in contents)
@@ -85,6 +86,7 @@ def test_consumed_bytes_are_released_while_a_frame_is_incomplete() -> None:
     assert len(parser._buffer) == 1
 
 
+@pytest.mark.slow
 @given(plain_values)
 def test_plain_values_round_trip(value: Any) -> None:
     assert unpack(pack(value)) == value

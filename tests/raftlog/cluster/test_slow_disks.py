@@ -66,6 +66,7 @@ def start_load(cluster: Simulator) -> str:
     return leader_of(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commit_s", [0.4, 0.7, 1.4, 3.0, 6.0])
 def test_leader_stays_and_commits_when_all_disks_become_slow(cluster: Simulator, commit_s: float) -> None:
     start_load(cluster)
@@ -81,6 +82,7 @@ def test_leader_stays_and_commits_when_all_disks_become_slow(cluster: Simulator,
         assert status.slow_disks == pytest.approx(dict.fromkeys(cluster.members, commit_s), rel=0.25)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commit_s", [0.4, 1.4, 3.0, 6.0])
 def test_members_with_slow_disks_elect_a_leader_and_replace_it(cluster: Simulator, commit_s: float) -> None:
     slow_down(cluster, commit_s)
@@ -114,6 +116,7 @@ def test_read_index_is_confirmed_while_every_disk_is_busy(cluster: Simulator) ->
     assert not any(machine.read_floors for machine in cluster.machines.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("commit_s", "within_s"), [(0.7, 5.0), (1.4, 6.0), (900.0, 3.0)])
 def test_leader_with_the_only_slow_disk_hands_over(cluster: Simulator, commit_s: float, within_s: float) -> None:
     slow = start_load(cluster)
@@ -125,6 +128,7 @@ def test_leader_with_the_only_slow_disk_hands_over(cluster: Simulator, commit_s:
     assert all(status.slow_disks.keys() == {slow} for status in statuses(cluster).values())
 
 
+@pytest.mark.slow
 def test_stuck_leader_steps_down_when_the_other_disks_are_slow(cluster: Simulator) -> None:
     stuck = start_load(cluster)
     slow_down(cluster, 0.7)
@@ -135,6 +139,7 @@ def test_stuck_leader_steps_down_when_the_other_disks_are_slow(cluster: Simulato
     assert wait(cluster, 5.0) > 0
 
 
+@pytest.mark.slow
 def test_slow_disk_is_logged_once_and_forgotten(cluster: Simulator, caplog: pytest.LogCaptureFixture) -> None:
     leader = start_load(cluster)
     slow = next(name for name in cluster.members if name != leader)

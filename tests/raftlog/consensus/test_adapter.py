@@ -72,6 +72,7 @@ def test_every_private_name_in_use_is_verified() -> None:
     assert {name for name in listed if name.startswith("_SyncObj__")} <= used, "verified but no longer used"
 
 
+@pytest.mark.slow
 def test_only_the_adapter_uses_the_library() -> None:
     """Search the product for imports, private names, the keys of PySyncObj's messages and the methods it inherits."""
     inherited = {name for base in (syncobj.SyncObj, syncobj.Transport) for name in vars(base) if name != name.lower()}

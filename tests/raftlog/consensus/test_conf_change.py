@@ -182,6 +182,7 @@ def test_snapshot_carries_the_membership(led: Bench, guard: Any) -> None:
         assert members_of_all(led) == {FOUR}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("peers", [("n1", "n2", "n3"), FOUR, ("n2",)])
 def test_stored_membership_overrides_peers_after_a_restart(led: Bench, peers: tuple[str, ...]) -> None:
     for address in ("n4:1", None, "n4:2"):

@@ -91,6 +91,7 @@ def assert_catches_up_after_one_rejection(bench: Bench) -> None:
     assert all(response.success for response in bench.deliver("n1", "n3"))
 
 
+@pytest.mark.slow
 def test_diverged_follower_catches_up_after_one_rejection(bench: Bench, guard: Any) -> None:
     guard.remove(Core, "_respond_to_append", stock_response)
     diverged(bench)
@@ -98,6 +99,7 @@ def test_diverged_follower_catches_up_after_one_rejection(bench: Bench, guard: A
         assert_catches_up_after_one_rejection(bench)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prepare", [missing, longer, uncommitted])
 def test_lagging_follower_catches_up_after_one_rejection(bench: Bench, prepare: Any) -> None:
     """PySyncObj's own backtracking would also pass these cases."""

@@ -197,6 +197,7 @@ def test_malformed_chunk_discards_the_partial_snapshot(bench: Bench) -> None:
     assert all_equal(bench)
 
 
+@pytest.mark.slow
 def test_compaction_waits_for_a_snapshot_recipient(bench: Bench, guard: Any) -> None:
     """Under load, compacting past the snapshot would make the follower need another one immediately."""
     guard.remove(guards, "compaction_limit", lambda limit, needed_index: limit)
@@ -247,6 +248,7 @@ def test_compaction_waits_for_a_slow_follower_up_to_a_limit(bench: Bench, guard:
         assert all_equal(bench)
 
 
+@pytest.mark.slow
 def test_entries_applied_in_a_tick_are_not_compacted_in_that_tick(bench: Bench, guard: Any) -> None:
     """A snapshot opened in the same tick sees the previous commit, and needs the term of its last entry."""
     bench.elect("n1")

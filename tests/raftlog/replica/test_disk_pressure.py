@@ -278,6 +278,7 @@ class FillingDisk:
         return DiskSpace(self.size - sum(len(command) for command, _, _ in entries), 64 * MIB)
 
 
+@pytest.mark.slow
 def test_disk_pressure_prevents_cluster_wide_disk_exhaustion(bench: Bench, guard: Any) -> None:
     """All disks have the same size. Without thresholds, a commit would fail on every node at the same index."""
     guard.remove(DiskLimits, "level", lambda self, space, previous: Level.OK)

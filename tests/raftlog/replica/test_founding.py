@@ -89,6 +89,7 @@ def test_one_member_with_bootstrap_is_enough_and_none_is_not(new: Bench) -> None
     assert len(leaders(new)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("survivor_first", [True, False])
 @pytest.mark.parametrize("survivor", ["n1", "n3"])
 def test_two_empty_peers_cannot_replace_a_survivor(new: Bench, survivor: str, survivor_first: bool) -> None:

@@ -47,6 +47,7 @@ def test_closed_node_rejects_calls_and_leaves_the_disk_open(bench: Bench) -> Non
         assert bench.appliers["n1"].applied_index(transaction) == 0
 
 
+@pytest.mark.slow
 def test_idle_tick_writes_nothing_and_reads_few_entries(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """The cost of a tick must not depend on the length of the log."""
     bench.elect("n1")

@@ -81,6 +81,7 @@ def test_startup_wait_outlasts_a_candidacy() -> None:
     assert RaftConfig().election_max_s <= WAIT_S
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("evidence", ["a write", "a restart", "a write, and n3 restarts", "a write, and n2 restarts"])
 def test_rolled_back_node_elects_no_leader_that_lacks_a_committed_entry(
     bench: Bench, guard: Any, evidence: str
@@ -130,6 +131,7 @@ def test_rollback_that_no_reachable_peer_has_seen_is_detected_only_later(bench: 
     assert bench.log("n3")[2] != (3, 1), "the acknowledged entry is lost"
 
 
+@pytest.mark.slow
 def test_restarted_node_waits_for_a_member_that_connects_late(bench: Bench, guard: Any) -> None:
     """Only n1 knows about the rollback, and it needs a second to dial. n2 must not vote for n3 meanwhile."""
     guard.remove(Elections, "_may_vote", lambda self: self._joining.has_joined())

@@ -175,6 +175,7 @@ class TestReconnect:
 
 
 class TestTimeouts:
+    @pytest.mark.slow
     def test_keepalives_keep_idle_peers_connected(self, net: Net) -> None:
         one, two = net.pair()
         net.run_until(lambda: bool(one.connected() and two.connected()))
@@ -344,6 +345,7 @@ def test_accept_failure_pauses_the_listener(net: Net, monkeypatch: pytest.Monkey
     assert listener.next_turn_s() == float("inf")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolated", ["n1", "n2"], ids=["dialer", "acceptor"])
 def test_isolated_node_stays_disconnected_until_it_resumes(net: Net, isolated: str) -> None:
     net.pair()

@@ -59,6 +59,7 @@ def test_messages_pass_both_ways_in_order(net: Net, authority: Authority) -> Non
     assert [events[0] for events in net.nodes["n1"].events[1:]] == [*range(1000, 1100)]
 
 
+@pytest.mark.slow
 def test_large_messages_pass_in_both_directions_at_once(net: Net, authority: Authority) -> None:
     pair(net, authority)
     big = Propose(bytes(3 * 1024 * 1024))
@@ -228,6 +229,7 @@ class TestReload:
         do_handshake(client, server)
         return certificate_of_peer(server)
 
+    @pytest.mark.slow
     def test_renewed_certificate_is_used_for_new_connections(self, net: Net, authority: Authority) -> None:
         files = files_of(authority, "n2")
         tls, other = RaftTls(files, net.clock), tls_of(net, authority, "n1")
@@ -242,6 +244,7 @@ class TestReload:
         second = der_of(renewed.certificate)
         assert self.shown(tls, other) == (second, second)
 
+    @pytest.mark.slow
     def test_new_ca_is_trusted_in_both_directions(self, net: Net, authority: Authority, tmp_path: Path) -> None:
         files = files_of(authority, "n2")
         tls, outsider = RaftTls(files, net.clock), Authority(tmp_path, "another")

@@ -59,12 +59,14 @@ def test_function_starts_once_and_only_with_a_lease(cluster: Cluster) -> None:
     assert calls == [lease]
 
 
+@pytest.mark.slow
 def test_full_process_refuses_attempts(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "ATTEMPTS_MAX", 2)
     cluster.lease = None
     assert [cluster.call(run_id, lambda: None) for run_id in "abc"] == [True, True, False]
 
 
+@pytest.mark.slow
 def test_waiting_function_does_not_start_on_a_lapsed_lease(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(jobs, "HEARTBEAT_S", 0.4)
     started, release, statuses = threading.Event(), threading.Event(), []

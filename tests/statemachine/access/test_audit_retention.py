@@ -77,6 +77,7 @@ FLOODS: dict[str, Callable[[int], list[c.Command]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flood", FLOODS)
 @pytest.mark.parametrize("tokens", [1, 50])
 @pytest.mark.parametrize("team", ["t", None])
@@ -94,6 +95,7 @@ def test_a_flood_removes_no_earlier_entry(
         assert len(entries(driver)) <= len(before) + 2 * (DAILY + CALLERS + OVERFLOW)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flood", sorted(FLOODS.keys() - {"creates and deletes"}))
 def test_a_deletion_between_two_floods_is_kept(driver: Driver, small: None, flood: str) -> None:
     send(driver, put_job("A"), put_job("victim"))

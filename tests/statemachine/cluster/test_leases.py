@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
@@ -74,6 +75,7 @@ def test_abandon_is_fenced_and_does_not_end_a_detached_attempt(driver: Driver) -
     assert (driver.run(first).attempt, driver.run(first).losses, driver.run(first).retries) == (2, 0, 0)
 
 
+@pytest.mark.slow
 def test_renewals_adopt_what_does_not_fit_in_one_batch(driver: Driver) -> None:
     run_ids = start(driver, c.REAP_SLICE_MAX + 1)
     driver.apply(EXPIRE, EXPIRE)

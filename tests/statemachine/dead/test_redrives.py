@@ -41,6 +41,7 @@ def test_version_4_records_no_redrive() -> None:
         assert not driver.table("redriven_runs")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("has_file", "age_ms", "is_kept"), [(True, 2 * DAY_MS, True), (False, 0, True), (False, DAY_MS, False)]
 )

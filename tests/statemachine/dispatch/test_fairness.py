@@ -51,6 +51,7 @@ def one_offs(driver: Driver, jobs: list[dict[str, Any]]) -> Outcome:
     return driver.apply(*commands, *(run_now(f"J{number}", "x") for number in range(len(jobs))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "shares"),
     [
@@ -84,6 +85,7 @@ def test_claims_ahead_of_time_leave_headroom_and_ignore_other_backlogs(driver: D
     assert teams_of(driver, driver.apply(fire(tick(NOW_MS + 1000, job_id="V")))) == ["victim"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("weight", [1, 2, 3])
 def test_freed_slots_converge_on_weighted_shares(driver: Driver, weight: int) -> None:
     open_node(driver, slots=32)
@@ -119,6 +121,7 @@ def test_a_team_cannot_make_a_target_slow_for_another_team(driver: Driver) -> No
     assert len(claims(flood(driver, "victim", 28, target=shared))) == 28
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("own_teams", [False, True])
 def test_unmatched_selectors_cost_nothing_until_a_node_joins(driver: Driver, seeks: Seeks, own_teams: bool) -> None:
     open_node(driver, tags={"a": "real"})
@@ -129,6 +132,7 @@ def test_unmatched_selectors_cost_nothing_until_a_node_joins(driver: Driver, see
     assert seeks() < 50
 
 
+@pytest.mark.slow
 def test_selectors_that_match_the_same_nodes_share_a_queue(driver: Driver, seeks: Seeks) -> None:
     tags = {f"tag{number}": "x" for number in range(14)}
     open_node(driver, slots=1, tags=tags)
@@ -139,6 +143,7 @@ def test_selectors_that_match_the_same_nodes_share_a_queue(driver: Driver, seeks
     invariants.check(driver)
 
 
+@pytest.mark.slow
 def test_thousands_of_teams_behind_a_full_kind_cost_one_batch(driver: Driver, seeks: Seeks) -> None:
     open_node(driver, kind_slots={"container": 1})
     [(_, run_id)] = claims(one_offs(driver, [{"team": f"t{number}", "target": CONTAINER} for number in range(2000)]))
@@ -147,6 +152,7 @@ def test_thousands_of_teams_behind_a_full_kind_cost_one_batch(driver: Driver, se
     assert seeks() < 100
 
 
+@pytest.mark.slow
 def test_a_new_run_does_not_wait_for_the_scan_of_blocked_teams(driver: Driver, seeks: Seeks) -> None:
     open_node(driver)
     names = [f"t{number}" for number in range(2000)]

@@ -237,6 +237,7 @@ def test_run_waits_for_its_node_to_restart(cluster: Cluster, node: str, is_mid_r
     assert claims(back) == [(node, node_run_id(TICK, node))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("node", "fault", "result", "detail"),
     [
@@ -314,6 +315,7 @@ def test_reports_about_a_parent_are_fenced(ticked: Cluster) -> None:
 # Overlap
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "state", "is_stopped"),
     [
@@ -449,6 +451,7 @@ def test_args_of_manual_runs_and_backfills_reach_the_node_runs(cluster: Cluster)
     assert cluster.states(second) == {"n1": "claimed", "n2": "cancelled", "w1": "cancelled"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "result"),
     [
@@ -523,6 +526,7 @@ def test_repair_restores_the_row_of_a_parent_that_has_work(ticked: Cluster) -> N
     assert ticked.apply(c.Repair(now_ms=NOW_MS, items=items)).reply.codes == (c.HEALTHY, "missing")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 40))])
 def test_every_run_ends_after_random_commands(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """`Cluster.apply` checks the invariants. Two nodes per apply make every step take several."""
@@ -577,6 +581,7 @@ def test_every_run_ends_after_random_commands(cluster: Cluster, monkeypatch: pyt
 # Cost
 
 
+@pytest.mark.slow
 def test_large_tick_takes_several_applies_and_teams_take_turns(cluster: Cluster) -> None:
     workers = 2 * FAN_OUT_MAX
     cluster.apply(*(open_worker(f"x{number}") for number in range(workers)))

@@ -217,6 +217,7 @@ def test_a_group_offers_no_run_of_a_deleted_job(driver: Driver) -> None:
     assert claim.job_id == "B"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_offered", [False, True])
 @pytest.mark.parametrize(("before", "after"), [("g", "h"), ("g", None), (None, "h")])
 def test_a_waiting_retry_follows_its_job_to_another_group(
@@ -269,6 +270,7 @@ def test_groups_are_bounded_listed_and_separate_by_team(driver: Driver, monkeypa
         assert list(view.job_index().by_group("t", "b")) == ["A"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "own_runs", "is_resumed", "is_skipped"),
     [
@@ -311,6 +313,7 @@ def test_claims_are_never_further_ahead_than_documented(driver: Driver) -> None:
     assert ahead_ms[0] <= 1500 < max(ahead_ms) <= 4000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("due", "future", "count"), [(0, 0, 0), (0, 5, 0), (5, 0, 5), (2, 5, 2), (5, 2, 5), (4, 4, 5)])
 def test_future_ticks_are_not_counted_as_due_within_the_limit(
     driver: Driver, monkeypatch: pytest.MonkeyPatch, due: int, future: int, count: int

@@ -22,6 +22,7 @@ def test_a_quota_limits_only_its_own_team(owned: Driver) -> None:
     assert Counter(teams_of(owned, outcome)) == {"t": 2, "other": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["succeeded", "retry", "withdrawn", "lost"])
 def test_a_claim_frees_the_quota_once_however_it_ends(owned: Driver, ending: str) -> None:
     set_team(owned, max_concurrent=1)

@@ -128,6 +128,7 @@ def test_cancelled_or_late_run_is_not_rerouted(cluster: Cluster) -> None:
     assert cluster.play(run_id, {"n1"}).reason == "failed"
 
 
+@pytest.mark.slow
 def test_later_runs_avoid_the_node_and_probe_it_until_it_recovers(cluster: Cluster) -> None:
     cluster.put()
     assert [cluster.nodes_tried({"n1"}) for _ in range(2)] == [["n1", "n2"], ["n2"]]
@@ -200,6 +201,7 @@ def test_run_waits_for_a_busy_node_but_not_for_ever(driver: Driver) -> None:
     assert cluster.play(run.run_id, ()).node == "n1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", [10, 0])
 def test_run_leaves_a_large_pool_without_egress(driver: Driver, slots: int) -> None:
     cluster, bad = Cluster(driver, slots=slots), [f"w{number}" for number in range(12)]
@@ -230,6 +232,7 @@ def test_retry_of_an_earlier_version_ignores_the_current_target(cluster: Cluster
     assert cluster.reported() == [("n1", "host b"), ("n2", "host b")]
 
 
+@pytest.mark.slow
 def test_entries_are_bounded_and_expire(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.store.ready_queue.UNREACHABLE_MAX", 2)
     for name in "ABC":

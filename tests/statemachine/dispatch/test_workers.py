@@ -151,6 +151,7 @@ def test_rows_read_by_an_apply_do_not_depend_on_the_number_of_workers(
     assert reads[20] == reads[400]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_random_history_keeps_the_indexes_exact_and_leaves_no_slot_idle(cluster: Driver, seed: int) -> None:
     rng = random.Random(seed)

@@ -167,6 +167,7 @@ def quarantine(line: Timeline) -> Callable[[], None]:
     return repair
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stop", "reason"),
     [
@@ -195,12 +196,14 @@ def test_a_stop_and_its_recovery_are_each_notified_once(
     assert not line.driver.table("incidents") and not line.driver.table("alert_timers")
 
 
+@pytest.mark.slow
 def test_the_message_of_a_waiting_run_names_the_obstacle(line: Timeline) -> None:
     set_team(line.driver, notify=DEFAULT)
     no_node(line)
     assert "no_matching_node gpu=a100" in str(outbox(line)[0].detail)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("on", "expected"),
     [
@@ -243,6 +246,7 @@ def test_failures_that_retries_overcome_are_not_notified(line: Timeline) -> None
     assert sent(line) == []
 
 
+@pytest.mark.slow
 def test_a_flapping_job_recovers_once_it_has_settled(line: Timeline) -> None:
     line.create(max_retries=0, notify=DEFAULT)
     for _ in range(8):
@@ -279,6 +283,7 @@ def test_a_manual_pause_neither_stops_nor_recovers_a_job(line: Timeline) -> None
     assert not line.driver.table("incidents")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("paused", ["job", "cluster", "cluster, still"])
 def test_ticks_missed_in_a_manual_pause_are_not_an_outage(line: Timeline, paused: str) -> None:
     line.create(notify=QUICK, start_deadline_s=20)

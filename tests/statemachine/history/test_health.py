@@ -96,6 +96,7 @@ def test_a_quota_makes_a_job_late_after_the_teams_threshold(line: Timeline) -> N
     assert line.cause() == ("late", "waiting", waiting)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["skip", "queue_one", "queue_all"])
 def test_a_hung_run_makes_its_job_late_and_a_routine_overlap_does_not(line: Timeline, policy: str) -> None:
     line.create(overlap_policy=policy, timeout_s=3600)

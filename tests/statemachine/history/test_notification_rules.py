@@ -146,6 +146,7 @@ NOTIFIES = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(NOTIFIES, st.lists(STEPS, max_size=40))
 def test_random_results_respect_thresholds_and_silence(notify: Notify, steps: list[tuple[RunState, int]]) -> None:

@@ -41,6 +41,7 @@ def large(driver: Driver) -> Driver:
     return driver
 
 
+@pytest.mark.slow
 def test_promotion_reads_the_active_runs_once_per_command(large: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     large.put("A", overlap_policy="queue_all", max_concurrent=RUNS)
     running = start(large, "A")
@@ -51,6 +52,7 @@ def test_promotion_reads_the_active_runs_once_per_command(large: Driver, monkeyp
     assert reads.call_count <= RUNS
 
 
+@pytest.mark.slow
 def test_replacing_decodes_each_active_run_once(large: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     large.put("A", overlap_policy="replace", max_concurrent=RUNS)
     start(large, "A")
@@ -110,6 +112,7 @@ RELEASES_OF_PARKED_RUNS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", RELEASES_OF_PARKED_RUNS)
 def test_parked_runs_beyond_a_team_s_budget_wait_for_maintenance(large: Driver, change: str) -> None:
     for job_id in ("a1", "a2"):

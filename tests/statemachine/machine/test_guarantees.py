@@ -210,6 +210,7 @@ def test_a_read_view_reports_its_applied_index(owned: Driver) -> None:
         assert view.job("B") is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["finish", "retry", "detach", "complete", "withdraw", "expire"])
 def test_a_cancelled_run_ends_cancelled_whatever_its_holder_does(owned: Driver, end: str) -> None:
     owned.put("A", max_retries=5)

@@ -17,6 +17,7 @@ from tests.support.statemachine import recorded_log
 versions = pytest.mark.parametrize("version", range(VERSION_MIN, VERSION_MAX + 1))
 
 
+@pytest.mark.slow
 @versions
 def test_behaviour_and_schema_match_the_recording(version: int) -> None:
     assert list(recorded_log.differences(recorded_log.load(version))) == [], recorded_log.REMEDY
@@ -27,6 +28,7 @@ def test_recording_has_every_command(version: int) -> None:
     assert recorded_log.missing_commands(recorded_log.load(version)) == set(), recorded_log.REMEDY
 
 
+@pytest.mark.slow
 def test_recording_is_replaced_only_by_force(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(recorded_log, "TESTDATA", tmp_path)
     monkeypatch.setattr(recorded_log, "HISTORY_SEEDS", [0])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -21,6 +22,7 @@ def test_nearest_gaps_are_merged() -> None:
     assert with_gap(gaps, gaps[-1][1] + 1, 9999) == (*gaps[:-1], (gaps[-1][0], 9999))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 50), st.integers(-500, 500)), max_size=40), st.integers(0, 300))
 def test_no_sequence_of_steps_makes_a_record_expire_early(moves: list[tuple[int, int]], age_ms: int) -> None:
     gaps: Gaps = ()

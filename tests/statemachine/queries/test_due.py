@@ -23,6 +23,7 @@ def test_due_ticks_are_ordered_and_resume_after_a_cursor(driver: Driver) -> None
         assert list(view.due_until(DUE_MS + 1, after=(DUE_MS, BUCKETS, ""))) == ticks[10:]
 
 
+@pytest.mark.slow
 def test_burst_size_is_estimated_from_a_sample_of_buckets(driver: Driver) -> None:
     driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS) for number in range(6000)])
     driver.apply(put_job("later", first_due_ms=DUE_MS + 1500), put_job("toolate", first_due_ms=DUE_MS + 10_000))
@@ -35,6 +36,7 @@ def test_burst_size_is_estimated_from_a_sample_of_buckets(driver: Driver) -> Non
         assert view.due_counts(DUE_MS + 1, DUE_MS + 1400, ()) == ({}, 0)
 
 
+@pytest.mark.slow
 def test_many_distinct_due_times_are_estimated_and_do_not_hide_a_later_burst(driver: Driver) -> None:
     driver.apply(*[put_job(f"once{number}", first_due_ms=DUE_MS + number) for number in range(3000)])
     driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS + 3000) for number in range(3000)])
@@ -43,6 +45,7 @@ def test_many_distinct_due_times_are_estimated_and_do_not_hide_a_later_burst(dri
         assert (counts[DUE_MS], counts[DUE_MS + 3000] > 1500, rows < 200) == (1000, True, True)
 
 
+@pytest.mark.slow
 def test_partly_fired_burst_is_still_detected(driver: Driver) -> None:
     """Ticks fire in bucket order, and the first half of this burst has already fired."""
     names = [f"J{number}" for number in range(6000)]
@@ -67,6 +70,7 @@ def test_owned_buckets_are_listed_with_their_epochs(owned: Driver) -> None:
         assert view.owned_buckets("n2") == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("owned", [range(342), range(342, 683), [*range(5, 300), 1023], [*range(40), *range(600, 610)]])
 def test_burst_is_detected_after_the_other_nodes_have_fired_their_ticks(driver: Driver, owned: Sequence[int]) -> None:
     names = [f"J{number}" for number in range(6000)]

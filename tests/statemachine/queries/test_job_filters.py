@@ -84,6 +84,7 @@ def compare_with_recount(view: ReadView, after_id: str | None) -> None:
         assert used == {label for job in jobs for label in job.labels.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_random_changes(seed: int) -> None:
     random = Random(seed)

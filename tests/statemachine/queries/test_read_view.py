@@ -138,6 +138,7 @@ def test_runs_of_all_kinds_are_merged_newest_first(many_runs: Driver) -> None:
         assert [short(run.run_id) for run in view.runs_of_job("A_").items] == ["1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", range(1, 8))
 def test_pages_neither_repeat_nor_lose_a_run(many_runs: Driver, limit: int) -> None:
     seen, key = [], None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from statemachine.model.records import Job
 from statemachine.protocol import commands as c
 from statemachine.store.schedule_cursor import RUNS_AHEAD_MAX
@@ -75,6 +77,7 @@ def test_a_paused_job_has_no_next_run(owned: Driver) -> None:
     assert shown(owned) is None
 
 
+@pytest.mark.slow
 def test_the_scan_for_a_future_run_is_bounded(owned: Driver) -> None:
     owned.put(first_due_ms=NOW_MS + 1)
     for number in range(1, RUNS_AHEAD_MAX + 3):

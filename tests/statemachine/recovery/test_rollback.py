@@ -218,6 +218,7 @@ def test_repair_quarantines_a_job_that_it_cannot_check(machine: Driver, plant: P
         suspects()
 
 
+@pytest.mark.slow
 def test_recovery_work_per_entry_is_bounded_and_makes_progress(owned: Driver, plant: Plant) -> None:
     job_ids = [*(f"BAD{number}" for number in range(150)), "Z"]
     owned.apply(*(put_job(job_id, first_due_ms=NOW_MS) for job_id in job_ids))

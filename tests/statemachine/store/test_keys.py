@@ -99,6 +99,7 @@ def test_any_text_parses_to_none_or_to_itself(text: str) -> None:
     assert key is None or text_of(key) == text
 
 
+@pytest.mark.slow
 @given(run_keys)
 def test_a_row_key_yields_its_run_id(key: RunKey) -> None:
     assert row_run_id(key.job_id, row_key(key)) == text_of(key)
@@ -123,6 +124,7 @@ lanes = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(lanes, teams, times, run_keys)
 def test_waiting_keys_split_and_fit(lane: bytes, team: str, release_ms: int, key: RunKey) -> None:
     packed = waiting_key(lane, team, release_ms, text_of(key))
@@ -130,6 +132,7 @@ def test_waiting_keys_split_and_fit(lane: bytes, team: str, release_ms: int, key
     assert len(packed) <= LMDB_KEY_BYTES_MAX
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(lanes, teams, times), min_size=2, max_size=2))
 def test_waiting_keys_sort_by_need_team_class_and_time(entries: list[tuple[bytes, str, int]]) -> None:
     first, second = (waiting_key(*entry, "r") for entry in entries)
@@ -137,6 +140,7 @@ def test_waiting_keys_sort_by_need_team_class_and_time(entries: list[tuple[bytes
     assert (first < second) == (one < other)
 
 
+@pytest.mark.slow
 @given(lanes, lanes, teams)
 def test_one_seek_skips_a_need(lane: bytes, other: bytes, team: str) -> None:
     end = lane[1:] + b"\xff"

@@ -43,6 +43,7 @@ def assert_both(horae: Horae, documents: list[Any], expected: str, **options: An
         assert apply(horae, documents, *flags, exit_code=int("!" in expected), **options) == expected, flags
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "documents", "expected"),
     [
@@ -107,6 +108,7 @@ def test_other_dry_runs_ask_the_cluster(horae: Horae, server: Server, tmp_path: 
     horae(*prune, exit_code=1, env={"HORAE_TOKEN": server.backend.create_token("viewer")})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [

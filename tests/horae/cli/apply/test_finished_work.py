@@ -53,6 +53,7 @@ def test_a_new_cluster_runs_only_the_rest_of_max_runs(horae: Horae, server: Serv
     assert (job["max_runs"], job["runs_used"], job["finished"]) == (3, 3, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [("export",), ("show", "-o", "yaml")])
 @pytest.mark.parametrize("is_paused", [False, True])
 @pytest.mark.parametrize("fields", [{"max_runs": 1}, ONE_OFF, ENDING], ids=["max_runs", "run_at", "ends_at"])
@@ -99,6 +100,7 @@ def test_a_job_that_deleted_itself_is_not_created_again(horae: Horae, server: Se
     assert shown_job(horae, "beat")["runs_used"] == ("max_runs" in fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{"max_runs": 1}, ONE_OFF, ENDING], ids=["max_runs", "run_at", "ends_at"])
 @pytest.mark.parametrize("first_name", ["beat", "renamed"])
 def test_a_renamed_job_stays_completed_with_and_without_renamed_from(

@@ -65,6 +65,7 @@ def test_a_job_that_moved_to_another_file_is_kept(horae: Horae, server: Server, 
     assert names(server) == "a b c d"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault",
     [

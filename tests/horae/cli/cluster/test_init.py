@@ -62,6 +62,7 @@ def handshake(client: str, server: str, host: str) -> None:
     assert all(side.getpeercert() for side in sides)
 
 
+@pytest.mark.slow
 def test_certificates_pass_strict_verification_for_their_hosts() -> None:
     cluster(*INIT, "--san", "horae.example.com")
     for name, host in HOSTS.items():

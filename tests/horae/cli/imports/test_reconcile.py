@@ -82,6 +82,7 @@ def test_same_program_in_another_directory_is_another_job(cluster: Cluster, firs
     assert set(cluster.jobs()) == {"shop-artisan-schedule-run", "blog-artisan-schedule-run"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "second"),
     [
@@ -108,6 +109,7 @@ def test_host_name_is_part_of_the_source(cluster: Cluster, monkeypatch: pytest.M
     assert item["result"] == "created" and any("both jobs will run" in note for note in item["notes"])
 
 
+@pytest.mark.slow
 def test_job_made_by_hand_is_never_replaced(cluster: Cluster) -> None:
     cluster.horae("job", "create", "--name", "backup", "--schedule", "@every 1h", "--noop")
     manifest = cluster.horae("crontab", "import", "-", "--tz", "UTC", "-o", "yaml", input="@daily backup\n").stdout
@@ -148,6 +150,7 @@ def test_reordering_and_inserting_lines_changes_no_job(cluster: Cluster) -> None
     assert (len(after), {name: after[name] for name in before}) == (5, before)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("lines", "paths"),
     [

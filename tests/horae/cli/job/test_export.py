@@ -92,6 +92,7 @@ FIELDS = struct(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", TARGET_TYPES)
 @settings(max_examples=25, deadline=None)
 @given(data=st.data())

@@ -166,6 +166,7 @@ def test_a_job_is_found_by_name_or_id(horae: Horae) -> None:
     assert '{"type":"noop"}' in text
 
 
+@pytest.mark.slow
 def test_manual_run_is_idempotent_and_listed(horae: Horae) -> None:
     create(horae)
     run = json.loads(horae("job", "run", "beat", "--args", '{"day": 1}', "--idempotency-key", "r").stdout)

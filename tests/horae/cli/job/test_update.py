@@ -32,6 +32,7 @@ def apply(horae: Horae, **fields: Any) -> None:
     horae("job", "apply", "-f", "-", input=json.dumps(JOB | fields))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "changed"),
     [

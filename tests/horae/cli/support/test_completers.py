@@ -100,6 +100,7 @@ def test_completion_times_out_on_an_unresponsive_cluster(complete: Complete, mon
     assert completers.COMPLETION_TIMEOUT_S < 1
 
 
+@pytest.mark.slow
 def test_command_implements_the_bash_completion_protocol(horae: Horae, server: Server) -> None:
     create(horae)
     words = {"_HORAE_COMPLETE": "bash_complete", "COMP_WORDS": "horae job show be", "COMP_CWORD": "3"}

@@ -161,6 +161,7 @@ def test_invalid_config_file_is_a_usage_error(
     assert expected in result.output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [option.name for option in settings_of(serve) if re.search("integer|float|duration", option.type.name)]
 )

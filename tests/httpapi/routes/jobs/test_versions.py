@@ -88,6 +88,7 @@ async def test_a_diff_is_not_much_larger_than_its_versions(api: TestClient, back
     assert (await call(api, "GET", f"{job}/diff"))["changes"] == [{"path": "args", "old": {}, "new": args}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("story", "good_version"),
     [

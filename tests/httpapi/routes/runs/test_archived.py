@@ -66,6 +66,7 @@ async def test_runs_of_all_jobs_have_names_and_stay_within_the_team(backend: Bac
     assert await listed(secured, "/v1/runs?team=red", headers=headers) == [recent, archived]
 
 
+@pytest.mark.slow
 async def test_archiving_changes_no_response(backend: Backend, api: TestClient) -> None:
     job_id, run_ids = await job_with_runs(backend, "sdsd", team="red")
     backend.misfire(job_id, 3)
@@ -236,6 +237,7 @@ async def expire_history(backend: Backend) -> None:
     backend.apply(PruneRuns(now_ms=backend.clock.now_ms, items=tuple(items)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outcome", ["succeeded", "failed"])
 @pytest.mark.parametrize("loss", ["keep_runs", "keep_days", "file expires", "copied before the redrive"])
 async def test_dead_copy_stays_hidden_after_the_redriven_run_expires(

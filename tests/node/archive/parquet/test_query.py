@@ -68,6 +68,7 @@ def is_selected(run: Run, selection: Selection) -> bool:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_paging_returns_each_selected_run_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     monkeypatch.setattr(parquet, "GROUP_ROWS", 16)

@@ -48,6 +48,7 @@ def paused_with_each_policy(cluster: MemoryCluster) -> dict[str, str]:
     return jobs
 
 
+@pytest.mark.slow
 def test_preview_matches_the_resume(cluster: MemoryCluster) -> None:
     jobs = paused_with_each_policy(cluster)
     preview = cluster.call(lambda api: api.pause.preview(limit=3))
@@ -64,6 +65,7 @@ def test_preview_matches_the_resume(cluster: MemoryCluster) -> None:
     assert set(Counter(attempt.run_id for attempt in cluster.attempts).values()) == {1}
 
 
+@pytest.mark.slow
 def test_skip_missed_runs_no_tick_from_the_pause(cluster: MemoryCluster) -> None:
     jobs = paused_with_each_policy(cluster)
     before, resumed_ms = len(cluster.attempts), cluster.read(lambda view: view.clock_ms())
@@ -100,6 +102,7 @@ def test_preview_counts_a_run_whose_node_is_gone(cluster: MemoryCluster) -> None
     assert cluster.call(lambda api: api.pause.preview(limit=1)).waiting_runs == 1
 
 
+@pytest.mark.slow
 def test_preview_of_a_large_backlog_is_marked_incomplete(
     cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

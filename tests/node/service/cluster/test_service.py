@@ -76,6 +76,7 @@ async def test_node_is_not_ready_without_a_quorum_and_session(idle: LiveNode) ->
     assert "session" in (idle.service.cluster.ready() or "")
 
 
+@pytest.mark.slow
 async def test_node_that_is_catching_up_says_so(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     errors = [log_errors.LogClosed(), *[log_errors.LogOverloaded("catching up")] * 2]
 

@@ -71,6 +71,7 @@ def table(tmp_path: Path) -> Iterator[ReadView]:
     driver.environment.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bound", [1, 3, 100])
 async def test_pages_add_up_to_the_filtered_and_sorted_list(
     table: ReadView, monkeypatch: pytest.MonkeyPatch, bound: int

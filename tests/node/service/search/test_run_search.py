@@ -154,6 +154,7 @@ async def test_runs_that_are_not_due_are_listed_only_on_request(backend: Backend
     assert {where: [run.run_id for run in await all_pages(backend, where, 5)] for where in expected} == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "where",
     [

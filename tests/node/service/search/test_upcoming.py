@@ -47,6 +47,7 @@ async def test_ticks_of_all_jobs_are_merged_in_order(idle: LiveNode) -> None:
     assert all(item.at_ms == item.due_ms and item.run is None for item in items)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("team", [None, "red"])
 async def test_pages_have_no_gaps_or_duplicates(idle: LiveNode, team: str | None) -> None:
     for name in "abc":
