@@ -51,7 +51,7 @@ def dev(data_dir: Path | None, http: str | None, log_level: str, **settings: Any
 
 
 def _print_banner(http: str, directory: Path, has_sso: bool) -> None:
-    click.echo(f"API   http://{http}\ndata  {directory}\n")
+    click.echo(f"API        http://{http}\nDashboard  http://{http}/ui\nData       {directory}\n")
     click.echo(f"In another terminal:\n  export HORAE_URL=http://{http}" + ("\n  horae login" if has_sso else ""))
     click.echo("  horae job create --name hello --schedule '@every 5s' --noop\n  horae run list hello\n")
     click.echo("Press Ctrl-C to stop. The data is kept.")

@@ -183,7 +183,7 @@ def test_dev_needs_no_flags(served: list[ServeSettings], tmp_path: Path) -> None
     assert settings.bootstrap
     assert settings.peers == {"n1": settings.raft}
     assert settings.http.startswith("127.0.0.1:")
-    assert f"http://{settings.http}" in result.output
+    assert f"http://{settings.http}/ui" in result.output
     assert str(directory) in result.output
 
 
