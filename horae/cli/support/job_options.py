@@ -302,10 +302,12 @@ def _sections(*, is_update: bool) -> dict[str, list[click.Option]]:
         for flag in own:
             shared.setdefault(flag.name, {})[kind] = flag
     for by_kind in shared.values():
-        helps = {kind: flag.help(is_update=is_update) for kind, flag in by_kind.items()}
-        text = " ".join(f"For {kind} targets: {text}" for kind, text in helps.items())
+        kinds_by_help: dict[str, list[str]] = {}
+        for kind, flag in by_kind.items():
+            kinds_by_help.setdefault(flag.help(is_update=is_update), []).append(kind)
+        text = " ".join(f"For {'/'.join(kinds)} targets: {text}" for text, kinds in kinds_by_help.items())
         title = f"Target: {', '.join(by_kind)}"
-        add(title, next(iter(by_kind.values())), text if len(set(helps.values())) > 1 else None)
+        add(title, next(iter(by_kind.values())), text if len(kinds_by_help) > 1 else None)
     for flag in flags.notify:
         add("Notifications", flag)
     return sections

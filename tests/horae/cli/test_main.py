@@ -58,6 +58,11 @@ def test_job_help_lists_each_option_once_and_the_common_ones_first(verb: str) ->
     assert len(listed) == len(set(listed)) == len(declared)
 
 
+def test_job_help_does_not_repeat_text_that_target_types_share() -> None:
+    text = " ".join(CliRunner().invoke(main, ["job", "create", "--help"]).output.split())
+    assert text.count("Exit codes that end the run") == 1
+
+
 def test_every_command_has_an_example_in_its_help() -> None:
     for path, command in [((), main), *commands(main)]:
         result = CliRunner().invoke(main, [*path, "--help"])
