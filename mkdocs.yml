@@ -5,6 +5,11 @@ site_dir: build/site
 strict: true
 hooks: [scripts/site_hooks.py]
 extra_css: [site.css]
+extra_javascript: [site.js]
+
+plugins:
+  - search:
+      separator: '[\s\-,()/]+' # By default, a word after a parenthesis or slash is not found.
 
 validation:
   omitted_files: warn
