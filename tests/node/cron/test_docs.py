@@ -47,7 +47,7 @@ def test_rejected_examples_fail_and_their_alternatives_compile() -> None:
     assert [expression for expression in alternatives if not accepted(expression)] == []
 
 
-@pytest.mark.parametrize("title", ["Expressions", "Clock changes"])
+@pytest.mark.parametrize("title", ["Expressions", "Time zones and daylight saving"])
 def test_documented_expressions_compile(title: str) -> None:
     explained = [e for e in EXPRESSION.findall(section(title)) if not e.startswith("minute hour")]
     assert len(explained) >= 4
@@ -84,7 +84,7 @@ def test_documented_limits_match_the_constants() -> None:
 def test_clock_change_examples_tick_as_documented(
     expression: str, choices: dict[str, str], march: list[str], october: list[str]
 ) -> None:
-    assert f"| `{expression}`" in section("Clock changes")
+    assert f"| `{expression}`" in section("Time zones and daylight saving")
     spec = ScheduleSpec(expressions=(expression,), tz="Europe/Berlin", **choices)  # type: ignore[arg-type]
     ticks = compile_schedule(spec, "job")
 
