@@ -456,9 +456,13 @@ class _JobOracle:
 
     def _redrives(self, run: Json) -> bool:
         """Return True if the client may have redriven the run."""
-        return run["attempt"] > 1 and (
-            self._is_requested(run, "redrive") or bool(self.model.requested("/v1/runs:redrive"))
-        )
+        paths = {"/v1/runs:redrive", *(f"/v1/runs/{one['run_id']}:redrive" for one in (run, self._parent_of(run)))}
+        times_ms = [at_ms for at_ms, path, _ in self.model.writes if path in paths]
+        if run["attempt"] > 1 or not times_ms:
+            return bool(times_ms)
+        # A run that died before it started keeps its attempt number, but gets a release time beyond its jitter.
+        released_ms = unix_ms(run["due_at"]) + min(one.jitter_ms for one in self.job.revisions)
+        return any(released_ms < at_ms <= unix_ms(run["release_at"]) for at_ms in times_ms)
 
     def _is_requested(self, run: Json, action: str) -> bool:
         return any(self.model.requested(f"/v1/runs/{one['run_id']}:{action}") for one in (run, self._parent_of(run)))
