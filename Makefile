@@ -79,7 +79,7 @@ record-log: $(DEV)  ## Record the behaviour of a new cluster version (FORCE=1 re
 cost-budget: $(DEV)  ## Record the current cost of a create, a run and an idle minute as the budget that CI enforces
 	$(VENV)/bin/python -m tests.support.costs.budget --write
 
-chaos: test-tools  ## Inject faults into simulated clusters and a real one (about 20 minutes; see docs/concepts/chaos.md)
+chaos: test-tools  ## Inject faults into simulated clusters and a real one (30 to 60 minutes; see docs/concepts/chaos.md)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 110
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 25 --nodes 5
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 6 --hostile
@@ -103,7 +103,7 @@ chaos-short-sim: $(DEV)  # Low priority, because only the real cluster has deadl
 chaos-short-live: $(DEV)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)
 
-mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (about 12 CPU minutes)
+mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (an hour or more)
 	$(VENV)/bin/python -m tests.support.chaos.run_mutants
 
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (15 minutes)
