@@ -218,7 +218,8 @@ class Runner:
                 if error.problem.get("type") != "urn:horae:error:upgrade-required":
                     raise
                 log.warning("Run %s may be retried despite DoNotRetry: %s", run.run_id, error.detail)
-                client.complete_run(run.run_id, fence_token=run.fence_token, **(result | {"retry": True}))
+                result = {**result, "retry": True}
+                client.complete_run(run.run_id, fence_token=run.fence_token, **result)
 
     def _heartbeat(self, attempt: Attempt) -> bool:
         """Return whether the attempt has a lease, and start it if so."""
