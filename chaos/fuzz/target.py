@@ -154,7 +154,7 @@ class _RemoteTarget(_Target):
 
     def new_handle(self, target: Mapping[str, Any], job_name: str) -> str:
         self._handles += 1
-        return f"{target['namespace']}/{self._node}-{self._now_ms()}-{self._handles}"
+        return f"{target['namespace']}/{self._node.replace('/', '-')}-{self._now_ms()}-{self._handles}"
 
     def release(self, run_id: str, handle: str) -> None:
         """Do nothing; the record of the call is kept."""
