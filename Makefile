@@ -6,6 +6,8 @@ DIST := $(VENV)/.installed-dist
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
 INSTALL := $(PIP) install --constraint requirements.lock
 PYTEST := $(VENV)/bin/python -m pytest
+PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0
+LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raftlog/cluster/test_performance.py)
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
@@ -20,7 +22,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
-	chaos chaos-short chaos-short-sim chaos-short-live mutants fuzz power-cut soak qualify dist wheel release lock clean
+	test-long-live test-long-sim test-long-seeds chaos chaos-short chaos-short-sim chaos-short-live mutants fuzz power-cut soak qualify dist wheel release lock clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -51,11 +53,19 @@ test-coverage: $(DEV)  ## Run the state machine's tests and require full branch 
 test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 	$(PYTEST) -m 'dist and not long' tests/packaging
 
-test-long: test-tools dist  ## Run the long property tests, the tests of the chaos simulator and systemd, and the speed measurements
-	$(PYTEST) -m long -o faulthandler_timeout=0
+test-long: test-long-live test-long-sim test-long-seeds  ## Run the next three targets (several hours)
+
+test-long-live: test-tools dist  ## Run the long tests that use real processes and real time
+	$(PYTEST_LONG) $(LIVE_TESTS)
+
+test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos simulator
+	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS)) -k 'not over_many_seeds'
+
+test-long-seeds: $(DEV)  ## Simulate three and five nodes on the first 200 seeds
+	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS)) -k over_many_seeds
 
 test-upgrade: $(DEV)  ## Upgrade from the previous release under load, roll back and upgrade again (needs the Git history)
-	$(PYTEST) -m long -o faulthandler_timeout=0 tests/cluster/operations/test_rollback.py
+	$(PYTEST_LONG) tests/cluster/operations/test_rollback.py
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
 	scripts/install-kubernetes $(KUBERNETES_TOOLS)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 from click.testing import CliRunner
 
 from chaos.live.plan import DEFAULT_KINDS
@@ -107,8 +108,13 @@ class TestDriver:
     def test_incomplete_step_does_not_pass(self, recipe: str) -> None:
         commit("tests/test_tool.py", "import pytest\ndef test_tool(): pytest.skip('needs a tool')")
         set_recipe(recipe)
-        assert run("test-long") == (1, ["test-long"])
-        assert recorded("test-long")["result"] == "incomplete"
+        assert run("test-long-live") == (1, ["test-long-live"])
+        assert recorded("test-long-live")["result"] == "incomplete"
+
+
+def test_nightly_workflow_runs_every_step() -> None:
+    workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())
+    assert tuple(workflow["jobs"]["qualify"]["strategy"]["matrix"]["step"]) == STEPS
 
 
 @pytest.mark.parametrize("missing", [[], ["not root"]])

@@ -11,7 +11,11 @@ permissions:
 jobs:
   qualify:
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix: # Together, the steps can exceed a job's limit of six hours.
+        step: [test-upgrade, power-cut, test-kubernetes, fuzz, chaos, test-long-sim, test-long-live, mutants, test-long-seeds, soak]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -19,14 +23,14 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: rm -f qualification.json # the steps that it records as passed would not run again
-      - run: sudo env "PATH=$PATH" make qualify
-        timeout-minutes: 345 # leaves time to upload the logs
+      - run: sudo env "PATH=$PATH" make qualify STEPS=${{ matrix.step }}
+        timeout-minutes: 165 # leaves time to upload the logs
       - if: always()
         run: sudo chown -R "$USER" .
       - if: always()
         uses: actions/upload-artifact@v6
         with:
-          name: qualification
+          name: qualification-${{ matrix.step }}
           path: |
             qualification.json
             build/qualify

@@ -17,7 +17,10 @@ import msgspec
 
 from bench.harness.machine import describe_machine
 
-STEPS = ("test-upgrade", "power-cut", "mutants", "test-kubernetes", "fuzz", "chaos", "test-long", "soak")
+STEPS = (
+    *("test-upgrade", "power-cut", "test-kubernetes", "fuzz", "chaos"),
+    *("test-long-sim", "test-long-live", "mutants", "test-long-seeds", "soak"),
+)
 """Make targets, roughly from the shortest to the longest."""
 SEEDED = ("power-cut", "fuzz", "chaos", "soak")
 RECORD = Path("qualification.json")
