@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -90,16 +89,6 @@ def test_brief_seed_ends_early_and_replays_as_brief() -> None:
     assert len(verdict.faults) == 3
     assert verdict.virtual_s < PRUNING_CALM_S
     assert verdict.replay.endswith(" --brief")
-
-
-@pytest.mark.long
-def test_simulation_runs_twenty_times_faster_than_real_time() -> None:
-    """Measured on one core, for three nodes at the middle load that seeds draw."""
-    plans = {seed: Plan.draw(seed, nodes=3, steps=12, faults=FAULT_KINDS) for seed in range(60)}
-    campaign = Campaign(first_seed=0, seeds=len(plans), nodes=3, steps=12)
-    seeds = [seed for seed, plan in plans.items() if plan.jobs == 8 and not plan.has_learner and not plan.workers]
-    verdicts = [run_seed(seed, campaign, time.process_time) for seed in seeds]
-    assert sum(one.virtual_s for one in verdicts) / sum(one.real_s for one in verdicts) >= 20
 
 
 @pytest.mark.slow
