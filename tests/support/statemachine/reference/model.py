@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from hashlib import blake2b
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -32,6 +33,7 @@ from statemachine.model.records import (
 from statemachine.model.targets import TARGET_TYPES, CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
+from statemachine.protocol.codec import encode
 from tests.support.statemachine.reference.absences import ModelAbsences
 from tests.support.statemachine.reference.history import FINAL, Change, ModelHistory
 
@@ -1645,7 +1647,8 @@ class Model:
         def index(run: Run) -> tuple[object, ...]:
             need = self.need_of(run)
             lane = (need.missing is not None, need.placement is not None, need.slow, TARGET_TYPES.index(need.kind))
-            return (*lane, run.team, -run.priority, run.release_ms, run.run_id)
+            missing = blake2b(encode(need.missing), digest_size=8).digest()  # Each tag has its own queue.
+            return (*lane, missing, run.team, -run.priority, run.release_ms, run.run_id)
 
         for run in sorted(waiting, key=index):
             job = self.jobs.get(run.job_id)
