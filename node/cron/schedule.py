@@ -43,6 +43,8 @@ __all__ = [
     "stable_jitter_ms",
 ]
 
+ONE_OFF_CACHE_SIZE = 256
+"""Most one-off times are needed briefly. They have their own cache, so that they evict no recurring schedule."""
 SCHEDULE_CACHE_SIZE = 8192
 CLOCK_CHANGE_HORIZON_MS = 366 * 86_400_000
 """Look-ahead for clock changes in a preview: one leap year."""
@@ -175,7 +177,7 @@ def compile_schedule(spec: ScheduleSpec, job_id: str) -> Schedule:
     return _compile_cached(spec) or _compile(spec, job_id)
 
 
-@lru_cache(maxsize=256)  # Most one-off times are needed briefly, so they must not evict recurring schedules.
+@lru_cache(maxsize=ONE_OFF_CACHE_SIZE)
 def _compile_one_off(spec: ScheduleSpec) -> Schedule:
     return _compile(spec, "")
 
