@@ -98,11 +98,13 @@ async def unfinished_posts(callers: Callers, address: str) -> None:
         for _, writer in connections:
             writer.write(f"{head}Content-Type: application/json\r\nContent-Length: 9\r\n\r\n{{".encode())
         async with asyncio.timeout(20):  # below the 30 s after which the bodies would time out anyway
-            while (await callers.send("red", "POST /v1/jobs", json={}))[0] != 429:
-                pass
+            # An earlier probe could take one of the team's slots, which would then stay free for every later probe.
+            status_lines = [asyncio.create_task(reader.readline()) for reader, _ in connections]
+            await asyncio.wait(status_lines, return_when=asyncio.FIRST_COMPLETED)
+            assert (await callers.send("red", "POST /v1/jobs", json={}))[0] == 429
             await callers.create("blue", "meanwhile", "@daily")
             await callers.ok("admin", f"DELETE /v1/tokens/{red['token_id']}")
-            assert {(await reader.readline()).split()[1] for reader, _ in connections} == {b"401", b"429"}
+            assert {(await line).split()[1] for line in status_lines} == {b"401", b"429"}
     finally:
         for _, writer in connections:
             writer.close()
