@@ -73,6 +73,7 @@ test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docke
 
 test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some tests need (system packages need root)
 	scripts/install-test-tools $(VENV)/bin
+	$(VENV)/bin/python -m compileall -qq -j0 $(VENV)/lib || true # like pip, ignore modules that do not compile
 
 sdk: $(DEV)  ## Regenerate the SDK's models and its blocking client
 	$(VENV)/bin/python -m tests.support.sdk_codegen
@@ -166,8 +167,9 @@ $(RUNTIME): pyproject.toml requirements.lock | $(VENV)/bin/python
 	$(INSTALL) -e .
 	@touch $@
 
+# `make test` imports few of these modules, so compiling them all is left to `make test-tools`.
 $(DEV): pyproject.toml requirements.lock | $(VENV)/bin/python
-	$(INSTALL) -e '.[dev]'
+	$(INSTALL) --no-compile -e '.[dev]'
 	@touch $(RUNTIME) $@
 
 $(DIST): $(RUNTIME)
