@@ -38,6 +38,10 @@ class WorkerSocket(web.WebSocketResponse):
         request.protocol.set_parser(self._parser)
         request.protocol.keep_alive(False)
 
+    @property
+    def is_backlogged(self) -> bool:
+        return self._waiting and self._reader is not None and bool(self._reader._buffer)
+
 
 class WebSocketChannel:
     """Implements Channel. Closing calls `abort` instead of a closing handshake, which a silent peer would delay."""
@@ -45,6 +49,10 @@ class WebSocketChannel:
     def __init__(self, socket: WebSocket, abort: Callable[[], object]) -> None:
         self._socket = socket
         self._abort = abort
+
+    @property
+    def is_backlogged(self) -> bool:
+        return isinstance(self._socket, WorkerSocket) and self._socket.is_backlogged  # Only members have time slices.
 
     async def send(self, frame: bytes) -> None:
         try:

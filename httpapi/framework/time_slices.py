@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import types
 from collections import deque
-from collections.abc import Awaitable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Any, TypeVar
@@ -41,9 +41,10 @@ class _Account:
 
 
 class TimeSlices:
-    """A fair queue for the CPU time of one event loop."""
+    """A fair queue for the CPU time of one event loop. `clock` times the steps in seconds (default: the loop's)."""
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Callable[[], float] | None = None) -> None:
+        self._clock = clock
         self._accounts: dict[Tenant, _Account] = {}
         self._spent_s = 0.0
         self._is_contended = False
@@ -55,7 +56,7 @@ class TimeSlices:
 
         Raises Interrupted if a step stalls.
         """
-        tenant, steps, clock = TENANT.get(), work.__await__(), asyncio.get_running_loop().time
+        tenant, steps, clock = TENANT.get(), work.__await__(), self._clock or asyncio.get_running_loop().time
         error: BaseException | None = None
         while True:
             if error is None and self._must_wait(tenant):

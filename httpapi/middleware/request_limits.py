@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
 
 from aiohttp import web
@@ -70,13 +71,15 @@ def bounded(slices: TimeSlices) -> Middleware:
     writes = SharedLimit("concurrent writes", WRITES_MAX)
     uploads = SharedLimit("large request bodies", BODY_MEMORY_BYTES)
     downloads = SharedLimit("large unread responses", BODY_MEMORY_BYTES)
+    # Workers renew leases, so they do not queue behind clients, and their slices do not shrink on a busy machine.
+    worker_slices = TimeSlices(time.thread_time)
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         if request.path in UNCOUNTED_PATHS:
             return await (slices.run(handler(request)) if request.path == "/metrics" else handler(request))
         if request.path == CONNECT_PATH:  # A worker stays connected, so it counts only against the connection limit.
-            return await slices.run(handler(request))
+            return await worker_slices.run(handler(request))
         holds: list[Hold] = []
         try:
             try:

@@ -49,6 +49,11 @@ FAILOVER_AFTER_S = 1.0
 """Time without a response to an urgent request, such as a renewal, after which other members are tried. The
 worker is fenced 1.7 s later.
 """
+FAILOVER_AFTER_S_MAX = 3.0
+"""The limit to which slow responses extend that time. The session lapses 0.6 s later."""
+FAILOVER_ROUND_TRIPS = 4
+FAILOVER_DECAY = 0.9
+"""The factor by which each fast response shortens an extended time."""
 STAGGER_S = 0.3
 """Delay before the next member is tried while an earlier one has not responded."""
 CONNECT_TIMEOUT_S = 5.0
@@ -119,6 +124,8 @@ class Link:
         self._wakeup = Wakeup()
         self._is_slow = asyncio.Event()
         self._slow_timer: asyncio.TimerHandle | None = None
+        self._failover_s = FAILOVER_AFTER_S
+        self._connected_s = 0.0
         self.output = OutputQueue(self._enqueue)
         self.member: str | None = None
         """The ID of the member that the worker is connected to."""
@@ -150,16 +157,22 @@ class Link:
                 self._requests.pop(key, None)
         return [batch.replies.get(key) or self._failure() for key in keys]
 
-    def _expect_progress(self, *, again: bool = True) -> None:
-        """Record that the member is working. With `again`, it is slow unless it shows that again in time."""
+    def _expect_progress(self) -> None:
+        """Record that the member is working. While an urgent request waits, it must show that again in time."""
         self._is_slow.clear()
         if self._slow_timer is not None:
             self._slow_timer.cancel()
-        loop = asyncio.get_running_loop()
-        self._slow_timer = loop.call_later(FAILOVER_AFTER_S * self.timeout_scale, self._is_slow.set) if again else None
+        loop, delay_s = asyncio.get_running_loop(), self._failover_s * self.timeout_scale
+        self._slow_timer = loop.call_later(delay_s, self._is_slow.set) if self._oldest_urgent() else None
 
-    def _awaits_urgent(self) -> bool:
-        return any(batch.is_urgent for _, batch in self._requests.values())
+    def _adapt_failover(self, batch: _Batch) -> None:
+        """Follow the member's response time, as TCP's retransmission timeout does. Earlier connections do not count."""
+        round_trip_s = (self._clock.monotonic() - max(batch.sent_s, self._connected_s)) / self.timeout_scale
+        wanted_s = max(FAILOVER_AFTER_S, FAILOVER_ROUND_TRIPS * round_trip_s, FAILOVER_DECAY * self._failover_s)
+        self._failover_s = min(wanted_s, FAILOVER_AFTER_S_MAX)
+
+    def _oldest_urgent(self) -> _Batch | None:
+        return next((batch for _, batch in self._requests.values() if batch.is_urgent), None)
 
     def _failure(self) -> OutcomeUnknown:
         return OutcomeUnknown(self.error if self.member is None else f"member {self.member} did not commit it")
@@ -181,7 +194,8 @@ class Link:
         """Use a connection until it closes, or return a better one."""
         logger.info("connected to member %s at %s", current.welcome.member, current.address)
         self.member, self.timeout_scale = current.welcome.member, current.welcome.timeout_scale
-        self._expect_progress(again=self._awaits_urgent())
+        self._connected_s = self._clock.monotonic()
+        self._expect_progress()
         self._clock.observe(current.welcome.wall_ms, CONNECT_TIMEOUT_S)
         self._deliver(current.welcome)
         self._urgent = deque(key for key, (_, batch) in self._requests.items() if batch.is_urgent)
@@ -290,7 +304,9 @@ class Link:
             self._learned = [address for address in map(self._address_of, message.addresses) if address is not None]
             self._deliver(message)
         elif isinstance(message, Pending):
-            self._expect_progress(again=self._awaits_urgent())
+            if (oldest := self._oldest_urgent()) is not None:
+                self._adapt_failover(oldest)
+            self._expect_progress()
         elif isinstance(message, Response):
             self._on_response(message)
         else:
@@ -305,7 +321,8 @@ class Link:
             batch.finish()
         if batch.is_urgent and response.reply is not None:
             self._clock.observe(response.wall_ms, self._clock.monotonic() - batch.sent_s)
-            self._expect_progress(again=self._awaits_urgent())
+            self._adapt_failover(batch)
+            self._expect_progress()
 
     async def _send(self, channel: Channel) -> None:
         with suppress(ChannelClosed):

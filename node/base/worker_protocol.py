@@ -46,6 +46,11 @@ class ProtocolError(Exception):
 class Channel(Protocol):
     """An ordered, reliable transport of frames, such as a WebSocket."""
 
+    @property
+    def is_backlogged(self) -> bool:
+        """Whether a frame has arrived, but the caller of `receive` is still waiting for CPU time."""
+        ...
+
     async def send(self, frame: bytes) -> None:
         """Send a frame, waiting while the peer is behind. Raises ChannelClosed."""
         ...

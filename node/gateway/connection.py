@@ -38,6 +38,8 @@ from statemachine.reader import StateReader
 UNSENT_MAX = 16_384
 """Messages waiting for a worker that does not read them, at which it is disconnected."""
 YIELD_AFTER_MESSAGES = 64
+PENDING_GAP_S = 0.5
+"""Least time between two Pending messages, however many of the worker's requests are slow."""
 URGENT_PER_S = 4.0
 URGENT_BURST = 2 * RENEWALS_IN_FLIGHT_MAX
 """Rate limit on a connection's requests to open, renew and end its session."""
@@ -73,6 +75,7 @@ class Connection:
         self._session_requests: set[int] = set()
         self._unsent: list[GatewayMessage] = []
         self._urgent_until_s = float("-inf")
+        self._pending_s = float("-inf")
         self._is_stale = True
         self._is_closed = False
         self._wakeup = Wakeup()
@@ -96,7 +99,15 @@ class Connection:
         self.post(Response(request_id=request_id, reply=reply, wall_ms=self._clock.wall_ms()))
 
     def report_pending(self) -> None:
-        self.post(Pending())
+        if (now_s := self._clock.monotonic()) >= self._pending_s + PENDING_GAP_S:
+            self._pending_s = now_s
+            self.post(Pending())
+
+    def report_backlog(self) -> None:
+        """If the worker's frames are waiting for CPU time, tell it so, and do not count the wait as its silence."""
+        if self._channel.is_backlogged:
+            self.heard_s = self._clock.monotonic()
+            self.report_pending()
 
     def refresh(self) -> None:
         """Send the worker whatever has changed in the feed, its session or the cluster's pause."""

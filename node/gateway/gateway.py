@@ -72,6 +72,7 @@ class Gateway:
         self._reader = reader
         self._logs = logs
         self._clock = clock
+        self._has_lease = has_lease
         self._secrets = TargetSecrets(reader, SecretCipher(config.keys))
         self._requests = Requests(
             config=config, log=log, reader=reader, clock=clock, heartbeats=heartbeats, has_lease=has_lease
@@ -249,6 +250,9 @@ class Gateway:
 
     def _check(self) -> None:
         connections = list(self._connections.values())
+        if connections and self._has_lease():
+            for connection in connections:
+                connection.report_backlog()
         silent_s = self._clock.monotonic() - SILENCE_S * self._config.timeout_scale
         with self._reader.read_view() as view:
             revoked = {one for one in {c.token.token_id for c in connections} if self._valid_token(view, one) is None}

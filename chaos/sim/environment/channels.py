@@ -38,6 +38,8 @@ class SimulatedChannel:
     Implements Channel.
     """
 
+    is_backlogged = False
+
     def __init__(
         self,
         loop: VirtualLoop,

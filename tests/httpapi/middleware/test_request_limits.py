@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import gzip
 import socket
+import time
 import tracemalloc
 
 import pytest
-from aiohttp.test_utils import TestClient
+from aiohttp import web
+from aiohttp.test_utils import TestClient, make_mocked_request
 
 from httpapi.formats.decode import ERRORS_MAX
 from httpapi.framework.parsing import VALUES_MAX, decode_json
 from httpapi.framework.time_slices import SLICE_S, TimeSlices
 from httpapi.middleware import connections, rate_limit
 from httpapi.middleware.authorization import Access
+from httpapi.middleware.request_limits import bounded
 from httpapi.server import serving
+from node.base.worker_protocol import CONNECT_PATH
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.interface.errors import Malformed
 from node.interface.shared_limit import TENANT, Tenant
@@ -42,6 +47,22 @@ async def test_a_busy_tenant_blocks_neither_the_loop_nor_another_tenant(monkeypa
         await asyncio.sleep(0)
         assert order.count("red") - before <= 2
     assert (order.index("blue"), len(order)) == (2, 201)
+
+
+@pytest.mark.parametrize(("path", "waits"), [(CONNECT_PATH, False), ("/v1/jobs", True)])
+async def test_time_off_the_cpu_does_not_hold_up_workers(path: str, waits: bool) -> None:
+    middleware, request = bounded(TimeSlices()), make_mocked_request("GET", path)
+
+    async def preempted(_: web.Request) -> web.Response:
+        time.sleep(2 * SLICE_S)  # noqa: ASYNC251
+        return response
+
+    response, yielded = web.Response(), asyncio.Event()
+    gc.collect()  # A collection during a step would be charged.
+    asyncio.get_running_loop().call_soon(yielded.set)
+    await middleware(request, preempted)
+    await middleware(request, preempted)
+    assert yielded.is_set() == waits
 
 
 async def test_idle_connections_evict_each_other(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:

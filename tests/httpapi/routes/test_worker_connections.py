@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import socket
 from collections.abc import AsyncIterator
@@ -13,7 +14,7 @@ from aiohttp import web
 
 from horae.server.worker_channel import WorkerConnector
 from httpapi.app import build_app
-from httpapi.formats.websocket import WorkerSocket
+from httpapi.formats.websocket import WebSocketChannel, WorkerSocket
 from httpapi.server import serving
 from node.base.worker_protocol import (
     CONNECT_PATH,
@@ -87,6 +88,29 @@ async def test_few_frames_are_parsed_ahead_of_the_handler(connector: WorkerConne
         assert await channel.receive() == b"done"
         channel.close()
     assert 0 < max(parsed_ahead) < 100
+
+
+async def test_channel_is_backlogged_only_while_a_frame_waits_for_a_time_slice(connector: WorkerConnector) -> None:
+    channels: list[WebSocketChannel] = []
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        await (websocket := WorkerSocket()).prepare(request)
+        channels.append(WebSocketChannel(websocket, lambda: None))
+        return await asyncio.Future[web.StreamResponse]()
+
+    (app := web.Application()).router.add_get(CONNECT_PATH, handle)
+    listening = socket.create_server(("127.0.0.1", 0))
+    async with serving(app, listening, close_s=0.1):
+        worker = await connector.connect(f"http://127.0.0.1:{listening.getsockname()[1]}")
+        [channel] = channels
+        arrival = (receiving := channel.receive()).send(None)  # Step by hand, as the time slices do.
+        seen = [channel.is_backlogged]
+        await worker.send(b"renewal")
+        await asyncio.wait([arrival])
+        seen.append(channel.is_backlogged)
+        receiving.close()  # A handler that waits for something else, such as the disk, must let its worker move.
+        assert [*seen, channel.is_backlogged] == [False, True, False]
+        worker.close()
 
 
 async def test_only_a_worker_token_connects_even_if_the_api_is_open(member: Member, url: str) -> None:

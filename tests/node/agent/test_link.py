@@ -12,6 +12,7 @@ from chaos.sim.hosts.host import SimulatedClock
 from node.agent.agent import Agent
 from node.base.config import NodeConfig
 from node.base.worker_protocol import ChannelClosed
+from node.gateway.gateway import SILENCE_S
 from node.service.tokens import TokenRequest
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 from tests.support.node.remote_workers import QueueChannel
@@ -77,3 +78,31 @@ def test_worker_opens_no_other_connection_while_its_member_is_only_slow(scenario
     scenario.cluster.latency_s = 0.7
     scenario.assert_never_fenced(15)
     assert len(scenario.channels) == 1
+
+
+def test_worker_follows_the_response_time_of_its_member(scenario: Scenario) -> None:
+    for latency_s in (0.5, 1.3, 2.0, 1.0):
+        scenario.channels[0].latency_s = latency_s
+        scenario.assert_never_fenced(6)
+    assert len(scenario.channels) == 1
+
+    scenario.channels[0].latency_s = 0.0
+    scenario.assert_never_fenced(20)
+    scenario.channels[0].is_muted = True
+    scenario.assert_never_fenced(8)
+
+
+def test_worker_keeps_its_session_if_a_slow_member_falls_silent(scenario: Scenario) -> None:
+    scenario.channels[0].latency_s = 0.8
+    scenario.cluster.run(6)
+    scenario.channels[0].is_muted = True
+    scenario.cluster.run(10)
+    scenario.assert_never_fenced(1)
+
+
+@pytest.mark.parametrize("backlog_s", [2.0, 4.0, SILENCE_S + 5])
+def test_worker_stays_connected_while_its_frames_wait_for_cpu_time(scenario: Scenario, backlog_s: float) -> None:
+    scenario.channels[0].peer.backlog_s = backlog_s
+    scenario.cluster.run(backlog_s + 10)
+    assert len(scenario.channels) == 1
+    assert scenario.agent.not_ready() is None

@@ -32,6 +32,11 @@ class QueueChannel:
     def __init__(self) -> None:
         self.peer = self
         self.is_closed = False
+        self.is_backlogged = False
+        self.backlog_s = 0.0
+        """Time for which the next frame waits before it is read, as it does in a busy member's time slices."""
+        self.latency_s = 0.0
+        """Time that each frame takes to arrive. Lowering it can reorder frames."""
         self.is_muted = False
         """Drop the frames that arrive."""
         self.received: list[bytes] = []
@@ -46,12 +51,20 @@ class QueueChannel:
     async def send(self, frame: bytes) -> None:
         if self.is_closed:
             raise ChannelClosed
-        if not self.peer.is_muted:
+        if self.peer.is_muted:
+            return
+        if self.peer.latency_s:
+            asyncio.get_running_loop().call_later(self.peer.latency_s, self.peer._frames.put_nowait, frame)
+        else:
             self.peer._frames.put_nowait(frame)
 
     async def receive(self) -> bytes:
         if (self.is_closed and self._frames.empty()) or (frame := await self._frames.get()) is None:
             raise ChannelClosed
+        if self.backlog_s:
+            self.is_backlogged = True
+            await asyncio.sleep(self.backlog_s)
+            self.is_backlogged, self.backlog_s = False, 0.0
         self.received.append(frame)
         return frame
 
