@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 from collections.abc import Iterable
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import nullcontext
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
+from hashlib import sha256
+from pathlib import Path
 from typing import NamedTuple
 
 import click
@@ -17,7 +21,9 @@ from chaos.fuzz import runner
 from chaos.sim.campaign import Campaign, run_seed
 from node.base.clock import SystemClock
 from tests.support.chaos.mutants import MUTANTS, FuzzCampaign, Mutant, StaleMutant
+from tests.support.paths import ROOT
 
+PACKAGES = ("chaos", "executor", "horae", "httpapi", "node", "raftlog", "sdk/horae_sdk", "statemachine")
 PROGRAMMING_ERRORS = ("NameError", "AttributeError", "TypeError")
 """An edit that raises one of these no longer fits the code around it; that is not a catch."""
 
@@ -29,18 +35,31 @@ class Result(NamedTuple):
     checkers: list[str]
 
 
-def hunt(mutant: Mutant, seeds: int) -> Result:
-    """Run the first seeds until one fails. Raises StaleMutant, or AssertionError if it fails without the mutant too."""
+def hunt(mutant: Mutant, seeds: int, results: Path | None = None) -> Result:
+    """Run the first seeds until one fails. Raises StaleMutant, or AssertionError if it fails without the mutant too.
+
+    Seeds are deterministic, so one whose outcome is in the directory `results` is not run again.
+    """
     order = list(range(min(seeds, mutant.campaign.seeds)))
     if isinstance(mutant.campaign, FuzzCampaign):  # The last one has the settings at their limits, and catches most.
         order.insert(0, order.pop())
     for tried, seed in enumerate(order, start=1):
-        with mutant.planted():
-            checkers = _failed_checkers(seed, mutant.campaign)
-        if checkers:
-            assert not _baseline(seed, mutant.campaign), f"seed {seed} fails without a mutant; fix that first"
+        if checkers := _outcome(seed, mutant.campaign, mutant, results):
+            assert not _outcome(seed, mutant.campaign, None, results), f"seed {seed} fails without a mutant"
             return Result(tried, checkers)
     return Result(len(order), [])
+
+
+def _outcome(seed: int, campaign: Campaign | FuzzCampaign, mutant: Mutant | None, results: Path | None) -> list[str]:
+    saved = results and results / sha256(repr((seed, campaign, mutant)).encode()).hexdigest()
+    if saved and saved.exists():
+        return saved.read_text().split()
+    with mutant.planted() if mutant else nullcontext():
+        checkers = _failed_checkers(seed, campaign)
+    if saved:
+        (unfinished := saved.with_suffix(f".{os.getpid()}")).write_text(" ".join(checkers))
+        unfinished.replace(saved)
+    return checkers
 
 
 def _failed_checkers(seed: int, campaign: Campaign | FuzzCampaign) -> list[str]:
@@ -61,7 +80,14 @@ def _reject_programming_errors(errors: Iterable[str]) -> None:
             raise StaleMutant(error)
 
 
-_baseline = cache(_failed_checkers)
+def _results_directory() -> Path:
+    """Create the directory for the outcomes of this exact code, including uncommitted changes."""
+    digest = sha256(sys.version.encode())
+    sources = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+    for path in (*sources, ROOT / "requirements.lock", Path(__file__)):
+        digest.update(path.read_bytes())
+    (directory := ROOT / "build/mutants" / digest.hexdigest()[:16]).mkdir(parents=True, exist_ok=True)
+    return directory
 
 
 @click.command()
@@ -71,12 +97,12 @@ _baseline = cache(_failed_checkers)
 def main(names: tuple[str, ...], seeds: int, jobs: int) -> None:
     """Report which planted bugs the chaos suite catches. Exits with 1 if one survives or no longer applies."""
     mutants = {name: MUTANTS[name] for name in names or MUTANTS}
-    caught = 0
+    caught, hunt_one = 0, partial(hunt, seeds=seeds, results=_results_directory())
     try:
         for mutant in mutants.values():
             mutant.compile()
         with ProcessPoolExecutor(jobs, initializer=logging.disable) as pool:
-            for name, result in zip(mutants, pool.map(partial(hunt, seeds=seeds), mutants.values()), strict=True):
+            for name, result in zip(mutants, pool.map(hunt_one, mutants.values()), strict=True):
                 caught += bool(result.checkers)
                 outcome = "caught" if result.checkers else "SURVIVED"
                 options = mutants[name].campaign.options
