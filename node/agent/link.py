@@ -49,8 +49,10 @@ FAILOVER_AFTER_S = 1.0
 """Time without a response to an urgent request, such as a renewal, after which other members are tried. The
 worker is fenced 1.7 s later.
 """
-FAILOVER_AFTER_S_MAX = 3.0
-"""The limit to which slow responses extend that time. The session lapses 0.6 s later."""
+FAILOVER_AFTER_S_MAX = 2.5
+"""The limit to which slow responses extend that time. The session lapses 1.1 s later."""
+PROGRESS_GAP_S_MAX = 1.5
+"""The most time that a sign of progress adds beyond that. A busy member sends one every second."""
 FAILOVER_ROUND_TRIPS = 4
 FAILOVER_DECAY = 0.9
 """The factor by which each fast response shortens an extended time."""
@@ -162,14 +164,19 @@ class Link:
         self._is_slow.clear()
         if self._slow_timer is not None:
             self._slow_timer.cancel()
-        loop, delay_s = asyncio.get_running_loop(), self._failover_s * self.timeout_scale
-        self._slow_timer = loop.call_later(delay_s, self._is_slow.set) if self._oldest_urgent() else None
+            self._slow_timer = None
+        if (oldest := self._oldest_urgent()) is not None:
+            delay_s = max(self._failover_s - self._waited_s(oldest), min(self._failover_s, PROGRESS_GAP_S_MAX))
+            self._slow_timer = asyncio.get_running_loop().call_later(delay_s * self.timeout_scale, self._is_slow.set)
+
+    def _waited_s(self, batch: _Batch) -> float:
+        """Return the time for which a batch has waited on this connection, divided by the timeout scale."""
+        return (self._clock.monotonic() - max(batch.sent_s, self._connected_s)) / self.timeout_scale
 
     def _adapt_failover(self, batch: _Batch) -> None:
-        """Follow the member's response time, as TCP's retransmission timeout does. Earlier connections do not count."""
-        round_trip_s = (self._clock.monotonic() - max(batch.sent_s, self._connected_s)) / self.timeout_scale
-        wanted_s = max(FAILOVER_AFTER_S, FAILOVER_ROUND_TRIPS * round_trip_s, FAILOVER_DECAY * self._failover_s)
-        self._failover_s = min(wanted_s, FAILOVER_AFTER_S_MAX)
+        """Follow the member's response time, as TCP's retransmission timeout does."""
+        wanted_s = max(FAILOVER_ROUND_TRIPS * self._waited_s(batch), FAILOVER_DECAY * self._failover_s)
+        self._failover_s = min(max(wanted_s, FAILOVER_AFTER_S), FAILOVER_AFTER_S_MAX)
 
     def _oldest_urgent(self) -> _Batch | None:
         return next((batch for _, batch in self._requests.values() if batch.is_urgent), None)

@@ -38,7 +38,7 @@ from statemachine.reader import StateReader
 UNSENT_MAX = 16_384
 """Messages waiting for a worker that does not read them, at which it is disconnected."""
 YIELD_AFTER_MESSAGES = 64
-PENDING_GAP_S = 0.5
+PENDING_GAP_S = 0.3
 """Least time between two Pending messages, however many of the worker's requests are slow."""
 URGENT_PER_S = 4.0
 URGENT_BURST = 2 * RENEWALS_IN_FLIGHT_MAX
@@ -103,11 +103,9 @@ class Connection:
             self._pending_s = now_s
             self.post(Pending())
 
-    def report_backlog(self) -> None:
-        """If the worker's frames are waiting for CPU time, tell it so, and do not count the wait as its silence."""
-        if self._channel.is_backlogged:
-            self.heard_s = self._clock.monotonic()
-            self.report_pending()
+    @property
+    def is_backlogged(self) -> bool:
+        return self._channel.is_backlogged
 
     def refresh(self) -> None:
         """Send the worker whatever has changed in the feed, its session or the cluster's pause."""

@@ -47,6 +47,8 @@ CHECK_EVERY_S = 1.0
 """Interval at which tokens are checked, and so the longest time that a revoked token stays connected."""
 SILENCE_S = 10.0
 """Time without a frame after which a connection is closed. Longer than a session's TTL."""
+MOVING_WORKERS_MAX = 16
+"""Workers that a busy member leaves to look for a less busy one at a time. Their handshakes add load to all members."""
 LOCAL_WORKER_ID = re.compile(r"[^/]+-w[0-9]+")
 """The IDs that `serve --local-workers` uses on any present or future member. A team could take them at version 4."""
 
@@ -250,9 +252,7 @@ class Gateway:
 
     def _check(self) -> None:
         connections = list(self._connections.values())
-        if connections and self._has_lease():
-            for connection in connections:
-                connection.report_backlog()
+        self._report_backlog()
         silent_s = self._clock.monotonic() - SILENCE_S * self._config.timeout_scale
         with self._reader.read_view() as view:
             revoked = {one for one in {c.token.token_id for c in connections} if self._valid_token(view, one) is None}
@@ -267,6 +267,14 @@ class Gateway:
             self._members = members
             for connection in self._connections.values():
                 connection.post(members)
+
+    def _report_backlog(self) -> None:
+        """Keep most of the workers whose frames wait for CPU time from moving. That wait is not their silence."""
+        waiting = [one for one in self._connections.values() if one.is_backlogged][MOVING_WORKERS_MAX:]
+        if waiting and self._has_lease():
+            for connection in waiting:
+                connection.heard_s = self._clock.monotonic()
+                connection.report_pending()
 
     def _other_members(self, view: ReadView) -> Members:
         return Members(addresses=self._callbacks.other_addresses(view))

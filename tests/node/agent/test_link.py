@@ -11,7 +11,7 @@ import pytest
 from chaos.sim.hosts.host import SimulatedClock
 from node.agent.agent import Agent
 from node.base.config import NodeConfig
-from node.base.worker_protocol import ChannelClosed
+from node.base.worker_protocol import ChannelClosed, Pending, encode_frame
 from node.gateway.gateway import SILENCE_S
 from node.service.tokens import TokenRequest
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
@@ -100,8 +100,31 @@ def test_worker_keeps_its_session_if_a_slow_member_falls_silent(scenario: Scenar
     scenario.assert_never_fenced(1)
 
 
+def test_worker_keeps_its_session_if_its_member_falls_silent_after_reporting_progress(scenario: Scenario) -> None:
+    worker_end, member_end = scenario.channels[0], scenario.channels[0].peer
+    frames = len(member_end.received)
+    while len(member_end.received) == frames:
+        scenario.cluster.run(0.01)
+    worker_end.is_muted = True  # The response to this renewal is lost.
+    scenario.cluster.run(0.5)
+    worker_end.is_muted, member_end.is_muted = False, True
+    for _ in range(3):
+        scenario.cluster.wait_for(member_end.send(encode_frame([Pending()])))
+        scenario.cluster.run(0.45)
+    scenario.cluster.run(10)
+    scenario.assert_never_fenced(1)
+
+
+def test_first_workers_leave_a_backlogged_member(scenario: Scenario) -> None:
+    scenario.channels[0].peer.backlog_s = 6.0
+    scenario.assert_never_fenced(8)
+
+
 @pytest.mark.parametrize("backlog_s", [2.0, 4.0, SILENCE_S + 5])
-def test_worker_stays_connected_while_its_frames_wait_for_cpu_time(scenario: Scenario, backlog_s: float) -> None:
+def test_further_workers_stay_on_a_backlogged_member(
+    scenario: Scenario, backlog_s: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.gateway.gateway.MOVING_WORKERS_MAX", 0)
     scenario.channels[0].peer.backlog_s = backlog_s
     scenario.cluster.run(backlog_s + 10)
     assert len(scenario.channels) == 1
