@@ -100,10 +100,12 @@ class Proposer:
             await asyncio.sleep(VERSION_POLL_S)
         return False
 
-    def _upgrade_required(self, command: Command) -> UpgradeRequired:
+    def _upgrade_required(self, command: Command) -> UpgradeRequired | Unavailable:
         """Return the error that names the command's newest feature and the nodes that do not support it."""
         version, path = newest_feature(command)
         with self._reader.read_view() as view:
+            if not view.cluster_version():  # The first session sets it.
+                return Unavailable("The new cluster is still starting. Retry shortly.")
             versions = newest_versions(view.sessions(), self._log.status.members)
             if held_by := holders(view.sessions(), self._log.status.members):
                 remedy = f"{describe_hold(view.cluster_version(), held_by)}. {HOLD_REMEDY}"

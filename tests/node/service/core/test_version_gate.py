@@ -7,12 +7,13 @@ from typing import Annotated
 
 import pytest
 
-from node.interface.errors import Conflict
+from node.interface.errors import Conflict, Unavailable
 from node.interface.jobs import JobName, JobPut
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN, since
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Redrive
+from statemachine.store.tables import VERSIONS_KEY
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
 from tests.support.node.leader import open_session
@@ -35,6 +36,16 @@ async def test_new_field_waits_for_the_version_to_rise(idle: LiveNode) -> None:
         await asyncio.sleep(0.01)
     set_version(idle.log.machine)
     assert await proposing == "unknown_run"
+
+
+async def test_new_cluster_asks_for_a_retry_instead_of_an_upgrade(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.service.core.proposer.VERSION_WAIT_S", 0)
+    with idle.log.machine.begin(write=True) as state:
+        state.delete(VERSIONS_KEY, db=state.tables.meta)
+    with pytest.raises(Unavailable, match="still starting"):
+        await idle.service.jobs.create(job_request("a", group="db"))
 
 
 async def test_new_field_is_rejected_while_a_worker_is_outdated(
