@@ -34,6 +34,7 @@ from statemachine.store.keys import (
     SEPARATOR,
     UNMATCHED_START,
     is_backfill_id,
+    is_tick,
     queue_of,
     split_waiting_key,
 )
@@ -145,11 +146,17 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
     record_late_wait(ctx, run, late_ms)
 
 
+def queued_since_ms(ctx: ApplyContext, run: Run) -> int:
+    """Return when a queued run began to wait. That is after its release if it catches up or is redelivered."""
+    since_ms = max(run.release_ms, run.created_ms)
+    if ctx.version >= 5 and is_tick(run) and not run.has_started:
+        return since_ms  # Otherwise, a tick whose nodes keep failing before they start it would never be late.
+    return max([since_ms, *(attempt.finished_ms or 0 for attempt in run.attempts)])
+
+
 def _mark_job(ctx: ApplyContext, job: Job, run: Run) -> None:
     """Make the job late if the run has waited too long. A backfill is expected to queue."""
-    # A run that catches up or is redelivered has not been waiting since its release.
-    since_ms = max(run.release_ms, run.created_ms, *(attempt.finished_ms or 0 for attempt in run.attempts))
-    if ctx.now_ms - since_ms >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
+    if ctx.now_ms - queued_since_ms(ctx, run) >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
         resumed_ms = last_resume_ms(ctx.transaction, ctx.tables) if ctx.version >= 5 else 0
         if resumed_ms and 0 <= ctx.now_ms - resumed_ms < late_after_ms(ctx, job):
             return

@@ -11,6 +11,7 @@ from itertools import islice, takewhile
 
 from msgspec.structs import replace
 
+from statemachine.history.lateness import queued_since_ms
 from statemachine.model.health import LOST_TICK_DETAILS, UNFIRED, UNREPORTED, WAITING
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, LATE_ROWS_MAX, STALL_MIN_MS, STALL_ROWS_MAX
 from statemachine.model.records import Job, JobError, RunState
@@ -86,7 +87,7 @@ class _Scan:
         ctx, run = self._ctx, self._ctx.run(run_id)
         if run is None or run.turn is None or is_backfill_id(run_id):
             return
-        if self._is_late(job, max(run.release_ms, run.created_ms, *(one.finished_ms or 0 for one in run.attempts))):
+        if self._is_late(job, queued_since_ms(ctx, run)):
             detail = f"the run is due, but waits for group {run.turn.group}"
             mark_late(ctx, job, JobError(run_id=run_id, at_ms=ctx.now_ms, reason=WAITING, detail=detail))
             notify = ctx.notify_of(job)

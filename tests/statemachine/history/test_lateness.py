@@ -97,6 +97,17 @@ def test_a_waiting_redelivery_is_late_only_if_it_never_started(full: Driver, sta
     assert [notification.event for notification in notifications(full)] == ([] if started else ["late"])
 
 
+@pytest.mark.parametrize("started", [False, True])
+def test_a_lost_claim_restarts_the_wait_only_if_the_run_started(full: Driver, started: bool) -> None:
+    run_id, lost_ms = waiting(full, notify=replace(NOTIFY, late_s=4)), NOW_MS + 3_000
+    full.open("n2", slots=1)
+    if started:
+        full.apply(c.Start(now_ms=NOW_MS, run_id=run_id, token=1, started_ms=NOW_MS))
+    full.apply(c.ExpireSession(now_ms=lost_ms, node="n2", incarnation=1, renewal=0))
+    renew(full, 1, lost_ms + 2_000)
+    assert bool(full.table("late_jobs")) != started
+
+
 def test_the_scan_is_bounded_and_resumes_at_the_next_renewal(full: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lateness, "LATE_ROWS_MAX", 2)
     run_ids = [waiting(full, job_id) for job_id in "ABCDE"]
