@@ -20,6 +20,8 @@ LATE_DEFAULT_S, LATE_MIN_S = 60.0, 10.0
 """The documented time for which a run may wait before its job is late, and the least that covers a failover."""
 REPORT_S = 8.0
 """Time from a stop being known to its health being read: the maintenance step, replication and a poll."""
+REPORT_COMMITS = 4
+"""Disk commits before health can be read: one that is under way and then its own, first to log and then to apply."""
 CLOCK_SKEW_S = 12.0
 """Maximum difference between the cluster's time and true time. It shifts the ticks of a job, but not an interval."""
 WORKED = ("succeeded", "accepted")
@@ -101,8 +103,8 @@ class _Job:
                 return
             is_reported = self._is_reported(report)
             owed_s = self._owed_since_s(report.at_s)
-            if owed_s is not None and self._is_too_long(owed_s, report.at_s):
-                is_silent = not is_reported and self._is_too_long(max(owed_s, reported_s), report.at_s)
+            if owed_s is not None and self._is_too_long(owed_s, report):
+                is_silent = not is_reported and self._is_too_long(max(owed_s, reported_s), report)
                 if is_reported or self._id in report.health:  # Otherwise, it has completed and deleted itself.
                     yield Stop(self._id, owed_s, report, is_silent)
             reported_s = report.at_s if is_reported else reported_s
@@ -125,15 +127,15 @@ class _Job:
             first += 1  # The policy may skip a tick while the result of the last run is on its way.
         return self._ticks_s[first] if first < len(self._ticks_s) else None
 
-    def _is_too_long(self, since_s: float, at_s: float) -> bool:
+    def _is_too_long(self, since_s: float, report: HealthReport) -> bool:
         """Return whether the policy allows less time: a run may wait, and an attempt that began may time out."""
-        definition = self._definition
+        definition, at_s = self._definition, report.at_s
         allowed_s = max(LATE_DEFAULT_S if definition.notify is None else definition.notify.late_s, LATE_MIN_S)
         allowed_s += definition.jitter_s + REPORT_S + (0 if period_ms_of(self._expressions) else CLOCK_SKEW_S)
         attempt_s = definition.timeout_s + definition.lease_s
         if any(since_s - attempt_s <= call_s <= at_s for call_s in self._calls_s):
             allowed_s += attempt_s
-        return at_s - since_s > allowed_s
+        return at_s - since_s > allowed_s + REPORT_COMMITS * report.slow_commit_s
 
 
 def _unix_ms(text: str) -> int:

@@ -501,6 +501,8 @@ class HealthReport:
     """The check of `horae doctor` that says that no job can run, if any. Its other findings explain no stop."""
     health: Mapping[str, str] = field(default_factory=dict)
     """The health of each job. Empty if there is a finding."""
+    slow_commit_s: float = 0.0
+    """The commit latency that `horae doctor` warns of, if no majority of the responding members has fast disks."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

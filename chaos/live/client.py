@@ -127,7 +127,13 @@ class _Jobs(_Service):
         return _run(body)
 
 
+class _Member(NamedTuple):
+    node: str
+    slow_commit_s: float | None
+
+
 class _Status(NamedTuple):
+    nodes: list[_Member]
     quorum: bool
     applied_index: int
     pause: Json | None
@@ -136,7 +142,8 @@ class _Status(NamedTuple):
 class _Cluster(_Service):
     async def status(self, *, consistency: Consistency = "linearizable") -> _Status:
         body, _ = await self._http.request("GET", f"/v1/cluster?consistency={consistency}")
-        return _Status(*(body[name] for name in _Status._fields))
+        nodes = [_Member(one["node"], one.get("slow_commit_s")) for one in body["nodes"]]
+        return _Status(nodes, *(body[name] for name in _Status._fields[1:]))
 
 
 class _Teams(_Service):

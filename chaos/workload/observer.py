@@ -36,7 +36,8 @@ class Observer:
         at_s = self._now()
         call: Call = lambda scheduler: scheduler.cluster.status(consistency="local")  # noqa: E731
         answers = await asyncio.gather(*(self._ask(node, call) for node in self._nodes))
-        usable = {node: status for node, status in zip(self._nodes, answers, strict=True) if status and status.quorum}
+        responding = {node: status for node, status in zip(self._nodes, answers, strict=True) if status}
+        usable = {node: status for node, status in responding.items() if status.quorum}
         if not usable:
             return HealthReport(at_s=at_s, finding="quorum")
         node = max(usable, key=lambda name: usable[name].applied_index)
@@ -45,7 +46,12 @@ class Observer:
         page = await self._ask(node, lambda scheduler: scheduler.jobs.list(limit=LIST_LIMIT_MAX, consistency="local"))
         if page is None:
             return None
-        return HealthReport(at_s=at_s, health={view.job.job_id: view.health for view in page.items})
+        commits_s = sorted(view.slow_commit_s or 0.0 for view in usable[node].nodes if view.node in responding)
+        return HealthReport(
+            at_s=at_s,
+            health={view.job.job_id: view.health for view in page.items},
+            slow_commit_s=max(commits_s[: len(self._nodes) // 2 + 1], default=0.0),
+        )
 
     async def _ask(self, node: str, call: Call) -> Any:
         try:

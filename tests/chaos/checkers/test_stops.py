@@ -42,10 +42,16 @@ INVALID: list[InvalidCase] = [
     ("reported too late", CHECKER, history(at=during(50, 95, health={JOB: "late"})), SILENT),
     ("reported only at first", CHECKER, history(at=during(10, 40, health={JOB: "late"})), SILENT),
     ("quorum was lost only at first", CHECKER, history(at=during(10, 40, finding="quorum")), SILENT),
+    ("slow disks excuse only a delay", CHECKER, history(at=during(0, 95, slow_commit_s=2.0)), SILENT),
     ("one-off never ran", CHECKER, history(schedule=None, run_at="2001-09-09T01:47:00+00:00"), SILENT),
 ]
 VALID: list[ValidCase] = [
     ("late in time", CHECKER, history(at=during(30, 95, health={JOB: "late"}))),
+    (
+        "delayed by slow disks",
+        CHECKER,
+        history(at=during(0, 50, slow_commit_s=2.0) | during(50, 95, health={JOB: "late"})),
+    ),
     ("failing", CHECKER, history(health="failing")),
     ("no quorum", CHECKER, history(at=during(12, 95, finding="quorum", health={}))),
     ("paused by a client", CHECKER, history("pause", health="paused")),
