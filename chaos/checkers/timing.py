@@ -92,6 +92,8 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
                 periods = [absences.get(node, (0.0, inf)) for node in nodes or [entry.node]]
                 since_s, until_s = max(period[0] for period in periods), min(period[1] for period in periods)
                 release_s = (run.due_ms - history.epoch_ms) / 1000 + job.jitter_s
+                if job.group is not None:  # Waiting for a group is no misfire. The claim has the time of its turn.
+                    release_s = max(release_s, (entry.release_ms - history.epoch_ms) / 1000)
                 created_s = (run.created_ms - history.epoch_ms) / 1000
                 ready_s = max(release_s, fired_s.get((job.job_id, run.due_ms), inf), created_s)
                 may_have_begun = entry.run_id in claimed and ready_s <= since_s + BOUND_MS / 1000

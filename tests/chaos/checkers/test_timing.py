@@ -18,7 +18,7 @@ from chaos.checkers.timing import (
     start_delay_is_bounded,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Defined, Fault, Fired, History, SessionEnded, SessionOpened
+from chaos.history.events import Claimed, Defined, Fault, Fired, History, SessionEnded, SessionOpened
 from statemachine.model.records import Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
 from tests.support.chaos.histories import (
@@ -66,7 +66,17 @@ def after_absence(*dues_s: int, back_s: float = 30.0, called: bool = True, **fie
 SOON_MS = EPOCH_MS + 6000
 LATER_MS = EPOCH_MS + 10_000_000
 
+
+def with_turn_at(turn_s: float) -> History:
+    history = after_absence(4, group="db")
+    turn_ms = history.wall_ms(turn_s)
+    return replace(
+        history, truth=[replace(one, release_ms=turn_ms) if isinstance(one, Claimed) else one for one in history.truth]
+    )
+
+
 INVALID: list[InvalidCase] = [
+    ("missed after its turn in a group", missed_ticks_follow_policy, with_turn_at(5), "after it was missed"),
     ("missed tick not skipped", missed_ticks_follow_policy, after_absence(4), "after it was missed"),
     ("two missed ticks run", missed_ticks_follow_policy, after_absence(4, 6, misfire_policy="run_once"), "run_once"),
     ("missed tick not in order", missed_ticks_follow_policy, after_absence(4, misfire_policy="catch_up"), "catch_up"),
@@ -112,6 +122,7 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("waited for its group", missed_ticks_follow_policy, with_turn_at(30)),
     ("short absence", missed_ticks_follow_policy, after_absence(4, back_s=10.0)),
     ("missed tick claimed but not started", missed_ticks_follow_policy, after_absence(4, called=False)),
     ("one missed tick runs", missed_ticks_follow_policy, after_absence(4, misfire_policy="run_once")),
