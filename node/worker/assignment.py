@@ -83,6 +83,8 @@ class ClaimedAttempt:
     """The team's weight when the claim became due."""
     arrived_due: bool = False
     """True if the claim was not made ahead of time."""
+    queued_ms: int = 0
+    """Wall time since which the attempt has waited for a slot on this node."""
     drift_fraction: float = 0.0
     """Fraction by which the lease is shortened, in case this node's clock runs slower than the leader's."""
     remote: Remote | None = None

@@ -65,6 +65,7 @@ start, so these reuse its connections however many slots are free.
 """
 STARTS_PER_S_MIN = 2_500
 """Rate that larger steps maintain while other work makes the turns of the event loop long."""
+BLOCKED_MS = 1_000
 CROWD_MIN = 256
 CROWD_REPORT_DELAY_S = 4.0
 """Further delay of start reports while more than CROWD_MIN attempts have not sent theirs. In a burst, most calls that
@@ -196,7 +197,9 @@ class Attempts:
 
     def take(self, attempts: Iterable[ClaimedAttempt]) -> None:
         """Queue attempts that are due."""
+        now_ms = self._clock.wall_ms()
         for attempt in attempts:
+            attempt.queued_ms = now_ms
             self._backlog.push(attempt)
             self._note_deadline(attempt)
 
@@ -215,6 +218,16 @@ class Attempts:
         for attempt in (*self._backlog, *self._awaiting_isolation, *self._pending.values(), *self._queued.values()):
             self._note_deadline(attempt)
         return late
+
+    def remove_blocked(self) -> list[ClaimedAttempt]:
+        """Remove and return the attempts that have waited here for a slot for BLOCKED_MS, or as long as before.
+
+        If every node is full, a run is thus returned only each time that its delay has doubled.
+        """
+        now_ms = self._clock.wall_ms()
+        return self._backlog.remove(
+            lambda attempt: now_ms - attempt.queued_ms >= max(BLOCKED_MS, attempt.queued_ms - attempt.claim.release_ms)
+        )
 
     def step(self) -> bool:
         """Start the attempts that the slots and the lease allow, and report the starts of long-running ones.

@@ -84,6 +84,8 @@ FLUSH_REPORTS_S = 1.0
 """Time for which pending reports delay a new session. Longer than the reporter's retry interval."""
 BURST_CLAIMS_MIN = 256
 """A team with this many due claims that have not started is in a burst, and its routine results are held back."""
+BURST_TAIL_S = 5.0
+"""Time that the last claims of a burst get to start on this node."""
 BURST_HOLD_MS = 30_000
 """Time after a run's release until which a burst may hold its result. The attempt runs again if this node dies."""
 TICK_GAP_DIVISOR = 4
@@ -162,6 +164,7 @@ class Worker:
         self.reconciliation = Reconciliation(
             config=config, source=source, clock=clock, timers=self._timers, notify=self._on_reconciled
         )
+        self._return_blocked_s = float("-inf")
         self._ending_session = False
         self._drain_by_s: float | None = None
 
@@ -278,9 +281,18 @@ class Worker:
         self._in_burst = self._teams_in_burst()
         if self._in_burst:
             self._note_bursts()
+        self._return_blocked(now_s, has_more)
         self._reporter.release(self._clock.monotonic(), self._in_burst)
         self._prefetch()
         return 0.0 if has_more else self._sleep_s(now_s)
+
+    def _return_blocked(self, now_s: float, has_more: bool) -> None:
+        """Withdraw the claims that have no slot, because another node may be free. A burst fills those too."""
+        if self._in_burst or (waiting := self.attempts.waiting) >= BURST_CLAIMS_MIN:
+            self._return_blocked_s = now_s + BURST_TAIL_S
+        elif waiting and not has_more and now_s >= self._return_blocked_s and self.may_start():
+            self._return_blocked_s = now_s + self._config.step_every_s
+            self._withdraw([attempt.claim for attempt in self.attempts.remove_blocked()], None)
 
     def _teams_in_burst(self) -> set[str]:
         if self._keeper.shutting_down or not self.may_start():

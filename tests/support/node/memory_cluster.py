@@ -37,9 +37,9 @@ class Attempt:
 
 
 class MemoryCluster(in_memory.MemoryCluster):
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, **settings: Any) -> None:
         self.attempts: list[Attempt] = []
-        super().__init__(root, lambda node: {"http": Target(node, self)}, epoch_ms=EPOCH_MS)
+        super().__init__(root, lambda node: {"http": Target(node, self)}, epoch_ms=EPOCH_MS, **settings)
 
     def crash(self, name: str, downtime_s: float) -> None:
         super().crash(name, downtime_s)
