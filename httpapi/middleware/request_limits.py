@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import suppress
 
 from aiohttp import web
@@ -15,6 +14,7 @@ from httpapi.framework.respond import WRITE_S
 from httpapi.framework.routing import endpoint_of
 from httpapi.framework.time_slices import TimeSlices
 from httpapi.middleware.connections import CONNECTIONS
+from node.base.clock import cpu_time_s
 from node.base.worker_protocol import CONNECT_PATH
 from node.interface.access import CALLER
 from node.interface.errors import NotFound, Overloaded
@@ -72,7 +72,7 @@ def bounded(slices: TimeSlices) -> Middleware:
     uploads = SharedLimit("large request bodies", BODY_MEMORY_BYTES)
     downloads = SharedLimit("large unread responses", BODY_MEMORY_BYTES)
     # Workers renew leases, so they do not queue behind clients, and their slices do not shrink on a busy machine.
-    worker_slices = TimeSlices(time.thread_time)
+    worker_slices = TimeSlices(cpu_time_s)
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:

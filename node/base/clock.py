@@ -52,3 +52,8 @@ def unix_ms(timestamp: str) -> int:
 
 def rfc3339_or_none(time_ms: int | None) -> str | None:
     return None if time_ms is None else rfc3339(time_ms)
+
+
+def cpu_time_s() -> float:
+    """Return the CPU time that this thread has used, in seconds. It is real even in a simulation."""
+    return time.thread_time()
