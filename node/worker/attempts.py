@@ -19,6 +19,7 @@ import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Set
 from functools import cached_property, partial
+from math import inf
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
@@ -220,14 +221,10 @@ class Attempts:
         return late
 
     def remove_blocked(self) -> list[ClaimedAttempt]:
-        """Remove and return the attempts that have waited here for a slot for BLOCKED_MS, or as long as before.
-
-        If every node is full, a run is thus returned only each time that its delay has doubled.
-        """
+        """Remove and return the attempts that waited too long for a slot, unless a lower priority would take it."""
         now_ms = self._clock.wall_ms()
-        return self._backlog.remove(
-            lambda attempt: now_ms - attempt.queued_ms >= max(BLOCKED_MS, attempt.queued_ms - attempt.claim.release_ms)
-        )
+        lowest = min((one.claim.priority for one in self._backlog if not _is_blocked(one, now_ms)), default=inf)
+        return self._backlog.remove(lambda one: one.claim.priority <= lowest and _is_blocked(one, now_ms))
 
     def step(self) -> bool:
         """Start the attempts that the slots and the lease allow, and report the starts of long-running ones.
@@ -557,3 +554,12 @@ class Attempts:
 
 def _is_late(attempt: ClaimedAttempt, now_ms: int) -> bool:
     return attempt.start_by_ms is not None and attempt.start_by_ms <= now_ms
+
+
+def _is_blocked(attempt: ClaimedAttempt, now_ms: int) -> bool:
+    """Return whether the attempt has waited here for BLOCKED_MS and doubled its delay, which bounds the returns."""
+    claim = attempt.claim
+    # A node run cannot move, and a new claim would restart a group's turn or the run's timeout.
+    if attempt.definition.job.all_nodes or claim.turn is not None or claim.end_by_ms is not None:
+        return False
+    return now_ms - attempt.queued_ms >= max(BLOCKED_MS, attempt.queued_ms - claim.release_ms)

@@ -292,7 +292,8 @@ class Worker:
             self._return_blocked_s = now_s + BURST_TAIL_S
         elif waiting and not has_more and now_s >= self._return_blocked_s and self.may_start():
             self._return_blocked_s = now_s + self._config.step_every_s
-            self._withdraw([attempt.claim for attempt in self.attempts.remove_blocked()], None)
+            if self._cluster_version() >= 5:  # Before that, a run that keeps moving would not be reported as late.
+                self._withdraw([attempt.claim for attempt in self.attempts.remove_blocked()], None)
 
     def _teams_in_burst(self) -> set[str]:
         if self._keeper.shutting_down or not self.may_start():

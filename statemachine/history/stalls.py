@@ -27,7 +27,6 @@ from statemachine.store.keys import (
     U64,
     archive_key,
     is_backfill_id,
-    is_tick,
     job_id_of,
     run_id_of,
     split_due_key,
@@ -117,8 +116,8 @@ class _Scan:
             archived = archive_key(job.job_id, run.job_version)
             definition = ctx.transaction.read(archived, ctx.tables.job_archive, decode_job) or job
             since_ms, missing = since_ms + round((definition.timeout_s + definition.kill_grace_s) * 1000), "result"
-        elif run.attempts and not run.has_started and is_tick(run):
-            # A new claim does not restart the wait, or a tick that moves between failing nodes would never be late.
+        elif run.token > 1 and not run.has_started and not is_backfill_id(run_id):
+            # A new claim does not restart the wait, or a run that moves between failing or full nodes is never late.
             since_ms = max(run.release_ms, run.created_ms)
         if self._is_late(job, since_ms):
             detail = f"node {run.node} should have reported the {missing} of this run by now"

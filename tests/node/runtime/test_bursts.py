@@ -285,20 +285,3 @@ def test_the_executor_learns_of_the_first_attempts_of_a_burst(
     run_until(cluster, DUE_S + 1)
     [(_, prepared, _)] = warm_ups[3:]
     assert [url for url, _ in prepared] == ["http://urgent/200"] + ["http://target/200"] * 9
-
-
-@pytest.mark.parametrize("blockers", [1, 2, 3])
-def test_claim_that_has_no_slot_moves_to_a_free_node(tmp_path: Path, blockers: int) -> None:
-    with closing(MemoryCluster(tmp_path, slots=1)) as cluster:
-        cluster.run(3)
-        for number in range(9):
-            is_long = number < blockers
-            target = HttpTarget(url=f"http://target/{20_000 if is_long else 10}")
-            run_at = RUN_AT if is_long else rfc3339(EPOCH_MS + DUE_S * 1000 + 500)
-            request = JobRequest(name=f"j{number}", run_at=run_at, target=target, max_retries=0)
-            assert cluster.call(lambda api: api.jobs.create(request))  # noqa: B023
-        cluster.run(40)
-        short = cluster.attempts[blockers:]
-        assert len(short) == 9 - blockers
-        assert 2 <= max(attempt.token for attempt in short) <= 6
-        assert blockers == 3 or max(attempt.begun_s for attempt in short) < DUE_S + 6

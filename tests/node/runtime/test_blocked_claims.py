@@ -1,0 +1,58 @@
+"""A node that is overbooked returns the claims for which it has no slot."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.base.clock import rfc3339
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import HttpTarget
+from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
+    with closing(MemoryCluster(tmp_path, slots=1)) as started:
+        started.run(3)
+        yield started
+
+
+def create(cluster: MemoryCluster, count: int, *, due_s: int, takes_ms: int = 10, **fields: Any) -> list[str]:
+    fields |= {"run_at": rfc3339(EPOCH_MS + due_s * 1000), "target": HttpTarget(url=f"http://target/{takes_ms}")}
+    requests = (JobRequest(name=f"j{due_s}-{n}", max_retries=0, timeout_s=200, **fields) for n in range(count))
+    return [cluster.call(lambda api, one=one: api.jobs.create(one)).job_id for one in requests]
+
+
+@pytest.mark.parametrize("busy_nodes", [1, 2])
+def test_runs_move_to_a_free_node(cluster: MemoryCluster, busy_nodes: int) -> None:
+    create(cluster, busy_nodes, due_s=10, takes_ms=60_000)
+    create(cluster, 8, due_s=11)
+    cluster.run(14)
+    assert len(cluster.attempts) == busy_nodes + 8
+
+
+@pytest.mark.parametrize(("fields", "claims"), [({}, 7), ({"all_nodes": True}, 1), ({"run_timeout_s": 500}, 1)])
+def test_run_on_full_nodes_rarely_moves_and_is_late_in_time(
+    cluster: MemoryCluster, fields: dict[str, Any], claims: int
+) -> None:
+    create(cluster, 3, due_s=10, takes_ms=80_000)
+    [job_id] = create(cluster, 1, due_s=11, **fields)
+    cluster.run(85)
+    assert cluster.call(lambda api: api.jobs.get(job_id))[0].health == "late"
+    cluster.run(5)
+    assert claims <= cluster.attempts[-1].token <= claims * 1.2
+
+
+def test_run_does_not_lose_its_place_to_a_lower_priority(cluster: MemoryCluster) -> None:
+    create(cluster, 3, due_s=10, takes_ms=27_000)
+    create(cluster, 3, due_s=11, priority=1)
+    [urgent] = create(cluster, 1, due_s=34, priority=9)
+    cluster.run(36)
+    assert urgent in [attempt.job_id for attempt in cluster.attempts[3:6]]
