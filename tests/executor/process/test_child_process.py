@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from executor.process.child_process import Child, spawn
+from executor.process.linux import pidfd_open
 from executor.process.reaper import RELEASE, ForkServer, Launch
 from tests.support.executor.commands import is_gone, shell, until
 
@@ -39,7 +40,7 @@ async def test_command_ends_although_its_reaper_never_read_a_request(
     reaper, command = map(int, output.split())
     await until("the command has exited", lambda: is_gone(command))
     request_of(child, spawned.control)
-    exited = os.pidfd_open(reaper)
+    exited = pidfd_open(reaper)
     os.kill(reaper, resume)
     select.select([exited], [], [], 10)  # Block the loop, so that it sees the reset before any report.
     os.close(exited)
