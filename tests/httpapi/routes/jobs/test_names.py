@@ -288,6 +288,16 @@ async def test_key_of_a_deleted_job(api: TestClient, backend: Backend, method: s
     assert (status, job["job_id"], backend.jobs()) == (200, job_id, [])
 
 
+@pytest.mark.parametrize("timing", [{"run_in": "10s"}, {"schedule": "@every 5s", "max_runs": 1}])
+async def test_key_of_a_completed_job_outlives_its_run(api: TestClient, backend: Backend, timing: dict) -> None:
+    body = {"name": "r", "target": {"type": "noop"}, "after_completion": "delete"} | timing
+    key = {"Idempotency-Key": "k"}
+    job_id = (await call(api, "POST", "", body, key))[1]["job_id"]
+    backend.archive([backend.finish(backend.fire(job_id, is_last="run_in" in timing))])
+    status, job = await call(api, "POST", "", body, key)
+    assert (status, job.get("job_id"), backend.jobs()) == (200, job_id, [])
+
+
 async def test_completion_is_forgotten_with_idempotency_keys(api: TestClient, backend: Backend) -> None:
     body = reminder(10, after_completion="delete")
     backend.finish(backend.fire((await call(api, "PUT", "r", body))[1]["job_id"], is_last=True))
