@@ -291,6 +291,10 @@ class _Dispatcher:
                 node = choose_reachable(ctx, run, partial(capacity.choose, run, team, owner, ahead=ahead))
                 if node is None and capacity.admit(team, ahead=ahead):  # It waits for a node that reaches its target.
                     team.blocked.add(need_of(key))
+            elif not ahead and (full := ctx.returned_by.get(run_id)):
+                choose = partial(capacity.choose, run, team, owner, ahead=ahead)
+                pools = () if full in ctx.nodes else ctx.workers.pools  # Or full workers could take turns for ever.
+                node = choose({full, *pools}) or choose({full}) or choose()
             else:
                 node = capacity.choose(run, team, owner, ahead=ahead)
             if node is None:

@@ -211,6 +211,8 @@ def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:
     if run.stop is not None:
         end_stopped(ctx, run, finished_ms=ctx.now_ms)
     elif command.reason is None or _may_still_run(ctx, run, command):
+        if ctx.version >= 5 and command.reason is None:
+            ctx.returned_by[run.run_id] = run.node
         requeue(ctx, _with_kept_definition(ctx, run), Transition.WITHDRAW)
     elif command.reason == SkipReason.SUPERSEDED:
         supersede(ctx, run)

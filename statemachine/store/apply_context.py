@@ -81,9 +81,7 @@ class ApplyContext:
     """The reads and writes of one apply. `proposer` is the node that proposed the entry."""
 
     def __init__(self, transaction: Transaction, tables: Tables, proposer: str) -> None:
-        self.transaction = transaction
-        self.tables = tables
-        self.proposer = proposer
+        self.transaction, self.tables, self.proposer = transaction, tables, proposer
         self.version = APPLYING_VERSION.get()
         """The cluster version. New behaviour must depend on it, as in `if ctx.version >= 5`."""
         self.subject: str | None = None
@@ -115,6 +113,8 @@ class ApplyContext:
         """The scopes (`keys.overlap_scope`) whose parked runs may have become unblocked (runs/overlap.py)."""
         self.redefined: set[str] = set()
         """Jobs that were changed or deleted; their waiting runs may be superseded."""
+        self.returned_by: dict[str, str | None] = {}
+        """The node that withdrew each run, probably because it had no slot. Dispatch tries the others first."""
         self.history_reads: dict[str, int] = {}
         """Runs loaded to search job histories, by team (schedule_cursor.py)."""
         self._bulk_runs: dict[str, int] = {}

@@ -54,6 +54,20 @@ def test_members_get_runs_once_no_worker_has_a_spare_slot(cluster: Driver) -> No
     assert nodes(cluster.apply(from_worker("w1", finish(manual("A", "0"))))) == ["w1"]
 
 
+@pytest.mark.parametrize(
+    ("members", "workers", "expected"), [([], [], "w1"), ([], ["w2"], "w2"), (["n2"], [], "n2"), (["n2"], ["w2"], "n2")]
+)
+def test_returned_run_goes_to_another_node_if_there_is_one(
+    cluster: Driver, members: list[str], workers: list[str], expected: str
+) -> None:
+    cluster.apply(open_worker("w1"))
+    start_runs(cluster, 1)
+    for node in members:
+        open_node(cluster, node)
+    returned = from_worker("w1", c.Withdraw(now_ms=NOW_MS, run_id=manual("A", "0"), token=1))
+    assert nodes(cluster.apply(*map(open_worker, workers), returned)) == [expected]
+
+
 def test_claims_ahead_of_time_fill_spare_slots_first_and_then_queue_on_workers(cluster: Driver) -> None:
     cluster.own_all()
     cluster.apply(open_worker("w1", slots=1, ahead=2), open_worker("w2", slots=2, ahead=2))
