@@ -165,7 +165,7 @@ class FaultInjector:
         rng = self.world.rng("zombie", claim.run_id, claim.token)
         if rng.random() < ZOMBIE_RATE:
             node = self.nodes[rng.choice(self.world.members)]
-            now_ms = node.clock.wall_ms()
+            now_ms = node.clock.command_ms()
             report = Finish(
                 now_ms=now_ms,
                 run_id=claim.run_id,

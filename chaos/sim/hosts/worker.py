@@ -136,4 +136,4 @@ class SimulatedWorker(Host):
     def _propose(self, command_at: Callable[[int], Command], event: str) -> None:
         """Propose a command through a random member. The token API is not used, because its secrets are random."""
         member = self._nodes[self._rng.choice(self._world.members)]
-        member.propose_again(encode_command(command_at(member.clock.wall_ms())), event)
+        member.propose_again(encode_command(command_at(member.clock.command_ms())), event)
