@@ -149,6 +149,7 @@ class Runtime:
             reader=reader,
             logs=logs,
             clock=clock,
+            knows_time=skews.knows_time,
             heartbeats=self.heartbeats,
             has_lease=self.worker.may_start,
         )

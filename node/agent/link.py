@@ -327,7 +327,8 @@ class Link:
         if len(batch.replies) == batch.size:
             batch.finish()
         if batch.is_urgent and response.reply is not None:
-            self._clock.observe(response.wall_ms, self._clock.monotonic() - batch.sent_s)
+            if not response.is_guess:
+                self._clock.observe(response.wall_ms, self._clock.monotonic() - batch.sent_s)
             self._adapt_failover(batch)
             self._expect_progress()
 

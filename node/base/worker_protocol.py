@@ -143,6 +143,8 @@ class Response(Message, frozen=True, kw_only=True, tag="response"):
     request_id: int
     reply: bytes | None
     wall_ms: int
+    is_guess: bool = False
+    """True if the member has just started, and has not learned the cluster's time yet."""
 
 
 class Pending(Message, frozen=True, kw_only=True, tag="pending"):

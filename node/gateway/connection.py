@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from node.base.clock import Clock
@@ -59,6 +59,7 @@ class Connection:
         requests: Requests,
         reader: StateReader,
         clock: Clock,
+        knows_time: Callable[[], bool],
         reconcile_every_s: float,
     ) -> None:
         self._channel = channel
@@ -71,6 +72,7 @@ class Connection:
         self._requests = requests
         self._reader = reader
         self._clock = clock
+        self._knows_time = knows_time
         self._reconcile_every_s = reconcile_every_s
         self._session_requests: set[int] = set()
         self._unsent: list[GatewayMessage] = []
@@ -96,7 +98,8 @@ class Connection:
         if request_id in self._session_requests:
             self._session_requests.remove(request_id)
             self._is_stale = True
-        self.post(Response(request_id=request_id, reply=reply, wall_ms=self._clock.wall_ms()))
+        wall_ms, is_guess = self._clock.wall_ms(), not self._knows_time()
+        self.post(Response(request_id=request_id, reply=reply, wall_ms=wall_ms, is_guess=is_guess))
 
     def report_pending(self) -> None:
         if (now_s := self._clock.monotonic()) >= self._pending_s + PENDING_GAP_S:

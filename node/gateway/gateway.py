@@ -66,6 +66,7 @@ class Gateway:
         reader: StateReader,
         logs: RunLogs,
         clock: Clock,
+        knows_time: Callable[[], bool],
         heartbeats: Heartbeats,
         has_lease: Callable[[], bool],
     ) -> None:
@@ -74,6 +75,7 @@ class Gateway:
         self._reader = reader
         self._logs = logs
         self._clock = clock
+        self._knows_time = knows_time
         self._has_lease = has_lease
         self._secrets = TargetSecrets(reader, SecretCipher(config.keys))
         self._requests = Requests(
@@ -171,6 +173,7 @@ class Gateway:
             requests=self._requests,
             reader=self._reader,
             clock=self._clock,
+            knows_time=self._knows_time,
             reconcile_every_s=self._config.reconcile_every_s,
         )
 

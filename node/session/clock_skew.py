@@ -87,6 +87,10 @@ class ClockSkews:
         self.leads = False
         """True while this node decides the time."""
 
+    def knows_time(self) -> bool:
+        """Return False while `time_ms` is only a guess, as after a start. Others must not adopt such a time."""
+        return (self._agreed_ms if self._epoch is None else self._kept_ms) is not None
+
     def reading(self) -> ClockReading:
         """Return this node's clocks, to be sent to the other members."""
         time_ms = None if self._kept_ms is None else self._boot_ms() + self._kept_ms

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from node.base.clock import Clock
 from node.base.version_hold import HOLD_REMEDY, describe_hold, holders
 from node.interface.access import CALLER, AuditAction
@@ -56,10 +58,11 @@ NOT_AUDITED = (commands.Complete, commands.Heartbeat, commands.ExpireLeases)
 class Proposer:
     """A proposer of commands on behalf of the current caller."""
 
-    def __init__(self, *, log: Log, reader: StateReader, clock: Clock) -> None:
+    def __init__(self, *, log: Log, reader: StateReader, clock: Clock, knows_time: Callable[[], bool]) -> None:
         self._reader = reader
         self._log = log
         self._clock = clock
+        self._knows_time = knows_time
         self._client_lane = SharedLimit("pending changes", CLIENT_BYTES_MAX)
 
     async def propose(self, command: Command, *, lane: Lane = Lane.CLIENT, may_wait: bool = True) -> AnyReply:
@@ -68,6 +71,8 @@ class Proposer:
         With `may_wait`, a command that needs a newer cluster version waits a few seconds for it.
         """
         try:
+            if not self._knows_time():
+                command = await self._at_cluster_clock(command)
             reply = decode_reply(await self._commit(encode_command(_with_caller(command)), lane))
         except log_errors.LogError as error:
             raise _translated(error, self._log.status.describe_slow_disks()) from error
@@ -80,6 +85,13 @@ class Proposer:
                 return await self.propose(command, lane=lane, may_wait=False)  # The rejection changed nothing.
             raise self._upgrade_required(command)
         return reply
+
+    async def _at_cluster_clock(self, command: Command) -> Command:
+        """Return the command with a timestamp that does not advance the cluster clock. A skewed one stays skewed."""
+        await self._log.read_index(timeout_s=WRITE_TIMEOUT_S)
+        with self._reader.read_view() as view:
+            clock_ms = view.clock_ms()
+            return command if view.clock_at_ms(command.now_ms) == clock_ms else replace(command, now_ms=clock_ms)
 
     async def _commit(self, data: bytes, lane: Lane) -> bytes:
         deadline_s = self._clock.monotonic() + WRITE_TIMEOUT_S

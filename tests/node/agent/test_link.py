@@ -24,6 +24,7 @@ class Scenario:
     def __init__(self, root: Path) -> None:
         self.cluster = MemoryCluster(root)
         self.channels: list[QueueChannel] = []
+        self.unreachable: set[str] = set()
         self.cluster.run(5)
         created = self.cluster.call(lambda api: api.tokens.create(TokenRequest(name="w", role="worker")))
         assert created is not None
@@ -46,7 +47,7 @@ class Scenario:
 
     async def _connect(self, address: str) -> QueueChannel:
         member = self.cluster.nodes[address.partition(":")[0]].node
-        if member is None:
+        if member is None or address in self.unreachable:
             raise ChannelClosed("connection refused")
         near, far = QueueChannel.pair()
         self.channels.append(near)
@@ -72,6 +73,20 @@ def test_worker_leaves_one_silent_member_after_another_without_being_fenced(scen
         scenario.channels[-1].is_muted = True
         scenario.assert_never_fenced(4)
         assert scenario.agent.link.member not in (None, member)
+
+
+@pytest.mark.parametrize("ahead_s", [14, 60, 7200])
+def test_worker_ignores_the_clock_of_a_member_that_has_just_started(scenario: Scenario, ahead_s: int) -> None:
+    cluster = scenario.cluster
+    for name in cluster.nodes:
+        cluster.crash(name, 60 if name == "n3" else 2)
+    cluster.nodes["n1"].clock.offset_s = ahead_s
+    scenario.channels[-1].close()
+    scenario.unreachable.add("n2:80")
+    for _ in range(400):
+        cluster.run(0.05)
+        assert scenario.agent.link._clock.wall_ms() - cluster.now_ms < 2000
+    assert (scenario.agent.link.member, scenario.agent.not_ready()) == ("n1", None)
 
 
 def test_worker_opens_no_other_connection_while_its_member_is_only_slow(scenario: Scenario) -> None:
