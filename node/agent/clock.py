@@ -25,7 +25,9 @@ class MemberClock:
 
     def observe(self, member_ms: int, round_trip_s: float) -> None:
         """Record a member's time. It is ignored if the round trip was too slow to tell skew from delay."""
-        if round_trip_s * 1000 > TRUSTED_MS / 2 and self._offset_ms is not None:
+        if round_trip_s * 1000 > TRUSTED_MS / 2:
+            if self._offset_ms is None:  # It is better than nothing, until the first good sample replaces it.
+                self._offset_ms = member_ms - self._boot_ms()
             return
         self._offset_ms = add_sample(self._samples_ms, member_ms - self._boot_ms())
         ahead_ms = self._clock.wall_ms() - self._boot_ms() - self._offset_ms

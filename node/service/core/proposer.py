@@ -7,8 +7,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from typing import TypeVar
 
-from msgspec.structs import replace
-
 from node.base.clock import Clock
 from node.base.version_hold import HOLD_REMEDY, describe_hold, holders
 from node.interface.access import CALLER, AuditAction
@@ -30,6 +28,7 @@ from node.interface.errors import (
     UpgradeRequired,
 )
 from node.interface.shared_limit import TENANT, SharedLimit
+from node.session.clock_skew import TRUSTED_MS
 from raftlog.base import errors as log_errors
 from raftlog.base.interface import Lane, Log
 from statemachine.access.grants import denied_field
@@ -47,10 +46,15 @@ Result = TypeVar("Result")
 WRITE_TIMEOUT_S = 10.0
 SLICE = 100
 """Commands of one request that are proposed at once."""
-VERSION_WAIT_S = 5.0
-VERSION_POLL_S = 0.05
+STARTUP_WAIT_S = 5.0
+STARTUP_POLL_S = 0.05
 CLIENT_BYTES_MAX = 512 * 1024
 """Maximum bytes of client commands in the Raft log's queue. The rest wait outside it, where tenants take turns."""
+CLOCK_OFF = (
+    "Nothing was changed: this node's clock differs too much from the cluster's. "
+    "This is expected for a few seconds after a restart, downtime or a clock jump, until the node has "
+    "learned the cluster time: wait and retry. If it lasts longer, check time synchronization."
+)
 NOT_AUDITED = (commands.Complete, commands.Heartbeat, commands.ExpireLeases)
 """Reports from targets are too frequent to audit, and the run records them. A purge has one entry for all batches."""
 
@@ -72,7 +76,7 @@ class Proposer:
         """
         try:
             if not self._knows_time():
-                command = await self._at_cluster_clock(command)
+                await self._confirm_time(command.now_ms)
             reply = decode_reply(await self._commit(encode_command(_with_caller(command)), lane))
         except log_errors.LogError as error:
             raise _translated(error, self._log.status.describe_slow_disks()) from error
@@ -86,12 +90,19 @@ class Proposer:
             raise self._upgrade_required(command)
         return reply
 
-    async def _at_cluster_clock(self, command: Command) -> Command:
-        """Return the command with a timestamp that does not advance the cluster clock. A skewed one stays skewed."""
+    async def _confirm_time(self, guess_ms: int) -> None:
+        """Wait for the cluster's time if a guess would move the cluster clock far. Raise Unavailable if it is ahead."""
+        started_s = self._clock.monotonic()
         await self._log.read_index(timeout_s=WRITE_TIMEOUT_S)
         with self._reader.read_view() as view:
-            clock_ms = view.clock_ms()
-            return command if view.clock_at_ms(command.now_ms) == clock_ms else replace(command, now_ms=clock_ms)
+            if (view.clock_at_ms(guess_ms) or 0) - (view.clock_ms() or 0) <= TRUSTED_MS:
+                return
+        while not self._knows_time():
+            if self._clock.monotonic() > started_s + STARTUP_WAIT_S:
+                raise Unavailable(CLOCK_OFF)
+            await asyncio.sleep(STARTUP_POLL_S)
+        if guess_ms > self._clock.wall_ms() + TRUSTED_MS:
+            raise Unavailable(CLOCK_OFF)
 
     async def _commit(self, data: bytes, lane: Lane) -> bytes:
         deadline_s = self._clock.monotonic() + WRITE_TIMEOUT_S
@@ -101,7 +112,7 @@ class Proposer:
 
     async def _wait_for_version(self, version: int) -> bool:
         """Wait until the cluster has `version`, as a new one soon does. Return False at once if a node is too old."""
-        deadline_s = self._clock.monotonic() + VERSION_WAIT_S
+        deadline_s = self._clock.monotonic() + STARTUP_WAIT_S
         while self._clock.monotonic() < deadline_s and not self._reader.closed:
             with self._reader.read_view() as view:
                 if view.cluster_version() >= version:
@@ -109,7 +120,7 @@ class Proposer:
                 versions = newest_versions(view.sessions(), self._log.status.members)
             if any(0 < newest < version for newest in versions.values()):
                 break
-            await asyncio.sleep(VERSION_POLL_S)
+            await asyncio.sleep(STARTUP_POLL_S)
         return False
 
     def _upgrade_required(self, command: Command) -> UpgradeRequired | Unavailable:
@@ -151,11 +162,7 @@ def expect_ok(reply: AnyReply) -> None:
     if reply.code == "target_not_granted":
         raise TargetNotGranted.of_field(denied_field(str(reply.detail)), str(reply.detail))
     if reply.code == "clock_off":
-        raise Unavailable(
-            "Nothing was changed: this node's clock differs too much from the cluster's. "
-            "This is expected for a few seconds after a restart, downtime or a clock jump, until the node has "
-            "learned the cluster time: wait and retry. If it lasts longer, check time synchronization."
-        )
+        raise Unavailable(CLOCK_OFF)
     if reply.code == "quarantined":
         raise Quarantined
     if reply.code == "version_conflict":

@@ -110,6 +110,7 @@ def test_a_wrong_clock_is_replaced_with_the_time_of_the_members(ahead_ms: int, c
     own = ShiftedClock()
     own.stop()
     clock = MemberClock(own)
+    clock.observe(own.wall_ms() - ahead_ms + 5_000, 9.0)  # the welcome of a member that has just started
     clock.observe(own.wall_ms() - ahead_ms, 0.01)
     clock.observe(own.wall_ms() - ahead_ms - 9_000, 9.0)  # a delayed response says nothing about skew
     assert own.wall_ms() - clock.wall_ms() == corrected_ms

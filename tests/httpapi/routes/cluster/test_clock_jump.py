@@ -47,17 +47,6 @@ async def test_bootstrap_token_from_a_jumped_clock_is_valid_only_during_the_alar
     assert (await backend.service.tokens.authenticate(token)).role == "admin"
 
 
-@pytest.mark.parametrize(("ahead_s", "status"), [(-10, 201), (3, 201), (15, 201), (16, 503), (7200, 503)])
-async def test_request_to_a_node_that_has_just_started_does_not_move_the_clock(
-    backend: Backend, api: TestClient, ahead_s: int, status: int
-) -> None:
-    backend.apply(c.SetClock(now_ms=NOW_MS))
-    backend.clock.now_ms += ahead_s * 1000
-    assert (await api.post("/v1/jobs", json=JOB)).status == status
-    with backend.reader.read_view() as view:
-        assert view.clock_ms() == NOW_MS
-
-
 async def test_accepted_jump_expires_nothing(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
@@ -11,8 +13,33 @@ from node.interface.shared_limit import TENANT, Tenant
 from raftlog.base import errors as log_errors
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
+from tests.support.node.memory_cluster import MemoryCluster
 
 
+@pytest.fixture
+def started(idle: LiveNode) -> None:
+    """Give the idle node the cluster's time, as opening a session does."""
+    skews = idle.node.runtime._skews
+    skews.observe_cluster_clock(skews.time_ms())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("ahead_s", "is_accepted"), [(0, True), (-5, True), (8, False), (11, False), (7200, False)])
+def test_write_to_a_starting_node_does_not_move_the_cluster_clock(
+    tmp_path: Path, ahead_s: int, is_accepted: bool
+) -> None:
+    with closing(MemoryCluster(tmp_path)) as cluster:
+        cluster.run(11)
+        cluster.crash("n2", 1)
+        cluster.nodes["n2"].clock.offset_s = ahead_s
+        while (node := cluster.nodes["n2"].node) is None:
+            cluster.run(0.0005)
+        created = cluster.call(lambda _: node.service.jobs.create(job_request()))
+        assert cluster.read(lambda view: view.clock_ms() or 0) < cluster.now_ms + 2000
+        assert (created is not None) is is_accepted
+
+
+@pytest.mark.usefixtures("started")
 @pytest.mark.parametrize(
     ("raised", "expected", "definite"),
     [
@@ -32,6 +59,7 @@ async def test_failed_write_reports_whether_it_is_definite(
     assert getattr(caught.value, "definite", None) is definite
 
 
+@pytest.mark.usefixtures("started")
 @pytest.mark.parametrize("change", ["delete", "run now"])
 async def test_failed_read_after_commit_is_an_unknown_outcome(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch, change: str

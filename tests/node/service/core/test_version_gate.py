@@ -41,7 +41,7 @@ async def test_new_field_waits_for_the_version_to_rise(idle: LiveNode) -> None:
 async def test_new_cluster_asks_for_a_retry_instead_of_an_upgrade(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.service.core.proposer.VERSION_WAIT_S", 0)
+    monkeypatch.setattr("node.service.core.proposer.STARTUP_WAIT_S", 0)
     with idle.log.machine.begin(write=True) as state:
         state.delete(VERSIONS_KEY, db=state.tables.meta)
     with pytest.raises(Unavailable, match="still starting"):
@@ -51,7 +51,7 @@ async def test_new_cluster_asks_for_a_retry_instead_of_an_upgrade(
 async def test_new_field_is_rejected_while_a_worker_is_outdated(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.service.core.proposer.VERSION_WAIT_S", 0)
+    monkeypatch.setattr("node.service.core.proposer.STARTUP_WAIT_S", 0)
     set_version(idle.log.machine, VERSION_MIN)
     old_worker = worker_token(), open_worker("w1", version_max=VERSION_MIN)
     idle.log.apply([open_session("n1", version_max=VERSION_MAX), *map(encode_command, old_worker)])
