@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, get_args
 
-from chaos.fuzz.definitions import SECRET, START_S, Draw
+from chaos.fuzz.definitions import INCREMENTAL, SECRET, START_S, Draw
 from chaos.fuzz.scenario import EPOCH_MS, Json, Step
 from chaos.fuzz.target import CONFIDENTIAL
 from node.base.clock import rfc3339
@@ -72,6 +72,7 @@ def _overlaps(draw: Draw) -> Iterator[Step]:
 
 def _failures(draw: Draw) -> Iterator[Step]:
     yield _job("capped", **FAILING, max_retries=3, backoff_multiplier=draw.pick(3, 4), backoff_max_s=draw.pick(1, 2))
+    yield _job("growing", **FAILING, max_retries=3, backoff_multiplier=3)
     yield _job("deadline", **FAILING, max_retries=14, backoff_multiplier=1, run_timeout_s=draw.pick(3, 4))
     yield _job("redriven", **FAILING, max_retries=draw.pick(1, 2))
     yield Step(15, "POST", "/v1/runs/{redriven.dead}:redrive")
@@ -92,6 +93,10 @@ def _requests(draw: Draw) -> Iterator[Step]:
     for number, origin in enumerate(("target.test", "target.test:8080", "other.test")):
         url = f"http://target.test/moved/{draw.pick(302, 307)}/{origin}"
         yield _job(f"moved{number}", target=private | {"url": url, "follow_redirects": True})
+    for outcome in ("succeeded", "failed"):
+        yield _job(
+            f"after_{outcome}", **_every(4, 8, 16), target=HTTP | {"body": INCREMENTAL}, args={"outcome": outcome}
+        )
     lines = [_job("keyed", idempotency_key="line").body, _job("unkeyed").body]
     yield Step(START_S + 1, "POST", "/v1/jobs:batch", lines)
 
@@ -124,6 +129,11 @@ def _concurrency_groups(draw: Draw) -> Iterator[Step]:
         yield Step(9, "POST", f"/v1/groups/{name}:pause")
         yield Step(10, "PUT", f"/v1/groups/{name}", limits)
         yield Step(18, "POST", f"/v1/groups/{name}:resume")
+    # The group offers all of these runs while no node can take them, so only the check of each claim limits them.
+    yield Step(START_S, "PUT", "/v1/groups/stranded", {"max_concurrent": 1})
+    yield _job("stranded", **_every(1, 8, 10), group="stranded", run_on={"host": "w3"}, args={"takes_s": 1.5})
+    yield Step(14, "POST", "/v1/tokens", {"name": "w3", "role": "worker"})
+    yield Step(14, "WORKER", "w3")
     yield Step(START_S, "PUT", "/v1/groups/shared", {})
     yield Step(END_S + 1, "DELETE", "/v1/groups/shared")
 

@@ -404,7 +404,7 @@ MUTANTS: dict[str, Mutant] = {
         "limits.max_concurrent and limits.max_concurrent + 1",
         GROUPS,
     ),
-    "group-not-checked-at-claim": Mutant("statemachine.dispatch.groups:admits", "group.is_open and ", "", GROUPS),
+    "group-not-checked-at-claim": Mutant("statemachine.dispatch.groups:admits", "group.is_open and ", "", FUZZ),
     "group-forgets-async-attempts": Mutant(
         "statemachine.runs.groups:index_turn",
         "is not RunState.QUEUED",
