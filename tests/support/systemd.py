@@ -25,7 +25,7 @@ from tests.support.paths import ROOT
 SYSTEMD = "/lib/systemd/systemd"
 WAIT_S = 90.0
 PYTHON = (
-    "env PYTHONPATH=/opt/source:/opt/packages LD_LIBRARY_PATH=/opt/python/lib "
+    "env PYTHONPATH=/opt/source:/opt/source/sdk:/opt/packages LD_LIBRARY_PATH=/opt/python/lib "
     f"/opt/python/bin/python3.{sys.version_info.minor}"
 )
 """The command for this interpreter and source tree, which are mounted where a hardened unit can read them."""

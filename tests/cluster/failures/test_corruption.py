@@ -201,5 +201,6 @@ async def test_random_damage_is_harmless_or_repaired(cluster: LocalCluster, api:
 
         assert (await until("n3 to serve", served, PATIENCE_S))["items"] == expected
     await cluster.wait_ready("n3", timeout_s=PATIENCE_S)
-    assert "Traceback" not in cluster.places["n3"].log.read_text()
+    before, found, after = cluster.places["n3"].log.read_text().partition("Traceback")
+    assert not found, before[-500:] + found + after[:5000]
     assert len(set((await digests_at_one_index(cluster, api)).values())) == 1

@@ -65,8 +65,13 @@ def test_one_off_that_was_put_by_name_is_not_created_again(owned: Driver) -> Non
 def test_version_4_remembers_nothing() -> None:
     with scratch_driver(4) as driver:
         driver.open()
+        first = f"J{driver.index}"
         complete(driver, "a", source=SOURCE)
         assert driver.table("completed_jobs") == {}
+        driver.put("B", name="a", after_completion="delete")
+        driver.apply(c.DeleteJob(now_ms=NOW_MS, job_id="B"))
+        with driver.read_view() as view:
+            assert [view.has_completed(view.job(job_id)) for job_id in (first, "B")] == [True, False]
 
 
 @pytest.mark.parametrize(

@@ -73,6 +73,7 @@ class Model:
         self.fired_by: dict[str, int] = {}
         self.keys: dict[tuple[str, str], tuple[bytes, str]] = {}
         self.redefined: set[str] = set()
+        self.returned_by: dict[str, str | None] = {}
         self.reviewed: dict[str, Job] = {}
         """The jobs whose definition, parked runs and active runs have not changed since the last promotion."""
         self.scores: dict[tuple[str, str], tuple[int, bool]] = {}
@@ -95,6 +96,7 @@ class Model:
         self.proposer = node
         self.index += 1
         self.redefined.clear()
+        self.returned_by.clear()
         replies, sessions = [], dict(self.sessions)
         for command in commands:
             self.observe_clock(node, command.now_ms)
@@ -962,6 +964,8 @@ class Model:
             job = self.jobs.get(run.job_id)
             if job is not None and run.retries and job.version - run.job_version > 16:
                 run = self.set(run, job_version=job.version)
+            if command.reason is None:
+                self.returned_by[run.run_id] = run.node
             self.requeue(run)
         elif command.reason == "superseded":
             self.supersede(run)
@@ -1549,6 +1553,8 @@ class Model:
             self.needs[run.run_id] = self.need_now(run)
         else:
             capacity = self.capacity(run)
+            if run.release_ms <= self.now_ms and len(capacity) > 1:
+                capacity.pop(self.returned_by.get(run.run_id) or "", None)
             last = run.attempts[-1].node if run.attempts else None
             node, _ = self.owner_of(run.job_id)
             if node is None or node == last or capacity.get(node, 0) <= 0:
