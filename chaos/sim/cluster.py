@@ -185,7 +185,7 @@ class SimulatedCluster:
         clients = [self._client(number) for number in range(LONG_JOBS + EDITOR_CLIENTS)]
         self.clients += clients
         long_jobs = (run_long_job(owner, number) for number, owner in enumerate(clients[:LONG_JOBS]))
-        changes = (keep_changing(editor, f"edited-{number}") for number, editor in enumerate(clients[LONG_JOBS:]))
+        changes = (keep_changing(editor, number) for number, editor in enumerate(clients[LONG_JOBS:]))
         return [*long_jobs, *changes]
 
     def _name_workload(self) -> list[Coroutine[None, None, None]]:

@@ -23,7 +23,7 @@ LONG_JOBS = 10
 """Number of long jobs, half of them commands. A job's runs go to one node, so it takes many to reach all nodes."""
 CHANGE_EVERY_S = 1.3
 """Interval between job changes. It lets the next tick be claimed, and is not a multiple of the tick interval."""
-EDITOR_CLIENTS = 4
+EDITOR_CLIENTS = 10
 """Number of clients that change jobs. Several are needed, because a call to the isolated node blocks its client."""
 
 
@@ -38,12 +38,13 @@ async def run_long_job(client: Client, number: int) -> None:
     await client.pause()
 
 
-async def keep_changing(client: Client, name: str) -> None:
+async def keep_changing(client: Client, number: int) -> None:
     """Create a job, then update, pause and resume it until the faults end.
 
     No change is sent after that: a resume may fire the paused ticks late, which would count as start delay.
     """
-    await client.create(_definition(name, "quick"))
+    await client.create(_definition(f"edited-{number}", "quick"))
+    await asyncio.sleep(number * 0.5)  # Clients that change their jobs in step would all miss the same partitions.
     for change in cycle((client.update, client.update, client.pause, client.resume)):
         await asyncio.sleep(CHANGE_EVERY_S)
         if client.stopping:
