@@ -85,14 +85,15 @@ class StateReader:
         return StateCopy(self._environment, self._state)
 
     def space(self) -> DiskUsage:
-        """Return the disk usage of the environment, including the Raft log."""
+        """Return the disk usage of the environment, including the Raft log. Raise CorruptState."""
         environment = self._environment
-        if not self._databases:
+        with self._state.recording_damage():
+            if not self._databases:
+                with environment.begin() as raw:
+                    names = list(raw.cursor().iternext(values=False))
+                self._databases = {name: environment.open_db(name, create=False) for name in names}
             with environment.begin() as raw:
-                names = list(raw.cursor().iternext(values=False))
-            self._databases = {name: environment.open_db(name, create=False) for name in names}
-        with environment.begin() as raw:
-            stats = {name: raw.stat(database) for name, database in self._databases.items()}
+                stats = {name: raw.stat(database) for name, database in self._databases.items()}
         info, page_bytes = environment.info(), environment.stat()["psize"]
         sizes = {
             name: (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]) * page_bytes

@@ -36,6 +36,7 @@ from node.base.config import (
     split_address,
 )
 from node.telemetry.log_format import set_up_logging
+from statemachine.store.errors import CorruptState
 
 if TYPE_CHECKING:
     from node.worker.tracing import AttemptTracer
@@ -272,7 +273,8 @@ def on_unhandled_exception(work: asyncio.Task[None], context: dict[str, object])
     if not isinstance(error, BaseException) or isinstance(error, OSError):
         logger.warning("%s: %s", context.get("message"), error or "no exception")
         return
-    logger.critical("unhandled exception: %s", context.get("message"), exc_info=error)
+    if not isinstance(error, CorruptState):  # The rebuild logs damage, which is not a bug.
+        logger.critical("unhandled exception: %s", context.get("message"), exc_info=error)
     work.cancel()
 
 

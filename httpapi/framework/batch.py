@@ -21,7 +21,7 @@ from httpapi.formats.problem import Interrupted, TooSlow, Unexpected, problem, u
 from httpapi.framework.job_requests import job_request
 from httpapi.framework.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
 from httpapi.framework.time_slices import SLICE_S, TimeSlices
-from node.interface.errors import HoraeError, Invalid, Overloaded, TooLarge
+from node.interface.errors import HoraeError, Invalid, Overloaded, TooLarge, damage_error
 from node.interface.jobs import JobCreated, JobName, JobPut, NewJob
 from node.service.scheduler import Scheduler
 from statemachine.protocol.commands import CREATED_JOBS_MAX
@@ -243,6 +243,8 @@ class Batch:
 
 
 def _unexpected(number: int, error: Exception) -> HoraeError:
+    if damaged := damage_error(error, write=True):
+        return damaged
     unexpected = Unexpected()
     logger.error("line %d of a batch failed: id=%s", number, unexpected.occurrence, exc_info=error)
     return unexpected

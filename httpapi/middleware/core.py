@@ -12,6 +12,7 @@ from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_exceptions import HTTPException
 
 from httpapi.formats.problem import (
+    SAFE_METHODS,
     MethodNotAllowed,
     NoSuchPath,
     Unexpected,
@@ -20,7 +21,7 @@ from httpapi.formats.problem import (
 )
 from httpapi.framework.proxy import client_address
 from httpapi.framework.time_slices import TimeSlices
-from node.interface.errors import HoraeError
+from node.interface.errors import HoraeError, damage_error
 
 PATH_LENGTH_COMPARED = 100
 """Characters of an unknown path that are compared when suggesting a known one."""
@@ -69,6 +70,8 @@ def _unknown_path_message(request: web.Request) -> str:
 
 
 def _unexpected(request: web.Request, cause: BaseException) -> web.Response:
+    if damaged := damage_error(cause, write=request.method not in SAFE_METHODS):  # The rebuild logs it.
+        return problem_response(damaged, method=request.method)
     error = Unexpected()
     message = "request failed: %s %s id=%s"
     logger.error(message, request.method, request.path, error.occurrence, exc_info=cause, extra=_subject(request))

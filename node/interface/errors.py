@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Self
 
+from statemachine.store.errors import CorruptState
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FieldError:
@@ -152,3 +154,10 @@ class OutcomeUnknown(HoraeError):
 
     status = 503
     definite = False
+
+
+def damage_error(cause: BaseException, *, write: bool) -> HoraeError | None:
+    """Return the error for a request that met a damaged database, or None. A write may have been committed before."""
+    if not isinstance(cause, CorruptState):
+        return None
+    return OutcomeUnknown(Rebuilding.__doc__) if write else Rebuilding()

@@ -57,6 +57,10 @@ POSTPONED_KEY = b"postponed/"
 """Followed by a time and a scope whose parked runs exceeded the budget of an apply (runs/overlap.py)."""
 STALLS_KEY = b"stalls/"
 """Followed by the name of a table: the key at which history/stalls.py continues."""
+_READ_DAMAGE = (
+    *(lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.CursorFullError, lmdb.ProblemError),
+    *(lmdb.BadDbiError, lmdb.IncompatibleError, lmdb.BadTxnError),  # The catalog of named databases is damaged.
+)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -235,7 +239,7 @@ class State:
             yield
         except CorruptState:
             raise
-        except (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.CursorFullError, lmdb.ProblemError) as error:
+        except _READ_DAMAGE as error:
             self.damage.append(CorruptState(f"state database: {error}"))
             raise self.damage[-1] from error
 

@@ -8,6 +8,7 @@ import ssl
 import pytest
 
 from horae.server.execution import on_unhandled_exception
+from statemachine.store.errors import CorruptState
 
 
 @pytest.mark.parametrize(
@@ -33,3 +34,11 @@ async def test_broken_invariant_stops_the_node() -> None:
     )
     with pytest.raises(asyncio.CancelledError):
         await work
+
+
+async def test_damage_stops_the_node_without_a_traceback(caplog: pytest.LogCaptureFixture) -> None:
+    work = asyncio.create_task(asyncio.sleep(0))
+    on_unhandled_exception(work, {"message": "Fatal error on transport", "exception": CorruptState("wrong checksum")})
+    with pytest.raises(asyncio.CancelledError):
+        await work
+    assert "CorruptState" not in caplog.text

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 from aiohttp.test_utils import TestClient
 
+from statemachine.store.errors import CorruptState
 from tests.support.httpapi.backend import JOB, Backend
 
 
@@ -22,3 +23,13 @@ async def test_unexpected_exception_returns_500_without_details(
     body = await response.json()
     assert body["outcome"] == "indefinite"
     assert "secret" not in body["detail"]
+
+
+async def test_damaged_node_returns_503_until_it_restarts(backend: Backend, api: TestClient) -> None:
+    for call in ("jobs.list", "jobs.create", "jobs.create_many"):
+        backend.intercept(call, AsyncMock(side_effect=CorruptState("wrong checksum")))
+    assert (await (await api.get("/v1/jobs")).json())["type"] == "urn:horae:error:rebuilding"
+    single = await (await api.post("/v1/jobs", json=JOB)).json()
+    batch = await api.post("/v1/jobs:batch", json=JOB, headers={"Content-Type": "application/x-ndjson"})
+    for problem in (single, (await batch.json(content_type=None))["problem"]):
+        assert (problem["status"], problem["outcome"]) == (503, "indefinite")

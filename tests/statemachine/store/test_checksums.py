@@ -66,9 +66,10 @@ def test_a_suppressed_error_is_raised_again_by_the_next_read(filled: Driver, tmp
         filled.reader.raise_if_damaged()
 
 
-def test_lmdb_corruption_errors_are_remembered_too(driver: Driver) -> None:
+@pytest.mark.parametrize("error", [lmdb.PageNotFoundError, lmdb.BadDbiError, lmdb.BadTxnError])
+def test_lmdb_corruption_errors_are_remembered_too(driver: Driver, error: type[Exception]) -> None:
     with pytest.raises(CorruptState), driver.read_view():
-        raise lmdb.PageNotFoundError("mdb_get")
+        raise error("mdb_get")
     with pytest.raises(CorruptState, match="mdb_get"):
         driver.reader.verify()
 
@@ -261,3 +262,13 @@ def test_an_incomplete_snapshot_is_not_installed(filled: Driver, drop: Callable[
         assert filled.machine.receive(transaction, chunk)
         assert filled.machine.install(transaction, index=0)
     filled.reader.verify()
+
+
+def test_invalid_keys_and_newly_opened_tables_are_not_damage(filled: Driver) -> None:
+    with filled.read_view() as view:
+        filled.reader.space()
+        for job_id in ("", "x" * 10_000):
+            with suppress(lmdb.BadValsizeError):
+                view.job(job_id)
+        view.digest()
+    filled.reader.raise_if_damaged()
