@@ -66,13 +66,14 @@ class Workers:
             job_ids, ticks_s = await start_load(env, api, rate=self.rate, seconds=self.seconds, run_on=TAGS)
             cpu = await CpuMeter.start(cluster, api)
             await env.sleep_until(ticks_s.stop)
-            cpu_figures = cpu.figures(self.rate * self.seconds)
+            cpu.sample()
             await env.receiver.wait_for(job_ids, ticks_s)
             sessions = await api.pages("/v1/cluster/workers?prefix=many&limit=500")
         live = sum(session["state"] != "stopped" for session in sessions)
         # A worker that loses its lease opens a session with the next number.
         lost = sum(session["incarnation"] - 1 for session in sessions) + self.workers - live
-        load = sustained_figures(await env.receiver.deliveries(job_ids, ticks_s), ticks_s)
+        deliveries = await env.receiver.deliveries(job_ids, ticks_s)
+        load, cpu_figures = sustained_figures(deliveries, ticks_s), cpu.figures(deliveries.count_before(ticks_s.stop))
         return {CONNECTED: live, LEASES_LOST: lost, **start_up, **load, **cpu_figures}
 
     async def _start_workers(self, cluster: LocalCluster, api: Api, token_file: Path) -> None:

@@ -67,12 +67,13 @@ class Sustained:
             await env.sleep_until(first_s - START_AFTER_S)
             env.progress(f"measuring {self.description}")
             cpu = await CpuMeter.start(cluster, api)
-            await env.sleep_until(each_s.stop + self.every_s + 3)
-            cpu_figures = cpu.figures(jobs * len(ticks_s) + TIMED_JOBS * self.seconds)
+            await env.sleep_until(end_s := each_s.stop + self.every_s + 3)
+            cpu.sample()
             archived = await api.gauge("horae_archive_runs", node="n1")
             await receiver.wait_for(job_ids, ticks_s)
-        load = sustained_figures(await receiver.deliveries(job_ids, ticks_s), each_s)
-        timed = (await receiver.deliveries(timed_ids, each_s)).figures()
+        of_load, of_timed = await receiver.deliveries(job_ids, ticks_s), await receiver.deliveries(timed_ids, each_s)
+        load, timed = sustained_figures(of_load, each_s), of_timed.figures()
+        cpu_figures = cpu.figures(of_load.count_before(end_s) + of_timed.count_before(end_s))
         errors = {name: load[name] + timed[name] for name in EXACTLY_ONCE}
         return {**load, **(timed if jitter_s else {}), **errors, ARCHIVED: archived, **cpu_figures}
 
@@ -93,5 +94,4 @@ async def start_load(env: Environment, api: Api, *, rate: int, seconds: int, **m
 
 def sustained_figures(deliveries: Deliveries, ticks_s: range) -> Round:
     """Compute the figures of a steady load. The rate counts only callbacks that arrived before the window ended."""
-    in_time = sum(arrived_s < ticks_s.stop for _, arrived_s in deliveries.times_s)
-    return {RATE: in_time / len(ticks_s), **deliveries.figures()}
+    return {RATE: deliveries.count_before(ticks_s.stop) / len(ticks_s), **deliveries.figures()}

@@ -30,7 +30,7 @@ class CpuMeter:
         return cls(cluster, (await api.call("GET", "/v1/cluster"))["leader"])
 
     def sample(self) -> None:
-        """Record the current times. Call it before killing a node, whose times are lost when it exits."""
+        """Record the current times. Call it before stopping a node, whose times are lost when it exits."""
         self._latest.update(_read_processes(self._owners))
 
     def figures(self, count: int, unit: str = "run") -> Round:
@@ -39,7 +39,7 @@ class CpuMeter:
         used = Counter[str]()
         for (pid, role), ticks in self._latest.items():
             used[role] += ticks - self._first.get((pid, role), 0)
-        us_per_tick = 1e6 / os.sysconf("SC_CLK_TCK") / count
+        us_per_tick = 1e6 / os.sysconf("SC_CLK_TCK") / max(count, 1)
         by_role = {f"CPU per {unit}, {role} (µs)": used[role] * us_per_tick for role in sorted(used)}
         return {f"CPU per {unit} (µs)": used.total() * us_per_tick, **by_role}
 

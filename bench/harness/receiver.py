@@ -45,6 +45,10 @@ class Deliveries:
     def last_s(self) -> float:
         return max(arrived for _, arrived in self.times_s)
 
+    def count_before(self, end_s: float) -> int:
+        """Return the number of ticks that arrived before a Unix time, which leaves out a backlog."""
+        return sum(arrived_s < end_s for _, arrived_s in self.times_s)
+
     def figures(self) -> Round:
         """Return the start delay percentiles and the counts that EXACTLY_ONCE limits."""
         return {
