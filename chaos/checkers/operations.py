@@ -151,7 +151,8 @@ def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:
     """
     runs = latest_state(history).runs
     executed = {(call.run_id, call.token) for call in history.calls}
-    executed |= {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Finished)}
+    # The simulator injects fenced reports, also for claims that never started.
+    executed |= {(one.run_id, one.token) for one in history.truth if isinstance(one, Finished) and one.code != "fenced"}
     last_executed: dict[str, int] = {}
     last: dict[str, tuple[int, int]] = {}
     pending: dict[str, Redriven] = {}

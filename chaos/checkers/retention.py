@@ -105,10 +105,11 @@ def _has_expired(run: Run, job: Job, runs: Sequence[Run], now_ms: int) -> bool:
     if run.state not in FINAL_STATES or _ended_ms(run) > now_ms - MIN_RETENTION_MS:
         return False
     last_tick_ms = max((other.due_ms for other in runs if other.kind is RunKind.SCHEDULED), default=0)
-    if run.kind is RunKind.SCHEDULED and run.due_ms >= min(last_tick_ms, job.first_due_ms or last_tick_ms):
-        is_needed = job.deleted_ms is None and (run.due_ms >= last_tick_ms or job.paused_ms is not None)
-        if is_needed:
-            return False
+    needed_ms: float = last_tick_ms
+    if job.paused_ms is not None:  # A resume can fire the ticks that the pause held back.
+        needed_ms = min(last_tick_ms, job.first_due_ms or last_tick_ms, job.paused_ms - job.jitter_s * 1000)
+    if run.kind is RunKind.SCHEDULED and job.deleted_ms is None and run.due_ms >= needed_ms:
+        return False
     is_aged = job.keep_days is not None and _ended_ms(run) < now_ms - _keep_ms(job)
     newer = _newer(run, runs, now_ms)
     return is_aged or (job.keep_runs is not None and newer >= job.keep_runs)

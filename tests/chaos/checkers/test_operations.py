@@ -185,6 +185,12 @@ INVALID: list[InvalidCase] = [
         replace(redriven(FIRST_CLAIM, finished(4), REDRIVE, replace(SECOND_CLAIM, attempt=1)), calls=[]),
         "as attempt 1",
     ),
+    (
+        "redriven with the number of an attempt that called its target and was fenced",
+        redriven_runs_are_dispatched,
+        redriven(FIRST_CLAIM, finished(4, code="fenced"), REDRIVE, replace(SECOND_CLAIM, attempt=1)),
+        "as attempt 1",
+    ),
     ("redrive not applied", redrives_are_durable, redriven(FIRST_CLAIM), "but had 0"),
     (
         "redrive applied before the request",
@@ -283,6 +289,11 @@ VALID: list[ValidCase] = [
         "redriven with the number of an attempt that never ran",
         redriven_runs_are_dispatched,
         replace(redriven(FIRST_CLAIM, REDRIVE, replace(SECOND_CLAIM, attempt=1)), calls=[]),
+    ),
+    (
+        "redriven with the number of an attempt that has only a zombie report",
+        redriven_runs_are_dispatched,
+        replace(redriven(FIRST_CLAIM, finished(4, code="fenced"), REDRIVE, replace(SECOND_CLAIM, attempt=1)), calls=[]),
     ),
     ("redriven run waits", redriven_runs_are_dispatched, redriven(FIRST_CLAIM, REDRIVE, final=QUEUED)),
     (

@@ -16,6 +16,7 @@ from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, job, run
 
 KEEP_TWO = {"keep_runs": 2}
 KEEP_AN_HOUR = {"keep_days": 1 / 24}
+PAUSED_AT_5 = {"keep_runs": 1, "paused_ms": EPOCH_MS + 5000, "first_due_ms": EPOCH_MS + 10_000}
 HOURS_S = 3600
 
 
@@ -31,7 +32,7 @@ def retained(
     *runs: Run, removed: tuple[Pruned, ...] = (), limits: dict[str, Any] | None = None, **changes: Any
 ) -> History:
     """Return a history with these runs, of which `removed` were pruned."""
-    jobs = {JOB: job(first_due_ms=EPOCH_MS, **(limits or {}))}
+    jobs = {JOB: job(**{"first_due_ms": EPOCH_MS} | (limits or {}))}
     latest = state(runs, jobs=jobs, pruned_ids=[item.run_id for item in removed])
     return replace(GOOD, truth=list(removed), states=[latest], **changes)
 
@@ -88,6 +89,7 @@ INVALID: list[InvalidCase] = [
         replace(PRUNED, truth=[pruned(2, 90.0), claimed(2)]),
         "dispatched at index 2",
     ),
+    ("tick before a pause kept", expired_runs_are_pruned, scanned(*FOUR[1:], limits=PAUSED_AT_5), "run 4-job1"),
     ("kept beyond keep_runs", expired_runs_are_pruned, scanned(*FOUR, limits=KEEP_TWO), "run 2-job1"),
     (
         "kept beyond keep_days",
@@ -127,6 +129,7 @@ VALID: list[ValidCase] = [
         scanned(*FOUR, limits=KEEP_TWO, removed=(pruned(2, 90.0), pruned(4, 90.0))),
     ),
     ("last tick kept", expired_runs_are_pruned, replace(scanned(FOUR[3], limits=KEEP_AN_HOUR), end_s=9000.0)),
+    ("ticks of a pause kept", expired_runs_are_pruned, scanned(*FOUR[2:], limits=PAUSED_AT_5)),
     ("no limit", expired_runs_are_pruned, scanned(*FOUR)),
     ("no time for a scan", expired_runs_are_pruned, retained(*FOUR, limits=KEEP_TWO)),
     (

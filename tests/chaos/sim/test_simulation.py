@@ -28,6 +28,7 @@ LONG_SEEDS = 200
 SEEDS_PER_TEST = 10
 SETTLING_SEED = 137
 """A seed whose backlog drains. In some seeds, a `queue_all` job has runs that outlast its interval."""
+FEW_CALLS = 20
 
 
 def run(seed: int, *, nodes: int = 3, steps: int = 12, faults: tuple[str, ...] | None = None) -> SeedVerdict:
@@ -39,7 +40,15 @@ def run(seed: int, *, nodes: int = 3, steps: int = 12, faults: tuple[str, ...] |
 
 def assert_passes(verdict: SeedVerdict) -> None:
     assert verdict.violations == [], verdict.replay
-    assert verdict.calls > 20, "too few target calls for a meaningful check"
+    assert verdict.calls > FEW_CALLS, "too few target calls for a meaningful check"
+
+
+def assert_seed_passes(seed: int, nodes: int) -> None:
+    """Run a seed. If its faults came so early that few jobs were created, also run it with three times as many."""
+    verdict = run(seed, nodes=nodes)
+    if verdict.calls <= FEW_CALLS and not verdict.violations:
+        verdict = run(seed, nodes=nodes, steps=36)
+    assert_passes(verdict)
 
 
 @pytest.mark.slow
@@ -71,14 +80,14 @@ def test_five_nodes_keep_every_guarantee() -> None:
 @pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_PER_TEST))
 def test_three_nodes_keep_every_guarantee_over_many_seeds(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
-        assert_passes(run(seed))
+        assert_seed_passes(seed, nodes=3)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_PER_TEST))
 def test_five_nodes_keep_every_guarantee_over_many_seeds(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
-        assert_passes(run(seed, nodes=5))
+        assert_seed_passes(seed, nodes=5)
 
 
 @pytest.mark.slow
