@@ -15,7 +15,7 @@ CALLS = ["create", "update", "update", "pause", "resume", "update"]
 @pytest.mark.parametrize("count", range(1, len(CALLS) + 1))
 def test_editor_sends_no_change_after_the_faults_end(count: int) -> None:
     loop, client = VirtualLoop(), AsyncMock(stopping=False)
-    task = loop.create_task(keep_changing(client, "edited"))
+    task = loop.create_task(keep_changing(client, 0))
     loop.run_until((count - 0.5) * CHANGE_EVERY_S)
     client.stopping = True
     loop.run_until(60.0)
