@@ -73,6 +73,8 @@ def _update(ctx: ApplyContext, name: str, unavailable: Set[str], since_ms: int) 
     stored = _read(ctx, name)
     current = {kind for kind, absence in stored.items() if absence.until_ms is None}
     if current != unavailable:
+        if _ANY_TYPE in current:  # A node that returns without a target type has lacked it since it left.
+            since_ms = stored[_ANY_TYPE].since_ms
         begun = {kind: _Absence(since_ms, None) for kind in unavailable - current}
         ended = {kind: _Absence(stored[kind].since_ms, ctx.now_ms) for kind in current - unavailable}
         value = encode(dict(sorted((stored | begun | ended).items())))

@@ -104,6 +104,19 @@ ABSENCES: dict[str, tuple[Step, Step]] = {
     "down": (Cluster.expire, Cluster.open),
     "drained": (lambda cluster: cluster.renew("n2", draining=True), lambda cluster: cluster.renew("n2")),
     "target type down": (lambda cluster: cluster.renew("n2", down=("noop",)), lambda cluster: cluster.renew("n2")),
+    "down, then target type down": (
+        Cluster.expire,
+        lambda cluster: (cluster.open(down=("noop",)), cluster.renew("n2")),
+    ),
+    "target type down, then down": (
+        lambda cluster: cluster.renew("n2", down=("noop",)),
+        lambda cluster: (cluster.expire(), cluster.open()),
+    ),
+    "target type down, then restarted": (lambda cluster: cluster.renew("n2", down=("noop",)), Cluster.open),
+    "target type down across a restart": (
+        lambda cluster: cluster.renew("n2", down=("noop",)),
+        lambda cluster: (cluster.open(down=("noop",)), cluster.renew("n2")),
+    ),
     "target type disabled": (lambda cluster: cluster.open(kind_slots={"noop": 0}), Cluster.open),
     "untagged": (lambda cluster: cluster.open(tags={}), Cluster.open),
     "replaced": (Cluster.expire, lambda cluster: cluster.open("n3")),

@@ -28,9 +28,11 @@ class ModelAbsences:
                 self._set(node, ALL, heard_ms(old) if old and old.live else 0, now_ms, is_absent=True)
                 for kind in TARGET_TYPES:  # A new session reports its own.
                     self._set(node, kind, 0, now_ms, is_absent=False)
-            self._set(node, ALL, heard_ms(session), now_ms, is_absent=not session.is_available)
+            left_ms, back_ms = self.periods.get((node, ALL), (0, 0))
+            since_ms = int(left_ms) if back_ms == inf else heard_ms(session)
+            self._set(node, ALL, since_ms, now_ms, is_absent=not session.is_available)
             for kind in TARGET_TYPES:
-                self._set(node, kind, heard_ms(session), now_ms, is_absent=kind in session.down)
+                self._set(node, kind, since_ms, now_ms, is_absent=kind in session.down)
 
     def _set(self, node: str, kind: str, heard_ms: int, now_ms: int, *, is_absent: bool) -> None:
         since_ms, until_ms = self.periods.get((node, kind), (0, 0))
