@@ -45,6 +45,8 @@ class Timekeeper:
         self._skews = skews
         self._hold_ms = round(hold_s * 1000)
         self._waiting_since_s: float | None = None
+        self._disputed_ms: list[int] = []
+        """Offsets of the wall clocks that were ahead of the estimate after an outage, until a majority agrees."""
 
     @property
     def is_waiting(self) -> bool:
@@ -54,6 +56,7 @@ class Timekeeper:
     def step_down(self) -> None:
         self._skews.leads = False
         self._waiting_since_s = None
+        self._disputed_ms = []
 
     def step(
         self, now_s: float, view: ReadView, members: Collection[str], disconnected: Collection[str] = ()
@@ -71,6 +74,8 @@ class Timekeeper:
             if self._must_wait(now_s, readings, members, disconnected):
                 return None
             now_ms = _recover_time_ms(readings, members, stored_ms, timekeeping)
+            if all(reading.time_ms is None for reading in readings.values()):
+                self._disputed_ms = [one.wall_ms - now_ms for one in readings.values() if one.wall_ms > now_ms]
         self._waiting_since_s = None
         before = timekeeping or Timekeeping()
         offsets_ms = [reading.wall_ms - now_ms for node, reading in readings.items() if node in members]
@@ -107,7 +112,11 @@ class Timekeeper:
         far_ms = [offset_ms for offset_ms in offsets_ms if abs(offset_ms) > CLOCK_SKEW_MAX_MS]
         # If the clocks undo an accepted jump forward, the monotonic clock was right after all.
         is_undone = before.step_ms > 0 > middle_ms and not is_clock_skewed(-middle_ms, before.step_ms)
-        if agree and (is_undone or abs(middle_ms) <= CLOCK_SKEW_MAX_MS):
+        # An estimate that no majority supported is not worth keeping against the clock that proves to be right.
+        is_settled = jump is None and any(abs(offset_ms - middle_ms) <= NEAR_MS for offset_ms in self._disputed_ms)
+        if agree:
+            self._disputed_ms = []
+        if agree and (is_undone or is_settled or abs(middle_ms) <= CLOCK_SKEW_MAX_MS):
             return middle_ms, None
         if not agree and len(far_ms) < majority:
             return 0, (None if len(offsets_ms) - len(far_ms) >= majority else jump)

@@ -219,6 +219,36 @@ def test_long_outage_resumes_unattended_despite_one_wrong_clock(
     assert cluster.jump is None
 
 
+@pytest.mark.parametrize("remedy", ["correct the clock", "start the third member"])
+@pytest.mark.parametrize(("outage_ms", "wrong_ms"), [(8000, -20_000), (60_000, -20_000), (24 * HOUR, -HOUR)])
+def test_estimate_from_a_slow_clock_yields_to_the_first_majority(
+    cluster: Cluster, outage_ms: int, wrong_ms: int, remedy: str
+) -> None:
+    cluster.skews.clear()
+    cluster.true_ms += outage_ms
+    cluster.set_clocks(wrong_ms, "n1")
+    cluster.start("n1", "n2")
+    cluster.run(10)
+    if remedy == "correct the clock":
+        cluster.set_clocks(0)
+    else:
+        cluster.start("n3")
+    cluster.run(2)
+    cluster.run(10, off_ms=0)
+    assert cluster.jump is None
+
+
+@pytest.mark.parametrize(("back", "by_ms"), [(MEMBERS, HOUR), (MEMBERS[:2], YEAR)], ids=["settled", "other time"])
+def test_jump_after_an_outage_with_a_fast_clock_is_held(cluster: Cluster, back: tuple[str, ...], by_ms: int) -> None:
+    cluster.skews.clear()
+    cluster.set_clocks(HOUR, "n1")
+    cluster.start(*back)
+    cluster.run(5)
+    cluster.set_clocks(by_ms)
+    cluster.run(10, off_ms=0)
+    assert cluster.jump.offset_ms == by_ms
+
+
 def test_start_with_all_clocks_behind_keeps_the_stored_time(cluster: Cluster) -> None:
     with cluster.driver.read_view() as view:
         cluster.true_ms = view.clock_ms() - 1000
