@@ -91,6 +91,11 @@ class ClockSkews:
         """Return False while `time_ms` is only a guess, as after a start. Others must not adopt such a time."""
         return (self._agreed_ms if self._epoch is None else self._kept_ms) is not None
 
+    def may_lag(self) -> bool:
+        """Return True while `time_ms` is a guess well behind the local clock, as after a short outage of all nodes."""
+        own_ms = self._clock.wall_ms()
+        return self._epoch is not None and self._kept_ms is None and own_ms - self._time_ms(own_ms) > NEAR_MS
+
     def reading(self) -> ClockReading:
         """Return this node's clocks, to be sent to the other members."""
         time_ms = None if self._kept_ms is None else self._boot_ms() + self._kept_ms

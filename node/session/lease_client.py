@@ -182,6 +182,10 @@ class SessionClient(BaseSessionClient):
         with self.reader.read_view() as view:
             self.skews.observe_cluster_clock(view.clock_ms(), view.timekeeping())
 
+    def _down_now(self) -> tuple[str, ...]:
+        # A claim at a time that lags would start a tick after its misfire grace or its start deadline.
+        return TARGET_TYPES if self.skews.may_lag() else super()._down_now()
+
     def _member_open_command(self, action: Open) -> OpenSession:
         with self.reader.read_view() as view:
             previous = view.session(self.config.node)
