@@ -6,7 +6,7 @@ through bugs. A correction never leaves a tick without a record, and never lets 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cached_property, partial
 from itertools import islice, takewhile
 from operator import attrgetter
@@ -35,7 +35,6 @@ RECORDS_BACK_MAX = 1_000
 MIXED_RULES = "the members have different time zone data, so it is not corrected"
 ALREADY_PASSED = "that time had passed when the time zone rules changed, so the run takes place at the stored time"
 RAN_EARLY = "already ran before the cluster's time stepped back, so the job waits for its first tick that has not run"
-_expressions = attrgetter("expressions", "tz", "dst_gap", "dst_fold")
 
 
 def check_next_tick(
@@ -128,14 +127,20 @@ class _Check:
         if self._ticks.next(record.due_ms - 1) == record.due_ms:
             return record.due_ms
         fired_by = self._view.job_version(self._job.job_id, record.job_version)
-        is_same = fired_by is not None and _expressions(fired_by) == _expressions(self._job)
+        is_same = fired_by is not None and _written_schedule(fired_by) == _written_schedule(self._job)
         return max(record.due_ms, self._ticks.counterpart(record.due_ms)) if is_same else record.due_ms
 
-    def _first_after(self, after_ms: int, records: Iterable[TickRecord]) -> int | None:
+    def _first_after(self, after_ms: int, records: Sequence[TickRecord]) -> int | None:
         """Return the first tick after `after_ms` for which none of the records accounts."""
         taken = {self._end_ms(record) for record in records}
+        # A skipped range can begin in this node's future, if the clock of the node that wrote it is slightly ahead.
+        ranges = [range(one.due_ms, one.run.until_ms) for one in records if one.run and one.run.until_ms]
         tick_ms = self._ticks.next(after_ms)
-        while tick_ms is not None and tick_ms in taken:
+        while tick_ms is not None:
+            if ends_ms := [span.stop for span in ranges if tick_ms in span]:
+                tick_ms = max(ends_ms)
+            elif tick_ms not in taken:
+                break
             tick_ms = self._ticks.next(tick_ms)
         return tick_ms
 
@@ -265,6 +270,13 @@ class _Check:
         """Return the time after which the stored tick and its counterpart under the current rules are still due."""
         counterpart_ms = self._ticks.counterpart(stored_ms)
         return self._until_ms if counterpart_ms == stored_ms else min(self._until_ms, counterpart_ms - 1)
+
+
+def _written_schedule(job: Job) -> tuple[object, ...]:
+    """Return the fields that place the job's ticks, in a form that new time zone rules do not change."""
+    start = job.local_times.get("starts_at_ms", job.starts_at_ms)
+    run_at = job.local_times.get("run_at_ms", job.run_at_ms)
+    return job.expressions, job.tz, job.dst_gap, job.dst_fold, job.interval_mode, start, run_at
 
 
 def _changed_times(job: Job) -> JobTimes | None:
