@@ -5,6 +5,7 @@ DEV := $(VENV)/.installed-dev
 DIST := $(VENV)/.installed-dist
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
 INSTALL := $(PIP) install --constraint requirements.lock
+UV := $(VENV)/bin/uv --quiet --system-certs pip
 PYTEST := $(VENV)/bin/python -m pytest
 PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0
 LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raftlog/cluster/test_performance.py)
@@ -38,7 +39,7 @@ check: $(DEV) site  ## Check lint rules, formatting, types and import layers, an
 	$(VENV)/bin/mypy
 	$(VENV)/bin/lint-imports
 
-test: $(DEV)  ## Run the fast tests and a real three-node failover (about 3 minutes)
+test: $(DEV)  ## Run the fast tests and a real three-node failover (3 to 5 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
 test-all: test test-slow test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
@@ -153,8 +154,8 @@ release: $(DEV)  ## Build and test the wheels, the binary, the image and the cha
 	scripts/release $(VENV)
 
 lock: $(RUNTIME)  ## Update requirements.lock after a change to pyproject.toml; UPGRADE=--upgrade takes new versions
-	$(PIP) install uv
-	$(VENV)/bin/uv pip compile --quiet --universal --python-version 3.11 --all-extras --no-annotate $(UPGRADE) \
+	$(INSTALL) uv
+	$(UV) compile --universal --python-version 3.11 --all-extras --no-annotate $(UPGRADE) \
 		--custom-compile-command 'make lock' --output-file requirements.lock pyproject.toml
 
 clean:  ## Remove the virtual environment and build output
@@ -167,9 +168,10 @@ $(RUNTIME): pyproject.toml requirements.lock | $(VENV)/bin/python
 	$(INSTALL) -e .
 	@touch $@
 
-# `make test` imports few of these modules, so compiling them all is left to `make test-tools`.
+# uv installs these packages in 20 seconds, and pip in two minutes. `make test-tools` compiles them to bytecode.
 $(DEV): pyproject.toml requirements.lock | $(VENV)/bin/python
-	$(INSTALL) --no-compile -e '.[dev]'
+	$(INSTALL) uv
+	$(UV) install --python $(VENV) --constraint requirements.lock -e '.[dev]'
 	@touch $(RUNTIME) $@
 
 $(DIST): $(RUNTIME)
