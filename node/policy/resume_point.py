@@ -7,10 +7,11 @@ recorded in a skipped range; it is never dropped.
 from __future__ import annotations
 
 from collections.abc import Set
+from itertools import zip_longest
 
 from node.base.durations import parse_duration, terms_of
 from node.cron.rfc3339 import parse_run_at
-from node.cron.schedule import InvalidSchedule, Schedule
+from node.cron.schedule import InvalidSchedule, Schedule, instant_text, stable_jitter_ms
 from node.interface.errors import Invalid, Quarantined
 from node.interface.jobs import ResumeFrom
 from node.policy.misfire import skip_range, without_recorded
@@ -35,6 +36,37 @@ def read_before(view: ReadView, job: Job, rejected_ms: int | None = None) -> Bef
         recorded_ms=frozenset() if first_ms is None else view.recorded_ticks(job.job_id, first_ms),
         settled_ms=None if rejected_ms is None else view.skipped_until_ms(job.job_id, rejected_ms),
     )
+
+
+def check_new_run_at(view: ReadView, before: Before, run_at_ms: int | None, now_ms: int) -> None:
+    """Raise Invalid if an update sets `run_at` to one of the job's past ticks.
+
+    The tick's run may have been archived or pruned. Fire would then create it again, with the same id.
+    """
+    if run_at_ms is None or run_at_ms > now_ms or run_at_ms == before.job.run_at_ms:
+        return
+    if _may_have_fired(view, before, run_at_ms, now_ms):
+        message = f"the job may already have run at {instant_text(run_at_ms)}; use a future time, or `horae job run`"
+        raise Invalid.of_field("run_at", message)
+
+
+def _may_have_fired(view: ReadView, before: Before, at_ms: int, now_ms: int) -> bool:
+    history = view.job_history(before.job.job_id)
+    assert history is not None
+    if history.versions[0].version > 1 and at_ms <= history.from_ms:
+        return True  # The definitions of that time are no longer stored.
+    for job, successor in zip_longest(history.versions, history.versions[1:]):
+        until_ms = (now_ms if successor is None else successor.updated_ms) - stable_jitter_ms(job.job_id, job.jitter_s)
+        if successor is None and before.unrecorded_ms is not None:
+            until_ms = min(until_ms, before.unrecorded_ms - 1)
+        stayed_paused = job.paused_ms is not None and (successor or job).paused_ms is not None
+        if not stayed_paused and job.ticks_after_ms < at_ms <= until_ms:
+            try:
+                if make_plan(job).ticks.next(at_ms - 1) == at_ms:
+                    return True
+            except InvalidSchedule:  # This node may not know the time zone.
+                return True
+    return False
 
 
 def pause_end_ms(text: str, tz: str, now_ms: int) -> int:

@@ -50,7 +50,7 @@ from node.policy import previews
 from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, make_plan, spec_of
-from node.policy.resume_point import pause_end_ms, read_before, resume_point, skipped_range
+from node.policy.resume_point import check_new_run_at, pause_end_ms, read_before, resume_point, skipped_range
 from node.policy.validation import (
     Before,
     admit,
@@ -470,6 +470,7 @@ class Jobs(BaseService):
         job = self._admit(request, stored.job_id, now_ms, before)
         if is_same_definition(job, stored):
             return _unchanged(view, stored)
+        check_new_run_at(view, before, job.run_at_ms, now_ms)
         if view.cluster_version() >= 5:
             job = replace(job, restored_version=put.restored_version)
         return PutJob(

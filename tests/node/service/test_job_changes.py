@@ -241,6 +241,22 @@ async def test_changed_job_continues_after_ticks_that_were_skipped_ahead(idle: L
     assert changed.view.next_run_ms == due_ms + 11_000
 
 
+@pytest.mark.parametrize(("is_paused", "offset_ms"), [(False, 1), (True, 0)])
+async def test_one_off_can_be_moved_to_an_unused_past_time(idle: LiveNode, is_paused: bool, offset_ms: int) -> None:
+    jobs, due_ms = idle.service.jobs, idle.clock.wall_ms() + 20_000
+    job_id = (await jobs.create(job_request(schedule=None, run_at=rfc3339(due_ms)))).job_id
+    if is_paused:
+        await jobs.pause(job_id)
+    advance_clock(idle, 21)
+    await jobs.update(job_id, job_request())
+    if not is_paused:
+        with pytest.raises(Invalid) as rejected:
+            await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms)))
+        assert "may already have run" in rejected.value.errors[0].message
+    changed = await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms + offset_ms)))
+    assert changed.view.job.first_due_ms == due_ms + offset_ms
+
+
 async def test_one_off_cannot_be_moved_before_its_skipped_tick(idle: LiveNode) -> None:
     created = await idle.service.jobs.create(job_request(schedule=None, run_at=rfc3339(idle.clock.wall_ms() + HOUR_MS)))
     due_ms = created.next_run_ms
