@@ -52,6 +52,7 @@ def test_invalid_list_is_rejected_with_a_suggestion(text: str, expected_text: st
 
 
 @given(st.text(max_size=12))
+@pytest.mark.slow
 def test_any_text_is_a_set_of_statuses_or_a_value_error(text: str) -> None:
     try:
         codes = parse_codes(text)

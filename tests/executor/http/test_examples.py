@@ -14,10 +14,11 @@ from tests.support.executor.mutual_tls import mutual_tls_server
 from tests.support.executor.servers import serving
 from tests.support.node.http_sink import Sink, sink
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["sink"]
 
 
-@pytest.mark.slow
 async def test_http_example(tmp_path: Path, sink: Sink) -> None:
     address = {"https://billing.example.com/reports": sink.url}
     result = await run_example("http", tmp_path, address, secrets={"billing-token": "s3cret-token"})
@@ -38,7 +39,6 @@ async def test_incremental_example(tmp_path: Path) -> None:
     assert body == {"file": f"orders-{headers['Horae-Run-Id']}.csv", "attempt": 1}
 
 
-@pytest.mark.slow
 async def test_oauth2_example(tmp_path: Path) -> None:
     provider = OAuth2Server()
     async with serving(provider.handle) as url:

@@ -18,6 +18,8 @@ from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.timeouts import SupervisorClock
 
+pytestmark = pytest.mark.slow
+
 # Termination
 
 
@@ -30,7 +32,6 @@ async def test_timeout_sends_sigterm_before_sigkill(
     assert output.data == b"up\ncleaned up\n"
 
 
-@pytest.mark.slow
 async def test_command_ignoring_sigterm_is_killed_after_its_grace_period(
     command: InProcessExecutor, output: RecordedOutput, clock: SupervisorClock
 ) -> None:
@@ -61,7 +62,6 @@ async def test_cancellation_kills_the_process_group(command: InProcessExecutor, 
     assert len(pids_in(output)) == 2
 
 
-@pytest.mark.slow
 async def test_cancellation_kills_a_command_that_ignores_sigterm(
     command: InProcessExecutor, output: RecordedOutput
 ) -> None:
@@ -89,7 +89,6 @@ async def test_cancellation_kills_processes_that_left_the_group(
     await until("the daemon is gone", lambda: not marked(lambda found: found.get("HORAE_FENCE_TOKEN") == "7"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kill_grace_s", [0, 10])
 @pytest.mark.parametrize("steps", range(1, 8))
 async def test_cancellation_during_spawn_leaves_no_process(
@@ -104,7 +103,6 @@ async def test_cancellation_during_spawn_leaves_no_process(
     assert not marked(lambda found: True)
 
 
-@pytest.mark.slow
 async def test_reap_spares_running_attempts_and_other_nodes(
     command: InProcessExecutor, output: RecordedOutput, tmp_path: Path
 ) -> None:
@@ -153,7 +151,6 @@ ESCAPE = "(setsid env -i sh -c 'trap \"\" TERM; echo $$ up; exec sleep 600 > /de
 """Starts a process without a parent, group, session, environment or output in common with the command."""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("start", ["({}) &", "setsid env -i sh -c '{}' > /dev/null 2>&1 &"])
 async def test_attempt_waits_for_background_processes(
     command: InProcessExecutor, output: RecordedOutput, tmp_path: Path, start: str
@@ -163,7 +160,6 @@ async def test_attempt_waits_for_background_processes(
     assert (tmp_path / "done").exists()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("rest", ["exit 0", "sleep 600"])
 async def test_timeout_kills_a_detached_process(
     command: InProcessExecutor, output: RecordedOutput, clock: SupervisorClock, rest: str
@@ -249,7 +245,6 @@ async def test_limits_apply_from_the_first_instruction(command: InProcessExecuto
     assert output.data.split() == [b"262144", b"9", b"32"]
 
 
-@pytest.mark.slow
 @pytest.mark.asyncio(loop_factories=["uvloop"])
 async def test_exceeded_cpu_limit_is_named(command: InProcessExecutor, output: RecordedOutput) -> None:
     outcome = await command.run(shell("while :; do :; done", cpu_s=1), output)

@@ -22,6 +22,8 @@ from statemachine.model.records import ROLES
 from tests.support.httpapi.backend import JOB, NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
 
+pytestmark = pytest.mark.slow
+
 RED = "team-red"
 RED_JOB = JOB | {"name": "other", "team": RED}
 
@@ -228,7 +230,6 @@ def test_every_protected_route_has_a_case() -> None:
     assert {route for route, *_ in CASES} == protected
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("role", ROLES)
 async def test_team_token_cannot_see_or_change_another_team(
     api: TestClient, backend: Backend, red: dict[str, str], role: str
@@ -268,7 +269,6 @@ async def test_name_never_reaches_a_job_of_another_team(api: TestClient, backend
     assert stored(backend, red) == before
 
 
-@pytest.mark.slow
 async def test_the_same_requests_reach_the_resources_for_their_own_team(
     api: TestClient, backend: Backend, red: dict[str, str]
 ) -> None:
@@ -288,7 +288,6 @@ async def test_the_same_requests_reach_the_resources_for_their_own_team(
 PERSON_CASES = [case for case in CASES if case[0] != "POST /v1/logout"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("selected", ["", "blue", RED])
 async def test_person_in_several_teams_cannot_see_or_change_another(
     api: TestClient, backend: Backend, red: dict[str, str], selected: str
@@ -304,7 +303,6 @@ async def test_person_in_several_teams_cannot_see_or_change_another(
         assert stored(backend, red) == before, (route, query)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("team", "role"), [(RED, "viewer"), (RED, "operator"), (RED, "editor"), ("*", "viewer")])
 async def test_role_in_one_team_does_not_raise_the_role_in_another(
     api: TestClient, backend: Backend, red: dict[str, str], team: str, role: str

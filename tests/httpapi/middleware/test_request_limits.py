@@ -27,6 +27,8 @@ from node.interface.shared_limit import TENANT, Tenant
 from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
 
+pytestmark = pytest.mark.slow
+
 JOB = {"schedule": "@daily", "tz": "UTC", "target": {"type": "noop"}}
 
 

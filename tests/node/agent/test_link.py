@@ -17,6 +17,8 @@ from node.service.tokens import TokenRequest
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 from tests.support.node.remote_workers import QueueChannel
 
+pytestmark = pytest.mark.slow
+
 
 class Scenario:
     """A cluster with a worker that was given only n1's address. `channels` are its ends of all connections."""

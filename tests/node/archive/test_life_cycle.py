@@ -29,6 +29,8 @@ from tests.support.httpapi.fixtures import serve
 from tests.support.node.archive import DAY_MS, advance, archive_of, archive_runs, files_of, finish_runs
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
 
+pytestmark = pytest.mark.slow
+
 Nodes = list[Backend]
 
 
@@ -211,7 +213,6 @@ async def test_manual_backup_repairs_a_corrupt_copy(nodes: Nodes, api: TestClien
     assert "the copy on node n1 is corrupt" in await (await api.get(f"/v1/cluster/history/{file.name}")).text()
 
 
-@pytest.mark.slow
 async def test_scheduled_backup_repairs_a_corrupt_copy(nodes: Nodes, tmp_path: Path) -> None:
     await archive_runs(*nodes)
     [file] = files_of(nodes[0])
@@ -298,7 +299,6 @@ async def test_a_cursor_survives_a_merge(nodes: Nodes) -> None:
     assert [run.run_id for run in (*first.items, *rest.items)] == archived_ids(leader)[::-1] == run_ids[::-1]
 
 
-@pytest.mark.slow
 async def test_archive_in_s3(nodes: Nodes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
@@ -326,7 +326,6 @@ async def test_archive_in_s3(nodes: Nodes, tmp_path: Path, monkeypatch: pytest.M
     assert leader.run(run_id) is not None
 
 
-@pytest.mark.slow
 async def test_file_that_s3_has_lost_spreads_from_one_member(
     nodes: Nodes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,6 +18,8 @@ from tests.support.node.explanations import ExplainedCluster, codes, finding
 from tests.support.node.jobs import job_request
 from tests.support.node.memory_cluster import EPOCH_MS
 
+pytestmark = pytest.mark.slow
+
 DAY_MS = 86_400_000
 
 
@@ -98,7 +100,6 @@ def test_outage_explains_misfires_and_late_runs(cluster: ExplainedCluster) -> No
     assert codes(cluster.explain(skips, at_ms=EPOCH_MS + 60_000)) == []
 
 
-@pytest.mark.slow
 def test_absent_node_explains_misfires(cluster: ExplainedCluster) -> None:
     job = cluster.create(run_on={"host": "n3"}, misfire_grace_s=3)
     cluster.crash("n3", 30)
@@ -157,7 +158,6 @@ def test_limits_of_the_schedule(cluster: ExplainedCluster) -> None:
     assert codes(cluster.explain(once)) == ["schedule_ended"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("schedule", "is_anchor"), [("@every 2w", True), ("@every 90m", True), ("0 18 * * 2", False)])
 def test_remedy_warns_if_the_start_is_an_anchor(cluster: ExplainedCluster, schedule: str, is_anchor: bool) -> None:
     job = cluster.create(schedule=schedule, tz="Europe/Berlin", starts_at=instant(EPOCH_MS + DAY_MS))
@@ -269,7 +269,6 @@ def test_durations_have_at_most_two_units() -> None:
     assert texts == ["0.05s", "1.2s", "1m", "1h", "1d1h"]
 
 
-@pytest.mark.slow
 def test_late_job_reports_its_longest_wait(cluster: ExplainedCluster) -> None:
     job = cluster.create(run_on={"gpu": "yes"}, misfire_grace_s=600)
     cluster.run(20)

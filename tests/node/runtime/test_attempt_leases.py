@@ -22,6 +22,8 @@ from statemachine.model.records import Run
 from statemachine.model.targets import CommandTarget, HttpTarget, KubernetesTarget
 from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target
 
+pytestmark = pytest.mark.slow
+
 HOLDER = "n3"
 
 
@@ -120,7 +122,6 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield started
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("after_s", [0.02, 2.0])
 @pytest.mark.parametrize("event", ["stop", "crash", "quorum"])
 def test_command_starts_once(cluster: Cluster, event: str, after_s: float) -> None:
@@ -131,7 +132,6 @@ def test_command_starts_once(cluster: Cluster, event: str, after_s: float) -> No
     assert not cluster.supervisors[HOLDER].attempts, "the result is dropped once it is committed"
 
 
-@pytest.mark.slow
 def test_command_that_ends_while_its_node_is_down_keeps_its_finish_time(cluster: Cluster) -> None:
     run = cluster.begin("command", 5)
     cluster.crash(HOLDER, 30)
@@ -141,7 +141,6 @@ def test_command_that_ends_while_its_node_is_down_keeps_its_finish_time(cluster:
     assert attempt.finished_ms - attempt.started_ms == pytest.approx(5000, abs=200)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("takes_s", "after_s"), [(30, 2.0), (10, 2.0), (0.5, 0.1)])
 def test_http_call_survives_a_quorum_loss(cluster: Cluster, takes_s: float, after_s: float) -> None:
     run = cluster.begin("http", takes_s, after_s=after_s)
@@ -150,7 +149,6 @@ def test_http_call_survives_a_quorum_loss(cluster: Cluster, takes_s: float, afte
     assert (cluster.outcomes(run), len(cluster.attempts)) == (["result"], 1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("takes_s", "outcome"), [(15, "result"), (30, "node_shutdown")])
 def test_http_call_gets_the_shutdown_timeout(cluster: Cluster, takes_s: float, outcome: str) -> None:
     run = cluster.begin("http", takes_s)
@@ -234,7 +232,6 @@ def test_command_outlives_its_job_version(cluster: Cluster, monkeypatch: pytest.
     assert (cluster.latest(run).state, len(cluster.commands.calls)) == ("succeeded", 1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["command", "http"])
 def test_drain_deadline_redelivers_without_using_a_retry(cluster: Cluster, kind: str) -> None:
     run = cluster.begin(kind, 3600, run_on={})
@@ -248,7 +245,6 @@ def test_drain_deadline_redelivers_without_using_a_retry(cluster: Cluster, kind:
     assert moved.node != run.node
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("deadline_s", [None, 3600])
 @pytest.mark.parametrize("fields", [{}, {"overlap_policy": "skip"}, {"delivery": "at_most_once"}])
 def test_drain_moves_the_runs_that_are_claimed_ahead(
@@ -277,7 +273,6 @@ def test_undo_cancels_the_deadline_and_restores_the_node(cluster: Cluster) -> No
     assert cluster.begin("command", 1, name="next").state == "succeeded"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("kill_grace_s", "killed_after_s"), [(3, 5 + 3), (60, 5 + 5)])
 def test_stop_attempts_on_exit_gives_the_grace_and_requeues(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, kill_grace_s: float, killed_after_s: float

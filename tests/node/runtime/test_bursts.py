@@ -24,6 +24,8 @@ from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster, Target
 
+pytestmark = pytest.mark.slow
+
 DUE_S = 10
 RUN_AT = rfc3339(EPOCH_MS + DUE_S * 1000)
 
@@ -88,7 +90,6 @@ def run_until(cluster: MemoryCluster, at_s: float) -> None:
     cluster.run(at_s - cluster.now_s)
 
 
-@pytest.mark.slow
 def test_results_are_held_until_the_burst_has_been_sent(cluster: MemoryCluster) -> None:
     create(cluster, 30, url="http://target/400")
     run_until(cluster, DUE_S + 3.9)
@@ -97,7 +98,6 @@ def test_results_are_held_until_the_burst_has_been_sent(cluster: MemoryCluster) 
     assert succeeded(cluster) == 30
 
 
-@pytest.mark.slow
 def test_results_are_held_for_a_limited_time(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "BURST_HOLD_MS", 2000)
     create(cluster, 60)  # 4 s of calls for each node
@@ -107,7 +107,6 @@ def test_results_are_held_for_a_limited_time(cluster: MemoryCluster, monkeypatch
     assert succeeded(cluster) == 36
 
 
-@pytest.mark.slow
 def test_a_result_is_held_for_a_quarter_of_the_time_to_the_next_tick(cluster: MemoryCluster) -> None:
     create(cluster, 60)
     target = HttpTarget(url="http://target/200")
@@ -119,7 +118,6 @@ def test_a_result_is_held_for_a_quarter_of_the_time_to_the_next_tick(cluster: Me
     assert succeeded(cluster) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("settings", "held_s"), [({"late_s": 1}, 5), ({"on": ("overdue",), "overdue_s": 4}, 2)])
 def test_a_result_is_held_for_half_of_the_time_to_an_alert(
     cluster: MemoryCluster, settings: dict[str, Any], held_s: int
@@ -131,7 +129,6 @@ def test_a_result_is_held_for_half_of_the_time_to_an_alert(
     assert succeeded(cluster) > 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{"delivery": "at_most_once"}, {"start_deadline_s": 60}, {"run_timeout_s": 3600}])
 def test_results_are_not_held_if_a_delay_could_change_them(cluster: MemoryCluster, fields: dict[str, Any]) -> None:
     create(cluster, 30, **fields)
@@ -139,7 +136,6 @@ def test_results_are_not_held_if_a_delay_could_change_them(cluster: MemoryCluste
     assert succeeded(cluster) == 9
 
 
-@pytest.mark.slow
 def test_a_burst_does_not_make_a_frequent_job_overlap_itself(cluster: MemoryCluster) -> None:
     create(cluster, 105)
     target = HttpTarget(url="http://target/200")
@@ -223,7 +219,6 @@ def test_a_large_job_with_a_secret_is_prepared_before_it_is_due(
     assert run.attempts[0].log_bytes == len("***")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [("first", "second"), (None, "second"), ("first", None)])
 def test_a_secret_that_changes_after_preparation_takes_effect(
     cluster: MemoryCluster, assignments: list[Assignment], before: str | None, after: str | None
@@ -243,7 +238,6 @@ def test_a_secret_that_changes_after_preparation_takes_effect(
     assert run.state is (RunState.DEAD if after is None else RunState.SUCCEEDED)
 
 
-@pytest.mark.slow
 def test_a_secret_leaves_memory_after_its_last_use(cluster: MemoryCluster) -> None:
     set_secret(cluster, "short-lived")
     create(cluster, 1, url="http://target/${secret:a}/200")

@@ -13,6 +13,8 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("downtime_s", [7, 11, 17, 30])
 @pytest.mark.parametrize("limit", [{"misfire_policy": "skip", "misfire_grace_s": 2}, {"start_deadline_s": 2}], ids=str)

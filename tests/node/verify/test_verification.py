@@ -29,6 +29,8 @@ from statemachine.store.keys import pack_row, run_id_of, tick_row_key
 from tests.support.chaos.mutants import Mutant
 from tests.support.node.explanations import SlowTarget
 
+pytestmark = pytest.mark.slow
+
 EPOCH_MS = unix_ms("2027-10-31T00:59:00Z")
 """A minute before the clocks go back in Europe."""
 DAY_S = 86_400
@@ -117,7 +119,6 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 # A correct cluster
 
 
-@pytest.mark.slow
 def test_ticks_that_wait_for_a_group_survive_changes_of_their_jobs(cluster: Cluster) -> None:
     cluster.send("PUT", "groups/g", {"paused": True})
     once, queue = {"schedule": None, "run_at": at(10)}, {"overlap_policy": "queue_all"}
@@ -148,7 +149,6 @@ def test_ticks_that_wait_for_a_group_survive_changes_of_their_jobs(cluster: Clus
     assert [cluster.verify(job_id=job_id, to=at(16)) for job_id in jobs] == expected
 
 
-@pytest.mark.slow
 def test_every_kind_of_schedule_has_the_same_result_before_and_after_archiving(cluster: Cluster) -> None:
     cluster.send("PUT", "calendars/off", {"days": ["2027-10-31"]})
     berlin = {"schedule": "0 2 * * *", "tz": "Europe/Berlin"}
@@ -177,7 +177,6 @@ def test_every_kind_of_schedule_has_the_same_result_before_and_after_archiving(c
     assert cluster.record(jobs[0], 30) is None
 
 
-@pytest.mark.slow
 def test_edits_near_a_tick_and_pauses(cluster: Cluster, small_pages: None) -> None:
     job = f"jobs/{cluster.create()}"
     cluster.until(14.9)
@@ -194,7 +193,6 @@ def test_edits_near_a_tick_and_pauses(cluster: Cluster, small_pages: None) -> No
     assert cluster.verify() == {"due": 7, "ran": 5, "skipped paused": 2}
 
 
-@pytest.mark.slow
 def test_no_tick_is_due_while_max_runs_is_used_up(cluster: Cluster) -> None:
     job = f"jobs/{cluster.create(max_runs=1)}"
     cluster.until(12)
@@ -210,7 +208,6 @@ def test_no_tick_is_due_while_max_runs_is_used_up(cluster: Cluster) -> None:
         assert cluster.verify() == {"due": 1, "ran": 1}
 
 
-@pytest.mark.slow
 def test_ticks_that_wait_are_pending(cluster: Cluster) -> None:
     fields = {"starts_at": at(20)}
     quarantined, deleted, other = (cluster.create(name, **fields) for name in "abc")
@@ -237,7 +234,6 @@ def test_misfire_policies_after_an_outage_of_days(cluster: Cluster, small_pages:
     assert cluster.verify(job_id=jobs["skip"], **{"from": at(DAY_S)}) == {"due": 4, "skipped misfire": 4}
 
 
-@pytest.mark.slow
 def test_runs_that_are_archived_during_a_page_count_once(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     job_id, stored = cluster.create(), verification._stored
 
@@ -290,7 +286,6 @@ def test_random_changes_raise_no_false_alarm(cluster: Cluster, monkeypatch: pyte
 # Planted faults
 
 
-@pytest.mark.slow
 def test_lost_ticks_are_found_in_every_kind_of_job(cluster: Cluster, small_pages: None) -> None:
     once = {"schedule": None, "run_at": at(15), "after_completion": "delete"}
     kinds = [{}, {}, {}, {}, {"max_runs": 3}, {"keep_runs": 100}, once]
@@ -311,7 +306,6 @@ def test_lost_ticks_are_found_in_every_kind_of_job(cluster: Cluster, small_pages
         assert cluster.problems == [("lost", at(15), 1)] * len(jobs)
 
 
-@pytest.mark.slow
 def test_a_tick_that_runs_again_after_archiving_is_doubled(cluster: Cluster) -> None:
     job_id = cluster.create()
     cluster.until(11)
@@ -329,7 +323,6 @@ def test_a_tick_that_runs_again_after_archiving_is_doubled(cluster: Cluster) -> 
     assert len(page["items"]) == 1 and page["next_cursor"]
 
 
-@pytest.mark.slow
 def test_a_skipped_range_must_count_its_ticks(cluster: Cluster, small_pages: None) -> None:
     job_id = cluster.create(starts_at=at(20))
     cluster.send("POST", f"jobs/{job_id}:pause")
@@ -350,7 +343,6 @@ def test_a_skipped_range_must_count_its_ticks(cluster: Cluster, small_pages: Non
         assert sorted(cluster.problems) == [("doubled", at(60), 1), ("unexpected", at(68), 1)]
 
 
-@pytest.mark.slow
 def test_a_ticker_that_passes_over_ticks_is_caught(cluster: Cluster) -> None:
     mutant = Mutant("node.policy.misfire:account_ticks", "next_ms=due_ms", "next_ms=due_ms and ticks.next(due_ms)")
     with mutant.planted():
@@ -373,7 +365,6 @@ def test_a_stuck_ticker_is_not_pending_for_ever(cluster: Cluster, monkeypatch: p
 # Missing history
 
 
-@pytest.mark.slow
 def test_retention_excuses_only_the_runs_that_it_deleted(cluster: Cluster) -> None:
     job_id = cluster.create(keep_runs=3, ends_at=at(40))
     cluster.until(135)
@@ -383,7 +374,6 @@ def test_retention_excuses_only_the_runs_that_it_deleted(cluster: Cluster) -> No
     assert cluster.verify() == {"due": 8, "ran": 2, "unverifiable earlier_retention": 5, "unaccounted": 1}
 
 
-@pytest.mark.slow
 def test_expired_files_stay_excused_after_the_retention_is_raised(cluster: Cluster) -> None:
     cluster.send("PUT", "teams/short", {"keep_days": 1 / 24})
     own, _, other = (
@@ -402,7 +392,6 @@ def test_expired_files_stay_excused_after_the_retention_is_raised(cluster: Clust
         assert cluster.verify() == {"due": 6, "ran": 1, "unverifiable earlier_retention": 4, "unaccounted": 1}
 
 
-@pytest.mark.slow
 def test_an_unreadable_file_fails_the_check_until_it_is_forgotten(cluster: Cluster) -> None:
     cluster.create(ends_at=at(5))
     cluster.until(60)
@@ -415,7 +404,6 @@ def test_an_unreadable_file_fails_the_check_until_it_is_forgotten(cluster: Clust
     assert cluster.verify() == {"due": 1, "unverifiable file_removed": 1}
 
 
-@pytest.mark.slow
 def test_jobs_from_cluster_version_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LeaderLoop, "_check_version", lambda *_: None)
     old = Mutant(

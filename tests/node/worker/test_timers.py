@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -21,6 +22,8 @@ from node.worker.timers import (
 )
 from statemachine.protocol.events import RunClaimed
 from tests.support.node.worker import claim
+
+pytestmark = pytest.mark.slow
 
 
 def timers() -> ReleaseTimers:

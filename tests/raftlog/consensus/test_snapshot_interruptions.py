@@ -26,6 +26,8 @@ from tests.support.raftlog.lagging_follower import (
     until_installed,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
@@ -66,7 +68,6 @@ def test_transfer_resumes_after_a_lost_connection(bench: Bench, guard: Any) -> N
     assert all_equal(bench)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("committed", [True, False])
 def test_transfer_resumes_after_a_follower_restart(bench: Bench, guard: Any, committed: bool) -> None:
     guard.remove(SnapshotReceiver, "offered", restart_transfer)

@@ -31,6 +31,8 @@ from tests.support.raftlog.lagging_follower import (
 )
 from tests.support.raftlog.ledger import LedgerApplier
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:

@@ -15,6 +15,8 @@ from node.interface.errors import NotFound, Unavailable
 from tests.support.horae.cli import Horae, create, shown_job
 from tests.support.httpapi.threaded import Server
 
+pytestmark = pytest.mark.slow
+
 
 def write(file: Path, *names: str, **fields: Any) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
@@ -65,7 +67,6 @@ def test_a_job_that_moved_to_another_file_is_kept(horae: Horae, server: Server, 
     assert names(server) == "a b c d"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault",
     [

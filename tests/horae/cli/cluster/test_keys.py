@@ -24,6 +24,8 @@ from tests.support.httpapi.backend import CLUSTER_SECRET
 from tests.support.httpapi.threaded import Server
 from tests.support.statemachine.driver import open_session
 
+pytestmark = pytest.mark.slow
+
 FIRST = Keyring.of_secret(CLUSTER_SECRET)
 
 

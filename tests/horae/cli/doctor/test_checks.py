@@ -9,6 +9,8 @@ import pytest
 from horae.cli.doctor.checks import CHECKS, GIB, Facts, run_checks
 from tests.support.httpapi.fixtures import Pair, api, backend, pair  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 NOW_S = 1_800_000_000.0
 KEYS = {"version": 1, "cluster_secrets": ["a"], "encryption_keys": ["b"], "file_invalid": False}
 ALARM = {"node": "n2", "raised_at": "2027-01-15T08:00:00.000Z", "reason": "bad checksum", "rebuilt": False}

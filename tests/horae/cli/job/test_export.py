@@ -18,6 +18,8 @@ from horae.cli.support.manifests import dump_yaml, read_manifests
 from statemachine.model.targets import TARGET_TYPES
 from tests.support.horae.cli import Horae, create, shown_job
 
+pytestmark = pytest.mark.slow
+
 WORDS = st.sampled_from(["on", "no", "null", "~", "1e3", "089", "12:30", "*", "<<", "a: b", "#", "é"])
 TEXT = WORDS | st.text("a1 \t\n\r\x1b\x85\u2028\ufeff😀'\"\\-:", max_size=6)
 VALUES = st.recursive(
@@ -92,7 +94,6 @@ FIELDS = struct(
 )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", TARGET_TYPES)
 @settings(max_examples=25, deadline=None)
 @given(data=st.data())

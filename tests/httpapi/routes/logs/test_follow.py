@@ -16,6 +16,8 @@ from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.event_reader import EventReader
 from tests.support.httpapi.fixtures import Pair
 
+pytestmark = pytest.mark.slow
+
 WAIT_S = 10.0
 
 
