@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
+from socketserver import BaseRequestHandler, ThreadingTCPServer
 
 import pytest
 
@@ -164,18 +166,29 @@ async def with_long_destinations(scene: Scene) -> None:
 
 async def with_costly_certificates(scene: Scene) -> None:
     root_pem, context = await asyncio.to_thread(costly_chain, scene.root)
-    connections = []
-    server = await asyncio.start_server(lambda _, writer: connections.append(writer.close()), "127.0.0.1", ssl=context)
-    target = http_target(f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}/", tls={"ca_cert": root_pem})
-    job = {"team": "red", "schedule": "@every 1s", "target": target}
-    await scene.red.batch([job | {"name": f"tls-{number}"} for number in range(24)])
+    verified = threading.Event()
 
-    async def has_verified() -> bool:
-        return bool(connections)
+    class Handshake(BaseRequestHandler):
+        def handle(self) -> None:
+            with suppress(OSError), context.wrap_socket(self.request, server_side=True):
+                verified.set()
 
-    with closing(server):
-        await until("a node has verified the chain", has_verified, 60)
-        await asyncio.sleep(15)  # On a slow machine, the later handshakes time out and never reach the server.
+    class Server(ThreadingTCPServer):
+        """Signs in threads, because the sink notes arrival times on the test's event loop."""
+
+        daemon_threads = True
+        request_queue_size = 100
+
+    with Server(("127.0.0.1", 0), Handshake) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            target = http_target(f"https://127.0.0.1:{server.server_address[1]}/", tls={"ca_cert": root_pem})
+            job = {"team": "red", "schedule": "@every 1s", "target": target}
+            await scene.red.batch([job | {"name": f"tls-{number}"} for number in range(24)])
+            assert await asyncio.to_thread(verified.wait, 60), "no node has verified the chain"
+            await asyncio.sleep(15)  # On a slow machine, the later handshakes time out and never reach the server.
+        finally:
+            await asyncio.to_thread(server.shutdown)
 
 
 @pytest.fixture
