@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 from executor.base.interface import OutputSink, Unavailable
 from executor.base.pacing import write_paced
@@ -58,15 +59,17 @@ class JobLogs:
 
     async def _read(self, pod: Json, status: Json, cursor: _Cursor) -> None:
         path = f"/api/v1/namespaces/{pod['namespace']}/pods/{pod['name']}/log"
+        container = f"container {status['name']} in pod {pod['name']}"
         is_running = "running" in status["state"]
         try:
             async with self._in_order:
-                if "waiting" not in status["state"] and status["restartCount"] > cursor.restarts:
-                    cursor.restarts = status["restartCount"]
-                    await self._copy(path, cursor, container=status["name"], previous="true")
+                if status["restartCount"] > cursor.restarts:
+                    await self._copy_previous(path, status, cursor)
                 if not is_running:
                     await self._copy(path, cursor, container=status["name"])
                     cursor.finished = _instance(status)
+                    if cursor.take_gap():
+                        self.note(f"output may be missing: Kubernetes no longer has every log of {container}")
             if is_running:
                 await self._copy(path, cursor, container=status["name"], follow="true")
                 self._on_ended()
@@ -75,27 +78,55 @@ class JobLogs:
             cursor.failures += 1
             if not is_running and (cursor.failures >= FAILURES_MAX or isinstance(error, Rejected)):
                 cursor.finished = _instance(status)
-                self.note(f"cannot read the log of container {status['name']} in pod {pod['name']}: {error}")
+                self.note(f"cannot read the log of {container}: {error}")
+
+    async def _copy_previous(self, path: str, status: Json, cursor: _Cursor) -> None:
+        """Copy the log from before the last restart. The kubelet deletes it when the next instance exits."""
+        cursor.has_missed |= status["restartCount"] > cursor.restarts + 1 or "waiting" in status["state"]
+        try:
+            await self._copy(path, cursor, container=status["name"], previous="true")
+        except (Rejected, Unavailable) as error:
+            if isinstance(error, Unavailable) and cursor.failures < FAILURES_MAX // 2:  # Keep some for the next log.
+                raise
+            cursor.has_missed = True
+        cursor.restarts = status["restartCount"]
 
     async def _copy(self, path: str, cursor: _Cursor, **query: str) -> None:
-        async with self._api.stream(path, timestamps="true", **cursor.resume(), **query) as chunks:
+        query |= cursor.resume(from_start="previous" in query)
+        async with self._api.stream(path, timestamps="true", **query) as chunks:
             async for chunk in chunks:
                 await write_paced(chunk, cursor.write)
         cursor.flush()
 
 
+@dataclass(slots=True)
+class _Span:
+    """The timestamps of the lines written from one instance of a container. They have a fixed width, so they sort."""
+
+    first: bytes
+    last: bytes
+
+
 class _Cursor:
-    """The position in one container's log. It removes the timestamps, and the lines that a new stream repeats."""
+    """The position in one container's logs. It removes the timestamps, and the lines that a new stream repeats.
+
+    A pod's status lags behind the kubelet, so only its timestamps tell which instance a stream is from.
+    """
 
     def __init__(self, output: OutputSink, prefix: bytes) -> None:
         self.restarts = 0
         self.failures = 0
         self.finished: str | None = None
         """The ID of the last container that was read to its end."""
+        self.has_missed = False
+        """Whether the log of an instance was unavailable. An earlier stream may have had it."""
         self._output = output
         self._prefix = prefix
         self._timestamp = b""
-        """Of the last line written. The kubelet's timestamps have a fixed width, so they sort as text."""
+        """Of the newest line written."""
+        self._spans: list[_Span] = []
+        self._span: _Span | None = None
+        """Of the current stream."""
         self._pending = bytearray()
         self._is_repeating = False
         self._is_in_line = False
@@ -103,11 +134,16 @@ class _Cursor:
     def has_more(self, status: Json) -> bool:
         return "running" in status.get("state", {}) or _instance(status) not in (None, self.finished)
 
-    def resume(self) -> dict[str, str]:
+    def take_gap(self) -> bool:
+        """Return whether a log was unavailable since the last call, and some instance has shown no output."""
+        has_missed, self.has_missed = self.has_missed, False
+        return has_missed and len(self._spans) <= self.restarts
+
+    def resume(self, *, from_start: bool) -> dict[str, str]:
         """Prepare for a new stream and return its query. `sinceTime` has a resolution of one second."""
         self._pending.clear()
-        self._is_repeating, self._is_in_line = bool(self._timestamp), False
-        return {"sinceTime": self._timestamp.decode()} if self._timestamp else {}
+        self._span, self._is_in_line = None, False
+        return {"sinceTime": self._timestamp.decode()} if self._timestamp and not from_start else {}
 
     def write(self, data: bytes) -> None:
         *lines, rest = data.split(b"\n")
@@ -129,12 +165,25 @@ class _Cursor:
         if not self._is_in_line:
             timestamp, _, text = text.partition(b" ")
             if not timestamp[:4].isdigit():  # The kubelet reports a missing log in a successful response.
+                self.has_missed = True
                 return
-            self._is_repeating &= timestamp <= self._timestamp
-            self._timestamp, prefix = max(timestamp, self._timestamp), self._prefix
+            span = self._advance(timestamp)
+            prefix = self._prefix + (b"[previous] " if span.last < self._timestamp else b"")
         self._is_in_line = not text.endswith(b"\n")
         if not self._is_repeating:
             self._output.write(prefix + text)
+
+    def _advance(self, timestamp: bytes) -> _Span:
+        """Add a line to the span of the current stream, which its first line selects, and return that span."""
+        if (span := self._span) is None:
+            span = next((known for known in self._spans if known.first <= timestamp <= known.last), None)
+            self._is_repeating = span is not None
+        if span is None:
+            self._spans.append(span := _Span(timestamp, timestamp))
+        self._is_repeating &= timestamp <= span.last
+        span.first, span.last = min(span.first, timestamp), max(span.last, timestamp)
+        self._span, self._timestamp = span, max(timestamp, self._timestamp)
+        return span
 
 
 def _instance(status: Json) -> str | None:

@@ -21,7 +21,7 @@ from executor.kubernetes.attempt import Limits
 from executor.kubernetes.executor import KubernetesExecutor
 from executor.kubernetes.status import Pod
 from tests.support.cluster.conditions import until
-from tests.support.kubectl import BUSYBOX_IMAGE, Json, job_template, kubectl, objects
+from tests.support.kubectl import BUSYBOX_IMAGE, Json, job_template, kubectl, objects, restarting_template
 
 FOREVER = "echo up; sleep 600"
 
@@ -119,10 +119,7 @@ async def test_logs_of_init_containers_sidecars_and_retries(executor: Kubernetes
     sidecar = {"name": "proxy", "image": BUSYBOX_IMAGE, "command": ["sh", "-c", FOREVER], "restartPolicy": "Always"}
     several = start(executor, job_template("echo done; exit 4", pod={"initContainers": [init, sidecar]}))
     retried = start(executor, job_template("echo try; exit 3", backoffLimit=1))
-    volume = {"volumes": [{"name": "v", "emptyDir": {}}], "restartPolicy": "OnFailure"}
-    mount = {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}
-    script = "test -e /v/x && exec echo second; touch /v/x; echo first; exit 1"
-    restarted = start(executor, job_template(script, container=mount, pod=volume, backoffLimit=3))
+    restarted = start(executor, restarting_template(first="until test -e /v/seen; do sleep 1; done; sleep 1"))
     long_line = start(executor, job_template("head -c 200000 /dev/zero | tr '\\0' x; echo; echo end"))
 
     assert (await several.outcome()).detail == "BackoffLimitExceeded: container main exited with code 4"
@@ -130,6 +127,8 @@ async def test_logs_of_init_containers_sidecars_and_retries(executor: Kubernetes
     assert sorted(several.text.splitlines()) == ["[main] done", "[proxy] up", "[setup] ready"]
     assert (await retried.outcome()).status == 3
     assert [line.split()[-1] for line in retried.text.splitlines()] == ["try", "try"]
+    await restarted.wait_for("first")  # The kubelet deletes this log when the second instance exits.
+    await asyncio.to_thread(kubectl, "exec", f"job/{restarted.name}", "--", "touch", "/v/seen")
     assert (await restarted.outcome()).kind is OutcomeKind.SUCCEEDED
     assert restarted.text == "first\nsecond\n"
     await long_line.outcome()

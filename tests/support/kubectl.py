@@ -35,3 +35,10 @@ async def objects(kind: str, selector: str, namespace: str = "default") -> list[
     """Return the objects that match a label selector."""
     found = await asyncio.to_thread(kubectl, "get", kind, "-n", namespace, "-l", selector, "-o", "json")
     return json.loads(found)["items"]
+
+
+def restarting_template(first: str = "true", second: str = "true") -> Json:
+    """Return a Job whose container prints "first", fails, restarts and prints "second". Each then runs its command."""
+    script = f"if test -e /v/x; then echo second; {second}; else touch /v/x; echo first; {first}; exit 1; fi"
+    pod = {"volumes": [{"name": "v", "emptyDir": {}}], "restartPolicy": "OnFailure"}
+    return job_template(script, container={"volumeMounts": [{"name": "v", "mountPath": "/v"}]}, pod=pod, backoffLimit=3)

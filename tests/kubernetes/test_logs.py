@@ -1,0 +1,109 @@
+"""The logs of a restarted container, when the status that a node has read no longer matches the kubelet's."""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+from collections.abc import AsyncIterator
+from copy import deepcopy
+from pathlib import Path
+
+import pytest
+
+from executor.kubernetes.api import KubernetesApi, Rejected
+from executor.kubernetes.logs import JobLogs
+from tests.support.cluster.conditions import until
+from tests.support.kubectl import Json, job_template, kubectl, objects, restarting_template
+
+
+class Reader:
+    """A Job on the real cluster, whose logs are read only when the test supplies a status."""
+
+    def __init__(self) -> None:
+        self.name, self.text = f"logs-{secrets.token_hex(4)}", ""
+        self.api = KubernetesApi(Path(os.environ["KUBECONFIG"]))
+        self.logs = JobLogs(self.api, self, lambda: None)
+
+    def write(self, data: bytes) -> None:
+        self.text += data.decode()
+
+    def skip(self, size: int) -> None:
+        raise AssertionError
+
+    async def start(self, template: Json, state: str, restarts: int) -> Json:
+        """Create the Job, and return its pod once the container has this status."""
+        job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": self.name}, **template}
+        kubectl("create", "-f", "-", stdin=json.dumps(job))
+
+        async def find() -> Json | None:
+            for pod in await objects("pods", f"job-name={self.name}"):
+                for status in pod["status"].get("containerStatuses", ()):
+                    if state in status["state"] and status["restartCount"] == restarts:
+                        return pod
+            return None
+
+        return await until(f"the container is {state}", find, 120)
+
+    async def read(self, pod: Json, **status: object) -> None:
+        pod = deepcopy(pod)
+        pod["status"]["containerStatuses"][0].update(status)
+
+        async def is_complete() -> bool:
+            return self.logs.update([pod])
+
+        await until("the logs are read", is_complete, 60)
+
+    async def kubelet_log(self, pod: Json, **query: str) -> bytes:
+        try:
+            async with self.api.stream(
+                f"/api/v1/namespaces/default/pods/{pod['metadata']['name']}/log", **query
+            ) as log:
+                return b"".join([chunk async for chunk in log])
+        except Rejected:
+            return b""
+
+
+@pytest.fixture
+async def reader() -> AsyncIterator[Reader]:
+    yield (created := Reader())
+    created.logs.close()
+    await created.api.close()
+    kubectl("delete", "job", created.name, "--cascade=foreground")
+
+
+def gap_note(pod: Json) -> str:
+    container = f"container main in pod {pod['metadata']['name']}"
+    return f"horae: output may be missing: Kubernetes no longer has every log of {container}\n"
+
+
+async def test_earlier_output_is_kept_when_the_restarted_container_was_read_first(reader: Reader) -> None:
+    pod = await reader.start(restarting_template(second="sleep 600"), "running", restarts=1)
+    await until("the container has written", lambda: reader.kubelet_log(pod), 60)
+    for restarts in (0, 1):
+        await reader.read(pod, restartCount=restarts, state={"terminated": {"containerID": f"id{restarts}"}})
+    assert reader.text == "second\n[previous] first\n"
+
+
+async def test_a_deleted_log_is_reported(reader: Reader) -> None:
+    pod = await reader.start(restarting_template(), "terminated", restarts=1)
+
+    async def is_deleted() -> bool:
+        return await reader.kubelet_log(pod, previous="true") != b"first\n"
+
+    await until("the kubelet has deleted the first log", is_deleted, 120)
+    await reader.read(pod)
+    assert reader.text == "second\n" + gap_note(pod)
+
+
+async def test_the_current_log_is_read_although_the_previous_one_is_refused(reader: Reader) -> None:
+    pod = await reader.start(job_template("echo only"), "terminated", restarts=0)
+    await reader.read(pod, restartCount=1)
+    assert reader.text == "only\n" + gap_note(pod)
+
+
+async def test_restarts_between_two_reads_are_reported(reader: Reader) -> None:
+    pod = await reader.start(restarting_template(second="sleep 600"), "running", restarts=1)
+    await until("the container has written", lambda: reader.kubelet_log(pod), 60)
+    await reader.read(pod, restartCount=2, state={"terminated": {"containerID": "id"}})
+    assert reader.text == "first\nsecond\n" + gap_note(pod)
