@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any, Generic, TypeVar
+from weakref import WeakSet
 
 import aiohttp
 import msgspec
@@ -61,6 +62,7 @@ class KubernetesApi:
     def __init__(self, kubeconfig: Path | None) -> None:
         self._kubeconfig = kubeconfig
         self._loading: asyncio.Task[tuple[Configuration, RESTClientObject]] | None = None
+        self._streams: WeakSet[aiohttp.ClientResponse] = WeakSet()
 
     async def call(self, method: str, path: str, body: Json | None = None, **query: str) -> Json:
         """Return the object in the response. The body of a PATCH is a merge patch."""
@@ -83,10 +85,15 @@ class KubernetesApi:
         """Yield the chunks of a response."""
         with _as_unavailable():
             async with await self._send("GET", path, query, None, STREAM_TIMEOUT) as response:
+                self._streams.add(response)
+                if response.connection is not None and response.connection.closed:  # `close` ran just before.
+                    response.close()
                 yield response.content.iter_any()
 
     async def close(self) -> None:
         """Close the connections. The next request loads the credentials again."""
+        for response in self._streams:  # Closing only the session would leave their readers waiting, with no timeout.
+            response.close()
         loading, self._loading = self._loading, None
         if loading is not None and not loading.cancel() and not loading.cancelled() and loading.exception() is None:
             await loading.result()[1].close()

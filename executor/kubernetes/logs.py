@@ -82,7 +82,8 @@ class JobLogs:
 
     async def _copy_previous(self, path: str, status: Json, cursor: _Cursor) -> None:
         """Copy the log from before the last restart. The kubelet deletes it when the next instance exits."""
-        cursor.has_missed |= status["restartCount"] > cursor.restarts + 1 or "waiting" in status["state"]
+        cursor.has_missed |= status["restartCount"] > cursor.restarts + 1
+        cursor.has_missed |= "waiting" in status["state"] and cursor.finished is None  # Only the last log is left.
         try:
             await self._copy(path, cursor, container=status["name"], previous="true")
         except (Rejected, Unavailable) as error:
@@ -105,6 +106,7 @@ class _Span:
 
     first: bytes
     last: bytes
+    is_complete: bool = False
 
 
 class _Cursor:
@@ -124,6 +126,7 @@ class _Cursor:
         self._prefix = prefix
         self._timestamp = b""
         """Of the newest line written."""
+        self._gaps = 0
         self._spans: list[_Span] = []
         self._span: _Span | None = None
         """Of the current stream."""
@@ -135,9 +138,10 @@ class _Cursor:
         return "running" in status.get("state", {}) or _instance(status) not in (None, self.finished)
 
     def take_gap(self) -> bool:
-        """Return whether a log was unavailable since the last call, and some instance has shown no output."""
+        """Return whether a log was unavailable since the last call, and more instances lack complete output."""
+        gaps, self._gaps = self._gaps, self.restarts + 1 - sum(span.is_complete for span in self._spans)
         has_missed, self.has_missed = self.has_missed, False
-        return has_missed and len(self._spans) <= self.restarts
+        return has_missed and self._gaps > max(gaps, 0)
 
     def resume(self, *, from_start: bool) -> dict[str, str]:
         """Prepare for a new stream and return its query. `sinceTime` has a resolution of one second."""
@@ -155,9 +159,11 @@ class _Cursor:
             self._emit()
 
     def flush(self) -> None:
-        """End the last line, so that another container does not continue it."""
+        """End the stream and its last line, so that another container does not continue that line."""
         if self._pending or self._is_in_line:
             self.write(b"\n")
+        if self._span is not None:
+            self._span.is_complete = True
 
     def _emit(self) -> None:
         text, prefix = bytes(self._pending), b""

@@ -274,6 +274,22 @@ async def test_documented_role_is_enough_and_tokens_can_rotate(tmp_path: Path, s
     await attempt.wait_for("Unauthorized")
     token.write_text(kubectl("create", "token", "horae", "-n", namespace))
     await attempt.wait_for("up\n")
+
+    # The log continues after the token that opened its stream is revoked.
+    kubectl("delete", "serviceaccount", "horae", "-n", namespace)
+
+    async def is_revoked() -> bool:
+        try:
+            await executor.reap()
+        except Unavailable as error:
+            return "Unauthorized" in str(error)
+        return False
+
+    await until("the API server rejects the token", is_revoked, 60)
+    kubectl("create", "serviceaccount", "horae", "-n", namespace)
+    token.write_text(kubectl("create", "token", "horae", "-n", namespace))
+    kubectl("exec", "-n", namespace, f"job/{attempt.name}", "--", "sh", "-c", "echo later >/proc/1/fd/1")
+    await attempt.wait_for("up\nlater\n")
     attempt.remote.stop.set()
     assert (await attempt.outcome()).kind is OutcomeKind.CANCELLED
     assert "forbidden" in str((await start(executor, job_template("")).outcome()).detail)

@@ -63,6 +63,12 @@ class Reader:
         except Rejected:
             return b""
 
+    async def wait_until_first_log_is_deleted(self, pod: Json) -> None:
+        async def is_deleted() -> bool:
+            return await self.kubelet_log(pod, previous="true") != b"first\n"
+
+        await until("the kubelet has deleted the first log", is_deleted, 120)
+
 
 @pytest.fixture
 async def reader() -> AsyncIterator[Reader]:
@@ -87,11 +93,7 @@ async def test_earlier_output_is_kept_when_the_restarted_container_was_read_firs
 
 async def test_a_deleted_log_is_reported(reader: Reader) -> None:
     pod = await reader.start(restarting_template(), "terminated", restarts=1)
-
-    async def is_deleted() -> bool:
-        return await reader.kubelet_log(pod, previous="true") != b"first\n"
-
-    await until("the kubelet has deleted the first log", is_deleted, 120)
+    await reader.wait_until_first_log_is_deleted(pod)
     await reader.read(pod)
     assert reader.text == "second\n" + gap_note(pod)
 
@@ -106,4 +108,31 @@ async def test_restarts_between_two_reads_are_reported(reader: Reader) -> None:
     pod = await reader.start(restarting_template(second="sleep 600"), "running", restarts=1)
     await until("the container has written", lambda: reader.kubelet_log(pod), 60)
     await reader.read(pod, restartCount=2, state={"terminated": {"containerID": "id"}})
+    assert reader.text == "first\nsecond\n" + gap_note(pod)
+
+
+async def test_a_silent_container_in_a_crash_loop_has_no_gap(reader: Reader) -> None:
+    template = restarting_template(second="sleep 600")
+    command = template["spec"]["template"]["spec"]["containers"][0]["command"]
+    command[-1] = f"exec >/dev/null; {command[-1]}"
+    pod = await reader.start(template, "running", restarts=1)
+    for restarts in range(3):
+        ended = {"terminated": {"containerID": f"id{restarts}"}}
+        await reader.read(pod, restartCount=restarts, state={"waiting": {}}, lastState=ended)
+    assert reader.text == ""
+
+
+async def test_a_log_that_was_read_in_part_is_reported(reader: Reader) -> None:
+    pod = await reader.start(restarting_template(first="until test -e /v/go; do sleep 1; done; sleep 1"), "running", 0)
+
+    async def has_output() -> str:
+        reader.logs.update([pod])
+        return reader.text
+
+    await until("the first line has arrived", has_output, 60)
+    await reader.api.close()  # This breaks the stream, as a change of credentials does.
+    kubectl("exec", pod["metadata"]["name"], "--", "touch", "/v/go")
+    kubectl("wait", "--for=condition=Complete", "--timeout=120s", f"job/{reader.name}")
+    await reader.wait_until_first_log_is_deleted(pod)
+    await reader.read(pod, restartCount=1, state={"terminated": {"containerID": "id"}})
     assert reader.text == "first\nsecond\n" + gap_note(pod)
