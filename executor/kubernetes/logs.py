@@ -61,6 +61,7 @@ class JobLogs:
         path = f"/api/v1/namespaces/{pod['namespace']}/pods/{pod['name']}/log"
         container = f"container {status['name']} in pod {pod['name']}"
         is_running = "running" in status["state"]
+        was_followed = cursor.followed == status["restartCount"]  # Nothing is then lost if the pod has been deleted.
         try:
             async with self._in_order:
                 if status["restartCount"] > cursor.restarts:
@@ -68,17 +69,22 @@ class JobLogs:
                 if not is_running:
                     await self._copy(path, cursor, container=status["name"])
                     cursor.finished = _instance(status)
-                    if cursor.take_gap():
+                    if cursor.take_gap() and not was_followed:
                         self.note(f"output may be missing: Kubernetes no longer has every log of {container}")
             if is_running:
                 await self._copy(path, cursor, container=status["name"], follow="true")
+                if not cursor.has_missed:
+                    cursor.followed = status["restartCount"]
                 self._on_ended()
             cursor.failures = 0
         except (Rejected, Unavailable) as error:
             cursor.failures += 1
+            if isinstance(error, Unavailable):
+                cursor.followed = None
             if not is_running and (cursor.failures >= FAILURES_MAX or isinstance(error, Rejected)):
                 cursor.finished = _instance(status)
-                self.note(f"cannot read the log of {container}: {error}")
+                if not was_followed:
+                    self.note(f"cannot read the log of {container}: {error}")
 
     async def _copy_previous(self, path: str, status: Json, cursor: _Cursor) -> None:
         """Copy the log from before the last restart. The kubelet deletes it when the next instance exits."""
@@ -120,6 +126,8 @@ class _Cursor:
         self.failures = 0
         self.finished: str | None = None
         """The ID of the last container that was read to its end."""
+        self.followed: int | None = None
+        """The restart count of the last instance that was followed until the kubelet ended the stream."""
         self.has_missed = False
         """Whether the log of an instance was unavailable. An earlier stream may have had it."""
         self._output = output

@@ -54,6 +54,13 @@ class Reader:
 
         await until("the logs are read", is_complete, 60)
 
+    async def follow(self, pod: Json) -> None:
+        async def has_output() -> str:
+            self.logs.update([pod])
+            return self.text
+
+        await until("the first line has arrived", has_output, 60)
+
     async def kubelet_log(self, pod: Json, **query: str) -> bytes:
         try:
             async with self.api.stream(
@@ -124,15 +131,20 @@ async def test_a_silent_container_in_a_crash_loop_has_no_gap(reader: Reader) -> 
 
 async def test_a_log_that_was_read_in_part_is_reported(reader: Reader) -> None:
     pod = await reader.start(restarting_template(first="until test -e /v/go; do sleep 1; done; sleep 1"), "running", 0)
-
-    async def has_output() -> str:
-        reader.logs.update([pod])
-        return reader.text
-
-    await until("the first line has arrived", has_output, 60)
+    await reader.follow(pod)
     await reader.api.close()  # This breaks the stream, as a change of credentials does.
     kubectl("exec", pod["metadata"]["name"], "--", "touch", "/v/go")
     kubectl("wait", "--for=condition=Complete", "--timeout=120s", f"job/{reader.name}")
     await reader.wait_until_first_log_is_deleted(pod)
     await reader.read(pod, restartCount=1, state={"terminated": {"containerID": "id"}})
     assert reader.text == "first\nsecond\n" + gap_note(pod)
+
+
+@pytest.mark.parametrize("is_followed", [True, False])
+async def test_a_deleted_pod_is_reported_unless_its_log_was_followed(reader: Reader, is_followed: bool) -> None:
+    pod = await reader.start(job_template("echo up; sleep 600"), "running", restarts=0)
+    if is_followed:
+        await reader.follow(pod)
+    kubectl("delete", "pod", pod["metadata"]["name"])
+    await reader.read(pod, state={"terminated": {"containerID": "id"}})
+    assert reader.text.partition(" of container")[0] == ("up\n" if is_followed else "horae: cannot read the log")
