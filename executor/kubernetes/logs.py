@@ -18,6 +18,8 @@ LINE_BYTES_MAX = 64 * 1024
 """A longer line is passed on in pieces."""
 FAILURES_MAX = 5
 """Consecutive failed reads after which the rest of a finished container's log is given up."""
+PREVIOUS_RETRIES_MAX = 2
+"""Retries of the log from before a restart. They count towards `FAILURES_MAX`, and leave some for the current log."""
 
 
 class JobLogs:
@@ -61,39 +63,39 @@ class JobLogs:
         path = f"/api/v1/namespaces/{pod['namespace']}/pods/{pod['name']}/log"
         container = f"container {status['name']} in pod {pod['name']}"
         is_running = "running" in status["state"]
-        was_followed = cursor.followed == status["restartCount"]  # Nothing is then lost if the pod has been deleted.
+        was_followed = cursor.followed_restart == status["restartCount"]  # Deleting the pod then loses nothing.
         try:
             async with self._in_order:
                 if status["restartCount"] > cursor.restarts:
                     await self._copy_previous(path, status, cursor)
                 if not is_running:
                     await self._copy(path, cursor, container=status["name"])
-                    cursor.finished = _instance(status)
+                    cursor.finished_id = _instance(status)
                     if cursor.take_gap() and not was_followed:
                         self.note(f"output may be missing: Kubernetes no longer has every log of {container}")
             if is_running:
                 await self._copy(path, cursor, container=status["name"], follow="true")
                 if not cursor.has_missed:
-                    cursor.followed = status["restartCount"]
+                    cursor.followed_restart = status["restartCount"]
                 self._on_ended()
             cursor.failures = 0
         except (Rejected, Unavailable) as error:
             cursor.failures += 1
             if isinstance(error, Unavailable):
-                cursor.followed = None
+                cursor.followed_restart = None
             if not is_running and (cursor.failures >= FAILURES_MAX or isinstance(error, Rejected)):
-                cursor.finished = _instance(status)
+                cursor.finished_id = _instance(status)
                 if not was_followed:
                     self.note(f"cannot read the log of {container}: {error}")
 
     async def _copy_previous(self, path: str, status: Json, cursor: _Cursor) -> None:
         """Copy the log from before the last restart. The kubelet deletes it when the next instance exits."""
         cursor.has_missed |= status["restartCount"] > cursor.restarts + 1
-        cursor.has_missed |= "waiting" in status["state"] and cursor.finished is None  # Only the last log is left.
+        cursor.has_missed |= "waiting" in status["state"] and cursor.finished_id is None  # Only the last log is left.
         try:
             await self._copy(path, cursor, container=status["name"], previous="true")
         except (Rejected, Unavailable) as error:
-            if isinstance(error, Unavailable) and cursor.failures < FAILURES_MAX // 2:  # Keep some for the next log.
+            if isinstance(error, Unavailable) and cursor.failures < PREVIOUS_RETRIES_MAX:
                 raise
             cursor.has_missed = True
         cursor.restarts = status["restartCount"]
@@ -103,7 +105,7 @@ class JobLogs:
         async with self._api.stream(path, timestamps="true", **query) as chunks:
             async for chunk in chunks:
                 await write_paced(chunk, cursor.write)
-        cursor.flush()
+        cursor.end_stream()
 
 
 @dataclass(slots=True)
@@ -124,9 +126,9 @@ class _Cursor:
     def __init__(self, output: OutputSink, prefix: bytes) -> None:
         self.restarts = 0
         self.failures = 0
-        self.finished: str | None = None
+        self.finished_id: str | None = None
         """The ID of the last container that was read to its end."""
-        self.followed: int | None = None
+        self.followed_restart: int | None = None
         """The restart count of the last instance that was followed until the kubelet ended the stream."""
         self.has_missed = False
         """Whether the log of an instance was unavailable. An earlier stream may have had it."""
@@ -135,6 +137,7 @@ class _Cursor:
         self._timestamp = b""
         """Of the newest line written."""
         self._gaps = 0
+        """The number of instances without complete output at the last `take_gap`."""
         self._spans: list[_Span] = []
         self._span: _Span | None = None
         """Of the current stream."""
@@ -143,7 +146,7 @@ class _Cursor:
         self._is_in_line = False
 
     def has_more(self, status: Json) -> bool:
-        return "running" in status.get("state", {}) or _instance(status) not in (None, self.finished)
+        return "running" in status.get("state", {}) or _instance(status) not in (None, self.finished_id)
 
     def take_gap(self) -> bool:
         """Return whether a log was unavailable since the last call, and more instances lack complete output."""
@@ -166,8 +169,8 @@ class _Cursor:
         if len(self._pending) > LINE_BYTES_MAX:
             self._emit()
 
-    def flush(self) -> None:
-        """End the stream and its last line, so that another container does not continue that line."""
+    def end_stream(self) -> None:
+        """Mark the instance's output as complete, and end its last line so that no other container continues it."""
         if self._pending or self._is_in_line:
             self.write(b"\n")
         if self._span is not None:
