@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import secrets
+import shutil
 from collections.abc import AsyncIterator
 from copy import deepcopy
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from executor.base.interface import Unavailable
 from executor.kubernetes.api import KubernetesApi, Rejected
-from executor.kubernetes.logs import JobLogs
+from executor.kubernetes.logs import PREVIOUS_RETRIES_MAX, JobLogs
 from tests.support.cluster.conditions import until
 from tests.support.kubectl import Json, job_template, kubectl, objects, restarting_template
 
@@ -109,6 +113,39 @@ async def test_the_current_log_is_read_although_the_previous_one_is_refused(read
     pod = await reader.start(job_template("echo only"), "terminated", restarts=0)
     await reader.read(pod, restartCount=1)
     assert reader.text == "only\n" + gap_note(pod)
+
+
+@pytest.mark.parametrize("failures", [PREVIOUS_RETRIES_MAX, PREVIOUS_RETRIES_MAX + 1])
+async def test_the_previous_log_is_retried_and_then_reported(reader: Reader, tmp_path: Path, failures: int) -> None:
+    pod = await reader.start(restarting_template(second="sleep 600"), "running", restarts=1)
+    await until("the container has written", lambda: reader.kubelet_log(pod), 60)
+    await reader.api.close()
+    reader.api = KubernetesApi(tmp_path / "kubeconfig")  # Each request fails until the file exists.
+    reader.logs = JobLogs(reader.api, reader, lambda: None)
+
+    async def has_failed() -> bool:
+        return not reader.logs.is_streaming
+
+    for _ in range(failures):
+        reader.logs.update([pod])
+        await until("the read has failed", has_failed, 60)
+    shutil.copy(os.environ["KUBECONFIG"], tmp_path / "kubeconfig")
+    await reader.read(pod, state={"terminated": {"containerID": "id"}})
+    assert reader.text == ("first\nsecond\n" if failures == PREVIOUS_RETRIES_MAX else "second\n" + gap_note(pod))
+
+
+async def test_a_stream_fails_if_the_client_closes_as_it_opens(reader: Reader, monkeypatch: pytest.MonkeyPatch) -> None:
+    pod = await reader.start(job_template("echo up; sleep 600"), "running", restarts=0)
+    send = reader.api._send
+
+    async def send_and_close(*arguments: Any) -> object:
+        response = await send(*arguments)
+        await reader.api.close()
+        return response
+
+    monkeypatch.setattr(reader.api, "_send", send_and_close)
+    with pytest.raises(Unavailable):
+        await asyncio.wait_for(reader.kubelet_log(pod, follow="true"), 20)
 
 
 async def test_restarts_between_two_reads_are_reported(reader: Reader) -> None:
