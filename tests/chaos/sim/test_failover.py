@@ -10,6 +10,7 @@ import pytest
 
 from chaos.checkers.verdict import find_violations
 from chaos.history.events import History, SessionEnded
+from chaos.history.queries import leased_claims
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.environment import network
 from chaos.sim.environment.network import NO_PROCESS
@@ -71,6 +72,16 @@ def session_ends_s(history: History) -> list[float]:
     return [entry.at_s for entry in history.truth if isinstance(entry, SessionEnded)]
 
 
+def assert_lease_safety(history: History, *, holds: bool) -> None:
+    """Check the verdict, and that the member which lost its session had a long attempt that it had to kill."""
+    node = next(entry.node for entry in history.truth if isinstance(entry, SessionEnded))
+    started = {(call.run_id, call.token) for call in history.calls if call.node == node and call.at_s < FAULT_AT_S}
+    lasted = {(end.run_id, end.token) for end in history.call_ends if end.at_s > FAULT_AT_S + 1}
+    assert (started & lasted).difference(leased_claims(history)), f"{node} had no long attempt; choose another seed"
+    violated = {violation.guarantee for violation in find_violations(history)}
+    assert not violated if holds else "lease-safety" in violated
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 10))])
 def test_claims_of_a_killed_leader_move_within_four_seconds(play: Play, seed: int) -> None:
@@ -96,7 +107,7 @@ def test_member_that_appears_dead_stops_before_its_claims_move(
         monkeypatch.setattr(SessionKeeper, "next_step_s", lambda self, now_s: now_s + 0.1)
     history = play(disconnect)
     assert session_ends_s(history)[0] - FAULT_AT_S < 3.6
-    assert {violation.guarantee for violation in find_violations(history)} == (set() if kills else {"lease-safety"})
+    assert_lease_safety(history, holds=kills)
 
 
 def cut_from_leader(cluster: SimulatedCluster, leader: SimulatedNode) -> None:
@@ -116,7 +127,7 @@ def test_heartbeats_that_the_leader_misses_delay_the_expiry(
         monkeypatch.setattr(LeaderLoop, "_confirm", LeaderLoop._propose)
     history = play(cut_from_leader)
     assert session_ends_s(history)[0] - FAULT_AT_S < 6
-    assert {violation.guarantee for violation in find_violations(history)} == (set() if confirms else {"lease-safety"})
+    assert_lease_safety(history, holds=confirms)
 
 
 @pytest.mark.slow
@@ -126,14 +137,13 @@ def test_leader_waits_for_the_longer_lease_of_a_member_with_another_timeout_scal
 ) -> None:
     config = SimulatedNode._config
     monkeypatch.setattr(
-        SimulatedNode, "_config", lambda node: replace(config(node), timeout_scale=2 if node.name == "n1" else 1)
+        SimulatedNode, "_config", lambda node: replace(config(node), timeout_scale=2 if node.name == "n2" else 1)
     )
     if not is_recorded:
         monkeypatch.setattr(ReadView, "timeout_scale", lambda self, node: 1)
-    history = play(lambda cluster, _: disconnect(cluster, cluster.nodes["n1"]))
+    history = play(lambda cluster, _: disconnect(cluster, cluster.nodes["n2"]))
     assert (session_ends_s(history)[0] - FAULT_AT_S > 5) == is_recorded
-    violated = {violation.guarantee for violation in find_violations(history)}
-    assert not violated if is_recorded else "lease-safety" in violated
+    assert_lease_safety(history, holds=is_recorded)
 
 
 def slow_disks(cluster: SimulatedCluster, _: SimulatedNode) -> None:
