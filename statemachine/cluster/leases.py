@@ -101,7 +101,7 @@ def take_over(ctx: ApplyContext, run: Run) -> None:
     team = _Claimant(run.team, 1 if record is None else record.weight, ctx.usage[run.team])
     capacity = _capacity_for(ctx, run)
     # The cluster that this one was restored from may still be following the attempt.
-    node_state = None if ctx.scheduling.is_restored else capacity.choose(run, team, run.node, ahead=False)
+    node_state = None if ctx.scheduling.is_restored else capacity.choose(team, run.node, run.previous_node, ahead=False)
     if node_state is not None:
         session = node_state.session
         moved = move_claim(ctx, run, session.incarnation, node=session.node, token=next_token(ctx, run), ahead=False)

@@ -11,7 +11,6 @@ from typing import Protocol
 
 from statemachine.dispatch.worker_ring import WorkerRing
 from statemachine.model.fair_share import admits, headroom
-from statemachine.model.records import Run
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.model.workers import WorkerPool
 from statemachine.store.apply_context import ApplyContext
@@ -73,13 +72,13 @@ class Capacity:
         return held
 
     def choose(
-        self, run: Run, team: Claimant, owner: str | None, without: Set[str] = _NONE, *, ahead: bool
+        self, team: Claimant, owner: str | None, last: str | None, without: Set[str] = _NONE, *, ahead: bool
     ) -> NodeState | None:
         """Return the session for a run, or None if none admits it. `without` has node ids and pool ids to leave out.
 
-        Prefer the bucket owner unless it is busy, then the least busy node. A retry avoids the previous attempt's node.
+        Prefer the bucket owner unless it is busy, then the least busy node. The node `last` is the last choice.
         """
-        last, nodes = _last_node(run), self._nodes
+        nodes = self._nodes
         if owner != last and owner in nodes and owner not in without:
             node_state = nodes[owner]
             if (not self._code or spare_fraction(node_state, self._kind) > 0) and self._admits(node_state, team, ahead):
@@ -145,13 +144,12 @@ class CapacityWithWorkers(Capacity):
         return super().admit(team, ahead=ahead) or self._next_worker(team, None, ahead) is not None
 
     def choose(
-        self, run: Run, team: Claimant, owner: str | None, without: Set[str] = _NONE, *, ahead: bool
+        self, team: Claimant, owner: str | None, last: str | None, without: Set[str] = _NONE, *, ahead: bool
     ) -> NodeState | None:
-        last = _last_node(run)
         worker = self._next_worker(team, last, ahead, without)
         if worker is not None and worker.session.node != last and spare_fraction(worker, self._kind) > 0:
             return worker
-        found = filter(None, (super().choose(run, team, owner, without, ahead=ahead), worker))
+        found = filter(None, (super().choose(team, owner, last, without, ahead=ahead), worker))
         return min(found, key=lambda node: (node.session.node == last, -self._spare(node, ahead)), default=None)
 
     def note_claim(self, team: Claimant, node_state: NodeState) -> None:
@@ -196,10 +194,6 @@ def pinned_capacity(ctx: ApplyContext, node: str, code: int) -> Capacity:
     else:
         is_available = node_state is not None and takes_claims(ctx, node_state)
     return Capacity([node_state] if node_state is not None and is_available else [], code)
-
-
-def _last_node(run: Run) -> str | None:
-    return run.attempts[-1].node if run.attempts else None
 
 
 def _claims_of(team: Claimant, node_state: NodeState, ahead: bool) -> Sequence[int]:

@@ -8,7 +8,7 @@ session has capacity blocks only its own team's runs with the same need. See "Di
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
 from functools import partial
 from heapq import heapify, heappop, heappush
 from itertools import chain, islice
@@ -287,16 +287,12 @@ class _Dispatcher:
         run, node = self._load(run_id), None
         if capacity is not None:
             ahead, owner = run.release_ms > self._now_ms, ctx.owner_of(run.job_id)
-            if run.attempts or ctx.reachability.has_any:
-                node = choose_reachable(ctx, run, partial(capacity.choose, run, team, owner, ahead=ahead))
+            if run.attempts or ctx.reachability.has_any or run_id in ctx.returned_by:
+                node = choose_reachable(ctx, run, partial(self._choose, capacity, team, run, owner, ahead=ahead))
                 if node is None and capacity.admit(team, ahead=ahead):  # It waits for a node that reaches its target.
                     team.blocked.add(need_of(key))
-            elif not ahead and (full := ctx.returned_by.get(run_id)):
-                choose = partial(capacity.choose, run, team, owner, ahead=ahead)
-                pools = () if full in ctx.nodes else ctx.workers.pools  # Or full workers could take turns for ever.
-                node = choose({full, *pools}) or choose({full}) or choose()
             else:
-                node = capacity.choose(run, team, owner, ahead=ahead)
+                node = capacity.choose(team, owner, None, ahead=ahead)
             if node is None:
                 return False
         if run.args or run.attempts or run.run_on:  # Only these can make it large.
@@ -318,6 +314,17 @@ class _Dispatcher:
             return True
         team.discarded += 1
         return True
+
+    def _choose(
+        self, capacity: Capacity, team: _Team, run: Run, owner: str | None, without: Set[str], *, ahead: bool
+    ) -> NodeState | None:
+        """Choose a session, avoiding the node that returned the run, or else the node of its previous attempt."""
+        ctx = self._ctx
+        if ahead or (full := ctx.returned_by.get(run.run_id)) is None:
+            return capacity.choose(team, owner, run.previous_node, without, ahead=ahead)
+        choose = partial(capacity.choose, team, owner, None, ahead=False)  # The previous node may be the only idle one.
+        pools = () if full in ctx.nodes else ctx.workers.pools  # Or full workers could take turns for ever.
+        return choose({*without, full, *pools}) or choose({*without, full}) or choose(without)
 
     def _move(self, team: _Team, run: Run, lane: bytes) -> None:
         """Move a run to another lane and refresh that lane's head, because the run may now be its oldest."""

@@ -504,6 +504,11 @@ class Run(Record, frozen=True, kw_only=True):
         )
 
     @property
+    def previous_node(self) -> str | None:
+        """Return the node of the latest finished attempt, if there is one."""
+        return self.attempts[-1].node if self.attempts else None
+
+    @property
     def unreachable_attempts(self) -> list[Attempt]:
         """Return the attempts that sent nothing since the last one that used a retry, newest first."""
         recent = (attempt for attempt in reversed(self.attempts) if attempt.outcome is not AttemptOutcome.LOST)

@@ -59,6 +59,12 @@ class Cluster:
         usual["token"] = self.driver.run(run_id).token
         return self.driver.apply(kind(run_id=run_id, outcome=outcome, **(usual | fields))).reply
 
+    def withdraw(self, run_id: str) -> str | None:
+        """Withdraw the run's claim, and return the node that held it."""
+        run = self.driver.run(run_id)
+        self.driver.apply(c.Withdraw(now_ms=self.now_ms, run_id=run_id, token=run.token))
+        return run.node
+
     def play(self, run_id: str, without_egress: Container[str | None]) -> Run:
         """Report each attempt until the run is no longer claimed."""
         while (run := self.driver.run(run_id)).state == "claimed":
@@ -91,6 +97,28 @@ def test_unsent_attempt_moves_to_another_node_without_a_retry(cluster: Cluster, 
     assert outcomes == [(1, "n1", "unreachable"), (2, "n2", "unreachable"), (3, "n3", "succeeded")]
     assert cluster.report(run.run_id, c.FinishUnsent, FAILED, token=1).code == "fenced"
     invariants.check(cluster.driver)
+
+
+@pytest.mark.parametrize(("host", "expected"), [("a", ["n2", "n3", "n2"]), ("other", ["n1", "n2", "n1"])])
+def test_returned_run_moves_between_the_nodes_that_reach_its_target(
+    cluster: Cluster, host: str, expected: list[str]
+) -> None:
+    cluster.put()
+    cluster.put("B", host)
+    cluster.nodes_tried({"n1"})
+    run_id = cluster.trigger("B")
+    assert [cluster.withdraw(run_id) for _ in expected] == expected
+
+
+@pytest.mark.parametrize("size", [2, 3])
+def test_returned_retry_may_go_back_to_the_node_of_its_previous_attempt(driver: Driver, size: int) -> None:
+    cluster = Cluster(driver, size)
+    cluster.put(max_retries=1)
+    run_id = cluster.trigger()
+    cluster.report(run_id, c.Finish, FAILED, retry_at_ms=NOW_MS + 1000)
+    cluster.advance(1000)
+    driver.apply(c.Release(now_ms=cluster.now_ms, run_id=run_id, token=driver.run(run_id).token))
+    assert [cluster.withdraw(run_id) for _ in range(2)] == ["n2", "n1"]
 
 
 @pytest.mark.parametrize("size", [1, 3, 7])

@@ -1553,9 +1553,9 @@ class Model:
             self.needs[run.run_id] = self.need_now(run)
         else:
             capacity = self.capacity(run)
-            if run.release_ms <= self.now_ms and len(capacity) > 1:
-                capacity.pop(self.returned_by.get(run.run_id) or "", None)
             last = run.attempts[-1].node if run.attempts else None
+            if run.release_ms <= self.now_ms:
+                last = self.returned_by.get(run.run_id, last)
             node, _ = self.owner_of(run.job_id)
             if node is None or node == last or capacity.get(node, 0) <= 0:
                 node = min(capacity, key=lambda node: (node == last, -capacity[node], node))
