@@ -253,7 +253,7 @@ class Client:
             self._notice_automatic_changes(job)
             headers["If-Match"] = f'"{job.current.version}"'
         sent = path
-        if job is not None and not job.deleted and job.current.version % 2:  # Its name must have the same effect.
+        if job is not None and job.current.version % 2 and _works_by_name(job, verb, body):
             sent = f"{path.replace(job.job_id, job.current_name)}?team={job.team}"
         response, when = self._try_and_send(dry_runs.change_of(verb, path, body, job), verb, sent, body, headers, token)
         if verb == "GET" or not response.ok:
@@ -524,6 +524,13 @@ def _after(delay: str, shown: str | None, when: Span) -> str:
     if shown is None or not when.first_ms <= unix_ms(shown) - _duration_ms(delay) <= when.last_ms:
         raise Failed("delay", f"a delay of {delay} from {when} ends at {shown}")
     return shown
+
+
+def _works_by_name(job: JobModel, verb: str, body: Any) -> bool:
+    """Return whether the job's name must have the same effect as its ID. A PUT by name must agree with its path."""
+    identity = {"name": job.current_name, "team": job.team}
+    differs = verb == "PUT" and any((body or {}).get(field, value) != value for field, value in identity.items())
+    return not job.deleted and not differs
 
 
 def _resource(path: str, body: Any) -> str:
