@@ -79,7 +79,7 @@ def describe_wait(wait: Wait, team: str) -> str:
         "overlap": f"run {about} has not finished" if about else "another run of the job has not finished",
         "no_matching_node": f"no live node has the tags {about}" if about else "no node is live",
         "target_type_disabled": f"no live node{where} runs targets of type {kind}{_how_to_enable(kind)}",
-        "target_type_down": f"no live node{where} can run targets of type {kind} at the moment",
+        "target_type_down": f"no live node{where} can run targets of type {kind} at the moment; their logs say why",
         "team_quota": f"team {team} has reached its max_concurrent limit of {wait.limit}, with {wait.used} in progress",
         "nodes_draining": f"no node that can run it takes runs (draining: {about})",
         "nodes_unavailable": f"no node that can run it takes runs ({unavailable})",

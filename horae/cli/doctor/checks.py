@@ -373,7 +373,8 @@ def check_jobs(facts: Facts) -> Iterator[Note]:
         scope = f"the first {jobs['checked']:,} of {jobs['total']:,} jobs (--jobs-max)"
     remedy = (
         "Start a node with those tags or target types (allow_commands, docker_socket), grant the target type to the "
-        "team (`horae team set TEAM --target-types`), or change the job."
+        "team (`horae team set TEAM --target-types`), or change the job. If such a node is running, look for "
+        "`executor is unavailable` in its log."
     )
     if jobs["unrunnable"]:
         yield Note("error", f"No node can run {jobs['unrunnable']:,} of {scope}", remedy)
