@@ -86,16 +86,18 @@ def choose_reachable(ctx: ApplyContext, run: Run, choose: Callable[[Set[str]], N
     tried = {attempt.node for attempt in failures}
     entries = {} if job is None or run.kind is RunKind.NODE else ctx.reachability.of(job, ctx.now_ms)
     avoided = tried | {node for node, entry in entries.items() if failures or ctx.now_ms < entry.probe_ms}
+    ready_ms = max([run.release_ms, *(attempt.finished_ms or 0 for attempt in run.attempts)])
+    may_wait = ctx.now_ms < ready_ms + REROUTE_WAIT_MS
     # The workers of a pool probably share a network, so members and workers alternate, and other pools go first.
     workers = [ctx.workers.get(attempt.node) for attempt in failures]
-    if pools := {worker.session.pool_id for worker in workers if worker is not None}:
+    pools = {worker.session.pool_id for worker in workers if worker is not None}
+    if pools and (may_wait or run.run_id not in ctx.returned_by):
         member = None if workers[0] is None else choose(avoided.union(ctx.workers.pools))
         if (node := member or choose(avoided | pools)) is not None:
             return node
-    ready_ms = max([run.release_ms, *(attempt.finished_ms or 0 for attempt in run.attempts)])
     for nodes in filter(None, (avoided, tried)):
         node = choose(nodes)
-        if node is not None or (ctx.now_ms < ready_ms + REROUTE_WAIT_MS and _has_other_node(ctx, run, nodes)):
+        if node is not None or (may_wait and _has_other_node(ctx, run, nodes)):
             return node
     return choose(set())
 

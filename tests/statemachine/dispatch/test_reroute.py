@@ -299,3 +299,17 @@ def test_timeout_of_an_asynchronous_attempt_names_its_dead_sender(cluster: Clust
         c.Release(now_ms=NOW_MS, run_id=run_id, token=1),
     )
     assert "Horae-Callback-Urls" in str(cluster.driver.run(run_id).attempts[0].detail)
+
+
+@pytest.mark.parametrize("tags", [{}, {"pool": "other"}])
+def test_rerouted_run_stops_waiting_for_a_full_member(driver: Driver, tags: dict[str, str]) -> None:
+    cluster = Cluster(driver, 1)
+    cluster.put()
+    driver.apply(worker_token(), open_worker("w1"))
+    run_id = cluster.trigger()
+    driver.apply(open_worker("w2", tags=tags))
+    cluster.report(run_id, c.FinishUnsent, FAILED)
+    assert [cluster.withdraw(run_id) for _ in range(2)] == ["n1", "n1"]
+    cluster.advance(REROUTE_WAIT_MS)
+    cluster.withdraw(run_id)
+    assert driver.run(run_id).node == "w2"
