@@ -559,7 +559,7 @@ def _is_late(attempt: ClaimedAttempt, now_ms: int) -> bool:
 def _is_blocked(attempt: ClaimedAttempt, now_ms: int) -> bool:
     """Return whether the attempt has waited here for BLOCKED_MS and doubled its delay, which bounds the returns."""
     claim = attempt.claim
-    # A node run cannot move, and a new claim would restart a group's turn or the run's timeout.
-    if attempt.definition.job.all_nodes or claim.turn is not None or claim.end_by_ms is not None:
+    if attempt.definition.job.all_nodes:  # A node run cannot move.
         return False
-    return now_ms - attempt.queued_ms >= max(BLOCKED_MS, attempt.queued_ms - claim.release_ms)
+    ready_ms = claim.release_ms if claim.turn is None else claim.turn.ready_ms  # A group releases each claim anew.
+    return now_ms - attempt.queued_ms >= max(BLOCKED_MS, attempt.queued_ms - ready_ms)

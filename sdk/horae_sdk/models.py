@@ -1201,7 +1201,8 @@ class JobResponse(TypedDict):
     start_deadline_s: float | None
     """Skip a run that has not started this many seconds after its due time plus jitter."""
     run_timeout_s: float | None
-    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
+    """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
+    is reassigned before it has started."""
     misfire_policy: Literal["catch_up", "run_once", "skip"]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: float
@@ -1350,7 +1351,8 @@ class JobChangedResponse(TypedDict):
     start_deadline_s: float | None
     """Skip a run that has not started this many seconds after its due time plus jitter."""
     run_timeout_s: float | None
-    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
+    """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
+    is reassigned before it has started."""
     misfire_policy: Literal["catch_up", "run_once", "skip"]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: float
@@ -1553,7 +1555,8 @@ class JobRequest(TypedDict):
     start_deadline_s: NotRequired[timedelta | float | str | None]
     """Skip a run that has not started this many seconds after its due time plus jitter."""
     run_timeout_s: NotRequired[timedelta | float | str | None]
-    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
+    """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
+    is reassigned before it has started."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: NotRequired[timedelta | float | str]
@@ -1658,7 +1661,8 @@ class JobRequestPatch(TypedDict):
     start_deadline_s: NotRequired[timedelta | float | str | None | None]
     """Skip a run that has not started this many seconds after its due time plus jitter."""
     run_timeout_s: NotRequired[timedelta | float | str | None | None]
-    """Timeout for a run and all its retries, in seconds from when it is first assigned to a node."""
+    """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
+    is reassigned before it has started."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: NotRequired[timedelta | float | str | None]

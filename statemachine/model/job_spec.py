@@ -282,7 +282,8 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     run_timeout_s: Annotated[
         float | None,
         doc(
-            "Timeout for a run and all its retries, in seconds from when it is first assigned to a node.",
+            "Timeout for a run and all its retries, in seconds from when it is assigned to a node. "
+            "It restarts if the run is reassigned before it has started.",
             "Run timeout (s)",
             ge=0.001,
             le=TIMEOUT_S_MAX,

@@ -20,11 +20,11 @@ def with_turn(ctx: ApplyContext, run: Run) -> Run:
     job = ctx.job(run.job_id) if run.state is RunState.QUEUED and not (run.parked or run.fan_out) else None
     if job is None or job.group is None:
         return run if turn is None else replace(run, turn=None, release_ms=run.ready_ms if job else run.release_ms)
-    ready_ms, misses = run.ready_ms, 0 if turn is None else turn.misses
+    release_ms, misses = run.ready_ms, 0 if turn is None else turn.misses
     if misses > GROUP_MISSES_MAX and job.version == run.job_version:  # It must not use up every start time.
-        ready_ms = run.release_ms
-    turn = GroupTurn(group=job.group, job_version=job.version, ready_ms=ready_ms, misses=misses)
-    return replace(run, turn=turn, release_ms=ready_ms)
+        release_ms = run.release_ms
+    turn = GroupTurn(group=job.group, job_version=job.version, ready_ms=run.ready_ms, misses=misses)
+    return replace(run, turn=turn, release_ms=release_ms)
 
 
 def queue_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:

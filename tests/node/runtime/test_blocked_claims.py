@@ -10,17 +10,25 @@ from typing import Any
 import pytest
 
 from node.base.clock import rfc3339
+from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
+from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import PutGroup
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 
 pytestmark = pytest.mark.slow
+
+GROUPS = {"lock": GroupSpec(max_concurrent=1), "wide": GroupSpec(max_concurrent=8), "rate": GroupSpec(max_per_s=10)}
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
     with closing(MemoryCluster(tmp_path, slots=1)) as started:
         started.run(3)
+        for name, spec in GROUPS.items():
+            command = PutGroup(now_ms=started.now_ms, team="default", name=name, spec=spec)
+            started.apply(started.serving[0], encode_command(command))
         yield started
 
 
@@ -31,14 +39,21 @@ def create(cluster: MemoryCluster, count: int, *, due_s: int, takes_ms: int = 10
 
 
 @pytest.mark.parametrize("busy_nodes", [1, 2])
-def test_runs_move_to_a_free_node(cluster: MemoryCluster, busy_nodes: int) -> None:
+@pytest.mark.parametrize(
+    "fields", [{}, {"run_timeout_s": 20}, {"start_deadline_s": 20}, *({"group": name} for name in GROUPS)], ids=str
+)
+def test_runs_move_to_a_free_node(cluster: MemoryCluster, busy_nodes: int, fields: dict[str, Any]) -> None:
     create(cluster, busy_nodes, due_s=10, takes_ms=60_000)
-    create(cluster, 8, due_s=11)
+    create(cluster, 8, due_s=11, **fields)
     cluster.run(14)
     assert len(cluster.attempts) == busy_nodes + 8
 
 
-@pytest.mark.parametrize(("fields", "claims"), [({}, 7), ({"all_nodes": True}, 1), ({"run_timeout_s": 500}, 1)])
+@pytest.mark.parametrize(
+    ("fields", "claims"),
+    [({}, 7), ({"all_nodes": True}, 1), ({"run_timeout_s": 500}, 7), ({"group": "lock"}, 7), ({"group": "rate"}, 9)],
+    ids=str,
+)
 def test_run_on_full_nodes_rarely_moves_and_is_late_in_time(
     cluster: MemoryCluster, fields: dict[str, Any], claims: int
 ) -> None:
