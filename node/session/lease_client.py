@@ -156,6 +156,9 @@ class SessionClient(BaseSessionClient):
     _tokens_logged = False
     _logging: tuple[RenewSession, asyncio.Task[str | None]] | None = None
     """The last renewal that was proposed, and its result."""
+    _seen_renewals: tuple[int, ...] = ()
+    _seen_ms = 0
+    """The time at which this node last noticed a logged renewal of any member."""
     _logged_s = float("-inf")
 
     async def _open(self, action: Open, notify: Notify) -> None:
@@ -243,13 +246,17 @@ class SessionClient(BaseSessionClient):
         )
 
     def _is_report_due(self, command: RenewSession, session: Session, view: ReadView) -> bool:
-        """Return whether to log a renewal for the digest that it reports."""
+        """Return whether to log a renewal for the digest that it reports, or the maintenance that it runs."""
         if self.clock.monotonic() >= self._logged_s + LOG_EVERY_S:
             return True
         # The members take turns to log a renewal just before the leader of an idle cluster would log the time.
         live = [one for one in view.sessions() if one.live]
-        clock_due_ms = (view.clock_ms() or 0) + CLOCK_EVERY_MS - 1000 * self.config.cluster.member_renew_every_s
-        if command.now_ms >= clock_due_ms and session == min(live, key=lambda one: one.applied_index):
+        # Other commands advance the time too, but run no maintenance.
+        if (renewals := tuple(one.renewal for one in live)) != self._seen_renewals:
+            self._seen_renewals, self._seen_ms = renewals, command.now_ms
+        last_ms = min(view.clock_ms() or 0, self._seen_ms)
+        due_ms = last_ms + CLOCK_EVERY_MS - 1000 * self.config.cluster.member_renew_every_s
+        if command.now_ms >= due_ms and session == min(live, key=lambda one: one.applied_index):
             return True
         # A replica is compared as soon as it starts: it begins a checkpoint, which the others then report.
         if session.renewal < REPORTS_PER_CHECKPOINT:
