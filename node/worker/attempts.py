@@ -67,6 +67,7 @@ start, so these reuse its connections however many slots are free.
 STARTS_PER_S_MIN = 2_500
 """Rate that larger steps maintain while other work makes the turns of the event loop long."""
 BLOCKED_MS = 1_000
+BLOCKED_IN_GROUP_MS_MAX = 5_000
 CROWD_MIN = 256
 CROWD_REPORT_DELAY_S = 4.0
 """Further delay of start reports while more than CROWD_MIN attempts have not sent theirs. In a burst, most calls that
@@ -557,9 +558,13 @@ def _is_late(attempt: ClaimedAttempt, now_ms: int) -> bool:
 
 
 def _is_blocked(attempt: ClaimedAttempt, now_ms: int) -> bool:
-    """Return whether the attempt has waited here for BLOCKED_MS and doubled its delay, which bounds the returns."""
+    """Return whether the attempt has waited here too long. The limit grows with its delay, to bound the returns."""
     claim = attempt.claim
     if attempt.definition.job.all_nodes:  # A node run cannot move.
         return False
-    ready_ms = claim.release_ms if claim.turn is None else claim.turn.ready_ms  # A group releases each claim anew.
-    return now_ms - attempt.queued_ms >= max(BLOCKED_MS, attempt.queued_ms - ready_ms)
+    wait_ms = attempt.queued_ms - claim.release_ms
+    if claim.turn is not None:  # A group releases each claim anew, and its other runs may be waiting for this one.
+        wait_ms = min(attempt.queued_ms - claim.turn.ready_ms, BLOCKED_IN_GROUP_MS_MAX)
+    if claim.end_by_ms is not None:  # The next claim restarts the timeout of an unstarted run.
+        wait_ms = min(wait_ms, (claim.end_by_ms - attempt.queued_ms) // 2)
+    return now_ms - attempt.queued_ms >= max(BLOCKED_MS, wait_ms)

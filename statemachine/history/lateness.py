@@ -148,7 +148,7 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
 
 def queued_since_ms(ctx: ApplyContext, run: Run) -> int:
     """Return when a queued run began to wait. That is after its release if it catches up or is redelivered."""
-    since_ms = max(run.release_ms, run.created_ms)
+    since_ms = max(run.ready_ms, run.created_ms)
     if ctx.version >= 5 and is_tick(run) and not run.has_started:
         return since_ms  # Otherwise, a tick whose nodes keep failing before they start it would never be late.
     return max([since_ms, *(attempt.finished_ms or 0 for attempt in run.attempts)])

@@ -118,12 +118,15 @@ class _Scan:
             since_ms, missing = since_ms + round((definition.timeout_s + definition.kill_grace_s) * 1000), "result"
         elif run.token > 1 and not run.has_started and not is_backfill_id(run_id):
             # A new claim does not restart the wait, or a run that moves between failing or full nodes is never late.
-            # A node is not blamed for the wait in a group's queue until its own report is overdue.
-            is_overdue = ctx.now_ms - since_ms >= STALL_MIN_MS
-            since_ms = max(run.ready_ms if is_overdue else run.release_ms, run.created_ms)
+            since_ms = max(run.release_ms, run.created_ms)
         if self._is_late(job, since_ms):
             detail = f"node {run.node} should have reported the {missing} of this run by now"
             mark_late(ctx, job, JobError(run_id=run_id, at_ms=ctx.now_ms, reason=UNREPORTED, detail=detail))
+        elif run.turn is not None and run.state is RunState.CLAIMED and not is_backfill_id(run_id):
+            since_ms = queued_since_ms(ctx, run)  # A group releases each claim anew.
+            if self._is_late(job, since_ms):
+                detail = f"the run is due, but waits for group {run.turn.group} or for a slot"
+                mark_late(ctx, job, JobError(run_id=run_id, at_ms=ctx.now_ms, reason=WAITING, detail=detail))
 
     def _check_unfired(self, job: Job, run_id: str, since_ms: int) -> None:
         ctx = self._ctx

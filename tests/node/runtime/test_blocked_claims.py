@@ -27,9 +27,13 @@ def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
     with closing(MemoryCluster(tmp_path, slots=1)) as started:
         started.run(3)
         for name, spec in GROUPS.items():
-            command = PutGroup(now_ms=started.now_ms, team="default", name=name, spec=spec)
-            started.apply(started.serving[0], encode_command(command))
+            put_group(started, name, spec)
         yield started
+
+
+def put_group(cluster: MemoryCluster, name: str, spec: GroupSpec) -> None:
+    command = PutGroup(now_ms=cluster.now_ms, team="default", name=name, spec=spec)
+    cluster.apply(cluster.serving[0], encode_command(command))
 
 
 def create(cluster: MemoryCluster, count: int, *, due_s: int, takes_ms: int = 10, **fields: Any) -> list[str]:
@@ -51,7 +55,7 @@ def test_runs_move_to_a_free_node(cluster: MemoryCluster, busy_nodes: int, field
 
 @pytest.mark.parametrize(
     ("fields", "claims"),
-    [({}, 7), ({"all_nodes": True}, 1), ({"run_timeout_s": 500}, 7), ({"group": "lock"}, 7), ({"group": "rate"}, 9)],
+    [({}, 7), ({"all_nodes": True}, 1), ({"run_timeout_s": 500}, 7), ({"group": "lock"}, 17), ({"group": "rate"}, 17)],
     ids=str,
 )
 def test_run_on_full_nodes_rarely_moves_and_is_late_in_time(
@@ -71,3 +75,49 @@ def test_run_does_not_lose_its_place_to_a_lower_priority(cluster: MemoryCluster)
     [urgent] = create(cluster, 1, due_s=34, priority=9)
     cluster.run(36)
     assert urgent in [attempt.job_id for attempt in cluster.attempts[3:6]]
+
+
+@pytest.mark.parametrize("others", [0, 2, 4])
+@pytest.mark.parametrize("group", ["lock", "rate"])
+def test_group_run_on_full_nodes_is_late_until_it_starts(cluster: MemoryCluster, group: str, others: int) -> None:
+    create(cluster, 3, due_s=10, takes_ms=90_000)
+    [job_id] = create(cluster, 1, due_s=11, takes_ms=60_000, group=group)
+    create(cluster, others, due_s=35)
+    for seconds, health in ((65, "new"), (13, "late"), (30, "new")):
+        cluster.run(seconds)
+        assert cluster.call(lambda api: api.jobs.get(job_id))[0].health == health
+
+
+def test_long_wait_in_a_group_does_not_keep_a_run_on_a_full_node(cluster: MemoryCluster) -> None:
+    put_group(cluster, "wide", GroupSpec(paused=True))
+    create(cluster, 8, due_s=5, group="wide")
+    create(cluster, 1, due_s=50, takes_ms=60_000)
+    cluster.run(48)
+    put_group(cluster, "wide", GROUPS["wide"])
+    cluster.run(7)
+    assert len(cluster.attempts) == 9
+
+
+@pytest.mark.parametrize("run_timeout_s", [3, 20])
+def test_run_does_not_time_out_while_it_waits_for_a_slot(cluster: MemoryCluster, run_timeout_s: int) -> None:
+    create(cluster, 3, due_s=10, takes_ms=70_000)
+    create(cluster, 1, due_s=11, run_timeout_s=run_timeout_s)
+    cluster.run(80)
+    assert len(cluster.attempts) == 4
+
+
+def test_a_trickle_of_commands_does_not_postpone_the_scan_for_late_runs(cluster: MemoryCluster) -> None:
+    put_group(cluster, "lock", GroupSpec(paused=True))
+    [job_id] = create(cluster, 1, due_s=11, group="lock")
+    for number in range(13):
+        create(cluster, 1, due_s=86_400 + number)
+        cluster.run(6)
+    assert cluster.call(lambda api: api.jobs.get(job_id))[0].health == "late"
+
+
+def test_job_is_no_longer_late_once_its_group_has_started_the_run(cluster: MemoryCluster) -> None:
+    [job_id] = create(cluster, 1, due_s=11, takes_ms=60_000, group="lock")
+    for paused, seconds, health in ((True, 78, "late"), (False, 5, "new")):
+        put_group(cluster, "lock", GroupSpec(paused=paused))
+        cluster.run(seconds)
+        assert cluster.call(lambda api: api.jobs.get(job_id))[0].health == health
