@@ -37,7 +37,7 @@ def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
         late_ms = _late_ms(before, run)
         if late_ms is not None and late_ms >= LATE_THRESHOLD_MS:
             _record(ctx, run, "started", late_ms=late_ms)
-        elif (before.late_noted or before.attempts or before.turn) and before.state is RunState.CLAIMED:
+        elif (before.late_noted or before.attempts) and before.state is RunState.CLAIMED:
             _record(ctx, run, "started")  # Not a late start, but its job may have been waiting for it.
         if late_ms is not None and late_ms < LATE_THRESHOLD_MS:
             _record_start_delay(ctx, run, late_ms)

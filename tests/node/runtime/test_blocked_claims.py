@@ -116,8 +116,8 @@ def test_a_trickle_of_commands_does_not_postpone_the_scan_for_late_runs(cluster:
 
 
 def test_job_is_no_longer_late_once_its_group_has_started_the_run(cluster: MemoryCluster) -> None:
+    create(cluster, 1, due_s=10, takes_ms=73_000, group="lock")
     [job_id] = create(cluster, 1, due_s=11, takes_ms=60_000, group="lock")
-    for paused, seconds, health in ((True, 78, "late"), (False, 5, "new")):
-        put_group(cluster, "lock", GroupSpec(paused=paused))
+    for seconds, health in ((78, "late"), (7, "new")):
         cluster.run(seconds)
         assert cluster.call(lambda api: api.jobs.get(job_id))[0].health == health
