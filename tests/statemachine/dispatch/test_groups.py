@@ -250,6 +250,20 @@ def test_a_waiting_tick_makes_its_job_late_and_survives_an_outage(driver: Driver
     assert [(wait.cause, wait.about) for wait in driver.run(run_id).waits] == [("group_paused", "g")]
 
 
+def test_a_new_claim_does_not_restart_the_wait_of_a_run_that_makes_its_job_late(driver: Driver) -> None:
+    driver.apply(c.SetClock(now_ms=NOW_MS, epoch=0), put(paused=True))
+    submit(driver, "A")
+    for now_ms in range(NOW_MS, NOW_MS + 60_000, 10_000):
+        driver.apply(c.SetClock(now_ms=now_ms, epoch=0))
+    [claim] = claimed(driver.apply(put(now_ms=now_ms)))
+    assert claim.release_ms == now_ms and not driver.table("late_jobs")
+    for now_ms in (NOW_MS + 60_000, NOW_MS + 70_000):
+        driver.apply(c.SetClock(now_ms=now_ms, epoch=0))
+    assert driver.run(claim.run_id).state is RunState.CLAIMED
+    with driver.read_view() as view:
+        assert view.job_health(view.job("A")) == "late"
+
+
 def test_tokens_rise_after_a_restore(driver: Driver) -> None:
     driver.apply(put())
     [before] = submit(driver, "A")
