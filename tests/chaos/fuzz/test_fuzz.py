@@ -11,9 +11,11 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
+from chaos.fuzz.checks.oracle import check_model
 from chaos.fuzz.generate import generate
+from chaos.fuzz.model import Model, Span
 from chaos.fuzz.runner import run_scenario
-from chaos.fuzz.scenario import parse_scenario
+from chaos.fuzz.scenario import EPOCH_MS, parse_scenario
 from executor.noop import NoopExecutor
 from horae.cli.tools.chaos_fuzz import fuzz
 from node.cron.schedule import Schedule
@@ -100,6 +102,13 @@ def test_a_pause_excuses_only_the_redeliveries_after_it(monkeypatch: pytest.Monk
     create, update, _pause, kill = parse_scenario((SCENARIOS / "node_lost_while_paused.txt").read_text())
     findings = run_scenario([create, update, kill])
     assert any(check == "unjustified-skipped-paused" and "due at 5.000" in detail for check, detail in findings)
+
+
+def test_a_loss_is_excused_only_by_a_fault_during_its_call() -> None:
+    model = Model()
+    run_scenario(parse_scenario((SCENARIOS / "attempts_lost_in_a_long_outage.txt").read_text()), model)
+    model.faults = [Span(EPOCH_MS + 15_000, fault.last_ms) for fault in model.faults]
+    assert {"unjustified-dead", "unjustified-skipped-paused"} <= {finding.check for finding in check_model(model)}
 
 
 def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
