@@ -51,10 +51,7 @@ async def wipe(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) 
     target = cluster.applied_max()
     async with kept_down(node):
         cluster.wipe(node.name)
-    caught_up = await cluster.wait_applied(node.name, target, REJOIN_S) and await cluster.wait_ready(READY_S)
-    if not caught_up:
-        cluster.errors.append(f"{node.name} was wiped and had not reached index {target} after {REJOIN_S:g} s")
-    elif not await cluster.wait_archive(node.name, REJOIN_S):
+    if await _wait_rebuilt(cluster, node, target) and not await cluster.wait_archive(node.name, REJOIN_S):
         cluster.errors.append(f"{node.name} was wiped and had not fetched the history files after {REJOIN_S:g} s")
     yield f"{node.name}"
 
@@ -79,7 +76,7 @@ async def corrupt(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     finally:
         if is_unnoticed():  # The run is ending, and the harness cannot read a file that may be damaged.
             os.truncate(data, 0)
-    await _wait_rebuilt(cluster, node, target)
+        await _wait_rebuilt(cluster, node, target)
     yield f"{node.name} {'truncated' if planned.variant else 'bits flipped'} {rounds} times"
 
 
@@ -103,9 +100,19 @@ async def stale_disk(cluster: LiveCluster, planned: PlannedFault, rng: random.Ra
     yield node.name
 
 
-async def _wait_rebuilt(cluster: LiveCluster, node: LiveNode, index: int) -> None:
-    if not (await cluster.wait_applied(node.name, index, REJOIN_S) and await cluster.wait_ready(READY_S)):
-        cluster.errors.append(f"{node.name} had not rebuilt its database {REJOIN_S:g} s after it was damaged")
+async def _wait_rebuilt(cluster: LiveCluster, node: LiveNode, index: int) -> bool:
+    """Wait for a node that lost its data to reach `index`, or record an error and return False.
+
+    The wait outlasts the end of the run, because the cluster is not healed while the node has yet to find the damage.
+    """
+
+    async def wait() -> bool:
+        if await cluster.wait_applied(node.name, index, REJOIN_S) and await cluster.wait_ready(READY_S):
+            return True
+        cluster.errors.append(f"{node.name} had not rebuilt its database up to index {index} after {REJOIN_S:g} s")
+        return False
+
+    return await uninterrupted(wait())
 
 
 @asynccontextmanager

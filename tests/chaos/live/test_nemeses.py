@@ -7,6 +7,7 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import count
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -88,6 +89,34 @@ async def test_cluster_is_resumed_when_the_run_ends_during_the_pause_request() -
     await asyncio.wait([task])
     assert paths == ["/v1/cluster:pause", "/v1/cluster:resume"]
     assert [(op.kind, op.result) for op in cluster.operations] == [("pause_cluster", "ok"), ("resume_cluster", "ok")]
+
+
+@pytest.mark.parametrize("kind", ["wipe", "corrupt", "stale-disk"])
+async def test_run_that_ends_during_a_rebuild_still_requires_it(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, kind: str
+) -> None:
+    monkeypatch.setattr(random.Random, "uniform", lambda *_: 0.0)
+    (tmp_path / "db").mkdir()
+    (tmp_path / "db" / "data.mdb").touch()
+    (tmp_path / "damaged").touch()
+    waiting, timed_out = asyncio.Event(), asyncio.Event()
+
+    async def wait_applied(name: str, index: int, timeout_s: float) -> bool:
+        if index == 7:
+            waiting.set()
+            await timed_out.wait()
+        return False
+
+    node = Mock(place=Mock(data_dir=tmp_path), wait_down=AsyncMock())
+    node.name = "n1"
+    members = {"root": tmp_path, "leader": None, "replicas": {"n1": Mock()}, "wipe": Mock(), "applied_max": lambda: 7}
+    cluster = fake_cluster(nodes={"n1": node}, wait_ready=AsyncMock(), wait_applied=wait_applied, **members)
+    task = asyncio.create_task(inject(cluster, kind))
+    await waiting.wait()
+    task.cancel()
+    timed_out.set()
+    await asyncio.wait([task])
+    assert len(cluster.errors) == 1
 
 
 async def test_upgrade_of_all_nodes_must_raise_the_version_and_is_never_rolled_back() -> None:
