@@ -33,7 +33,8 @@ SILENCE_S_MAX = 60
 def assert_keepalive(local_address: object) -> None:
     """Check this process's connected socket that has the given local address."""
     found = []
-    for path in Path("/proc/self/fd").iterdir():
+    # `fromfd` leaks its duplicate of a descriptor that is not a socket.
+    for path in [path for path in Path("/proc/self/fd").iterdir() if path.is_socket()]:
         with suppress(OSError), socket.fromfd(int(path.name), socket.AF_INET, socket.SOCK_STREAM) as sock:
             if sock.getsockname() == local_address and sock.getpeername():
                 times_s = [sock.getsockopt(socket.SOL_TCP, one) for one in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL)]
