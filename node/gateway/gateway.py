@@ -47,6 +47,7 @@ CHECK_EVERY_S = 1.0
 """Interval at which tokens are checked, and so the longest time that a revoked token stays connected."""
 SILENCE_S = 10.0
 """Time without a frame after which a connection is closed. Longer than a session's TTL."""
+TIME_POLL_S = 0.05
 MOVING_WORKERS_MAX = 16
 """Workers that a busy member leaves to look for a less busy one at a time. Their handshakes add load to all members."""
 LOCAL_WORKER_ID = re.compile(r"[^/]+-w[0-9]+")
@@ -129,6 +130,8 @@ class Gateway:
             await self._log.read_index(timeout_s=self._config.propose_timeout_s)
         except LogError:
             return Rejected(reason="the member cannot reach a majority of the cluster")
+        while not self._knows_time():  # This member's time goes into the worker's requests, and so into its deadlines.
+            await asyncio.sleep(TIME_POLL_S)
         with self._reader.read_view() as view:
             if (token := self._valid_token(view, token_id)) is None:
                 return Rejected(reason="the token has been revoked or has expired", final=True)

@@ -91,10 +91,9 @@ class ClockSkews:
         """Return False while `time_ms` is only a guess, as after a start. Others must not adopt such a time."""
         return (self._agreed_ms if self._epoch is None else self._kept_ms) is not None
 
-    def may_lag(self) -> bool:
-        """Return True while `time_ms` is a guess well behind the local clock, as after a short outage of all nodes."""
-        own_ms = self._clock.wall_ms()
-        return self._epoch is not None and self._kept_ms is None and own_ms - self._time_ms(own_ms) > NEAR_MS
+    def awaits_leader(self) -> bool:
+        """Return True if the leader keeps the cluster's time and this node has not learned it yet."""
+        return self._epoch is not None and self._kept_ms is None
 
     def reading(self) -> ClockReading:
         """Return this node's clocks, to be sent to the other members."""
@@ -230,7 +229,7 @@ class ClockSkews:
     def _log_change(self) -> None:
         own_ms = self._clock.wall_ms()  # Read once, because two readings may differ.
         ahead_ms = own_ms - self._time_ms(own_ms)
-        if (ahead_ms == 0) == self._is_trusted:
+        if (ahead_ms == 0) == self._is_trusted or self.awaits_leader():
             return
         if ahead_ms > 0 and self._renewals_seen < RENEWALS_BEFORE_ALARM:
             return

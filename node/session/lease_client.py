@@ -31,6 +31,8 @@ from statemachine.reader import StateReader
 
 LOG_EVERY_S = 55.0
 """Longest interval between a member's logged renewals. They compare the replicas, and sample the queue every minute."""
+READING_EVERY_S = 0.1
+"""Interval at which a member sends its clock reading while it waits for the cluster's time."""
 _REPORTED = ("draining", "down", "keys", "running", "commands_failed")
 """The fields of a renewal that are stored in the session."""
 
@@ -166,8 +168,8 @@ class SessionClient(BaseSessionClient):
         try:
             await self.log.read_index(timeout_s=self.config.propose_timeout_s)
             level = logging.WARNING
+            await self._learn_time()
             await self.flush_reports()
-            self._observe_cluster_clock()
             sent_s, command = self.clock.boottime(), self._member_open_command(action)
             reply = await self._propose(command)
         except LogError as error:
@@ -185,9 +187,16 @@ class SessionClient(BaseSessionClient):
         with self.reader.read_view() as view:
             self.skews.observe_cluster_clock(view.clock_ms(), view.timekeeping())
 
-    def _down_now(self) -> tuple[str, ...]:
-        # A claim at a time that lags would start a tick after its misfire grace or its start deadline.
-        return TARGET_TYPES if self.skews.may_lag() else super()._down_now()
+    async def _learn_time(self) -> None:
+        """Wait for the leader's time. Claims that are made at a guessed time get wrong deadlines. Raises LogError."""
+        self._observe_cluster_clock()
+        deadline_s = self.clock.monotonic() + self.config.propose_timeout_s
+        while self.skews.awaits_leader():
+            if self.clock.monotonic() > deadline_s:
+                raise LogError("the leader has not sent the cluster's time")
+            await asyncio.sleep(READING_EVERY_S)
+            # After an outage, the leader needs the members' readings first. Its own then carries the time.
+            await self.heartbeats.send([], self.log.status.applied_index, self.skews.reading())
 
     def _member_open_command(self, action: Open) -> OpenSession:
         with self.reader.read_view() as view:

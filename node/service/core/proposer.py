@@ -91,17 +91,19 @@ class Proposer:
         return reply
 
     async def _confirm_time(self, guess_ms: int) -> None:
-        """Wait for the cluster's time if a guess would move the cluster clock far. Raise Unavailable if it is ahead."""
+        """Wait for the cluster's time, and raise Unavailable if it shows that the guess was wrong."""
         started_s = self._clock.monotonic()
         await self._log.read_index(timeout_s=WRITE_TIMEOUT_S)
         with self._reader.read_view() as view:
-            if (view.clock_at_ms(guess_ms) or 0) - (view.clock_ms() or 0) <= TRUSTED_MS:
+            is_near = (view.clock_at_ms(guess_ms) or 0) - (view.clock_ms() or 0) <= TRUSTED_MS
+            if is_near and view.timekeeping() is None:  # No leader keeps the time in a new cluster, or at version 4.
                 return
         while not self._knows_time():
             if self._clock.monotonic() > started_s + STARTUP_WAIT_S:
                 raise Unavailable(CLOCK_OFF)
             await asyncio.sleep(STARTUP_POLL_S)
-        if guess_ms > self._clock.wall_ms() + TRUSTED_MS:
+        now_ms, waited_ms = self._clock.wall_ms(), 1000 * (self._clock.monotonic() - started_s)
+        if not now_ms - waited_ms - TRUSTED_MS <= guess_ms <= now_ms + TRUSTED_MS:
             raise Unavailable(CLOCK_OFF)
 
     async def _commit(self, data: bytes, lane: Lane) -> bytes:
