@@ -122,6 +122,7 @@ class Runtime:
             clock=ReportedClock(clock, skews),
             skews=skews,
             heartbeats=self.heartbeats,
+            probe=self.probe,
             version=version,
             tzdata=tzdata,
             running=lambda: len(self.worker.attempts),

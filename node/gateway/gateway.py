@@ -130,7 +130,8 @@ class Gateway:
             await self._log.read_index(timeout_s=self._config.propose_timeout_s)
         except LogError:
             return Rejected(reason="the member cannot reach a majority of the cluster")
-        while not self._knows_time():  # This member's time goes into the worker's requests, and so into its deadlines.
+        # This member's time goes into the worker's requests, and so into the deadlines of its claims.
+        while not self._knows_time():  # noqa: ASYNC110  (`serve` limits the wait)
             await asyncio.sleep(TIME_POLL_S)
         with self._reader.read_view() as view:
             if (token := self._valid_token(view, token_id)) is None:

@@ -80,6 +80,8 @@ class ClockSkews:
         """The epoch of the cluster's time, or None while the leader does not keep it."""
         self._kept_ms: int | None = None
         """The leader's time as an offset from the boot clock, or None until it is known."""
+        self._learned_s = float("-inf")
+        """The monotonic time at which `_kept_ms` became known."""
         self._plausible_ms = clock.wall_ms() - self._boot_ms()
         """The local wall clock as an offset from the boot clock, at the start or when last near `_agreed_ms`."""
         self._jump: ClockJump | None = None
@@ -90,6 +92,10 @@ class ClockSkews:
     def knows_time(self) -> bool:
         """Return False while `time_ms` is only a guess, as after a start. Others must not adopt such a time."""
         return (self._agreed_ms if self._epoch is None else self._kept_ms) is not None
+
+    def known_for_s(self) -> float:
+        """Return the seconds since this node learned the leader's time: 0 until then, and infinity at version 4."""
+        return self._clock.monotonic() - self._learned_s if self.knows_time() else 0.0
 
     def awaits_leader(self) -> bool:
         """Return True if the leader keeps the cluster's time and this node has not learned it yet."""
@@ -105,7 +111,7 @@ class ClockSkews:
         """Record a reading that has just arrived from a member."""
         kept = None if reading.time_ms is None else (reading.epoch, reading.time_ms - self._boot_ms())
         if kept is not None and reading.leads and reading.epoch == self._epoch and not self.leads:
-            self._kept_ms = add_sample(self._leader_samples_ms, kept[1])
+            self._keep(add_sample(self._leader_samples_ms, kept[1]))
         self.observe_renewal(node, reading.wall_ms, None)
         self._samples[node].kept = kept
 
@@ -126,9 +132,15 @@ class ClockSkews:
 
     def lead(self, time_ms: int) -> None:
         """Set the cluster's time, as the leader."""
-        self.leads, self._kept_ms = True, time_ms - self._boot_ms()
+        self.leads, offset_ms = True, time_ms - self._boot_ms()
+        self._keep(offset_ms)
         self._leader_samples_ms.clear()
-        self._leader_samples_ms.append(self._kept_ms)
+        self._leader_samples_ms.append(offset_ms)
+
+    def _keep(self, offset_ms: int) -> None:
+        if self._kept_ms is None:
+            self._learned_s = self._clock.monotonic()
+        self._kept_ms = offset_ms
 
     def reported_ms(self) -> int:
         """Return the timestamp for a session command: the wall clock itself while the median is the cluster clock."""

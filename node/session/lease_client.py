@@ -19,6 +19,7 @@ from node.base.version_hold import HELD_SUFFIX
 from node.session.clock_skew import CLOCK_EVERY_MS, ClockSkews
 from node.session.heartbeats import Heartbeats
 from node.session.lease import Open, Opened, Renew, Renewed, SessionEvent
+from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Lease, Log, Proposer
 from statemachine.cluster.integrity import REPORTS_PER_CHECKPOINT
@@ -154,6 +155,7 @@ class SessionClient(BaseSessionClient):
     skews: ClockSkews
     """Is given the cluster clock before the session is reported open, and so before any attempt starts."""
     heartbeats: Heartbeats
+    probe: QuorumProbe
     tzdata: str
     _tokens_logged = False
     _logging: tuple[RenewSession, asyncio.Task[str | None]] | None = None
@@ -166,7 +168,7 @@ class SessionClient(BaseSessionClient):
     async def _open(self, action: Open, notify: Notify) -> None:
         level = logging.DEBUG  # The quorum probe logs why a read index fails.
         try:
-            await self.log.read_index(timeout_s=self.config.propose_timeout_s)
+            await self.probe.barrier(self.config.propose_timeout_s)  # Readings count only while the probe is current.
             level = logging.WARNING
             await self._learn_time()
             await self.flush_reports()

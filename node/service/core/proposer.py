@@ -62,11 +62,11 @@ NOT_AUDITED = (commands.Complete, commands.Heartbeat, commands.ExpireLeases)
 class Proposer:
     """A proposer of commands on behalf of the current caller."""
 
-    def __init__(self, *, log: Log, reader: StateReader, clock: Clock, knows_time: Callable[[], bool]) -> None:
+    def __init__(self, *, log: Log, reader: StateReader, clock: Clock, time_known_for_s: Callable[[], float]) -> None:
         self._reader = reader
         self._log = log
         self._clock = clock
-        self._knows_time = knows_time
+        self._time_known_for_s = time_known_for_s
         self._client_lane = SharedLimit("pending changes", CLIENT_BYTES_MAX)
 
     async def propose(self, command: Command, *, lane: Lane = Lane.CLIENT, may_wait: bool = True) -> AnyReply:
@@ -75,8 +75,8 @@ class Proposer:
         With `may_wait`, a command that needs a newer cluster version waits a few seconds for it.
         """
         try:
-            if not self._knows_time():
-                await self._confirm_time(command.now_ms)
+            if self._time_known_for_s() < WRITE_TIMEOUT_S:  # The command may have been stamped before it was known.
+                await self._confirm_time(command.creates if isinstance(command, commands.CreateJobs) else [command])
             reply = decode_reply(await self._commit(encode_command(_with_caller(command)), lane))
         except log_errors.LogError as error:
             raise _translated(error, self._log.status.describe_slow_disks()) from error
@@ -90,20 +90,20 @@ class Proposer:
             raise self._upgrade_required(command)
         return reply
 
-    async def _confirm_time(self, guess_ms: int) -> None:
-        """Wait for the cluster's time, and raise Unavailable if it shows that the guess was wrong."""
+    async def _confirm_time(self, stamped: Sequence[Command]) -> None:
+        """Wait for the cluster's time. Raise Unavailable if it shows that a timestamp came from a wrong guess."""
         started_s = self._clock.monotonic()
-        await self._log.read_index(timeout_s=WRITE_TIMEOUT_S)
-        with self._reader.read_view() as view:
-            is_near = (view.clock_at_ms(guess_ms) or 0) - (view.clock_ms() or 0) <= TRUSTED_MS
-            if is_near and view.timekeeping() is None:  # No leader keeps the time in a new cluster, or at version 4.
-                return
-        while not self._knows_time():
+        if not self._time_known_for_s():
+            await self._log.read_index(timeout_s=WRITE_TIMEOUT_S)
+            with self._reader.read_view() as view:
+                if view.timekeeping() is None:  # No leader keeps the time in a new cluster, or at version 4.
+                    return
+        while not self._time_known_for_s():
             if self._clock.monotonic() > started_s + STARTUP_WAIT_S:
                 raise Unavailable(CLOCK_OFF)
             await asyncio.sleep(STARTUP_POLL_S)
-        now_ms, waited_ms = self._clock.wall_ms(), 1000 * (self._clock.monotonic() - started_s)
-        if not now_ms - waited_ms - TRUSTED_MS <= guess_ms <= now_ms + TRUSTED_MS:
+        now_ms, age_s = self._clock.wall_ms(), max(self._clock.monotonic() - started_s, self._time_known_for_s())
+        if not all(-TRUSTED_MS <= now_ms - one.now_ms <= 1000 * age_s + TRUSTED_MS for one in stamped):
             raise Unavailable(CLOCK_OFF)
 
     async def _commit(self, data: bytes, lane: Lane) -> bytes:

@@ -140,7 +140,7 @@ class Backend:
             tzdata="2026f",
         )
         node = compose(config, dependencies, identity, version="0.1.0")
-        self.service = node.service
+        self.service, self.skews = node.service, node.skews
         # Stand in for the runtime, which reports readiness and announces a drain in its next renewal.
         self.intercept("cluster.ready", lambda _: self.not_ready)
         node.runtime.worker.on_session_event = lambda event: self._renew(draining=event.on)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
+from hashlib import sha256
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -24,7 +25,9 @@ def started(idle: LiveNode) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("ahead_s", "is_accepted"), [(0, True), (-5, True), (8, False), (11, False), (7200, False)])
+@pytest.mark.parametrize(
+    ("ahead_s", "is_accepted"), [(0, True), (-1, True), (-5, False), (8, False), (11, False), (7200, False)]
+)
 def test_write_to_a_starting_node_does_not_move_the_cluster_clock(
     tmp_path: Path, ahead_s: int, is_accepted: bool
 ) -> None:
@@ -37,6 +40,33 @@ def test_write_to_a_starting_node_does_not_move_the_cluster_clock(
         created = cluster.call(lambda _: node.service.jobs.create(job_request()))
         assert cluster.read(lambda view: view.clock_ms() or 0) < cluster.now_ms + 2000
         assert (created is not None) is is_accepted
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("downtime_s", [4, 9, 18])
+def test_no_write_after_an_outage_is_dated_in_the_past(tmp_path: Path, downtime_s: int) -> None:
+    """A job of a new team takes several steps, so the node can learn the time after it has stamped the request."""
+    errors_ms = []
+
+    async def create(number: int) -> None:
+        node = cluster.nodes["n2"].node
+        assert node is not None
+        sent_ms, team = cluster.now_ms, sha256(bytes([number])).hexdigest()[:12]
+        with suppress(Unavailable):
+            job = await node.service.jobs.create(job_request(team=team))
+            errors_ms.append(cluster.read(lambda view: view.job(job.job_id)).created_ms - sent_ms)
+
+    with closing(MemoryCluster(tmp_path)) as cluster:
+        cluster.run(6)
+        cluster.latency_s = 0.02
+        for name in cluster.nodes:
+            cluster.crash(name, downtime_s)
+        cluster.run(downtime_s + 0.01)
+        for number in range(100):
+            cluster.loop.create_task(create(number), context=cluster.nodes["n2"].process.context)
+            cluster.run(0.02)
+        cluster.run(3)
+    assert len(errors_ms) >= 30 and min(errors_ms) >= 0, errors_ms
 
 
 @pytest.mark.usefixtures("started")
