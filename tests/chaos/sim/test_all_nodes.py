@@ -91,7 +91,7 @@ def simulate(cluster: SimulatedCluster) -> dict[str, Run]:
     observe(10)
     for job in cluster.nodes["n1"].read(ReadView.jobs):
         call(cluster, lambda api, job=job: api.jobs.pause(job.job_id))
-    observe(10)
+    observe(20)  # A run can have four attempts of 3 s each, with a backoff between them.
     invariants.check(Replica(cluster.nodes["n1"]))
     return runs
 
