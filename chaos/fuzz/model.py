@@ -247,15 +247,6 @@ class Model:
     def has_fault(self, first_ms: float, last_ms: float) -> bool:
         return any(fault.meets(first_ms, last_ms) for fault in self.faults)
 
-    def is_disturbed(self, run: Json) -> bool:
-        """Return True if a fault may have affected the run, from its creation to its end."""
-        end_ms = unix_ms(run["finished_at"]) if run["finished_at"] else inf
-        if run["attempts"] and run["attempts"][-1]["outcome"] == "lost":
-            # After a long outage, a loss is dated at the last command before it, which can precede the fault.
-            ends_ms = [call.at_ms + call.duration_ms for call in self.calls if call.assignment.run_id == run["run_id"]]
-            end_ms = max([end_ms, *ends_ms]) + PROMPT_MS
-        return self.has_fault(unix_ms(run["due_at"]) - AHEAD_MS, end_ms)
-
     def groups(self) -> dict[tuple[str, str], list[tuple[Span, Json]]]:
         """Return the successive settings of each group, by team and name; `{}` stands for not existing."""
         groups: dict[tuple[str, str], list[tuple[Span, Json]]] = {}

@@ -469,7 +469,7 @@ class _JobOracle:
 
     def _is_disturbed(self, run: Json) -> bool:
         span = unix_ms(run["due_at"]) - AHEAD_MS, self._end_ms(run)
-        return self.model.is_disturbed(run) or any(one.meets(*span) for one in self.job.quarantines)
+        return self.model.has_fault(*span) or any(one.meets(*span) for one in self.job.quarantines)
 
     def _end_ms(self, run: Json) -> int:
         return unix_ms(run["finished_at"]) if run["state"] in FINAL else self.model.end_ms

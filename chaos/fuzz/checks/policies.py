@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from math import inf
 
-from chaos.fuzz.model import PROMPT_MS, Finding, JobModel, Model, Span
+from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Span
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
 from node.base.clock import unix_ms
@@ -78,7 +78,7 @@ class _Policies:
         yield from self._check_pauses()
         for run in self.job.runs.values():
             due_ms = unix_ms(run["due_at"])
-            if run["finished_at"] and not self.model.is_disturbed(run):
+            if run["finished_at"] and not self.model.has_fault(due_ms - AHEAD_MS, unix_ms(run["finished_at"])):
                 for check, detail in (*self._check_attempts(run), *self._check_overlap(run), *self._check_misfire(run)):
                     yield Finding(check, f"the {run['kind']} run due at {second(due_ms)} {detail}")
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise, permutations
 from math import inf
 
-from chaos.fuzz.model import PROMPT_MS, Finding, JobModel, Model, Revision
+from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Revision
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
 from node.base.clock import unix_ms
@@ -71,9 +71,10 @@ def _undisturbed_runs(model: Model) -> Iterator[_Run]:
         for run_id, record in () if model.may_fail_unsent(job) or job.quarantines else job.runs.items():
             run = _Run(job, record, calls[run_id])
             is_redriven = record["attempt"] > 1 and "/v1/runs:redrive" in touched
-            is_touched = is_redriven or record.get("parent_run_id", run_id) in touched
-            if run.calls and not is_touched and not model.is_disturbed(record):
-                yield run
+            if run.calls and not is_redriven and record.get("parent_run_id", run_id) not in touched:
+                end_ms = unix_ms(record["finished_at"]) if record["finished_at"] else inf
+                if not model.has_fault(run.due_ms - AHEAD_MS, end_ms):
+                    yield run
 
 
 def _check_start(model: Model, run: _Run) -> Iterator[Finding]:

@@ -104,10 +104,10 @@ def test_a_pause_excuses_only_the_redeliveries_after_it(monkeypatch: pytest.Monk
     assert any(check == "unjustified-skipped-paused" and "due at 5.000" in detail for check, detail in findings)
 
 
-def test_a_loss_is_excused_only_by_a_fault_during_its_call() -> None:
+def test_a_loss_is_excused_only_by_a_fault_before_it_is_recorded() -> None:
     model = Model()
     run_scenario(parse_scenario((SCENARIOS / "attempts_lost_in_a_long_outage.txt").read_text()), model)
-    model.faults = [Span(EPOCH_MS + 15_000, fault.last_ms) for fault in model.faults]
+    model.faults = [Span(EPOCH_MS + 32_000, fault.last_ms) for fault in model.faults]  # The outage ends at 30.
     assert {"unjustified-dead", "unjustified-skipped-paused"} <= {finding.check for finding in check_model(model)}
 
 
