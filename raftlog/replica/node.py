@@ -516,6 +516,12 @@ class RaftNode:
             self._leader_proposals.reset()
             self._leader_reads.reset()
             return
+        self._leader_proposals.observe(
+            self._clock(),
+            commit_index=self._core.commit_index,
+            last_index=self._journal.last_index,
+            patience_s=self._config.leader_fallback_s + self._status.extra_delay_s,
+        )
         if (successors := self._latency.successors(self._status.members)) and not self._core.is_transferring():
             self._core.start_transfer(successors)
             if self._core.is_transferring():

@@ -117,10 +117,22 @@ class LeaderProposals:
         self._waiting_max = config.forwarded_waiting_max
         self._appended_bytes_max = config.appended_bytes_max
         self._origins: dict[ProposalId, str] = {}
+        self._awaited: tuple[int, float] | None = None
+        """The first uncommitted index and the time since which it has been that, or None if all is committed."""
+        self.is_stalled = False
+        """True while the log cannot commit, although a quorum may respond."""
+
+    def observe(self, now: float, *, commit_index: int, last_index: int, patience_s: float) -> None:
+        """Count the log as stalled once its commit index has stood still, behind the last entry, for `patience_s`."""
+        if commit_index == last_index:
+            self._awaited = None
+        elif self._awaited is None or self._awaited[0] != commit_index + 1:
+            self._awaited = commit_index + 1, now
+        self.is_stalled = self._awaited is not None and now - self._awaited[1] > patience_s
 
     def offer(self, origin: str, proposal_id: ProposalId, envelope: bytes) -> None:
-        """Queue a proposal unless it is a duplicate or the queue is full. Its node will resend it if necessary."""
-        if proposal_id not in self._origins and len(self._waiting) < self._waiting_max:
+        """Queue a proposal unless it is a duplicate, the queue is full or the log is stalled. Its node resends it."""
+        if proposal_id not in self._origins and len(self._waiting) < self._waiting_max and not self.is_stalled:
             self._origins[proposal_id] = origin
             self._waiting.append(envelope)
 
@@ -145,3 +157,4 @@ class LeaderProposals:
     def reset(self) -> None:
         self._waiting.clear()
         self._origins.clear()
+        self._awaited, self.is_stalled = None, False

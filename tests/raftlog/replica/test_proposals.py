@@ -143,3 +143,18 @@ def test_leader_limits_bytes_per_step_without_dropping_proposals() -> None:
     assert [len(step) for step in steps] == [3, 3, 3, 1]
     assert not leader.waits
     assert [envelope[0] for step in steps for envelope in step] == list(range(10))
+
+
+def test_leader_ignores_proposals_while_its_commit_index_stands_still() -> None:
+    leader = LeaderProposals(CONFIG)
+
+    def accepts(now: int, commit_index: int, last_index: int) -> bool:
+        leader.observe(now, commit_index=commit_index, last_index=last_index, patience_s=1.5)
+        leader.offer("n1", name(now), b"envelope")
+        return bool(leader.take())
+
+    assert accepts(0, 5, 5) and accepts(10, 5, 5), "an idle log is not stalled"
+    assert accepts(20, 5, 6) and accepts(21, 5, 7) and not accepts(22, 5, 8)
+    assert accepts(23, 6, 8) and accepts(24, 6, 9) and not accepts(25, 6, 9)
+    leader.reset()
+    assert accepts(26, 6, 10), "a new term starts afresh"
