@@ -144,7 +144,9 @@ def compose(
         keys=config.keys,
         log=deps.log,
         reads=Reads(reader=deps.reader, probe=runtime.probe, keys=config.keys),
-        proposer=Proposer(log=deps.log, reader=deps.reader, clock=clock, time_known_for_s=skews.known_for_s),
+        proposer=Proposer(
+            log=deps.log, reader=deps.reader, clock=clock, probe=runtime.probe, time_known_for_s=skews.known_for_s
+        ),
         clock=clock,
         new_id=UlidSource(wall_ms=clock.wall_ms, random_bytes=deps.random.randbytes),
         random=deps.random.random,

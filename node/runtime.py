@@ -152,6 +152,7 @@ class Runtime:
             clock=clock,
             knows_time=skews.knows_time,
             heartbeats=self.heartbeats,
+            probe=self.probe,
             has_lease=self.worker.may_start,
         )
         plans = PlanCache()

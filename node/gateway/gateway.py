@@ -32,6 +32,7 @@ from node.gateway.log_receiver import LogReceiver
 from node.gateway.requests import Requests
 from node.runlogs.store import RunLogs
 from node.session.heartbeats import Heartbeats
+from node.session.quorum_probe import QuorumProbe
 from node.worker.assignment import MemberCallbacks
 from node.worker.target_secrets import TargetSecrets
 from raftlog.base.errors import LogError
@@ -69,6 +70,7 @@ class Gateway:
         clock: Clock,
         knows_time: Callable[[], bool],
         heartbeats: Heartbeats,
+        probe: QuorumProbe,
         has_lease: Callable[[], bool],
     ) -> None:
         self._config = config
@@ -80,7 +82,7 @@ class Gateway:
         self._has_lease = has_lease
         self._secrets = TargetSecrets(reader, SecretCipher(config.keys))
         self._requests = Requests(
-            config=config, log=log, reader=reader, clock=clock, heartbeats=heartbeats, has_lease=has_lease
+            config=config, log=log, reader=reader, clock=clock, heartbeats=heartbeats, probe=probe, has_lease=has_lease
         )
         self._callbacks = MemberCallbacks(config, lambda: log.status.members)
         self._connections: dict[str, Connection] = {}

@@ -12,6 +12,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.tasks import Tasks
 from node.session.heartbeats import Heartbeats
+from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Lease, Log
 from statemachine.model.clock import is_clock_skewed
@@ -87,6 +88,7 @@ class Requests:
         reader: StateReader,
         clock: Clock,
         heartbeats: Heartbeats,
+        probe: QuorumProbe,
         has_lease: Callable[[], bool],
     ) -> None:
         self._config = config
@@ -94,6 +96,7 @@ class Requests:
         self._reader = reader
         self._clock = clock
         self._heartbeats = heartbeats
+        self._probe = probe
         self._has_lease = has_lease
         self._renewals: list[_Renewal] = []
         self._commands: dict[str, list[_Command]] = {}
@@ -193,6 +196,10 @@ class Requests:
         self, commands: Sequence[bytes], lane: Lane, flow: str, batch: Sequence[_Renewal | _Command]
     ) -> Sequence[bytes | LogError]:
         """Propose commands. While this member is only slow, keep the batch's workers from adding load by moving."""
+        try:
+            await self._probe.require_quorum()
+        except LogError as error:
+            return [error] * len(commands)
         timeout_s, index = self._config.propose_timeout_s, self._applied_index()
         proposal = self._tasks.spawn(self._log.propose_many(commands, lane=lane, flow=flow, timeout_s=timeout_s))
         while not (await asyncio.wait([proposal], timeout=PENDING_EVERY_S))[0]:

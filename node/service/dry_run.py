@@ -97,7 +97,11 @@ class _Reads(Reads):
 class _Proposer(Proposer):
     def __init__(self, deps: Dependencies, overlay: Transaction) -> None:
         super().__init__(
-            log=deps.log, reader=deps.reads.reader, clock=deps.clock, time_known_for_s=lambda: float("inf")
+            log=deps.log,
+            reader=deps.reads.reader,
+            clock=deps.clock,
+            probe=deps.reads._probe,
+            time_known_for_s=lambda: float("inf"),
         )
         self._overlay, self._node = overlay, deps.identity.node
 

@@ -67,6 +67,14 @@ class QuorumProbe:
         self._requested_s = max(self._requested_s, requested_s)
         return index
 
+    async def require_quorum(self) -> None:
+        """Raise LogError if the quorum is lost and does not return at once. Call this before proposing for a client.
+
+        Commands that waited for the end of an outage would advance the cluster clock through it, and so hide it.
+        """
+        if not (self.is_current or self.local_cause):
+            await self.barrier(PROBE_TIMEOUT_S)
+
     async def run(self) -> None:
         """Probe until cancelled or until the log closes.
 

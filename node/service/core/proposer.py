@@ -29,6 +29,7 @@ from node.interface.errors import (
 )
 from node.interface.shared_limit import TENANT, SharedLimit
 from node.session.clock_skew import TRUSTED_MS
+from node.session.quorum_probe import QuorumProbe
 from raftlog.base import errors as log_errors
 from raftlog.base.interface import Lane, Log
 from statemachine.access.grants import denied_field
@@ -62,10 +63,13 @@ NOT_AUDITED = (commands.Complete, commands.Heartbeat, commands.ExpireLeases)
 class Proposer:
     """A proposer of commands on behalf of the current caller."""
 
-    def __init__(self, *, log: Log, reader: StateReader, clock: Clock, time_known_for_s: Callable[[], float]) -> None:
+    def __init__(
+        self, *, log: Log, reader: StateReader, clock: Clock, probe: QuorumProbe, time_known_for_s: Callable[[], float]
+    ) -> None:
         self._reader = reader
         self._log = log
         self._clock = clock
+        self._probe = probe
         self._time_known_for_s = time_known_for_s
         self._client_lane = SharedLimit("pending changes", CLIENT_BYTES_MAX)
 
@@ -108,6 +112,7 @@ class Proposer:
 
     async def _commit(self, data: bytes, lane: Lane) -> bytes:
         deadline_s = self._clock.monotonic() + WRITE_TIMEOUT_S
+        await self._probe.require_quorum()
         async with self._client_lane.wait_and_hold(len(data)) if lane is Lane.CLIENT else nullcontext():
             timeout_s, flow = deadline_s - self._clock.monotonic(), TENANT.get().name
             return await self._log.propose(data, lane=lane, flow=flow, timeout_s=timeout_s)

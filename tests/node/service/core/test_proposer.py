@@ -18,8 +18,9 @@ from tests.support.node.memory_cluster import MemoryCluster
 
 
 @pytest.fixture
-def started(idle: LiveNode) -> None:
-    """Give the idle node the cluster's time, as opening a session does."""
+async def started(idle: LiveNode) -> None:
+    """Let the idle node confirm the quorum and learn the cluster's time, as opening a session does."""
+    await idle.node.runtime.probe.barrier(1.0)
     skews = idle.node.runtime._skews
     skews.observe_cluster_clock(skews.time_ms())
 
@@ -112,3 +113,13 @@ async def test_each_tenant_has_its_own_flow_in_the_log(idle: LiveNode, monkeypat
         TENANT.set(Tenant(name))
         await idle.service.jobs.run_now((await idle.service.jobs.create(job_request(name=name))).job_id)
     assert {"a", "v"} <= {call.kwargs.get("flow") for call in propose.call_args_list}
+
+
+@pytest.mark.usefixtures("started")
+async def test_write_is_not_proposed_while_the_quorum_is_lost(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.session.quorum_probe.QUORUM_LOST_S", 0.0)
+    idle.log.cut = log_errors.OutcomeUnknown()
+    with pytest.raises(Unavailable, match="nothing was changed"):
+        await idle.service.jobs.create(job_request())
+    idle.log.cut = None
+    await idle.service.jobs.create(job_request())
