@@ -30,6 +30,7 @@ from chaos.history.queries import (
     redriven_runs,
 )
 from chaos.history.slots import SlotUsage
+from raftlog.base.interface import EXTRA_DELAY_MAX_S
 from statemachine.model.records import FINAL_STATES, RunKind, SkipReason
 
 BOUND_MS = 6_000
@@ -100,7 +101,7 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
                 claimed.add(entry.run_id)
                 versions = graces_s[job.job_id]
                 grace_s = versions[max(version for version in versions if version <= entry.job_version)]
-                late_s = until_s - max(since_s, ready_s) - grace_s
+                late_s = until_s - _slow_commit_s(history, until_s) - max(since_s, ready_s) - grace_s
                 if (
                     late_s <= BOUND_MS / 1000
                     or may_have_begun
@@ -112,6 +113,12 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
                 if len(started[job.job_id, since_s]) > (job.misfire_policy == "run_once"):
                     message = f"run {run.run_id} started {late_s:.0f} s after it was missed ({job.misfire_policy})"
                     yield Violation("no-silent-skips", message)
+
+
+def _slow_commit_s(history: History, at_s: float) -> float:
+    """Return how long slow disks may have delayed a command that committed at `at_s`. It is dated when it was sent."""
+    slow = (one for one in history.faults if one.kind == "slow-disks" and one.at_s <= at_s <= (one.until_s or 0))
+    return min(max((at_s - one.at_s for one in slow), default=0.0), EXTRA_DELAY_MAX_S)
 
 
 def _graces_s(history: History) -> dict[str, dict[int, float]]:

@@ -75,7 +75,13 @@ def with_turn_at(turn_s: float) -> History:
     )
 
 
+def with_slow_disks(from_s: float, until_s: float) -> History:
+    return replace(after_absence(4), faults=[Fault(at_s=from_s, description="slow-disks +1.4s", until_s=until_s)])
+
+
 INVALID: list[InvalidCase] = [
+    ("missed before the disks slowed", missed_ticks_follow_policy, with_slow_disks(20, 35), "after it was missed"),
+    ("missed after the disks recovered", missed_ticks_follow_policy, with_slow_disks(2, 29), "after it was missed"),
     ("missed after its turn in a group", missed_ticks_follow_policy, with_turn_at(5), "after it was missed"),
     ("missed tick not skipped", missed_ticks_follow_policy, after_absence(4), "after it was missed"),
     ("two missed ticks run", missed_ticks_follow_policy, after_absence(4, 6, misfire_policy="run_once"), "run_once"),
@@ -123,6 +129,7 @@ INVALID: list[InvalidCase] = [
 ]
 VALID: list[ValidCase] = [
     ("waited for its group", missed_ticks_follow_policy, with_turn_at(30)),
+    ("session delayed by slow disks", missed_ticks_follow_policy, with_slow_disks(11, 35)),
     ("short absence", missed_ticks_follow_policy, after_absence(4, back_s=10.0)),
     ("missed tick claimed but not started", missed_ticks_follow_policy, after_absence(4, called=False)),
     ("one missed tick runs", missed_ticks_follow_policy, after_absence(4, misfire_policy="run_once")),
