@@ -30,11 +30,12 @@ from chaos.history.queries import (
     redriven_runs,
 )
 from chaos.history.slots import SlotUsage
-from raftlog.base.interface import EXTRA_DELAY_MAX_S
 from statemachine.model.records import FINAL_STATES, RunKind, SkipReason
 
 BOUND_MS = 6_000
 """Tolerated clock error: 3 s for a correct clock, 2 s by which a node may differ from cluster time, and a margin."""
+SLOW_COMMIT_MAX_S = 18.0
+"""The most that slow disks add to the timeout of a proposal."""
 RECOVERED_S = 10.0
 """Time after healing for the backlog to clear."""
 DELAY_P99_MAX_S = 2.0
@@ -118,7 +119,7 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
 def _slow_commit_s(history: History, at_s: float) -> float:
     """Return how long slow disks may have delayed a command that committed at `at_s`. It is dated when it was sent."""
     slow = (one for one in history.faults if one.kind == "slow-disks" and one.at_s <= at_s <= (one.until_s or 0))
-    return min(max((at_s - one.at_s for one in slow), default=0.0), EXTRA_DELAY_MAX_S)
+    return min(max((at_s - one.at_s for one in slow), default=0.0), SLOW_COMMIT_MAX_S)
 
 
 def _graces_s(history: History) -> dict[str, dict[int, float]]:
