@@ -14,7 +14,7 @@ from node.interface.paging import Page, PageOptions, Read
 from node.interface.responses import DismissedResponse
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import SEARCH_S, decode_cursor, encode_cursor, in_turns, invalid_cursor, take_page
-from node.service.core.proposer import expect_ok, in_slices
+from node.service.core.proposer import expect_ok, in_slices, later_part
 from node.service.search.history import RunHistory, before_cursor, node_runs_of
 from statemachine.dead.causes import cause_of, dead_run_of, is_summary
 from statemachine.dead.index import groups_prefix
@@ -111,7 +111,8 @@ class DeadRuns(BaseService):
         deadline_s = self._clock.monotonic() + DISMISS_S
         while True:
             command = DismissRuns(now_ms=self._clock.wall_ms(), **asdict(where), as_of=as_of, start=start)
-            reply = _check(await self._proposer.propose(command))
+            with later_part(is_later=dismissed > 0):
+                reply = _check(await self._proposer.propose(command))
             dismissed += reply.dismissed
             if reply.start is None:
                 return DismissedResponse(dismissed=dismissed, next_cursor=None)

@@ -72,8 +72,13 @@ class QuorumProbe:
 
         Commands that waited for the end of an outage would advance the cluster clock through it, and so hide it.
         """
-        if not (self.is_current or self.local_cause):
+        if self.is_current or self.local_cause:
+            return
+        try:
             await self.barrier(PROBE_TIMEOUT_S)
+        except LogError:
+            if not self.local_cause:  # A node that only lags takes a few probes to find that out.
+                raise
 
     async def run(self) -> None:
         """Probe until cancelled or until the log closes.

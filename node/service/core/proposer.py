@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import nullcontext
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from typing import TypeVar
 
 from node.base.clock import Clock
@@ -199,8 +199,20 @@ async def in_slices(propose: Callable[[T], Awaitable[Result]], items: Sequence[T
     """Propose a command for each item, SLICE at a time, and return the replies."""
     replies: list[Result] = []
     for start in range(0, len(items), SLICE):
-        replies += await asyncio.gather(*map(propose, items[start : start + SLICE]))
+        with later_part(is_later=start > 0):
+            replies += await asyncio.gather(*map(propose, items[start : start + SLICE]))
     return replies
+
+
+@contextmanager
+def later_part(*, is_later: bool) -> Iterator[None]:
+    """Turn a definite failure into OutcomeUnknown if an earlier part of the request has been applied."""
+    try:
+        yield
+    except HoraeError as error:
+        if is_later and error.definite:
+            raise OutcomeUnknown(f"Part of the request was applied. Retry it. The rest failed: {error}") from error
+        raise
 
 
 def _with_caller(command: Command) -> Command:

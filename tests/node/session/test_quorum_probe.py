@@ -114,3 +114,19 @@ async def test_probe_without_quorum_is_frequent_enough_not_to_look_hung(
     gaps_s = [later - earlier - 1 for earlier, later in pairwise(requested_s)]
     assert len(gaps_s) == 5
     assert max(gaps_s) < CLIENT_SILENCE_S
+
+
+async def test_only_a_lost_quorum_stops_proposals() -> None:
+    class LaggingLog(Log):
+        async def read_index(self, *, timeout_s: float = 5.0) -> int:
+            probe._is_advancing = True  # The periodic probe finds this out during the wait.
+            raise NoQuorum
+
+    clock = Clock()
+    probe = QuorumProbe(Log(clock, NoQuorum(), None, NoQuorum()), clock, every_s=1.0)  # type: ignore[arg-type]
+    with pytest.raises(NoQuorum):
+        await probe.require_quorum()
+    await probe.require_quorum()
+    await probe.require_quorum()  # The quorum is current, so this does not meet the last error.
+    probe = QuorumProbe(LaggingLog(clock), clock, every_s=1.0)  # type: ignore[arg-type]
+    await probe.require_quorum()

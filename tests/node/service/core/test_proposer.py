@@ -11,6 +11,7 @@ import pytest
 
 from node.interface.errors import DiskFull, OutcomeUnknown, Overloaded, TooLarge, Unavailable
 from node.interface.shared_limit import TENANT, Tenant
+from node.service.core.proposer import SLICE, in_slices
 from raftlog.base import errors as log_errors
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
@@ -123,3 +124,13 @@ async def test_write_is_not_proposed_while_the_quorum_is_lost(idle: LiveNode, mo
         await idle.service.jobs.create(job_request())
     idle.log.cut = None
     await idle.service.jobs.create(job_request())
+
+
+@pytest.mark.parametrize(("failing", "expected"), [(0, Unavailable), (SLICE, OutcomeUnknown)])
+async def test_failure_after_an_applied_slice_is_not_definite(failing: int, expected: type[Exception]) -> None:
+    async def propose(number: int) -> None:
+        if number == failing:
+            raise Unavailable
+
+    with pytest.raises(expected):
+        await in_slices(propose, range(SLICE + 1))
