@@ -11,7 +11,7 @@ import pytest
 
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.plan import Plan
-from node.interface.errors import HoraeError
+from node.interface.errors import OutcomeUnknown, Unavailable
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
 from statemachine.queries.read_view import ReadView
@@ -30,7 +30,7 @@ def test_writes_do_not_hide_an_outage(tmp_path: Path, follower: str, downtime_s:
         loop = cluster.loop
 
         async def create(node: str, job: JobRequest) -> None:
-            with suppress(HoraeError):
+            with suppress(Unavailable, OutcomeUnknown):
                 await cluster.call_node(node, lambda api: api.jobs.create(job))
 
         for machine in (*cluster.nodes.values(), *cluster.workers.values()):
@@ -49,11 +49,12 @@ def test_writes_do_not_hide_an_outage(tmp_path: Path, follower: str, downtime_s:
             one.crash("test", downtime_s)
         other.crash("test", downtime_s)
         for number in range(downtime_s + 10):
-            loop.create_task(create(leader.name, JobRequest(name=f"j{number}", target=TARGET, schedule="@yearly")))
+            loop.create_task(create(leader.name, JobRequest(name=f"j{number}", target=TARGET, schedule="@every 100d")))
             loop.run_until(loop.time() + 1)
             if number == downtime_s - 2:
                 assert leader.is_leader == (follower == "wiped")
 
+        assert len(leader.read(ReadView.jobs)) > 6
         [outage] = leader.read(ReadView.outages)
         calls, epoch_s = cluster.world.recorder.calls, plan.epoch_ms / 1000
 
