@@ -29,7 +29,7 @@ SHUTDOWN_MS = 10_000
 RECOVERY_MS = 10_000
 """Time after a restart for the node's old session to expire and its buckets to move."""
 HISTORY_EVERY_S = 25.0
-"""Interval between history reads. Finished runs are kept for at least a minute, so no final state is missed."""
+"""Interval between history reads. No run is archived or pruned that soon, so no final state is missed."""
 COMMIT_LATENCIES = 16
 """Maximum time to commit a change, in multiples of the log latency. It includes retries after ticker races."""
 WARM_UP_S = 4.0
@@ -95,6 +95,9 @@ class Client:
         elif step.verb == "SWEEP":
             self._sweep(step.caller)
         elif (path := self._resolve(step.subject)) is not None and (token := self._token(step.caller, path)):
+            # An outage delays the history read. It must still precede a write that can expire archived runs.
+            self._wait_for_quorum()
+            self._wait_until(cluster.now_s)
             self._perform(step.verb, path, step.body, token)
 
     def finish(self) -> list[Finding]:
@@ -223,6 +226,11 @@ class Client:
             cluster.run(max(0, self._history_read_s + HISTORY_EVERY_S - cluster.now_s))
             self._read_histories()
         cluster.run(max(0, at_s - cluster.now_s))
+
+    def _wait_for_quorum(self) -> None:
+        cluster = self._cluster
+        while cluster.leader is None or len(cluster.serving) < 2 or cluster.now_s < cluster.quorum_since_s + WARM_UP_S:
+            cluster.run(0.05)
 
     def _resolve(self, subject: str) -> str | None:
         """Replace a reference such as `{a}` in a path with its ID. Return None if the object does not exist."""
@@ -472,8 +480,7 @@ class Client:
     ) -> tuple[Response, Span]:
         """Return the response, and the time span within which a write must have been committed."""
         cluster = self._cluster
-        while cluster.leader is None or len(cluster.serving) < 2 or cluster.now_s < cluster.quorum_since_s + WARM_UP_S:
-            cluster.run(0.05)
+        self._wait_for_quorum()
         api = self._api_of(min(cluster.serving, key=lambda node: node.started_s).name)
         token = token or self._token(None)
         assert api is not None and token is not None
