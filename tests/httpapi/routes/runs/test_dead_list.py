@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp.test_utils import TestClient
 
+from node.interface.errors import Unavailable
 from tests.support.httpapi.backend import Backend
 
 
@@ -94,6 +96,23 @@ async def test_bulk_dismissal_continues_from_its_cursor(
     first = await post(api, "/v1/runs:dismiss", **body)
     second = await post(api, "/v1/runs:dismiss", **body, cursor=first["next_cursor"])
     assert (first["dismissed"], second["dismissed"], await listed(api)) == (2, 1, [])
+
+
+@pytest.mark.parametrize(("applied", "left"), [(0, 3), (1, 1)])
+async def test_failed_bulk_dismissal_says_whether_a_part_was_applied(
+    backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch, applied: int, left: int
+) -> None:
+    monkeypatch.setattr("statemachine.dead.dismiss.DISMISS_COST_MAX", 2)
+    monkeypatch.setattr("node.service.dead_runs.DISMISS_S", 3600)
+    job_id = await backend.create_job(max_retries=0)
+    for _ in range(3):
+        die(backend, job_id)
+    body = {"team": "default", "as_of": (await get(api, "/v1/dead-run-groups"))["as_of"]}
+    quorum = AsyncMock(side_effect=[*[None] * applied, Unavailable])
+    monkeypatch.setattr("node.session.quorum_probe.QuorumProbe.require_quorum", quorum)
+    detail = (await (await api.post("/v1/runs:dismiss", json=body)).json())["detail"]
+    assert detail.startswith("Part of the request was applied") == bool(applied), detail
+    assert len(await listed(api)) == left
 
 
 async def test_dismissing_a_parent_dismisses_its_node_runs(backend: Backend, api: TestClient) -> None:
