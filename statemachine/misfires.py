@@ -11,7 +11,7 @@ from collections.abc import Iterator, Set
 from itertools import islice
 from typing import NamedTuple
 
-from statemachine.model.limits import LAST_HEARD_MAX_MS, LATER_TICKS_SCAN_MAX, TIME_MS_MAX
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, LAST_HEARD_MAX_MS, LATER_TICKS_SCAN_MAX, TIME_MS_MAX
 from statemachine.model.records import AttemptOutcome, Job, Run, RunKind, RunState, Session, SkipReason
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
@@ -149,12 +149,13 @@ def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
         return False
     ready_ms = max(_release_ms(job, run) if run.turn is None else run.release_ms, run.created_ms)
     outages = [_Absence(one.since_ms, one.until_ms) for one in read_outages(ctx.transaction, ctx.tables)[-1:]]
+    # An OpenSession can be dated ahead of the commands after it. A later time is from before the clock was set back.
+    latest_ms = ctx.now_ms + CLOCK_SKEW_MAX_MS
     for since_ms, until_ms in filter(None, (_node_absence(ctx, job, _node_of(run), ready_ms), *outages)):
-        # A time in the future was recorded before the cluster clock was set back.
-        from_ms, to_ms = since_ms if since_ms <= ctx.now_ms else 0, ctx.now_ms if until_ms is None else until_ms
+        from_ms, to_ms = since_ms if since_ms <= latest_ms else 0, ctx.now_ms if until_ms is None else until_ms
         # An attempt that was due while its node was still alive has probably begun, so it is redelivered.
         may_have_begun = ready_ms <= from_ms and any(one.outcome is AttemptOutcome.LOST for one in run.attempts)
-        if max(from_ms, ready_ms) + grace_ms < to_ms <= ctx.now_ms and not may_have_begun:
+        if max(from_ms, ready_ms) + grace_ms < to_ms <= latest_ms and not may_have_begun:
             return True
     return False
 

@@ -139,7 +139,7 @@ def apply_misfire_policy(ctx: ApplyContext, job: Job, run: Run) -> bool:
     if reason := misfire_reason(ctx, job, run):
         skip(ctx, run, reason)
         return True
-    if job.misfire_policy != "catch_up" or run.catch_up or run.parked or not can_catch_up(ctx, job, run):
+    if job.misfire_policy != "catch_up" or run.catch_up or not can_catch_up(ctx, job, run):
         return False
     deactivate(ctx, run)
     # A promotion has moved the release time, by which parked runs are ordered.

@@ -218,6 +218,40 @@ def test_promoted_tick_catches_up_before_the_parked_ones(driver: Driver) -> None
     assert cluster.drain() == one_by_one(2, 4)
 
 
+@pytest.mark.parametrize(("policy", "started"), [("skip", []), ("run_once", [[3]]), ("catch_up", one_by_one(1, 3))])
+@pytest.mark.parametrize("ahead_ms", [0, 1, 2 * SECOND, 15 * SECOND])
+def test_absence_counts_if_its_node_returns_with_a_faster_clock(
+    driver: Driver, policy: str, started: Any, ahead_ms: int
+) -> None:
+    """An OpenSession does not advance the cluster clock, so the next commands can have an earlier time."""
+    cluster = Cluster(driver, misfire_policy=policy)
+    cluster.apply(c.SetClock(now_ms=NOW_MS))
+    dues_ms = [NOW_MS + second * SECOND for second in (1, 2, 3)]
+    cluster.apply(fire(tick(*dues_ms[:2]), tick(*dues_ms[1:]), tick(dues_ms[2])))
+    cluster.expire()
+    cluster.wait(10, fires=False)
+    cluster.open(now_ms=cluster.now_ms + ahead_ms)
+    for due_ms in dues_ms:
+        cluster.apply(c.Release(now_ms=cluster.now_ms, run_id=run_id_of("A", due_ms), token=0))
+    assert cluster.drain() == started
+
+
+@pytest.mark.parametrize("limit", [None, 2, 9])
+def test_ticks_that_are_missed_while_they_are_parked_catch_up(driver: Driver, limit: int | None) -> None:
+    cluster = Cluster(driver, misfire_policy="catch_up", max_concurrent=limit)
+    cluster.expire()
+    cluster.wait(1)
+    cluster.open()
+    cluster.wait(2)  # Ticks 2 and 3 wait behind the catch-up run.
+    cluster.renew("n2", draining=True)
+    cluster.wait(5, fires=False)
+    cluster.renew("n2")
+    cluster.apply(fire(tick(NOW_MS + 4 * SECOND, cluster.now_ms), tick(cluster.now_ms), now_ms=cluster.now_ms))
+    for due_ms in (NOW_MS + 4 * SECOND, cluster.now_ms):
+        cluster.apply(c.Release(now_ms=cluster.now_ms, run_id=run_id_of("A", due_ms), token=0))
+    assert cluster.drain() == [[1], [2], [3], [4, 8]]
+
+
 def test_attempt_that_a_crash_interrupted_is_redelivered(driver: Driver) -> None:
     cluster = Cluster(driver)
     cluster.wait(1)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from math import inf
 
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import Job, Run, RunKind, Session
 from statemachine.model.targets import TARGET_TYPES
 
@@ -51,11 +52,13 @@ class ModelAbsences:
         return self._common_period(job, sessions)[1] == inf
 
     def is_missed(self, job: Job, run: Run, sessions: Mapping[str, Session], now_ms: int) -> bool:
-        ready_ms = max(run.due_ms, run.created_ms)
+        if now_ms - run.due_ms <= job.misfire_grace_s * 1000:
+            return False
+        ready_ms, latest_ms = max(run.due_ms, run.created_ms), now_ms + CLOCK_SKEW_MAX_MS
         periods = [
-            (since_ms if since_ms <= now_ms else 0, min(until_ms, now_ms))
+            (since_ms if since_ms <= latest_ms else 0, now_ms if until_ms == inf else until_ms)
             for since_ms, until_ms in (self._common_period(job, sessions), self.outage)
-            if not now_ms < until_ms < inf
+            if not latest_ms < until_ms < inf
         ]
         return (run.kind is RunKind.SCHEDULED and not run.has_started) and any(
             until_ms - max(since_ms, ready_ms) > job.misfire_grace_s * 1000

@@ -1363,11 +1363,11 @@ class Model:
             return False
         if job.misfire_policy == "skip":
             self.skip(run, "misfire: no node was available to run it")
-        elif run.catch_up or run.parked or self.is_overtaken(job, run):
+        elif run.catch_up or self.is_overtaken(job, run):
             return False
         else:
-            run = self.set(run, state=RunState.SCHEDULED, catch_up=True, exclusive=False, release_ms=run.due_ms)
-            self.apply_overlap_policy(run)
+            run = self.set(run, state=RunState.SCHEDULED, parked=False, exclusive=False, release_ms=run.due_ms)
+            self.apply_overlap_policy(self.set(run, catch_up=True))
         return True
 
     def replace(self, run: Run, job: Job, early: Run | None) -> None:
