@@ -211,7 +211,7 @@ def later_part(*, is_later: bool) -> Iterator[None]:
         yield
     except HoraeError as error:
         if is_later and error.definite:
-            raise OutcomeUnknown(f"Part of the request was applied. Retry it. The rest failed: {error}") from error
+            raise OutcomeUnknown(f"Part of the request was applied. Retry it. For the rest: {error}") from error
         raise
 
 
