@@ -26,6 +26,8 @@ SEEDED = ("power-cut", "fuzz", "chaos", "soak")
 RECORD = Path("qualification.json")
 LOGS = Path("build/qualify")
 DOCUMENTATION_AND_TESTS = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", str(RECORD))
+PYTEST_OPTIONS = "-rfEs --color=no -o verbosity_test_cases=1"
+"""With a line per test, the log names a failure long before the step ends."""
 SKIPPED = re.compile(r"^SKIPPED .*|^.*; (?:skipping .* faults|injecting only .*)$", re.MULTILINE)
 """The lines in which pytest and `horae chaos live` report what they left out."""
 
@@ -88,7 +90,7 @@ def run_step(step: str, previous: Outcome | None) -> None:
     save(step, outcome)
     click.echo(f"{outcome.started_at}  {outcome.command} > {log}")
     # The caller's options for make and pytest could shorten the step or hide its failures.
-    environment = {**os.environ, "MAKEFLAGS": "", "PYTEST_ADDOPTS": "-rfEs --color=no", "PYTHONUNBUFFERED": "1"}
+    environment = {**os.environ, "MAKEFLAGS": "", "PYTEST_ADDOPTS": PYTEST_OPTIONS, "PYTHONUNBUFFERED": "1"}
     started_s = time.monotonic()
     with log.open("wb") as output:
         code = subprocess.call(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment)
