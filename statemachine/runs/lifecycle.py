@@ -113,7 +113,8 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         fields["parked"] = False
     if run.kind is _NODE:
         fields["node"] = run.node
-        if state is _QUEUED and run.token:  # Its node gets the full time to become available again.
+        keeps_place = move is Transition.PARK and run.catch_up and ctx.version >= 5  # Release times order parked runs.
+        if state is _QUEUED and run.token and not keeps_place:  # Its node gets the full time to become available again.
             fields["release_ms"] = max(run.release_ms, ctx.now_ms)
     if run.attempts and fields.get("attempt", 0) > run.attempt and ctx.version >= 5:
         fields["earlier_claims"] = _with_current_claim(run)

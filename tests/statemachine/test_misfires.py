@@ -383,6 +383,19 @@ def test_policy_applies_to_each_node_of_an_all_nodes_job(
     assert sum(run.node == node for run in cluster.runs(RunState.DEAD)) == dead
 
 
+@pytest.mark.parametrize("limit", [None, 1, 2])
+@pytest.mark.parametrize("all_nodes", [False, True])
+def test_lost_claims_catch_up_before_later_ticks(driver: Driver, all_nodes: bool, limit: int | None) -> None:
+    cluster = Cluster(driver, misfire_policy="catch_up", all_nodes=all_nodes, max_concurrent=limit)
+    del cluster.renewals["n2"]
+    cluster.wait(3)
+    cluster.claims.clear()
+    cluster.expire()
+    cluster.wait(6)
+    cluster.open()
+    assert cluster.drain() == one_by_one(1, 9)
+
+
 def test_absent_node_does_not_stop_catch_up_on_the_others(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fire_module, "CATCH_UP_PARKED_MAX", 3)
     cluster = Cluster(driver, misfire_policy="catch_up", all_nodes=True, run_on={})
