@@ -200,3 +200,28 @@ def test_start_delay_excludes_the_wait_for_a_slot(
         tags={"n1": {"zone": "a"}, "n2": {"zone": "b"}},
     )
     assert (list(start_delay_is_bounded(history)) == []) is is_valid
+
+
+@pytest.mark.parametrize(
+    ("reports", "team", "is_valid"),
+    [
+        pytest.param([("n2", True)], "t", True, id="the idle node cannot reach the target"),
+        pytest.param([("n2", True), ("n2", False)], "t", False, id="it has reached the target again"),
+        pytest.param([("n2", True)], "other", False, id="it failed for another team"),
+        pytest.param([("n1", True), ("n2", True)], "t", False, id="no node can reach the target"),
+    ],
+)
+def test_start_delay_excludes_the_wait_for_a_node_that_reaches_the_target(
+    reports: list[tuple[str, bool]], team: str, *, is_valid: bool
+) -> None:
+    """A run is released at 70 s and starts at 74 s on n1, which was full. n2 is idle."""
+    truth: list[Any] = [SessionOpened(index=1, at_s=1.0, node=node, incarnation=1, slots=8) for node in ("n1", "n2")]
+    for due_s, (node, is_unsent) in enumerate(reports, start=2):
+        truth += [claimed(due_s, node=node, job_id="B"), replace(finished(due_s), at_s=due_s, is_unsent=is_unsent)]
+    history = replace(
+        GOOD,
+        truth=[*truth, *map(claimed, range(10, 16)), claimed(70)],
+        calls=[target_call(70, at_s=74.0)],
+        states=[state([run(70)], jobs={JOB: job(), "B": job("B", team=team)})],
+    )
+    assert (list(start_delay_is_bounded(history)) == []) is is_valid
