@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import groupby, pairwise
 
+from chaos.checkers.stops import REPORT_COMMITS
 from chaos.history.events import FinalState, History, Notification, Violation
 from chaos.history.queries import latest_state, runs_of
 from statemachine.model.job_spec import Notify
@@ -17,6 +18,8 @@ Covers a session renewal, the leader's polling twice a second, and a rejected fi
 """
 CLOCK_SKEW_S = 12.0
 """Maximum clock skew between nodes. Only timestamps further apart than this show which event came first."""
+RENEWAL_S = 1.5
+"""Interval between a member's renewals."""
 HELD_S = 300.0
 """Longest time for which a notification waits for a digest."""
 SETTLE_FACTOR = 5
@@ -155,14 +158,11 @@ def alerts_follow_health(history: History) -> Iterator[Violation]:
         events = [event for _, event, _ in _created(history, state, job) if event in (*OPENERS, "recovered")]
         if any("recovered" not in pair for pair in pairwise(events)):
             yield Violation("notifications", f"job {job.job_id} was notified twice in one outage: {', '.join(events)}")
-        seen = [(item.at_s, item.health[job.job_id]) for item in history.health_reports if job.job_id in item.health]
-        # A check runs with the change of health, but a job may recover or be deleted in the same step.
-        was_late = any(first[1] == second[1] == "late" for first, second in pairwise(seen))
         died = any(
             run.state is RunState.DEAD and _is_long_ago(history, run.finished_ms or 0)
             for run in runs_of(state, job.job_id)
         )
-        if not events and (was_late or (died and "dead" in notify.on)):
+        if not events and (_stayed_late(history, job) or (died and "dead" in notify.on)):
             yield Violation("notifications", f"job {job.job_id} stopped, but no notification was sent")
         if (
             job.deleted_ms is None
@@ -170,6 +170,15 @@ def alerts_follow_health(history: History) -> Iterator[Violation]:
             and (events[-1] == "recovered") == _is_stopped_at_end(history, job, notify, state)
         ):
             yield Violation("notifications", f"the last notification of job {job.job_id}, {events[-1]}, is out of date")
+
+
+def _stayed_late(history: History, job: Job) -> bool:
+    """Return whether the job was late for long enough that a renewal, which checks the alerts, must have committed."""
+    for is_late, group in groupby(history.health_reports, lambda report: report.health.get(job.job_id) == "late"):
+        first, *later = group
+        if is_late and any(one.at_s - first.at_s > RENEWAL_S + REPORT_COMMITS * one.slow_commit_s for one in later):
+            return True
+    return False
 
 
 def _is_stopped_at_end(history: History, job: Job, notify: Notify, state: FinalState) -> bool | None:

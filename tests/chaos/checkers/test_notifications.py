@@ -86,8 +86,20 @@ def watched(health: str, *sent: Notification, pending: tuple[str, ...] = ()) -> 
     return replace(GOOD, notifications=sent, states=[final], health_reports=reports)
 
 
+def late_at(*times_s: int, slow_commit_s: float = 0.0) -> History:
+    """Return a history without notifications, in which the job is late only at these times. Second 30 has no quorum."""
+    reports = [
+        HealthReport(at_s=at_s, health={JOB: "late" if at_s in times_s else "healthy"}, slow_commit_s=slow_commit_s)
+        for at_s in range(0, 90, 2)
+    ]
+    reports[15] = HealthReport(at_s=30, finding="quorum")
+    return replace(watched("healthy"), health_reports=reports)
+
+
 INVALID: list[InvalidCase] = [
     ("stop not notified", alerts_follow_health, watched("late"), "no notification was sent"),
+    ("brief stop not notified", alerts_follow_health, late_at(34, 36), "no notification was sent"),
+    ("stop on slow disks", alerts_follow_health, late_at(*range(34, 44), slow_commit_s=0.4), "no notification"),
     ("death not notified", alerts_follow_health, history(DEAD, notify=DEFAULT), "no notification was sent"),
     ("stop notified twice", alerts_follow_health, watched("late", STOPPED, notification("dead", 4, 2)), "twice"),
     ("relapse not notified", alerts_follow_health, watched("late", STOPPED, RECOVERED), "recovered, is out of date"),
@@ -209,6 +221,8 @@ INVALID: list[InvalidCase] = [
 ]
 VALID: list[ValidCase] = [
     ("stop notified", alerts_follow_health, watched("late", STOPPED, STOPPED)),
+    ("stop ends before slow disks commit a check", alerts_follow_health, late_at(34, 36, slow_commit_s=0.4)),
+    ("stop ends with an outage", alerts_follow_health, late_at(28, 32)),
     ("recovery waits for a digest", alerts_follow_health, watched("healthy", STOPPED, pending=("recovered",))),
     ("dead run notified", every_notification_arrives, history(DEAD, sent=(notification("dead"),))),
     (
