@@ -143,7 +143,8 @@ def _tick_violations(history: History, state: FinalState, job: Job, first_ms: in
     earliest_ms = first_ms if job.version == 1 else min(first_ms, start_ms - CLOCK_SKEW_MS)
     expected = {tick for tick in ticks if first_ms <= tick <= until_ms}
     for due_ms in sorted(expected - recorded.keys()):
-        yield Violation("no-silent-skips", f"{where}: tick {due_ms} has neither a run nor a skip")
+        if not _was_stopped_until_update(history, state, job, due_ms):
+            yield Violation("no-silent-skips", f"{where}: tick {due_ms} has neither a run nor a skip")
     for due_ms, count in sorted(recorded.items()):
         if due_ms < 0:
             message = f"{where}: the skipped range from {-due_ms} has a wrong tick count"
@@ -152,6 +153,19 @@ def _tick_violations(history: History, state: FinalState, job: Job, first_ms: in
             yield Violation("no-silent-skips", f"{where}: {due_ms} is not a tick of its schedule")
         elif count > 1:
             yield Violation("no-silent-skips", f"{where}: tick {due_ms} is recorded {count} times")
+
+
+def _was_stopped_until_update(history: History, state: FinalState, job: Job, due_ms: int) -> bool:
+    """Return whether earlier runs used up `max_runs` from before a tick until an update restarted the schedule."""
+    firsts_ms = (one.first_ms or 0 for one in history.truth if isinstance(one, Defined) and one.job_id == job.job_id)
+    restart_ms = min((at_ms for at_ms in firsts_ms if at_ms > due_ms), default=None)
+    if job.max_runs is None or restart_ms is None:
+        return False
+    earlier = (run for run in scheduled_runs(state, job.job_id) if run.due_ms < due_ms)
+    return job.max_runs <= sum(
+        _is_counted(run) or (run.finished_ms or 0) >= (due_ms if run.reason == SUPERSEDED else restart_ms)
+        for run in earlier
+    )
 
 
 def _ticks_between(job: Job, from_ms: int, until_ms: int) -> set[int]:
@@ -167,8 +181,11 @@ def has_reached_max_runs(state: FinalState, job: Job) -> bool:
 
 def counted_runs(state: FinalState, job_id: str) -> int:
     """Count the ticks that executed or still may, according to their records."""
-    dropped = (RunState.SKIPPED, RunState.CANCELLED)
-    return sum(run.state not in dropped or bool(run.attempts) for run in scheduled_runs(state, job_id))
+    return sum(map(_is_counted, scheduled_runs(state, job_id)))
+
+
+def _is_counted(run: Run) -> bool:
+    return run.state not in (RunState.SKIPPED, RunState.CANCELLED) or bool(run.attempts)
 
 
 def scheduled_runs(state: FinalState, job_id: str) -> list[Run]:

@@ -87,6 +87,16 @@ DEFINED = Defined(index=1, job_id=JOB, version=1, first_ms=at_ms(2), misfire_gra
 
 LOST = TickRangeResponse(job_id=JOB, job_name="a", team="t", reason="lost", first_at="", last_at="", ticks=1)
 PAGE = VerificationResponse(**dict.fromkeys(VerificationResponse.__struct_fields__, 1) | {"unaccounted_ranges": [LOST]})
+
+
+def stopped_until_update(reason: str, skipped_s: int, max_runs: int = 2) -> History:
+    """Return a history without the tick at 6 s. The one at 4 s was skipped, and an update continues at 8 s."""
+    skipped = run(4, RunState.SKIPPED, reason=reason, finished_ms=at_ms(skipped_s))
+    truth = [DEFINED, replace(DEFINED, version=2, first_ms=at_ms(8))]
+    later = (run(due_s) for due_s in range(8, 6 + 2 * max_runs, 2))
+    return job_history(run(2), skipped, *later, max_runs=max_runs, first_due_ms=None, version=2, truth=truth)
+
+
 INVALID: list[InvalidCase] = [
     ("unaccounted tick", verify_finds_nothing, replace(GOOD, verification=[PAGE]), "as lost"),
     ("run on an excluded day", calendars_are_obeyed, fired_with(EXCLUDED, runs_s=(32,)), "on an excluded day"),
@@ -161,6 +171,9 @@ INVALID: list[InvalidCase] = [
         job_history(*THREE_RUNS, ends_at_ms=at_ms(9)),
         "neither a run nor a skip",
     ),
+    ("no restart after a skip", every_tick_is_recorded, stopped_until_update("overlap", 7), "neither a run nor"),
+    ("no restart by an update", every_tick_is_recorded, stopped_until_update("superseded", 5), "neither a run nor"),
+    ("stopped with runs left", every_tick_is_recorded, stopped_until_update("superseded", 7, 3), "neither a run nor"),
     (
         "tick lost before the last run",
         every_tick_is_recorded,
@@ -192,6 +205,7 @@ VALID: list[ValidCase] = [
         every_tick_is_recorded,
         job_history(*THREE_RUNS, max_runs=3, first_due_ms=None, truth=[DEFINED]),
     ),
+    ("no tick while max_runs was reserved", every_tick_is_recorded, stopped_until_update("superseded", 7)),
     ("no tick after ends_at", every_tick_is_recorded, job_history(*THREE_RUNS, ends_at_ms=at_ms(6))),
     (
         "no tick before starts_at",
