@@ -114,6 +114,7 @@ def _attack_started_s(history: History) -> float:
 
 
 def _fault_free(history: History) -> list[tuple[float, float]]:
-    if not history.faults:
+    faults_s = [*(fault.at_s for fault in history.faults), *(one.from_s for one in history.outages if one.is_by_target)]
+    if not faults_s:
         return [(0.0, history.end_s)]
-    return [(0.0, min(fault.at_s for fault in history.faults)), (history.healed_s + RECOVERED_S, history.end_s)]
+    return [(0.0, min(faults_s)), (history.healed_s + RECOVERED_S, history.end_s)]

@@ -529,6 +529,8 @@ class Outage:
     kind: Literal["down", "paused"]
     process: Literal["both", "node", "log"] = "both"
     """The process that was suspended."""
+    is_by_target: bool = False
+    """True if a simulated target killed the node. The workload can cause this fault before the nemesis injects any."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -16,6 +16,7 @@ from chaos.sim.environment.targets import RecordingReceiver, RecordingTarget
 from chaos.sim.environment.virtual_loop import VirtualLoop
 from chaos.sim.plan import Plan
 
+KILLED_BY_TARGET = "killed by its target"
 FOREVER_S = float("inf")
 
 
@@ -78,9 +79,10 @@ class OutageTracker:
 
     def on_event(self, at_s: float, kind: object, *facts: object) -> None:
         match kind, facts:
-            case "crash", (str(node), *_):
+            case "crash", (str(node), *reasons):
                 self._end_pauses(at_s, node)
-                self._down[node] = Outage(node=node, from_s=at_s, until_s=FOREVER_S, kind="down")
+                outage = Outage(node=node, from_s=at_s, until_s=FOREVER_S, kind="down")
+                self._down[node] = replace(outage, is_by_target=KILLED_BY_TARGET in reasons)
             case "boot", (str(node), *_) if node in self._down:
                 self._ended.append(replace(self._down.pop(node), until_s=at_s))
             case "pause", (str(node), "both" | "node" | "log" as process, float(seconds)):

@@ -10,7 +10,7 @@ from chaos.sim.environment.network import NO_PROCESS
 from chaos.sim.environment.supervisor import ScriptedCommands, Supervisor
 from chaos.sim.environment.targets import ScriptedHttp, ScriptedNoop, TargetFaults
 from chaos.sim.environment.virtual_loop import Process, VirtualLoop
-from chaos.sim.environment.world import World
+from chaos.sim.environment.world import KILLED_BY_TARGET, World
 from chaos.sim.plan import Plan
 from executor.base.interface import Executor
 
@@ -130,4 +130,4 @@ class Host(ABC):
 
     def _crash_in_target_call(self) -> None:
         if not self._world.is_healed:
-            self.crash("killed by its target")
+            self.crash(KILLED_BY_TARGET)

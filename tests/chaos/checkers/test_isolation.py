@@ -14,7 +14,7 @@ from chaos.checkers.isolation import (
     valid_floods_are_accepted,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Fault, History, Sample, SessionEnded
+from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Fault, History, Outage, Sample, SessionEnded
 from node.base.clock import rfc3339
 from tests.support.chaos.cases import InvalidCase, params
 from tests.support.chaos.histories import EPOCH_MS, GOOD, create, operation, target_call
@@ -70,3 +70,10 @@ def test_harm_is_caught(checker: Checker, history: History, detail: str) -> None
 def test_harm_during_an_injected_fault_is_exempt() -> None:
     assert not any(attacks_harm_no_node(session_ended(20.0)))
     assert not any(bystander_ticks_are_on_time(harmed(calls=TICKS[:9] + TICKS[10:], faults=[KILL])))
+
+
+@pytest.mark.parametrize("is_by_target", [True, False])
+def test_only_a_crash_that_the_workload_injected_is_exempt(*, is_by_target: bool) -> None:
+    crash = Outage(node="w1", from_s=19.0, until_s=25.0, kind="down", is_by_target=is_by_target)
+    history = harmed(calls=TICKS[:9] + TICKS[10:], outages=[crash])
+    assert any(bystander_ticks_are_on_time(history)) is not is_by_target
