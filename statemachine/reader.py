@@ -87,7 +87,7 @@ class StateReader:
     def space(self) -> DiskUsage:
         """Return the disk usage of the environment, including the Raft log. Raise CorruptState."""
         environment = self._environment
-        with self._state.recording_damage():
+        with self._state.recording_damage(lmdb.BadValsizeError):  # Only damage gives a listed name an invalid length.
             if not self._databases:
                 with environment.begin() as raw:
                     names = list(raw.cursor().iternext(values=False))

@@ -100,14 +100,18 @@ def check_length(database: Path, environment: Any) -> None:
 
 
 def check_catalog(environment: Any) -> None:
-    """Raise LogCorrupted if the record of a named database is damaged. Horae sets no database flags.
+    """Raise LogCorrupted if the name or record of a named database is damaged. Horae sets no database flags.
 
     A stray flag changes how LMDB reads the database. With MDB_DUPSORT, for example, it rejects values over 511 bytes.
+    A name that is out of order hides databases from LMDB's binary search, and LMDB would create them a second time.
     """
     with environment.begin() as transaction:
+        previous = b""
         for name, record in transaction.cursor():
-            if len(record) != _DATABASE_RECORD.size or _DATABASE_RECORD.unpack(record) != (0,):
+            is_found = name > previous and transaction.get(name) == record
+            if not is_found or len(record) != _DATABASE_RECORD.size or _DATABASE_RECORD.unpack(record) != (0,):
                 raise LogCorrupted(f"LMDB's catalog entry for database {name[:64]!r} is invalid")
+            previous = name
 
 
 def damage_reason(error: BaseException, also: ErrorTypes = ()) -> str | None:

@@ -57,9 +57,10 @@ POSTPONED_KEY = b"postponed/"
 """Followed by a time and a scope whose parked runs exceeded the budget of an apply (runs/overlap.py)."""
 STALLS_KEY = b"stalls/"
 """Followed by the name of a table: the key at which history/stalls.py continues."""
-_READ_DAMAGE = (
-    *(lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.CursorFullError, lmdb.ProblemError),
-    *(lmdb.BadDbiError, lmdb.IncompatibleError, lmdb.BadTxnError),  # The catalog of named databases is damaged.
+_READ_DAMAGE: tuple[type[Exception], ...] = (
+    *(lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError, lmdb.CursorFullError, lmdb.ProblemError),
+    # The catalog of named databases is damaged. A missing row never raises NotFoundError.
+    *(lmdb.BadDbiError, lmdb.IncompatibleError, lmdb.BadTxnError, lmdb.NotFoundError),
 )
 
 
@@ -233,13 +234,13 @@ class State:
         transaction.put(key, self.meta.seal(key, U64.pack(number)), db=self.meta.handle)
 
     @contextmanager
-    def recording_damage(self) -> Iterator[None]:
-        """Turn LMDB's own reports of a damaged file into a recorded CorruptState."""
+    def recording_damage(self, *also: type[Exception]) -> Iterator[None]:
+        """Turn LMDB's own reports of a damaged file, and the errors in `also`, into a recorded CorruptState."""
         try:
             yield
         except CorruptState:
             raise
-        except _READ_DAMAGE as error:
+        except _READ_DAMAGE + also as error:
             self.damage.append(CorruptState(f"state database: {error}"))
             raise self.damage[-1] from error
 

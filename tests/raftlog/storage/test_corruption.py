@@ -111,6 +111,15 @@ def set_dupsort_flag(data: Path) -> None:
     data.write_bytes(data.read_bytes().replace(name + b"\0", name + bytes([MDB_DUPSORT])))
 
 
+def renaming(old: bytes, new: bytes) -> Callable[[Path], None]:
+    """Return a function that changes the name of a database in place."""
+
+    def rename(data: Path) -> None:
+        data.write_bytes(data.read_bytes().replace(old, new))
+
+    return rename
+
+
 def editing(database: str, key: bytes, value: bytes | None) -> Callable[[Path], None]:
     """Return a function that overwrites one key, or deletes it if `value` is None."""
 
@@ -133,6 +142,8 @@ def editing(database: str, key: bytes, value: bytes | None) -> Callable[[Path], 
         (truncate_last_page, "is truncated"),
         (overwrite_meta_pages, "MDB_INVALID"),
         (set_dupsort_flag, "raft/log"),
+        (renaming(b"raft/meta", b"rAft/meta"), "catalog entry"),
+        (renaming(b"raft/log", b"raft/nog"), "catalog entry"),
         (editing("raft/log", b"\xff", b""), "log key"),
         (editing("raft/meta", b"format", None), "format version"),
         (editing("raft/meta", b"node", None), "node ID is missing"),

@@ -226,6 +226,15 @@ def test_a_lost_table_is_not_replaced_by_an_empty_one(filled: Driver, tmp_path: 
         Driver(tmp_path)
 
 
+@pytest.mark.parametrize("name", [b"sTate/00000001/groups", b"state/00000003/groups", b"state/00000001/gro\0ps"])
+def test_a_table_name_that_changes_while_the_node_runs_is_damage(driver: Driver, tmp_path: Path, name: bytes) -> None:
+    edit_file(tmp_path, b"state/00000001/groups", name)
+    with pytest.raises(CorruptState):
+        driver.reader.space()
+    with pytest.raises(CorruptState):
+        driver.reader.raise_if_damaged()
+
+
 def test_the_digest_depends_only_on_the_rows(filled: Driver) -> None:
     with filled.machine.begin(write=True) as transaction:
         before, table = transaction.ledger.digest(), transaction.tables.rotation

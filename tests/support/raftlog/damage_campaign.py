@@ -1,23 +1,29 @@
 """Start the real Raft process, with the real state machine, on randomly damaged copies of one data file.
 
 Arguments: DIRECTORY FIRST_SEED COUNT. Each start is a forked child, which reads all jobs, writes more
-and reads everything again. The output is a JSON object that maps each outcome to its seeds.
+and reads everything again. A third of the seeds damage the file only after the process has opened it.
+The output is a JSON object that maps each outcome to its seeds.
 """
 
 from __future__ import annotations
 
 import json
 import logging
+import mmap
 import os
 import random
+import re
 import shutil
 import signal
 import sys
 import traceback
 from collections import defaultdict
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+import lmdb
 
 from chaos.live.disk import flip_bits, truncate
 from raftlog import process
@@ -31,17 +37,22 @@ from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.protocol.codec import encode_command
 from statemachine.reader import StateReader
 from statemachine.store.errors import CorruptState
+from statemachine.store.tables import TABLE_NAMES
 from tests.support.ports import free_port
 from tests.support.statemachine.driver import put_job
 
 HANG_S = 60
+STATE_DATABASES = [f"state/{slot:08}/{name}".encode() for slot in (1, 2) for name in (*TABLE_NAMES, "ledger")]
 ADDRESS = f"127.0.0.1:{free_port()}"
+
+Damage = Callable[[], None]
 
 
 class Session:
     """A replacement for the Raft process's loop, on a virtual clock. It writes what it reads to a file."""
 
-    def __init__(self, data_dir: Path, jobs: range, seen: list[int] | None) -> None:
+    def __init__(self, data_dir: Path, jobs: range, seen: list[int] | None, damage: Damage | None) -> None:
+        self._damage = damage
         self._output = data_dir / "output"
         self._jobs = jobs
         self._seen = seen
@@ -53,6 +64,8 @@ class Session:
         node.receive("w", hello, connection=node.peer_connected("w"))
         self._step(node)
         reader = StateReader(node._disk.environment)
+        if self._damage:
+            self._damage()
         self._read(reader, node)
         for seq, number in enumerate(self._jobs, 1):
             command = encode_command(put_job(f"J{number}", name=f"account-{number}"))
@@ -75,15 +88,22 @@ class Session:
                 return
 
     def _read(self, reader: StateReader, node: Any) -> None:
-        with reader.read_view() as view:
-            self._write((node.status.term, node.status.members, node.incarnation, view.jobs(after_id="", limit=1000)))
+        try:
+            reader.space()
+            with reader.read_view() as view:
+                jobs = view.jobs(after_id="", limit=1000)
+        except CorruptState:
+            raise
+        except lmdb.Error as error:  # The Raft process would take it for damage, but the API responds with 500.
+            raise AssertionError(f"a reader raised {error!r}") from None
+        self._write((node.status.term, node.status.members, node.incarnation, jobs))
 
     def _write(self, value: object) -> None:
         with self._output.open("a") as file:
             file.write(f"{value!r}\n")
 
 
-def start(data_dir: Path, jobs: range, seen: list[int] | None) -> int:
+def start(data_dir: Path, jobs: range, seen: list[int] | None, damage: Damage | None = None) -> int:
     """Run the Raft process in a forked child and return its exit code, which is negative for a signal."""
     if pid := os.fork():
         return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
@@ -93,7 +113,7 @@ def start(data_dir: Path, jobs: range, seen: list[int] | None) -> int:
         os.dup2(log, 2)
         logging.basicConfig(level=logging.WARNING)
         signal.alarm(HANG_S)
-        session = Session(data_dir, jobs, seen)
+        session = Session(data_dir, jobs, seen, damage)
         Driver.run = lambda driver: session.run(driver)  # type: ignore[method-assign,assignment]
         process.LmdbDisk = partial(LmdbDisk, synchronous=False)  # type: ignore[attr-defined,misc,assignment]
         settings = process.RaftProcessSettings(
@@ -111,6 +131,15 @@ def start(data_dir: Path, jobs: range, seen: list[int] | None) -> int:
         traceback.print_exc()
         code = 1
     os._exit(code)
+
+
+def flip_catalog_bit(data: Path, rng: random.Random) -> None:
+    """Flip a bit in a database's name or in the 8-byte header before it, in every copy that LMDB's catalog has kept."""
+    with data.open("r+b") as file, mmap.mmap(file.fileno(), os.lseek(file.fileno(), 0, os.SEEK_HOLE)) as content:
+        name = rng.choice([b"raft/log", b"raft/meta", b"state/meta", *STATE_DATABASES])
+        offset, bit = rng.randrange(-8, len(name)), 1 << rng.randrange(8)
+        for start in [found.start() for found in re.finditer(name, content)]:
+            content[start + offset] ^= bit
 
 
 def outcome(data_dir: Path, code: int, expected: str) -> str:
@@ -139,9 +168,14 @@ def main(root: Path, first_seed: int, count: int) -> None:
         file = copy / "db/data.mdb"
         file.write_bytes(written)
         os.truncate(file, length)
+        damage = None
         if seed is not None:
-            (truncate if seed % 10 == 0 else flip_bits)(file, random.Random(seed))
-        code = start(copy, range(100, 110), seen)
+            kind = {0: truncate, 1: flip_catalog_bit, 2: flip_catalog_bit}.get(seed % 10, flip_bits)
+            damage = partial(kind, file, random.Random(seed))
+            if seed % 3:
+                damage()
+                damage = None
+        code = start(copy, range(100, 110), seen, damage)
         if seed is None:
             assert code == 0, (copy / "log").read_text()
             expected = (copy / "output").read_text()
