@@ -18,13 +18,14 @@ from node.interface.edits import Step, find_pair
 from node.interface.errors import (
     AlreadyDeleted,
     Conflict,
+    DiskFull,
     FieldError,
     HoraeError,
     Invalid,
     NotFound,
     Overloaded,
     PreconditionFailed,
-    TooLarge,
+    Unauthorized,
     Unavailable,
 )
 from node.interface.jobs import (
@@ -120,6 +121,8 @@ TRIES_MAX = 20
 RETRY_PAUSE_S = 0.02
 """Growth per attempt of the longest random pause between attempts, which lets concurrent writers take turns."""
 RETRY_CODES = ("version_conflict", "not_due")
+SHARED_ERRORS = (Unauthorized, Overloaded, Unavailable, DiskFull)
+"""Errors of a group of creates that none of its jobs can have caused."""
 
 
 class Jobs(BaseService):
@@ -323,11 +326,11 @@ class Jobs(BaseService):
             return [await self._proposer.propose(create) for create in creates]
         try:
             reply = await self._proposer.propose(CreateJobs(now_ms=creates[-1].now_ms, creates=creates))
+            expect_ok(reply)
         except HoraeError as error:
-            if error.definite and error.status in (TooLarge.status, HoraeError.status):
-                return ()  # One job may be the cause, and it must not fail the others.
-            raise
-        expect_ok(reply)
+            if not error.definite or isinstance(error, SHARED_ERRORS):
+                raise
+            return ()  # One job may be the cause, and it must not fail the others.
         assert isinstance(reply, CreateJobsReply)
         return reply.replies
 
