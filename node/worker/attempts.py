@@ -321,7 +321,7 @@ class Attempts:
 
         Running attempts are reported as cancelled once they exit. A repeated call does not interrupt their cleanup.
         """
-        for key in keys & self._running.keys():
+        for key in sorted(keys & self._running.keys()):  # The simulator needs the same order in every process.
             if (remote := self._running[key].attempt.remote) is not None:
                 remote.stop.set()
                 continue

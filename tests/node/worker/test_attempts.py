@@ -224,6 +224,18 @@ async def test_stop_cancels_running_attempts_and_returns_waiting_ones(
     assert (len(harness.attempts), harness.attempts.waiting) == (1, 0)
 
 
+async def test_attempts_are_stopped_in_a_fixed_order(harness: Harness) -> None:
+    for number in range(20):  # A set has either order, depending on the hashes.
+        names = [f"a{number}", f"b{number}"]
+        harness.attempts.take([claimed(name) for name in names])
+        harness.attempts.step()
+        await settle()
+        harness.attempts.stop({claimed(name).key for name in names})
+        await settle()
+        assert harness.gate.killed[-2:] == names
+        harness.attempts.step()
+
+
 async def test_attempt_stopped_before_its_first_step_is_reported_as_cancelled(harness: Harness) -> None:
     harness.attempts.take([claimed("a")])
     harness.attempts.step()
