@@ -467,7 +467,7 @@ async def get_many(api: Scheduler, body: NamesBody) -> web.Response:
 async def delete_many(api: Scheduler, body: NamesBody) -> web.Response:
     """Delete jobs by name.
 
-    A name that fails does not affect the others.
+    A malformed name fails the whole request. Any other error affects only its own name.
     """
     names = body.checked()
     results = zip(names, await api.jobs.delete_many(names), strict=True)
