@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from node.base.config import ArchiveSettings
 from statemachine.history.archive import StoredRun
-from statemachine.history.retention import ended_ms, retention_of
+from statemachine.history.retention import ended_ms, may_fire_again, retention_of
 from statemachine.model.history_files import DAY_MS
 from statemachine.model.records import FINAL_STATES, Run, Team
 from statemachine.queries.read_view import ReadView
@@ -134,7 +134,7 @@ class ArchiveScan:
             if run.state not in FINAL_STATES:
                 continue
             job = view.job(run.job_id)
-            if job is None or not view.is_archivable(job, run, before_ms):
+            if job is None or not view.is_archivable(job, run, before_ms) or may_fire_again(job, run, before_ms):
                 continue
             if run.team not in teams:
                 teams[run.team] = view.team(run.team)

@@ -116,7 +116,10 @@ def find_expired(
             break
         scanned += 1
         value = transaction.get(run_id.encode(), db=tables.runs)
-        if _is_prunable(run_id, value and decode_run(value), needed_ms, min(ended_before_ms, latest_ms)):
+        run = value and decode_run(value)
+        if run and may_fire_again(job, run, latest_ms):
+            continue
+        if _is_prunable(run_id, run, needed_ms, min(ended_before_ms, latest_ms)):
             found[run_id] = None
     versions = next(_old_versions(transaction, tables, job, now_ms), None) is not None
     backfills = _expired_backfills(transaction, tables, job, keep, now_ms)
@@ -137,6 +140,18 @@ def find_expired(
         dead_before_ms=dead_before_ms if dead_rows else None,
     )
     return ExpiredRecords(item, scanned + len(backfills) + dead_rows + len(redrives))
+
+
+def may_fire_again(job: Job, run: Run, at_ms: int) -> bool:
+    """Return whether an update or resume from `at_ms` on, which looks back by the job's jitter, may reach this tick.
+
+    Its record must then stay in the database, or Fire would create it a second time. Apply does not check this again,
+    because no later version looks back further.
+    """
+    is_released = run.started_ms is not None and run.job_version == job.version
+    if is_released or run.kind is not RunKind.SCHEDULED or job.deleted_ms is not None:
+        return False
+    return (run.until_ms or run.due_ms) > max(job.ticks_after_ms, at_ms - job.jitter_s * 1000)
 
 
 def _last_kept(

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from statemachine.history import retention
 from statemachine.history.retention import RetentionRule
-from statemachine.model.records import AttemptOutcome, RunState
+from statemachine.model.limits import PRUNE_AFTER_MS
+from statemachine.model.records import AttemptOutcome, RunState, SkipReason
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, skipped, tick
@@ -72,6 +73,18 @@ def test_runs_expire_by_age(owned: Driver) -> None:
     wait(owned)
     prune(owned, expired(owned, RetentionRule(after_ms=DUES[2], runs=None)))
     assert kept(owned) == DUES[2:]
+
+
+def test_unstarted_tick_is_kept_until_its_jitter_has_passed(owned: Driver) -> None:
+    owned.put(first_due_ms=DUES[0], jitter_s=3600)
+    for due_ms in DUES[:3]:
+        owned.apply(fire(tick(due_ms, due_ms + SECOND)))
+    owned.apply(finish(run_id(DUES[0])))
+    owned.apply(c.Withdraw(now_ms=NOW_MS, run_id=run_id(DUES[1]), token=1, reason=SkipReason.PAUSED))
+    passed_ms = DUES[1] + 3600 * SECOND + PRUNE_AFTER_MS
+    for now_ms, dues in ((passed_ms - 1, DUES[:1]), (passed_ms, DUES[:2])):
+        item = expired(owned, EVERYTHING, now_ms=now_ms)
+        assert item is not None and item.run_ids == tuple(map(run_id, dues))
 
 
 def test_the_oldest_runs_of_any_kind_expire_by_count(owned: Driver) -> None:
