@@ -178,14 +178,15 @@ class JobModel:
         """Record a create or an update.
 
         An update takes over the ticks that are not yet released; for a paused job, those not released when the pause
-        started.
+        started. A schedule that replaces a one-off time takes over none that were due by then.
         """
         jitter_ms = stable_jitter_ms(self.job_id, definition["jitter_s"])
         before = self.current if self.revisions else None
         after = when
         if before is not None:
             before.ended = when
-            back_ms = min(jitter_ms, before.jitter_ms)
+            becomes_recurring = before["run_at"] is not None and definition["run_at"] is None
+            back_ms = 0 if becomes_recurring else min(jitter_ms, before.jitter_ms)
             since = before.paused or when
             after = Span(*(max(old, new - back_ms) for old, new in zip(before.ticks_after, since, strict=True)))
         is_new_time = not self.starts_finished if before is None else before["run_at"] != definition["run_at"]
