@@ -17,7 +17,7 @@ from node.interface.jobs import ResumeFrom
 from node.policy.misfire import skip_range, without_recorded
 from node.policy.plans import make_plan
 from node.policy.validation import Before
-from statemachine.model.limits import DAY_S
+from statemachine.model.limits import ARCHIVE_AFTER_MS, BURST_AHEAD_MAX_MS, CLOCK_SKEW_MAX_MS, DAY_S
 from statemachine.model.records import Job, SkipReason
 from statemachine.protocol.commands import FireSkip
 from statemachine.queries.read_view import ReadView
@@ -53,13 +53,18 @@ def check_new_run_at(view: ReadView, before: Before, run_at_ms: int | None, now_
 def _may_have_fired(view: ReadView, before: Before, at_ms: int, now_ms: int) -> bool:
     history = view.job_history(before.job.job_id)
     assert history is not None
-    if history.versions[0].version > 1 and at_ms <= history.from_ms:
+    # A version also fires ticks that are due after it is replaced. Fire reuses their runs, unless archived.
+    may_be_archived = at_ms < now_ms + CLOCK_SKEW_MAX_MS - ARCHIVE_AFTER_MS
+    ahead_ms = BURST_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS if may_be_archived else 0
+    if history.versions[0].version > 1 and at_ms <= history.from_ms + ahead_ms:
         return True  # The definitions of that time are no longer stored.
     for job, successor in zip_longest(history.versions, history.versions[1:]):
         until_ms = (now_ms if successor is None else successor.updated_ms) - stable_jitter_ms(job.job_id, job.jitter_s)
         if successor is None and before.unrecorded_ms is not None:
             until_ms = min(until_ms, before.unrecorded_ms - 1)
-        stayed_paused = job.paused_ms is not None and (successor or job).paused_ms is not None
+        elif successor is not None and may_be_archived:
+            until_ms = successor.updated_ms + ahead_ms
+        stayed_paused = job.paused_ms is not None and job.paused_ms < at_ms and (successor or job).paused_ms is not None
         if not stayed_paused and job.ticks_after_ms < at_ms <= until_ms:
             try:
                 if make_plan(job).ticks.next(at_ms - 1) == at_ms:

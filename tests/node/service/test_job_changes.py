@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -255,6 +256,21 @@ async def test_one_off_can_be_moved_to_an_unused_past_time(idle: LiveNode, is_pa
         assert "may already have run" in rejected.value.errors[0].message
     changed = await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms + offset_ms)))
     assert changed.view.job.first_due_ms == due_ms + offset_ms
+
+
+@pytest.mark.parametrize(
+    ("ahead_s", "late_s", "is_accepted"), [(5, 1, True), (5, 30, False), (600, 30, False), (3600, 30, True)]
+)
+async def test_one_off_cannot_return_to_a_tick_that_may_be_archived(
+    idle: LiveNode, ahead_s: int, late_s: int, is_accepted: bool
+) -> None:
+    """The job is changed `ahead_s` before its tick, and changed back `late_s` after it."""
+    once = job_request(schedule=None, run_at=rfc3339(idle.clock.wall_ms() + ahead_s * 1000))
+    job_id = (await idle.service.jobs.create(once)).job_id
+    await idle.service.jobs.update(job_id, job_request(schedule=None, run_in=86_400))
+    advance_clock(idle, ahead_s + late_s)
+    with nullcontext() if is_accepted else pytest.raises(Invalid, check=lambda error: error.errors[0].path == "run_at"):
+        await idle.service.jobs.update(job_id, once)
 
 
 async def test_one_off_cannot_be_moved_before_its_skipped_tick(idle: LiveNode) -> None:
