@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -29,6 +31,7 @@ SEEDS_PER_TEST = 10
 SETTLING_SEED = 137
 """A seed whose backlog drains. In some seeds, a `queue_all` job has runs that outlast its interval."""
 FEW_CALLS = 20
+LATE_FAULTS_FROM_S = 20.0
 
 
 def run(seed: int, *, nodes: int = 3, steps: int = 12, faults: tuple[str, ...] | None = None) -> SeedVerdict:
@@ -44,10 +47,16 @@ def assert_passes(verdict: SeedVerdict) -> None:
 
 
 def assert_seed_passes(seed: int, nodes: int) -> None:
-    """Run a seed. If its faults came so early that few jobs were created, also run it with three times as many."""
+    """Run a seed. If its faults came so early that few jobs were created, also run it with more, then later ones."""
     verdict = run(seed, nodes=nodes)
     if verdict.calls <= FEW_CALLS and not verdict.violations:
         verdict = run(seed, nodes=nodes, steps=36)
+    if verdict.calls <= FEW_CALLS and not verdict.violations:
+        # Faults in close succession can keep the cluster down for as long as the clients create jobs.
+        plan = replace(Plan.draw(seed, nodes=nodes, steps=12, faults=FAULT_KINDS), faults_from_s=LATE_FAULTS_FROM_S)
+        with mock.patch.object(Plan, "draw", return_value=plan):
+            verdict = run(seed, nodes=nodes)
+        assert verdict.violations == [], f"seed {seed} with faults from {LATE_FAULTS_FROM_S} s"
     assert_passes(verdict)
 
 
