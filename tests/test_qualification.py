@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -64,6 +65,26 @@ class TestDriver:
         assert run() == (1, [f"fuzz {failed['first_seed']}"])
         set_recipe("true")
         assert run("fuzz") == (0, [f"fuzz {failed['first_seed']}"])
+
+    @pytest.mark.slow
+    @pytest.mark.parametrize("change", ["tests", "code", "log"])
+    def test_repeats_only_the_failed_simulations_on_the_same_code(self, change: str) -> None:
+        step, log = "test-long-seeds", Path("build/qualify/test-long-seeds.log")
+        source = "import pytest\n@pytest.mark.parametrize('seed', [1, 12])\ndef test_seed(seed): assert seed"
+        commit("tests/test_seeds.py", f"{source} == 1")
+        set_recipe(f"PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 {sys.executable} -m pytest -p xdist.plugin -n 1 tests")
+        assert run(step)[0] == 1
+        failed = recorded(step)
+        commit("tests/test_seeds.py", source)
+        if change == "code":
+            commit("node/new.py", "")
+        if change == "log":
+            os.utime(log, (0, 0))
+        assert run(step)[0] == 0
+        seeds = re.findall(r"PASSED \S+\[(\d+)\]", log.read_text())
+        assert (seeds, recorded(step).get("resumes")) == (
+            (["12"], failed) if change == "tests" else (["1", "12"], None)
+        )
 
     def test_keeps_a_pass_until_the_code_changes(self) -> None:
         _, first = run("chaos")

@@ -23,11 +23,15 @@ STEPS = (
 )
 """Make targets, roughly from the shortest to the longest."""
 SEEDED = ("power-cut", "fuzz", "chaos", "soak")
+DETERMINISTIC = "test-long-seeds"
+"""The step whose tests give the same result whenever they run on the same code."""
 RECORD = Path("qualification.json")
 LOGS = Path("build/qualify")
 DOCUMENTATION_AND_TESTS = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", str(RECORD))
 PYTEST_OPTIONS = "-rfEs --color=no -o verbosity_test_cases=1"
 """With a line per test, the log names a failure long before the step ends."""
+PASSED = re.compile(r" PASSED (\S+\])")
+"""Only ids with parameters, because `--deselect` matches prefixes."""
 SKIPPED = re.compile(r"^SKIPPED .*|^.*; (?:skipping .* faults|injecting only .*)$", re.MULTILINE)
 """The lines in which pytest and `horae chaos live` report what they left out."""
 
@@ -43,6 +47,9 @@ class Outcome(msgspec.Struct, kw_only=True, omit_defaults=True):
     duration_s: int | None = None
     machine: dict[str, str]
     problems: list[str] = []
+    resumes: Outcome | None = None
+    passed_before: list[str] = []
+    """The tests that passed in the run that this one resumes, and were not repeated."""
 
     @property
     def status(self) -> str:
@@ -73,6 +80,17 @@ def save(step: str, outcome: Outcome) -> None:
         partial.replace(RECORD)
 
 
+def passed_tests(run: Outcome, log: Path) -> list[str]:
+    """Return the tests that passed in a failed run on this code, or none unless `log` is from that run."""
+    if run.result != "failed" or run.problems or not has_code_of(run.commit) or not log.exists():
+        return []
+    written_after_s = log.stat().st_mtime - datetime.fromisoformat(run.started_at).timestamp()
+    if not 0 <= written_after_s <= run.duration_s + 5:
+        return []
+    text = log.read_text(errors="replace")
+    return sorted(test for test in PASSED.findall(text) if f"ERROR {test}" not in text)
+
+
 def run_step(step: str, previous: Outcome | None) -> None:
     """Run a step and save its outcome. A step keeps its seed until it passes, so that a rerun cannot dodge a bug."""
     seed = secrets.randbelow(10**9) if step in SEEDED else None
@@ -87,10 +105,13 @@ def run_step(step: str, previous: Outcome | None) -> None:
         started_at=datetime.now(UTC).isoformat(timespec="seconds"),
         machine={name: value for name, value in describe_machine(LOGS).items() if name != "commit"},
     )
+    if step == DETERMINISTIC and previous and (passed := passed_tests(previous, log)):
+        outcome.resumes, outcome.passed_before = previous, passed
+    options = " ".join([PYTEST_OPTIONS, *(f"--deselect={test}" for test in outcome.passed_before)])
     save(step, outcome)
     click.echo(f"{outcome.started_at}  {outcome.command} > {log}")
     # The caller's options for make and pytest could shorten the step or hide its failures.
-    environment = {**os.environ, "MAKEFLAGS": "", "PYTEST_ADDOPTS": PYTEST_OPTIONS, "PYTHONUNBUFFERED": "1"}
+    environment = {**os.environ, "MAKEFLAGS": "", "PYTEST_ADDOPTS": options, "PYTHONUNBUFFERED": "1"}
     started_s = time.monotonic()
     with log.open("wb") as output:
         code = subprocess.call(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment)
