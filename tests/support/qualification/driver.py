@@ -23,10 +23,11 @@ STEPS = (
 )
 """Make targets, roughly from the shortest to the longest."""
 SEEDED = ("power-cut", "fuzz", "chaos", "soak")
-DETERMINISTIC = "test-long-seeds"
+DETERMINISTIC_STEP = "test-long-seeds"
 """The step whose tests give the same result whenever they run on the same code."""
 RECORD = Path("qualification.json")
 LOGS = Path("build/qualify")
+TIMESTAMP_TOLERANCE_S = 5
 DOCUMENTATION_AND_TESTS = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", str(RECORD))
 PYTEST_OPTIONS = "-rfEs --color=no -o verbosity_test_cases=1"
 """With a line per test, the log names a failure long before the step ends."""
@@ -85,7 +86,7 @@ def passed_tests(run: Outcome, log: Path) -> list[str]:
     if run.result != "failed" or run.problems or not has_code_of(run.commit) or not log.exists():
         return []
     written_after_s = log.stat().st_mtime - datetime.fromisoformat(run.started_at).timestamp()
-    if not 0 <= written_after_s <= run.duration_s + 5:
+    if not 0 <= written_after_s <= run.duration_s + TIMESTAMP_TOLERANCE_S:
         return []
     text = log.read_text(errors="replace")
     return sorted(test for test in PASSED.findall(text) if f"ERROR {test}" not in text)
@@ -105,7 +106,7 @@ def run_step(step: str, previous: Outcome | None) -> None:
         started_at=datetime.now(UTC).isoformat(timespec="seconds"),
         machine={name: value for name, value in describe_machine(LOGS).items() if name != "commit"},
     )
-    if step == DETERMINISTIC and previous and (passed := passed_tests(previous, log)):
+    if step == DETERMINISTIC_STEP and previous and (passed := passed_tests(previous, log)):
         outcome.resumes, outcome.passed_before = previous, passed
     options = " ".join([PYTEST_OPTIONS, *(f"--deselect={test}" for test in outcome.passed_before)])
     save(step, outcome)
