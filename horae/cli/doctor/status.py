@@ -80,8 +80,8 @@ def _describe(view: Json, period: str) -> str:
         *(("Alerts", describe_failing_destination(item)) for item in view.get("failing_destinations", ())[:1]),
         (f"Last {period}", _results(view)),
         ("Start delay", _delays(total)),
-        ("Peak in 1h", _peak(view["forecast"], "peak_1h")),
-        ("Peak in 24h", _peak(view["forecast"], "peak_24h")),
+        ("Peak next 1h", _peak(view["forecast"], "peak_1h")),
+        ("Peak next 24h", _peak(view["forecast"], "peak_24h")),
         *(("" if number else "Cluster", line) for number, line in enumerate(_cluster(view["cluster"]))),
     ]
     return f"{_unhealthy(view)}\n\n{fields(summary)}"

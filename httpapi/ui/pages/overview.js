@@ -108,8 +108,8 @@ function tilesOf(overview, forecast, team) {
     tile("Running", runningCount(overview), "now", runsUrl("running")),
     tile("Queued", queued === null ? "–" : number(queued), queued === null ? "too many to count" : "for a node", runsUrl("queued")),
     peak
-      ? tile("Peak in 1 h", peakSize(forecast, peak), `at ${clockTime(peak.at)}`, minuteUrl(peak.at, team))
-      : tile("Peak in 1 h", "–", forecast ? "no starts" : "not known yet", pageUrl("/ui/upcoming", { team })),
+      ? tile("Peak next 1 h", peakSize(forecast, peak), `at ${clockTime(peak.at)}`, minuteUrl(peak.at, team))
+      : tile("Peak next 1 h", "–", forecast ? "no starts" : "not known yet", pageUrl("/ui/upcoming", { team })),
     clusterTile(overview.cluster),
   ];
 }

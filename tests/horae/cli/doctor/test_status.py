@@ -29,6 +29,7 @@ def test_failing_jobs_come_first_and_fit_the_terminal(
     assert text.splitlines()[1].split()[:5] == ["failing", "broken", "red", "HTTP", "503"]
     assert max(map(len, text.splitlines())) <= 80
     assert "\x1b" not in text
+    assert "Peak next 1h" in text
     assert all(part in text for part in ("horae job explain", "1 dead", "24 runs in the minute", "1 of 1 node live"))
     assert horae("status", "--team", "blue", "-o", "table").stdout.startswith("Nothing is failing")
     view = json.loads(horae("status").stdout)
