@@ -19,7 +19,7 @@ from horae.cli.cluster.status import (
     describe_timeout_scales,
     describe_unreachable,
 )
-from horae.cli.support.output import Json, cell, sanitize
+from horae.cli.support.output import Json, cell, plural, sanitize
 from node.base.version_hold import HOLD_REMEDY, describe_hold
 
 Result = Literal["ok", "skipped", "warning", "error"]
@@ -36,6 +36,13 @@ CERTIFICATE_WARNING_S = 14 * 86_400
 PROBLEMS_SHOWN_MAX = 5
 RUNBOOKS = "docs/runbooks"
 ARCHIVE_LAG_S_MAX = 600
+START_DELAY_WARNING_MS = 10_000
+"""Longer than a failover takes."""
+LOAD_REMEDY = "Check the CPU use and load of the members' machines, and read their logs."
+OVERLOAD_REMEDY = (
+    "The cluster is probably overloaded. Add cores if the nodes are busy, add workers or slots if the targets are "
+    "slow, or pause some jobs (docs/concepts/how-it-works.md#overload)."
+)
 
 
 @dataclass
@@ -50,9 +57,11 @@ class Facts:
     """True if a server is up but rejected the request, for example for lack of a token."""
     jobs: Json | None = None
     """The sum of the pages of GET /v1/cluster/unrunnable-jobs."""
-    jobs_error: str = "This check needs a quorum."
-    failing_destinations: list[Json] | None = None
-    """From GET /v1/overview."""
+    jobs_error: str = ""
+    overview: Json = field(default_factory=dict)
+    """The response to GET /v1/overview."""
+    overdue_jobs: int | None = None
+    """The metric horae_jobs_overdue, which stops counting at 10,000."""
 
     @property
     def reports(self) -> dict[str, Json]:
@@ -92,12 +101,22 @@ class Note(NamedTuple):
     remedy: str = ""
 
 
+def is_lagging(reason: str) -> bool:
+    """Return True if a node is not ready for a reason that a lack of CPU time can cause."""
+    return any(text in reason for text in ("catching up with the leader", "no valid session", "has stalled"))
+
+
 def check_api(facts: Facts) -> Iterator[Note]:
     for message, remedy in facts.server_errors.items():
         yield Note("warning" if facts.reports else "error", message, remedy)
     for item in facts.diagnostics.values():
+        connected = {peer["node"] for peer in item["reports"][item["node"]]["status"]["nodes"] if peer["reachable"]}
         for node, error in item["errors"].items():
             remedy = "If the node is running, check its --advertise-http, its certificate and the firewall."
+            if is_lagging(error):
+                remedy = LOAD_REMEDY
+            elif node in connected:  # Raft has its own port, so the API address can still be wrong.
+                remedy = f"{LOAD_REMEDY} If they are idle, check access to --advertise-http, and its certificate."
             yield Note("warning", f"{item['node']} cannot call {node}: {error}", remedy)
     yield Note("ok", f"Responses from {', '.join(facts.reports)}")
 
@@ -109,22 +128,23 @@ def _cluster_ids(facts: Facts) -> set[str]:
     return {status["cluster_id"] for status in facts.statuses.values()} - {""}
 
 
-def _disk_remedy(status: Json) -> str:
-    """Return the remedy for a node without a quorum if it is connected to one and a disk is slow, otherwise ""."""
+def _connected_remedy(status: Json) -> str:
+    """Return the remedy for a node without a quorum if it is connected to a majority, otherwise ""."""
     members = [node for node in status["nodes"] if node["role"] in ("leader", "follower")]
-    is_connected = sum(bool(node["reachable"]) for node in members) > len(members) // 2
-    return SLOW_DISK_REMEDY if is_connected and any(map(describe_slow_disk, members)) else ""
+    if sum(bool(node["reachable"]) for node in members) <= len(members) // 2:
+        return ""
+    return SLOW_DISK_REMEDY if any(map(describe_slow_disk, members)) else LOAD_REMEDY
 
 
 def check_quorum(facts: Facts) -> Iterator[Note]:
     if not facts.has_quorum:
         remedy = f"Start or reconnect the missing members. If they are lost for good, see {RUNBOOKS}/recover.md."
-        yield Note("error", describe_lost_quorum(facts.status), _disk_remedy(facts.status) or remedy)
+        yield Note("error", describe_lost_quorum(facts.status), _connected_remedy(facts.status) or remedy)
         return
     for status in facts.statuses.values():
         if not status["quorum"]:
             yield Note(
-                "error", describe_lost_quorum(status), _disk_remedy(status) or "Restore that node's connections."
+                "error", describe_lost_quorum(status), _connected_remedy(status) or "Restore that node's connections."
             )
     if len(ids := _cluster_ids(facts)) > 1:
         yield Note("error", f"The nodes belong to different clusters: {', '.join(sorted(ids))}", TWO_CLUSTERS)
@@ -145,8 +165,11 @@ def check_nodes(facts: Facts) -> Iterator[Note]:
             if node["role"] == "learner":  # removed, and listed only because of its runs
                 continue
         if report is not None and report["not_ready"]:
-            yield Note("error", f"{name} is not ready: {report['not_ready']}", "Read the log of each unready node.")
-        elif report is None and node["role"] != "worker" and not (node["live"] and node["reachable"]):
+            remedy = LOAD_REMEDY if is_lagging(report["not_ready"]) else "Read the log of each unready node."
+            yield Note("error", f"{name} is not ready: {report['not_ready']}", remedy)
+        elif report is None and node["role"] != "worker" and node["reachable"] and not node["live"]:
+            yield Note("error", f"{name} is connected, but has no session", LOAD_REMEDY)
+        elif report is None and node["role"] != "worker" and not node["reachable"]:
             remedy = "Start or replace each node that is down (docs/runbooks/members.md)."
             yield Note("error", f"{name} is down or unreachable", remedy)
         elif report is None and node["live"] and node["reachable"] is False:
@@ -365,8 +388,11 @@ def check_pause(facts: Facts) -> Iterator[Note]:
 
 
 def check_jobs(facts: Facts) -> Iterator[Note]:
+    if facts.jobs_error:
+        yield Note("warning", facts.jobs_error)
     if (jobs := facts.jobs) is None:
-        yield Note("warning" if facts.has_quorum else "skipped", facts.jobs_error)
+        if not facts.jobs_error:
+            yield Note("warning" if facts.has_quorum else "skipped", "This check needs a quorum")
         return
     scope = f"{jobs['checked']:,} job{'' if jobs['checked'] == 1 else 's'}"
     if jobs["next_cursor"] is not None:
@@ -385,15 +411,38 @@ def check_jobs(facts: Facts) -> Iterator[Note]:
         yield Note("error", detail, "Find them with `horae job list --health late`, and run `horae job explain JOB`.")
     for job in jobs["examples"][: PROBLEMS_SHOWN_MAX - 2]:
         yield Note("error", f"{job['team']}/{job['name']}: {job['reason']}", remedy)
-    yield Note("ok", f"No problem found in {scope}")
+    if not facts.overview:
+        return
+    checked = [f"Checked that a node can run {scope}"]
+    if not facts.overview["cluster"]["pause"]:  # Ticks and runs are meant to wait during a pause.
+        yield from _delays(facts)
+        overdue = "Overdue ticks were not checked" if facts.overdue_jobs is None else "No tick is over 10 s overdue"
+        checked += [overdue, "No job is marked late"]
+    for health in ("failing", "quarantined"):
+        if count := facts.overview["jobs"][health]:
+            checked.append(f"{health.capitalize()} jobs: {count:,} (`horae job list --health {health}`)")
+    yield Note("ok", ". ".join(checked))
+
+
+def _delays(facts: Facts) -> Iterator[Note]:
+    if facts.overdue_jobs:
+        detail = f"The next tick of at least {plural(facts.overdue_jobs, 'job')} is over 10 s overdue"
+        yield Note("warning", detail, OVERLOAD_REMEDY)
+    # The current minute may have no results yet.
+    delay_ms = max(minute["start_delay_p50_ms"] or 0 for minute in facts.overview["intervals"][-2:])
+    if delay_ms > START_DELAY_WARNING_MS:
+        yield Note("warning", f"Recent runs waited a median of {delay_ms / 1000:,.0f} s to start", OVERLOAD_REMEDY)
+    if late := facts.overview["jobs"]["late"]:
+        remedy = "Run `horae job list --health late` and `horae job explain JOB`. Many late jobs suggest overload."
+        yield Note("warning", f"Late jobs, whose runs do not start: {late:,}", remedy)
 
 
 def check_notifications(facts: Facts) -> Iterator[Note]:
-    if facts.failing_destinations is None:
+    if (failing := facts.overview.get("failing_destinations")) is None:
         yield Note("skipped", "This check needs a quorum, and a node with release 0.5.0 or later")
         return
     remedy = "`horae job show` names the destination. Correct it, and try it with `horae notify test`."
-    for item in facts.failing_destinations:
+    for item in failing:
         yield Note("warning", describe_failing_destination(item), remedy)
     yield Note("ok", "No delivery is failing")
 

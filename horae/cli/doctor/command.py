@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import ssl
 from collections.abc import Sequence
 from dataclasses import asdict
@@ -9,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.doctor.checks import Facts, Finding, run_checks
+from horae.cli.doctor.checks import LOAD_REMEDY, Facts, Finding, is_lagging, run_checks
 from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, CommandFailed, client_options, connect
 from horae.cli.support.connection import current_tls, current_token
 from horae.cli.support.output import Json, show, table
@@ -77,7 +78,7 @@ def _as_text(findings: Sequence[Finding]) -> str:
 
 
 async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, jobs_max: int) -> Facts:
-    """Ask every address for the diagnostics, and a node with a quorum for the jobs that no node can run."""
+    """Ask every address for the diagnostics, and a node with a quorum for the state of the jobs."""
     import asyncio
 
     from horae_sdk import ClientError, NoQuorum, Refused, parse_addresses
@@ -101,8 +102,8 @@ async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, j
         async with connect(",".join(usable), token, tls, timeout_s=REQUEST_TIMEOUT_S) as client:
             try:
                 facts.jobs = await _check_jobs(client, jobs_max)
-                overview: Json = await client.overview()
-                facts.failing_destinations = overview.get("failing_destinations")
+                facts.overview = await client.overview()
+                facts.overdue_jobs = await _count_overdue(client)
             except ClientError as error:
                 facts.jobs_error = error.detail
     return facts
@@ -116,6 +117,16 @@ async def _check_jobs(client: AsyncClient, jobs_max: int) -> Json:
     return total
 
 
+async def _count_overdue(client: AsyncClient) -> int | None:
+    from horae_sdk import Refused
+
+    try:
+        found = re.search(r"^horae_jobs_overdue (\d+)", await client.metrics(), re.MULTILINE)
+    except Refused:  # A reverse proxy may hide /metrics.
+        return None
+    return int(found[1]) if found else None
+
+
 def _remedy_for(error: ClientError) -> str:
     from horae_sdk import NoQuorum, Refused, Unreachable
 
@@ -126,7 +137,7 @@ def _remedy_for(error: ClientError) -> str:
     if isinstance(error, Refused) and error.problem.get("type") == "urn:horae:error:rebuilding":
         return "See docs/runbooks/corruption.md."
     if isinstance(error, NoQuorum):
-        return NO_QUORUM_HINT
+        return LOAD_REMEDY if is_lagging(error.detail) else NO_QUORUM_HINT
     if isinstance(error, Refused) and error.status in (401, 403):
         return f"Set HORAE_TOKEN to a viewer token without a team. {TOKEN_HINT}"
     return "Check the address, and that the node is running. Pass other nodes' addresses with --server."

@@ -799,6 +799,11 @@ class AsyncClient:
         """Return every node's own view of the cluster, as collected by one node. Works without a quorum."""
         return await self._get("/v1/cluster/diagnostics")
 
+    async def metrics(self) -> str:
+        """Return one node's metrics in the Prometheus text format."""
+        body = await self._transport.send("GET", "/metrics", {})
+        return body.decode(errors="replace")
+
     async def unrunnable_jobs(self, *, cursor: str | None = None) -> models.UnrunnableJobsResponse:
         """Check the next page of jobs for those that no live node can run."""
         return await self._get("/v1/cluster/unrunnable-jobs", cursor=cursor)

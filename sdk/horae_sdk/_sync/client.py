@@ -792,6 +792,11 @@ class Client:
         """Return every node's own view of the cluster, as collected by one node. Works without a quorum."""
         return self._get("/v1/cluster/diagnostics")
 
+    def metrics(self) -> str:
+        """Return one node's metrics in the Prometheus text format."""
+        body = self._transport.send("GET", "/metrics", {})
+        return body.decode(errors="replace")
+
     def unrunnable_jobs(self, *, cursor: str | None = None) -> models.UnrunnableJobsResponse:
         """Check the next page of jobs for those that no live node can run."""
         return self._get("/v1/cluster/unrunnable-jobs", cursor=cursor)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from horae.cli.doctor.checks import CHECKS, GIB, Facts, run_checks
+from horae.cli.doctor.checks import CHECKS, GIB, LOAD_REMEDY, OVERLOAD_REMEDY, Facts, run_checks
 from tests.support.httpapi.fixtures import Pair, api, backend, pair  # noqa: F401
 
 pytestmark = pytest.mark.slow
@@ -21,12 +21,18 @@ REMOVED = {f"{N2_SEEN}.node": "n3", f"{N2_SEEN}.role": "learner", f"{N2_SEEN}.li
 BACKUPS = "reports.n1.status.backups"
 HOURLY = {f"{BACKUPS}.interval_s": 3600, f"{BACKUPS}.last_success_at": "2027-01-15T07:00:00.000Z"}
 
-# (check, result, a part of its detail, changes to the diagnostics by path)
+# (check, result, a part of its detail or remedy, changes to the diagnostics by path)
 UNREACHABLE = {"node": "w1", "team": "t", "target": "host a", "targets": 3, "reached_by": "n1", "error": "refused"} | {
     "last_at": "2026-11-30T01:00:00.000Z"
 }
 CASES: list[tuple[str, str, str, dict[str, Any]]] = [
     ("api", "warning", "n1 cannot call n3", {"errors": {"n3": "cannot connect"}}),
+    ("api", "warning", "firewall", {"errors": {"n3": "timed out"}}),
+    ("api", "warning", LOAD_REMEDY, {"errors": {"n2": "timed out"}}),
+    ("quorum", "error", LOAD_REMEDY, {f"{N1}.status.quorum": False}),
+    ("nodes", "error", LOAD_REMEDY, {f"{N2}.not_ready": "this node is catching up with the leader"}),
+    ("nodes", "error", LOAD_REMEDY, {f"{N2}.not_ready": "this node has no valid session"}),
+    ("nodes", "error", LOAD_REMEDY, {f"{N2_SEEN}.node": "n3", f"{N2_SEEN}.live": False}),
     ("quorum", "error", "node n2", {f"{N2}.status.quorum": False}),
     ("quorum", "error", "different clusters", {f"{N1}.status.cluster_id": "a", f"{N2}.status.cluster_id": "b"}),
     ("digests", "skipped", "clusters", {f"{N1}.status.cluster_id": "a", f"{N2}.status.cluster_id": "b"}),
@@ -82,7 +88,7 @@ CASES: list[tuple[str, str, str, dict[str, Any]]] = [
 def change(document: Any, path: str, value: Any) -> None:
     *parents, last = path.split(".")
     for name in parents:
-        document = document[int(name) if name.isdigit() else name]
+        document = document[int(name) if isinstance(document, list) else name]
     assert last in document, path
     document[last] = value
 
@@ -96,13 +102,14 @@ async def test_check(pair: Pair, check: str, result: str, detail: str, changes: 
         report.update(clock_s=NOW_S, clock_error_s=0.0)
         report["status"]["disk_free_bytes"] = 2 * GIB
     jobs = await (await pair.clients["n1"].get("/v1/cluster/unrunnable-jobs")).json()
-    facts = Facts(diagnostics={"n1": diagnostics}, jobs=jobs)
+    overview = await (await pair.clients["n1"].get("/v1/overview")).json()
+    facts = Facts(diagnostics={"n1": diagnostics}, jobs=jobs, overview=overview)
     assert [item for item in run_checks(facts) if item.result not in ("ok", "skipped")] == []
     for path, value in changes.items():
         change(diagnostics, path, value)
     [finding] = [item for item in run_checks(facts) if item.check == check]
     assert finding.result == result
-    assert detail in finding.detail
+    assert detail in f"{finding.detail} {finding.remedy}"
     assert (finding.remedy is None) == (result in ("ok", "skipped"))
 
 
@@ -112,7 +119,9 @@ def test_raft_check_does_not_pass_while_a_server_is_missing() -> None:
 
 def test_notifications_check_names_a_job_whose_destination_fails() -> None:
     failing = [{"team": "billing", "job_name": "report", "error": "HTTP 404"}]
-    notes = [next(CHECKS["notifications"](Facts(failing_destinations=found))) for found in (failing, [], None)]
+    notes = [
+        next(CHECKS["notifications"](Facts(overview={"failing_destinations": found}))) for found in (failing, [], None)
+    ]
     assert [note.result for note in notes] == ["warning", "ok", "skipped"]
     assert "billing/report" in notes[0].detail and "HTTP 404" in notes[0].detail
 
@@ -126,3 +135,21 @@ def test_wrong_next_ticks_are_an_error() -> None:
     jobs = {"checked": 5, "next_cursor": None, "unrunnable": 0, "queued_runs": 0, "examples": [], "wrong_next_ticks": 3}
     note = next(CHECKS["jobs"](Facts(jobs=jobs)))
     assert (note.result, note.detail[-1]) == ("error", "3")
+
+
+@pytest.mark.parametrize(
+    ("changes", "result", "text"),
+    [
+        ({"jobs.failing": 2}, "ok", "--health failing"),
+        ({"jobs.late": 2}, "warning", "--health late"),
+        ({"intervals.-2.start_delay_p50_ms": 30_000}, "warning", OVERLOAD_REMEDY),
+        ({"intervals.-3.start_delay_p50_ms": 30_000}, "ok", ""),
+    ],
+)
+async def test_jobs_check_reads_the_overview(api: Any, changes: dict[str, Any], result: str, text: str) -> None:  # noqa: F811
+    jobs, overview = [await (await api.get(f"/v1/{path}")).json() for path in ("cluster/unrunnable-jobs", "overview")]
+    for path, value in changes.items():
+        change(overview, path, value)
+    note = next(CHECKS["jobs"](Facts(jobs=jobs, overview=overview)))
+    assert note.result == result
+    assert text in note.detail + note.remedy

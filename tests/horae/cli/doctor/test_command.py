@@ -57,3 +57,12 @@ def test_jobs_are_checked_in_pages_up_to_a_limit(horae: Horae, server: Server, m
     assert "1 of 5 jobs" in detail and "default/train: no live node has the tags gpu=yes" in detail
     backend.fire(job_id)
     assert "Queued runs" in checks(horae, "--jobs-max", "1", exit_code=1)["jobs"]["detail"]
+
+
+def test_overdue_ticks_are_a_warning_unless_the_cluster_is_paused(horae: Horae, server: Server) -> None:
+    server.backend.create_job()
+    server.backend.clock.now_ms += 20_000
+    found = checks(horae, exit_code=4)["jobs"]
+    assert found["result"] == "warning" and "overloaded" in found["remedy"]
+    horae("cluster", "pause")
+    assert checks(horae, exit_code=4)["jobs"]["result"] == "ok"
