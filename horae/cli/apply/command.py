@@ -296,12 +296,17 @@ def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry
         yield f"{colored} {kind}{sanitize('/'.join(filter(None, (item.team, item.name))))}{later}"
         if is_dry_run:
             yield from format_diff(item.changes)
-    parts = [
-        f"{count} {COUNT_LABELS.get(name, name)}"
-        for name, count in counts.items()
-        if count or name not in OMITTED_IF_ZERO
-    ]
-    yield ("dry run, nothing changed: " if is_dry_run else "") + ", ".join(parts)
+    shown = {name: count for name, count in counts.items() if count or name not in OMITTED_IF_ZERO}
+    yield summary_line(shown, is_dry_run=is_dry_run)
+
+
+def summary_line(counts: Mapping[str, int], *, is_dry_run: bool) -> str:
+    """Describe the number of items with each result."""
+    parts = []
+    for name, count in counts.items():
+        would = "would be " if is_dry_run and name in (*RESULT_COLORS, "refused") else ""
+        parts.append(f"{count} {would}{COUNT_LABELS.get(name, name)}")
+    return ("dry run: " if is_dry_run else "") + (", ".join(parts) or "no entries")
 
 
 def _error_lines(item: ApplyResult) -> Iterator[str]:

@@ -9,7 +9,7 @@ from typing import Any, get_args
 
 import click
 
-from horae.cli.apply.command import COUNT_LABELS, RESULT_COLORS
+from horae.cli.apply.command import RESULT_COLORS, summary_line
 from horae.cli.apply.diff import format_diff
 from horae.cli.imports.entry import Imported, Outcome, Result
 from horae.cli.imports.options import ImportOptions
@@ -86,8 +86,7 @@ def _results(outcomes: Sequence[Outcome], counts: dict[str, int], *, is_dry_run:
             yield from format_diff(item.conflicts or item.changes)
         if item.kept:
             yield f"  kept as in Horae: {sanitize(', '.join(item.kept))}"
-    parts = [f"{count} {COUNT_LABELS.get(name, name)}" for name, count in counts.items() if count]
-    yield ("dry run, nothing changed: " if is_dry_run else "") + (", ".join(parts) or "no entries")
+    yield summary_line({name: count for name, count in counts.items() if count}, is_dry_run=is_dry_run)
 
 
 def _row(item: Outcome, entry: Imported) -> Sequence[Any]:

@@ -306,12 +306,15 @@ def _name(job: Json) -> str:
 
 
 def _lines(done: Json) -> Iterator[str]:
+    def label(result: str) -> str:
+        is_planned = done["dry_run"] and result not in ("unchanged", "failed", "not_confirmed")
+        return f"would be {result}" if is_planned else result.replace("_", " ")
+
     for item in done["items"]:
         if item["result"] != "failed":
-            would = "would be " if done["dry_run"] and item["result"] != "unchanged" else ""
-            yield f"{would}{item['result']} {_name(item)}"
-    counts = ", ".join(f"{count} {name.replace('_', ' ')}" for name, count in done["summary"].items() if count)
-    yield ("dry run, nothing changed: " if done["dry_run"] else "") + counts
+            yield f"{label(item['result'])} {_name(item)}"
+    counts = ", ".join(f"{count} {label(name)}" for name, count in done["summary"].items() if count)
+    yield ("dry run: " if done["dry_run"] else "") + counts
 
 
 def _confirm(verb: str, jobs: Sequence[Json]) -> None:

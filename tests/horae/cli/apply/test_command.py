@@ -99,7 +99,9 @@ def test_dry_run_shows_the_diff_without_applying_it(horae: Horae, file: Path) ->
     text = horae("job", "apply", "-f", str(file), "--diff", "-o", "table").stdout
     assert "would be created billing/nightly\n" in text
     assert '  + schedule: "0 2 * * *"\n' in text
-    assert text.endswith(": 2 created, 0 updated, 0 unchanged, 0 pruned, 0 rejected\n")
+    assert text.endswith(
+        ": 2 would be created, 0 would be updated, 0 unchanged, 0 would be pruned, 0 would be rejected\n"
+    )
     assert json.loads(horae("job", "list").stdout)["items"] == []
     horae("job", "apply", "-f", str(file))
     edit(file, "0 2 * * *", "0 3 * * *")

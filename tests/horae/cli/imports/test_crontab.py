@@ -68,6 +68,7 @@ def test_dry_run_previews_entries_without_a_cluster(file: Path) -> None:
     assert first.split()[:8] == ["5", "backup", "0", "2", "*", "*", "*", "at"]
     assert "at 04:30 on weekdays, Asia/Tokyo" in second
     assert "note (line 5, 9): MAILTO:" in shown.stdout
+    assert shown.stdout.endswith("dry run: 2 would be rejected, 2 not attempted\n")
     [backup, reboot, date, never] = json.loads(CliRunner().invoke(main, [*arguments, "-o", "json"]).stdout)["items"]
     assert (backup["line"], backup["description"]) == (5, "at 02:00 every day, Europe/Berlin")
     assert len(backup["next"]) == 2

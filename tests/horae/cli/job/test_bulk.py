@@ -58,7 +58,7 @@ def test_delete_needs_confirmation(horae: Horae, server: Server, jobs: None, mon
     assert "--yes" in horae("job", "delete", "-l", "env=prod", input="y\n", exit_code=2).stderr
     monkeypatch.setattr("horae.cli.job.state.is_interactive", lambda: True)
     assert "red/b\nDelete 2 jobs?" in horae("job", "delete", "-l", "env=prod", input="\n", exit_code=1).stderr
-    horae("job", "delete", "a", "--dry-run")
+    assert horae("job", "delete", "a", "--dry-run", "-o", "table").stdout.endswith("dry run: 1 would be deleted\n")
     assert len(server.backend.jobs()) == 3
     monkeypatch.setattr("click.confirm", lambda *_, **__: horae("job", "update", "b", "--label", "env=keep"))
     assert results(horae("job", "delete", "-l", "env=prod", exit_code=1)) == {"a": "deleted", "b": "failed"}
