@@ -93,7 +93,8 @@ class Overload:
             "ticks skipped": last["horae_ticks_skipped_total"],
             UNACCOUNTED: abs((self.rate + 1) * len(ticks_s) - ticks_run - last["horae_ticks_skipped_total"]),
             "recovery (s)": now_s - ticks_s.stop,
-            EXPIRED: last["horae_lease_expired_total"],
+            # horae_lease_expired_total omits the sessions that a node replaces before the leader expires them.
+            EXPIRED: last["horae_member_sessions_ended"],
             ELECTIONS: last["horae_raft_term"] - first["horae_raft_term"],
             "most memory of a node (MiB)": memory_mib,
             **{figure: max(sample[name] for sample in samples) for figure, name in PEAKS.items()},

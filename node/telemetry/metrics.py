@@ -226,6 +226,9 @@ class Metrics(AttemptMetrics):
             ("horae_worker_claims", "Runs that workers hold, started or not.", workers.claims),
             ("horae_state_digest_mismatches", "Live nodes whose state differs from this node's.", mismatches),
         )
+        text = "Sessions of the current members that expired, were closed or were replaced by their node."
+        ended = sum(session.incarnation for session in sessions) - len(live)
+        yield GaugeMetricFamily("horae_member_sessions_ended", text, value=ended)
         alarms = {alarm.node: 1.0 for alarm in current_alarms(view.alarms(), status)}
         text = "1 for each node that has found its database damaged, until the alarm is cleared."
         yield _labelled(GaugeMetricFamily, "horae_corruption_alarm", text, "damaged_node", alarms)
