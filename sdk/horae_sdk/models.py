@@ -1048,8 +1048,8 @@ class Notify(TypedDict):
     """Notification settings."""
 
     on: NotRequired[list[Literal["dead", "failed", "late", "output", "overdue", "recovered", "skipped", "unhealthy"]]]
-    """Events to send notifications for. The default sends one message when the job stops for any reason (`dead` or
-    `unhealthy`), and one when it recovers."""
+    """Events to send notifications for. The default sends one message when the job stops working, even if no run is
+    dead, and one when it recovers."""
     to: NotRequired[list[str]]
     """Destinations: e-mail addresses, Apprise URLs such as `slack://…`, or `${secret:NAME}` references to them."""
     url: NotRequired[str]
@@ -1165,7 +1165,8 @@ class JobResponse(TypedDict):
     run_at: str | None
     """Time of a one-off job's run."""
     tz: str
-    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
+    """Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression or a
+    time without an offset. Otherwise, the default is UTC."""
     target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
     """Action that each run performs."""
     args: Any
@@ -1315,7 +1316,8 @@ class JobChangedResponse(TypedDict):
     run_at: str | None
     """Time of a one-off job's run."""
     tz: str
-    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
+    """Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression or a
+    time without an offset. Otherwise, the default is UTC."""
     target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
     """Action that each run performs."""
     args: Any
@@ -1519,7 +1521,8 @@ class JobRequest(TypedDict):
     run_in: NotRequired[timedelta | float | str | None]
     """Run once after this delay, such as `3d`. The server converts it to `run_at` when it receives the request."""
     tz: NotRequired[str | None]
-    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
+    """Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression or a
+    time without an offset. Otherwise, the default is UTC."""
     target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
     """Action that each run performs."""
     args: NotRequired[Any]
@@ -1625,7 +1628,8 @@ class JobRequestPatch(TypedDict):
     run_in: NotRequired[timedelta | float | str | None | None]
     """Run once after this delay, such as `3d`. The server converts it to `run_at` when it receives the request."""
     tz: NotRequired[str | None | None]
-    """IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset."""
+    """Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression or a
+    time without an offset. Otherwise, the default is UTC."""
     target: NotRequired[Mapping[str, Any] | None]
     """Action that each run performs."""
     args: NotRequired[Any | None]

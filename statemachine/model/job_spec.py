@@ -70,8 +70,8 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     on: Annotated[
         tuple[NotifyEvent, ...],
         doc(
-            "Events to send notifications for. The default sends one message when the job stops for any reason (`dead` "
-            "or `unhealthy`), and one when it recovers.",
+            "Events to send notifications for. The default sends one message when the job stops working, even if no "
+            "run is dead, and one when it recovers.",
             "Events",
             max_items=5,
         ),
@@ -175,7 +175,11 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     ] = None
     tz: Annotated[
         str,
-        doc("IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset.", "Time zone"),
+        doc(
+            "Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression "
+            "or a time without an offset. Otherwise, the default is UTC.",
+            "Time zone",
+        ),
     ] = "UTC"
     target: Annotated[Target, doc("Action that each run performs.", "Target")]
     args: Annotated[

@@ -42,6 +42,13 @@ _PARSERS: dict[str, Callable[[str, Any], Any]] = {
     "target.method": lambda flag, text: text.upper(),
 }
 """Custom flag parsers by job field. An unlisted field is parsed according to its JSON type."""
+_VALUES_HELP = {
+    "notify.on": "Values: dead (a run failed permanently), failed (an attempt failed), late (a run has not started "
+    "after --notify-late), output (an attempt wrote output), overdue (a run is unfinished after --notify-overdue), "
+    "recovered (a run succeeded after a notified failure), skipped (a tick was skipped), unhealthy (the job stopped "
+    "working). Example: --notify-on dead --notify-on late."
+}
+"""Help that replaces the plain list of a field's values."""
 _COMMON = (
     "--name",
     "--schedule",
@@ -138,7 +145,7 @@ class Flag(NamedTuple):
             return f"Do not {parts[0][0].lower()}{parts[0][1:]}"
         members = self.schema.get("anyOf", [self.schema.get("items", self.schema)])
         if self.path != "priority" and (choices := [value for member in members for value in member.get("enum", ())]):
-            parts.append(f"Values: {', '.join(choices)}.")
+            parts.append(_VALUES_HELP.get(self.path, f"Values: {', '.join(choices)}."))
         if self.kind in ("array", "object"):
             parts.append("Repeatable.")
         if self.kind == "json":

@@ -8,6 +8,7 @@ import os
 import re
 import subprocess
 import sys
+from typing import get_args
 
 import click
 import pytest
@@ -15,6 +16,7 @@ from click.testing import CliRunner
 
 from horae.cli.main import COMMANDS, main
 from horae.cli.support.output import cell, show
+from statemachine.model.job_spec import NotifyEvent
 from tests.support.horae.commands import commands
 
 LOADED_LATE = (
@@ -56,6 +58,12 @@ def test_job_help_lists_each_option_once_and_the_common_ones_first(verb: str) ->
     declared = [param for param in command.get_params(click.Context(command)) if isinstance(param, click.Option)]
     listed = [name for section in sections for name in section]
     assert len(listed) == len(set(listed)) == len(declared)
+
+
+def test_job_help_explains_each_event_and_the_default_time_zone() -> None:
+    text = " ".join(CliRunner().invoke(main, ["job", "create", "--help"]).output.split())
+    assert [event for event in get_args(NotifyEvent) if f" {event} (" not in text] == []
+    assert "default is UTC" in text
 
 
 def test_job_help_does_not_repeat_text_that_target_types_share() -> None:
