@@ -76,7 +76,7 @@ class RaftConfig:
     """Further wait after that result while several clients are writing, so that their next requests can join."""
     client_linger_bytes: int = 16 * 1024
     lane_bytes_min: int = 64 * 1024
-    """Lower bound of a lane's flow control window. Three nodes' windows of this size take about 0.1 s to apply."""
+    """Lower bound of a lane's window unless the log is congested. Three such windows take about 0.1 s to apply."""
     lane_bytes_max: int = 384 * 1024
     """Upper bound of a lane's flow control window."""
     work_target_s: float = 0.5

@@ -24,6 +24,10 @@ FLOW_TURN_BYTES: Final = 16 * 1024
 GROWTH_BYTES: Final = 8 * 1024
 """Bytes added to the window when a proposal meets the latency target while more commands are queued."""
 SHRINK_FACTOR: Final = 0.7
+CONGESTED_S: Final = 1.0
+"""Latency, beyond what slow disks and links explain, at which the nodes are short of CPU time."""
+CONGESTED_BYTES_MIN: Final = 16 * 1024
+"""Lower bound of a window at that latency. Applying larger entries would delay heartbeats and cause elections."""
 
 T = TypeVar("T", bound=Hashable)
 
@@ -91,13 +95,15 @@ class FlowControlWindow:
         self._bytes_max = bytes_max
         self._shrunk_s = float("-inf")
 
-    def on_result(self, *, sent_s: float, now_s: float, has_backlog: bool) -> None:
+    def on_result(self, *, sent_s: float, now_s: float, has_backlog: bool, extra_delay_s: float = 0.0) -> None:
         """Adjust the window to a proposal's latency. Proposals sent before the last decrease cannot shrink it again."""
-        if now_s - sent_s <= self._target_s:
+        is_congested = now_s - sent_s > CONGESTED_S + extra_delay_s
+        bytes_min = min(CONGESTED_BYTES_MIN, self._bytes_min) if is_congested else self._bytes_min
+        if now_s - sent_s <= self._target_s or self.bytes < bytes_min:
             if has_backlog:
                 self.bytes = min(self.bytes + GROWTH_BYTES, self._bytes_max)
         elif sent_s >= self._shrunk_s:
-            self.bytes = max(int(self.bytes * SHRINK_FACTOR), self._bytes_min)
+            self.bytes = max(int(self.bytes * SHRINK_FACTOR), bytes_min)
             self._shrunk_s = now_s
 
 
@@ -196,8 +202,9 @@ class _Queue:
         if not self.batches_in_flight:
             self._linger_until_s = float("-inf")
 
-    def resolved(self, batch: Batch, now_s: float) -> None:
-        self.window.on_result(sent_s=batch.sent_s, now_s=now_s, has_backlog=bool(self.waiting))
+    def resolved(self, batch: Batch, now_s: float, extra_delay_s: float) -> None:
+        has_backlog = bool(self.waiting)
+        self.window.on_result(sent_s=batch.sent_s, now_s=now_s, has_backlog=has_backlog, extra_delay_s=extra_delay_s)
         if self._lingers and not self.batches_in_flight and len(batch.items) + len(self.waiting) >= BUSY_COMMANDS:
             self._linger_until_s = now_s + self._config.client_gather_s
 
@@ -237,12 +244,15 @@ class Batcher:
         """Return when to call `next_batch` again, after it returned None, or None if only a result can change that."""
         return min((queue.held_until_s() for queue in self._lanes.values() if queue.can_send()), default=None)
 
-    def resolve(self, seq: int, now_s: float) -> Sequence[PendingCommand]:
-        """Complete a proposal and return its commands in order, or nothing if it was abandoned."""
+    def resolve(self, seq: int, now_s: float, extra_delay_s: float = 0.0) -> Sequence[PendingCommand]:
+        """Complete a proposal and return its commands in order, or nothing if it was abandoned.
+
+        `extra_delay_s` is that of `LogStatus`.
+        """
         batch = self._ended(seq)
         if batch is None:
             return ()
-        self._lanes[batch.lane].resolved(batch, now_s)
+        self._lanes[batch.lane].resolved(batch, now_s, extra_delay_s)
         items, batch.items = batch.items, []  # A reference cycle would keep the commands until a collection.
         return items
 

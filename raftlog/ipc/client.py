@@ -323,7 +323,7 @@ class LogClient(asyncio.Protocol):
             self._schedule_pump()
 
     def _reply(self, seq: int, replies: list[bytes]) -> None:
-        members = self._batcher.resolve(seq, self._loop.time())
+        members = self._batcher.resolve(seq, self._loop.time(), self.status.extra_delay_s)
         for waiting, reply in zip(members, replies, strict=bool(members)):
             if not waiting.slot.done():
                 waiting.slot.set_result(reply)

@@ -163,19 +163,23 @@ def test_lane_window_follows_log_latency(lane: Lane) -> None:
         0.0,
     )
 
-    def in_flight(took_s: float) -> int:
+    def in_flight(took_s: float, extra_delay_s: float = 0.0) -> int:
         nonlocal now_s
         for _ in range(1_500):
             batcher.add(bytes(1024), None, lane)
         batches = list(iter(lambda: batcher.next_batch(now_s), None))
         now_s += took_s
         for batch in batches:
-            batcher.resolve(batch.seq, now_s)
+            batcher.resolve(batch.seq, now_s, extra_delay_s)
         return sum(batch.size for batch in batches)
 
-    slow = [in_flight(2.0) for _ in range(20)]
+    slow = [in_flight(2.0, extra_delay_s=1.5) for _ in range(20)]
     assert slow == sorted(slow, reverse=True)
     assert CONFIG.lane_bytes_min <= slow[-1] < 2 * CONFIG.lane_bytes_min
+    congested = [in_flight(2.0) for _ in range(6)]
+    assert congested[-1] < CONFIG.lane_bytes_min / 2
+    busy = [in_flight(0.8) for _ in range(6)]
+    assert CONFIG.lane_bytes_min <= busy[-1] < 2 * CONFIG.lane_bytes_min
     fast = [in_flight(0.05) for _ in range(5)]
     assert fast == sorted(fast) and fast[-1] > 2 * slow[-1]
 
