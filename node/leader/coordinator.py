@@ -43,7 +43,7 @@ from statemachine.queries.read_view import ReadView
 ActionKey = tuple[str, str, int]
 """Identity of a proposal: (action, node, incarnation). At most one proposal per key is in flight."""
 ACTION_RETRY_S = 2.0
-"""Time after which an action without a result is proposed again."""
+"""Time after which an urgent action without a result is proposed again. Repeats of others would add to a backlog."""
 BALANCE_CHECK_EVERY_S = 10.0
 """Interval for rechecking balanced buckets, in case a move event was lost. Reading all buckets on every step would be
 most of an idle leader's CPU time.
@@ -51,9 +51,9 @@ most of an idle leader's CPU time.
 LEASE_CHECK_EVERY_S = 2.0
 """Longest interval between reads of a disconnected node's claims."""
 
-REVOKED_CLAIMS_MAX = 2_000
-"""Claims after which one step stops ending sessions of workers, so that a mass failure is handled in short applies."""
-ACTION_CLAIMS = 16
+REVOKED_CLAIMS_MAX = 250
+"""Claims of workers that are being revoked at a time, so that a mass failure is handled in applies of about 0.1 s."""
+ACTION_CLAIMS = 2
 """The cost of an action itself, in claims. It allows 125 actions in flight."""
 FORGET_AFTER_S = 600.0
 """Time after which a worker that is gone is forgotten. No command about its sessions can still be in flight."""
@@ -77,6 +77,8 @@ class Action:
     """False if it concerns a worker. When thousands fail at once, the renewals of the others must go first."""
     silent_s: float | None = None
     """For an expiry, the lease that has run out. A majority must confirm that before the command is proposed."""
+    cost: int = 0
+    """The action's part of REVOKED_CLAIMS_MAX."""
 
 
 @dataclass(slots=True)
@@ -129,7 +131,8 @@ class Coordinator:
         self._skewed_since_s: dict[str, float] = {}
         """Time at which this leader first saw each node's clock skewed."""
         self._last_step_s: float | None = None
-        self._proposed: dict[ActionKey, float] = {}
+        self._proposed: dict[ActionKey, tuple[float, int]] = {}
+        """The time and cost of each action in flight."""
         self._balanced_among: Sequence[str] | None = None
         """The nodes among which the buckets were last found balanced, or None if buckets have moved since."""
         self._balanced_until_s = 0.0
@@ -175,13 +178,13 @@ class Coordinator:
         self._compare_clocks(now_s, live, view)
         actions = self._expire_dead(now_s, now_ms, live)
         actions += self._suspect_silent(now_s, now_ms, live)
-        actions += self._expire_ended(now_ms, view)
+        actions += self._expire_ended(now_ms, {session.node for session in sessions}, view)
         actions += self._check_workers(now_s, now_ms, view)
         for session in sessions:
             if not session.live and now_s >= self._lease_check_s.get(session.node, now_s):
                 actions += self._expire_leases(now_s, now_ms, session, view)
         actions += self._assign(now_s, now_ms, live, view)
-        return [action for action in actions if self._may_propose(action.key, now_s)]
+        return [action for action in actions if self._may_propose(action, now_s)]
 
     def _check_workers(self, now_s: float, now_ms: int, view: ReadView) -> list[Action]:
         """Check the next workers. The step ends early once its actions, and those in flight, are enough work.
@@ -190,10 +193,10 @@ class Coordinator:
         """
         actions: list[Action] = []
         gone: list[WorkerSession] = []
-        budget = REVOKED_CLAIMS_MAX - ACTION_CLAIMS * len(self._proposed)
         used = Counter[str]()
-        for _, node, _ in self._proposed:
-            used[team_of(node)] += ACTION_CLAIMS
+        for (_, node, _), (_, cost) in self._proposed.items():
+            used[team_of(node)] += cost
+        budget = REVOKED_CLAIMS_MAX - used.total()
         for worker in self._sweep.next_slice(view):
             _observe_renewals(self._first_seen, now_s, [worker])
             if worker.live:
@@ -215,10 +218,12 @@ class Coordinator:
                     found = self._expire_leases(now_s, now_ms, worker, view)
             elif self._is_gone(now_s, worker, view):
                 gone.append(worker)
-            if found:
-                actions += found
-                budget -= ACTION_CLAIMS + worker.claims
-                used[team] += ACTION_CLAIMS + worker.claims
+            for action in found:
+                if action.key not in self._proposed and budget > 0:
+                    cost = _cost(0 if isinstance(action.command, SuspectSession) else worker.claims)
+                    actions.append(replace(action, cost=cost))
+                    budget -= cost
+                    used[team] += cost
             if budget <= 0:
                 break
         if gone:
@@ -273,17 +278,19 @@ class Coordinator:
             if not session.suspect and self.silent_s(now_s, session.node) >= self._suspect_after_s(session.node)
         ]
 
-    def _expire_ended(self, now_ms: int, view: ReadView) -> list[Action]:
+    def _expire_ended(self, now_ms: int, members: Collection[str], view: ReadView) -> list[Action]:
         """Repeat the expiry of ended sessions that still hold claims, because each command requeues only some."""
-        actions, budget = [], REVOKED_CLAIMS_MAX
+        actions, budget, used = [], REVOKED_CLAIMS_MAX, Counter[str]()
         for node, incarnation in view.ended_sessions():
+            team, is_member = team_of(node), node in members
+            if not is_member and (used[team] if team else 0) >= budget:  # As in `_check_workers`.
+                continue
             session = view.session(node)
             renewal = session.renewal if session is not None and session.incarnation == incarnation else 0
-            is_urgent = not isinstance(session, WorkerSession)
-            actions.append(replace(_expire(now_ms, node, incarnation, renewal), is_urgent=is_urgent))
-            budget -= ACTION_CLAIMS + sum(1 for _ in islice(view.claims_of(node, incarnation), REAP_SLICE_MAX))
-            if budget <= 0:
-                break
+            actions.append(replace(_expire(now_ms, node, incarnation, renewal), is_urgent=is_member))
+            cost = _cost(sum(1 for _ in islice(view.claims_of(node, incarnation), REVOKED_CLAIMS_MAX)))
+            budget -= cost
+            used[team] += cost
         return actions
 
     def _expire_leases(self, now_s: float, now_ms: int, session: Session, view: ReadView) -> list[Action]:
@@ -324,11 +331,12 @@ class Coordinator:
         skewed_since_s = self._skewed_since_s.get(node, now_s)
         return max(self.silent_s(now_s, node), now_s - skewed_since_s) < self._suspect_after_s(node)
 
-    def _may_propose(self, key: ActionKey, now_s: float) -> bool:
+    def _may_propose(self, action: Action, now_s: float) -> bool:
         """Allow one proposal per action at a time, because its effect is only visible after it commits."""
-        if now_s < self._proposed.get(key, float("-inf")) + ACTION_RETRY_S:
+        earlier = self._proposed.get(action.key)
+        if earlier is not None and not (action.is_urgent and now_s >= earlier[0] + ACTION_RETRY_S):
             return False
-        self._proposed[key] = now_s
+        self._proposed[action.key] = now_s, action.cost
         return True
 
 
@@ -376,6 +384,11 @@ def _observe_renewals(last: dict[str, _LastRenewal], now_s: float, sessions: Seq
         renewal = (session.opened_ms, session.incarnation, session.renewal)
         if seen is None or seen.renewal != renewal:
             last[session.node] = _LastRenewal(renewal, now_s)
+
+
+def _cost(claims: int) -> int:
+    """Return the cost of an action that revokes claims. One large node must leave room for the others."""
+    return ACTION_CLAIMS + min(claims, REVOKED_CLAIMS_MAX // 4)
 
 
 def _suspect(now_ms: int, session: Session) -> Action:

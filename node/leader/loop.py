@@ -202,6 +202,8 @@ class LeaderLoop:
             reply = await self._commit(action.command, purpose, lane)
         if reply is not None:
             _log_result(action.command, reply.code, self._is_remote)
+            if reply.code == "ok" and isinstance(action.command, ExpireSession) and not action.is_urgent:
+                self._wakeup.wake()  # After a mass failure, the log sets the pace.
         self._coordinator.on_result(action)
 
     def _is_remote(self, run_id: str) -> bool:

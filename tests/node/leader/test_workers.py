@@ -122,3 +122,27 @@ def test_a_team_that_drops_many_sessions_does_not_delay_the_expiry_of_other_work
     with leader.driver.read_view() as view:
         assert not view.session("v/w1").live and not view.session("w1").live
     assert leader.run(30).live == 0
+
+
+def test_expiries_that_wait_in_the_log_are_neither_repeated_nor_added_to(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(coordinator, "REVOKED_CLAIMS_MAX", 5 * (coordinator.ACTION_CLAIMS + 2))
+    leader.driver.apply(*(open_worker(f"w{number}") for number in range(20)))
+    leader.driver.apply(*(run_now("A", str(number)) for number in range(40)))
+    assert leader.run(SETTINGS.session_ttl_s).claims == 40
+    with leader.driver.read_view() as view:
+        steps = [leader.coordinator.step(leader.now_s + STEP_S * step, NOW_MS, view) for step in range(1, 20)]
+    assert sum(map(len, steps)) == 5
+
+
+def test_a_team_that_replaces_many_sessions_does_not_delay_the_runs_of_other_nodes(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(coordinator, "REVOKED_CLAIMS_MAX", 10 * coordinator.ACTION_CLAIMS)
+    leader.driver.apply(open_session("x1", 2, now_ms=NOW_MS, slots=1, ahead=1))
+    ended = [(f"{prefix}{number:02}", 1) for prefix in ("a/w", "w") for number in range(50)] + [("x1", 1)]
+    with leader.driver.read_view() as view:
+        monkeypatch.setattr(type(view), "ended_sessions", lambda _: ended)
+        actions = leader.coordinator.step(0, NOW_MS, view)
+    assert "".join(action.key[1][0] for action in actions if action.key[0] == "expire") == "aaaaawwwwwx"
