@@ -58,11 +58,11 @@ class Workers:
     async def measure(self, env: Environment) -> Round:
         async with env.cluster() as (cluster, api):
             token_file = env.directory / "worker.token"
-            token_file.write_text(await _create_token(api))
+            token_file.write_text(await create_token(api))
             await create_jobs(api, names("idle", self.idle_jobs), schedule="@every 3660d", target={"type": "noop"})
             start_up = await _measure_start_up(env, cluster, token_file)
             env.progress(f"starting {self.workers:,} workers")
-            await self._start_workers(cluster, api, token_file)
+            await self.start_workers(cluster, api, token_file)
             job_ids, ticks_s = await start_load(env, api, rate=self.rate, seconds=self.seconds, run_on=TAGS)
             cpu = await CpuMeter.start(cluster, api)
             await env.sleep_until(ticks_s.stop)
@@ -76,7 +76,7 @@ class Workers:
         load, cpu_figures = sustained_figures(deliveries, ticks_s), cpu.figures(deliveries.count_before(ticks_s.stop))
         return {CONNECTED: live, LEASES_LOST: lost, **start_up, **load, **cpu_figures}
 
-    async def _start_workers(self, cluster: LocalCluster, api: Api, token_file: Path) -> None:
+    async def start_workers(self, cluster: LocalCluster, api: Api, token_file: Path) -> None:
         processes = math.ceil(self.workers / WORKERS_PER_PROCESS)
         for index in range(processes):
             name, count = f"many{index}", len(range(index, self.workers, processes))
@@ -88,7 +88,7 @@ class Workers:
                 await asyncio.sleep(POLL_EVERY_S)
 
 
-async def _create_token(api: Api) -> str:
+async def create_token(api: Api) -> str:
     created = await api.call("POST", "/v1/tokens", json={"name": "bench", "role": "worker", "tags": TAGS})
     return str(created["token"])
 

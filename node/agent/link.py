@@ -21,6 +21,7 @@ from node.agent.clock import MemberClock
 from node.agent.output import AttemptOutput, OutputQueue
 from node.base.tasks import Wakeup
 from node.base.worker_protocol import (
+    PROPOSE_WAIT_S,
     PROTOCOL_VERSION,
     WORKER_FRAME_BYTES_MAX,
     WORKER_MESSAGES_MAX,
@@ -37,6 +38,7 @@ from node.base.worker_protocol import (
     Rejected,
     Renew,
     Response,
+    Update,
     Welcome,
     WorkerMessage,
     decode_gateway_frame,
@@ -63,6 +65,10 @@ IDLE_S = 3600.0
 RETRY_S = 0.3
 """Delay after every member has failed. It doubles up to RETRY_S_MAX."""
 RETRY_S_MAX = 2.0
+SEARCH_BACKOFF_FACTOR = 8
+"""A connected worker waits up to this many times as long as its last search for a faster member took."""
+MEMBER_SILENCE_S = 3.0
+"""Time without any frame from its member that ends this wait."""
 
 logger = logging.getLogger(__name__)
 
@@ -127,7 +133,7 @@ class Link:
         self._is_slow = asyncio.Event()
         self._slow_timer: asyncio.TimerHandle | None = None
         self._failover_s = FAILOVER_AFTER_S
-        self._connected_s = 0.0
+        self._connected_s = self._heard_s = 0.0
         self.output = OutputQueue(self._enqueue)
         self.member: str | None = None
         """The ID of the member that the worker is connected to."""
@@ -141,7 +147,10 @@ class Link:
     async def request(
         self, messages: Sequence[Propose | Renew], *, is_urgent: bool, timeout_s: float
     ) -> list[bytes | LogError]:
-        """Send messages that have IDs from `next_id`. Return each one's encoded reply, or OutcomeUnknown."""
+        """Send messages that have IDs from `next_id`. Return each one's encoded reply, or OutcomeUnknown.
+
+        A Propose outlasts `timeout_s` while the worker is connected, because the member responds when it gives up.
+        """
         loop, keys = asyncio.get_running_loop(), [message.request_id for message in messages]
         batch = _Batch(is_urgent, self._clock.monotonic(), loop.create_future(), size=len(keys))
         self._requests.update((message.request_id, (message, batch)) for message in messages)
@@ -150,7 +159,17 @@ class Link:
             self._wakeup.wake()
         if is_urgent and self._slow_timer is None:
             self._expect_progress()
-        timer = loop.call_later(timeout_s * self.timeout_scale, batch.finish)
+        timer: asyncio.TimerHandle
+
+        def on_timeout() -> None:
+            nonlocal timer
+            is_queued = self.member is not None and isinstance(messages[0], Propose)
+            if is_queued and self._clock.monotonic() <= batch.sent_s + PROPOSE_WAIT_S:
+                timer = loop.call_later(timeout_s, on_timeout)
+            else:
+                batch.finish()
+
+        timer = loop.call_later(timeout_s * self.timeout_scale, on_timeout)
         try:
             await batch.done
         finally:
@@ -228,12 +247,21 @@ class Link:
         while True:
             delay_s = min(delay_s * 2, RETRY_S_MAX) if self._is_slow.is_set() else RETRY_S
             await self._is_slow.wait()
+            started_s = self._clock.monotonic()
             found = await self._try_members(current.address, skip_last=True)
             if found is not None and self._is_slow.is_set():
                 return found
             if found is not None:
                 found.channel.close()
+            await self._back_off(self._clock.monotonic() - started_s)
             await asyncio.sleep(delay_s)
+
+    async def _back_off(self, search_s: float) -> None:
+        """Wait after a search that did not help. If it was slow, handshakes only add to the other members' load."""
+        now = self._clock.monotonic
+        until_s = now() + SEARCH_BACKOFF_FACTOR * min(search_s, CONNECT_TIMEOUT_S) * (0.5 + self._random() / 2)
+        while now() < until_s and now() < self._heard_s + MEMBER_SILENCE_S:  # noqa: ASYNC110  (both times can move)
+            await asyncio.sleep(RETRY_S)
 
     async def _find_member(self, last: str | None, *, is_lost: bool = False) -> _Greeted:
         delay_s, logged = RETRY_S, None
@@ -298,8 +326,14 @@ class Link:
     async def _receive(self, channel: Channel) -> None:
         try:
             while True:
-                for message in decode_gateway_frame(await channel.receive()):
+                messages = decode_gateway_frame(await channel.receive())
+                self._heard_s = self._clock.monotonic()
+                for message in messages:
                     self._handle(message)
+                if self._slow_timer is not None and any(map(_shows_progress, messages)):
+                    if (oldest := self._oldest_urgent()) is not None:
+                        self._adapt_failover(oldest)
+                    self._expect_progress()
                 await asyncio.sleep(0)  # `receive` does not yield while frames are buffered.
         except ChannelClosed:
             pass
@@ -310,13 +344,9 @@ class Link:
         if isinstance(message, Members):
             self._learned = [address for address in map(self._address_of, message.addresses) if address is not None]
             self._deliver(message)
-        elif isinstance(message, Pending):
-            if (oldest := self._oldest_urgent()) is not None:
-                self._adapt_failover(oldest)
-            self._expect_progress()
         elif isinstance(message, Response):
             self._on_response(message)
-        else:
+        elif not isinstance(message, Pending):
             self._deliver(message)
 
     def _on_response(self, response: Response) -> None:
@@ -330,7 +360,6 @@ class Link:
             if not response.is_guess:
                 self._clock.observe(response.wall_ms, self._clock.monotonic() - batch.sent_s)
             self._adapt_failover(batch)
-            self._expect_progress()
 
     async def _send(self, channel: Channel) -> None:
         with suppress(ChannelClosed):
@@ -359,6 +388,13 @@ class Link:
                 messages.append(message)
                 size += _size_max(message)
         return messages
+
+
+def _shows_progress(message: GatewayMessage) -> bool:
+    """Return whether the message shows that the member is in touch with the cluster."""
+    if isinstance(message, Response):
+        return message.reply is not None
+    return isinstance(message, Pending) or (isinstance(message, Update) and bool(message.assigned))
 
 
 def _size_max(message: WorkerMessage) -> int:

@@ -25,6 +25,8 @@ from statemachine.protocol.commands import Count, Down, NodeId, RunId, Slots, Ti
 PROTOCOL_VERSION = 1
 CONNECT_PATH = "/v1/workers:connect"
 WORKER_FRAME_BYTES_MAX = 256 * 1024
+PROPOSE_WAIT_S = 60.0
+"""Longest time for which a Propose keeps its place in the queue of a busy member."""
 WORKER_MESSAGES_MAX = 512
 """Messages in one frame from a worker."""
 GATEWAY_FRAME_BYTES_MAX = 64 * 1024 * 1024

@@ -38,7 +38,7 @@ from statemachine.reader import StateReader
 UNSENT_MAX = 16_384
 """Messages waiting for a worker that does not read them, at which it is disconnected."""
 YIELD_AFTER_MESSAGES = 64
-PENDING_GAP_S = 0.3
+PENDING_GAP_S = 0.7
 """Least time between two Pending messages, however many of the worker's requests are slow."""
 URGENT_PER_S = 4.0
 URGENT_BURST = 2 * RENEWALS_IN_FLIGHT_MAX
@@ -97,7 +97,7 @@ class Connection:
     def respond(self, request_id: int, reply: bytes | None) -> None:
         if request_id in self._session_requests:
             self._session_requests.remove(request_id)
-            self._is_stale = True
+            self._is_stale, self.heard_s = True, self._clock.monotonic()
         wall_ms, is_guess = self._clock.wall_ms(), not self._knows_time()
         self.post(Response(request_id=request_id, reply=reply, wall_ms=wall_ms, is_guess=is_guess))
 
@@ -105,6 +105,10 @@ class Connection:
         if (now_s := self._clock.monotonic()) >= self._pending_s + PENDING_GAP_S:
             self._pending_s = now_s
             self.post(Pending())
+
+    def is_silent_since(self, time_s: float) -> bool:
+        """Return whether the worker seems to be gone. One that waits for its session has nothing to send."""
+        return self.heard_s < time_s and not self._session_requests
 
     @property
     def is_backlogged(self) -> bool:

@@ -268,7 +268,7 @@ class Gateway:
             ended = [
                 one
                 for one in connections
-                if one.token.token_id in revoked or one.heard_s < silent_s or _has_lost_id(one, view)
+                if one.token.token_id in revoked or one.is_silent_since(silent_s) or _has_lost_id(one, view)
             ]
             members = self._other_members(view)
         self._disconnect_all(ended)

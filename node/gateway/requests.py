@@ -11,9 +11,10 @@ from typing import Literal, NamedTuple, Protocol
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.tasks import Tasks
+from node.base.worker_protocol import PROPOSE_WAIT_S
 from node.session.heartbeats import Heartbeats
 from node.session.quorum_probe import QuorumProbe
-from raftlog.base.errors import LogError
+from raftlog.base.errors import LogError, OutcomeUnknown
 from raftlog.base.interface import Lane, Lease, Log
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.fair_share import within_share
@@ -58,6 +59,11 @@ class _Command(NamedTuple):
     kind: Kind
     data: bytes
 
+    @property
+    def is_timed(self) -> bool:
+        """Whether the worker looks for another member if the response is slow."""
+        return self.kind == "session"
+
 
 @dataclass(eq=False, slots=True)
 class _Renewal:
@@ -65,6 +71,10 @@ class _Renewal:
     request_id: int
     renewal: WorkerRenewal
     is_answered: bool = False
+
+    @property
+    def is_timed(self) -> bool:
+        return not self.is_answered
 
     def respond(self, reply: bytes | None) -> None:
         """Send the first response, from the heartbeat or from the log."""
@@ -195,17 +205,26 @@ class Requests:
     async def _commit(
         self, commands: Sequence[bytes], lane: Lane, flow: str, batch: Sequence[_Renewal | _Command]
     ) -> Sequence[bytes | LogError]:
-        """Propose commands. While this member is only slow, keep the batch's workers from adding load by moving."""
+        """Propose commands. While this member is only slow, keep the workers from adding load by moving or resending.
+
+        If commands timed out in a long queue, the log would fill with repeats whose replies all come too late.
+        """
         try:
             await self._probe.require_quorum()
         except LogError as error:
             return [error] * len(commands)
-        timeout_s, index = self._config.propose_timeout_s, self._applied_index()
+        patience_s, index, advanced_s = self._config.propose_timeout_s, self._applied_index(), self._clock.monotonic()
+        timeout_s = patience_s if lane is Lane.URGENT else PROPOSE_WAIT_S  # An old renewal is of no use.
         proposal = self._tasks.spawn(self._log.propose_many(commands, lane=lane, flow=flow, timeout_s=timeout_s))
         while not (await asyncio.wait([proposal], timeout=PENDING_EVERY_S))[0]:
             previous, index = index, self._applied_index()
+            if index > previous:
+                advanced_s = self._clock.monotonic()
+            elif self._clock.monotonic() - advanced_s >= patience_s + self._log.status.extra_delay_s:
+                proposal.cancel()
+                return [OutcomeUnknown("the log is not advancing")] * len(commands)
             if index > previous and self._has_lease():
-                for requester in dict.fromkeys(item.requester for item in batch):
+                for requester in dict.fromkeys(item.requester for item in batch if item.is_timed):
                     requester.report_pending()
         results: Sequence[bytes | LogError] = proposal.result()
         return results

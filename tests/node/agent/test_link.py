@@ -3,17 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Coroutine, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from chaos.sim.hosts.host import SimulatedClock
 from node.agent.agent import Agent
+from node.agent.session import RemoteLog
 from node.base.config import NodeConfig
-from node.base.worker_protocol import ChannelClosed, Pending, encode_frame
+from node.base.worker_protocol import ChannelClosed, Pending, Response, encode_frame
 from node.gateway.gateway import SILENCE_S
+from node.gateway.requests import IN_FLIGHT_MAX
 from node.service.tokens import TokenRequest
+from raftlog.base.errors import OutcomeUnknown
+from statemachine.protocol.codec import decode_command, encode_command
+from statemachine.protocol.commands import OpenSession, WakeGroups, Withdraw, WorkerRequest
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 from tests.support.node.remote_workers import QueueChannel
 
@@ -27,6 +34,9 @@ class Scenario:
         self.cluster = MemoryCluster(root)
         self.channels: list[QueueChannel] = []
         self.unreachable: set[str] = set()
+        self.handshakes, self.handshake_s = 0, 0.0
+        self.proposed = Counter[type]()
+        """The worker's commands since `queue_commands`."""
         self.cluster.run(5)
         created = self.cluster.call(lambda api: api.tokens.create(TokenRequest(name="w", role="worker")))
         assert created is not None
@@ -48,6 +58,8 @@ class Scenario:
         self._tasks.append(asyncio.create_task(self.agent.run()))
 
     async def _connect(self, address: str) -> QueueChannel:
+        self.handshakes += 1
+        await asyncio.sleep(self.handshake_s)
         member = self.cluster.nodes[address.partition(":")[0]].node
         if member is None or address in self.unreachable:
             raise ChannelClosed("connection refused")
@@ -55,6 +67,37 @@ class Scenario:
         self.channels.append(near)
         self._tasks.append(asyncio.create_task(member.service.workers.serve(far, self._token_id)))
         return near
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        async def start() -> None:
+            self._tasks.append(asyncio.create_task(work))
+
+        self.cluster.wait_for(start())
+        return self._tasks[-1]
+
+    def report(self) -> asyncio.Task[Any]:
+        command = encode_command(Withdraw(now_ms=self.cluster.now_ms, run_id="gone", token=1, reason=None))
+        return self.spawn(RemoteLog(self.agent.link).propose(command, timeout_s=5))
+
+    def end_session(self) -> None:
+        self.agent.worker.on_session_ended(1)
+
+    def queue_commands(self, queue_s: float) -> None:
+        """Make the worker's commands wait on n1 while the log applies others."""
+        log = self.cluster.nodes["n1"]
+        propose = log.propose
+
+        async def propose_late(data: bytes, **options: Any) -> bytes:
+            if isinstance(command := decode_command(data), WorkerRequest):
+                self.proposed[type(decode_command(command.command))] += 1
+                for _ in range(round(min(queue_s, options["timeout_s"]) / 0.2)):
+                    await propose(encode_command(WakeGroups(now_ms=self.cluster.now_ms)))
+                    await asyncio.sleep(0.2)
+                if queue_s > options["timeout_s"]:
+                    raise OutcomeUnknown
+            return await propose(data, **options)
+
+        log.propose = propose_late  # type: ignore[method-assign, assignment]
 
     def assert_never_fenced(self, seconds: int) -> None:
         for _ in range(seconds * 10):
@@ -146,3 +189,69 @@ def test_further_workers_stay_on_a_backlogged_member(
     scenario.cluster.run(backlog_s + 10)
     assert len(scenario.channels) == 1
     assert scenario.agent.not_ready() is None
+
+
+@pytest.mark.parametrize("queue_s", [6, SILENCE_S + 5, 40])
+def test_commands_that_wait_in_a_long_queue_are_proposed_once(scenario: Scenario, queue_s: float) -> None:
+    scenario.queue_commands(queue_s)
+    scenario.end_session()
+    report = scenario.report()
+    scenario.cluster.run(queue_s + 8)
+    assert scenario.proposed == {Withdraw: 1, OpenSession: 1}
+    assert isinstance(report.result(), bytes)
+    assert (scenario.agent.worker.session, scenario.agent.not_ready(), len(scenario.channels)) == (2, None, 1)
+
+
+def test_command_does_not_wait_for_the_end_of_an_outage(scenario: Scenario) -> None:
+    for name in ("n2", "n3"):
+        scenario.cluster.crash(name, 30)
+    report = scenario.report()
+    scenario.cluster.run(6)
+    assert isinstance(report.exception(), OutcomeUnknown)
+
+
+def test_slow_report_causes_no_extra_frames(scenario: Scenario) -> None:
+    scenario.queue_commands(4)
+    scenario.report()
+    scenario.cluster.run(5)
+    assert encode_frame([Pending()]) not in scenario.channels[0].received
+
+
+def test_refused_worker_sends_no_more_frames_than_an_idle_one(
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    frames = scenario.channels[0].peer.received
+    frames.clear()
+    scenario.cluster.run(30)
+    idle = len(frames)
+    monkeypatch.setitem(IN_FLIGHT_MAX, "session", 0)
+    scenario.end_session()
+    scenario.cluster.run(30)
+    assert 0 < len(frames) - idle <= idle
+    assert len(scenario.channels) == 1
+
+
+def test_worker_backs_off_from_slow_members_until_its_own_falls_silent(scenario: Scenario) -> None:
+    async def refuse() -> None:
+        while True:
+            await first.peer.send(encode_frame([Response(request_id=0, reply=None, wall_ms=0)]))
+            await asyncio.sleep(1)
+
+    first, scenario.handshake_s = scenario.channels[0], 60
+    first.peer.close = lambda: None  # type: ignore[method-assign]
+    first.peer.is_muted = True
+    refusing = scenario.spawn(refuse())
+    scenario.cluster.run(45)
+    assert scenario.handshakes == 1 + 2 * 2
+    refusing.cancel()
+    scenario.handshake_s = 0
+    scenario.cluster.run(8)
+    assert scenario.agent.not_ready() is None
+
+
+def test_committed_reports_keep_a_worker_from_moving(scenario: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.gateway.requests.RENEW_BATCH_S", 2.0)
+    for _ in range(12):
+        scenario.report()
+        scenario.cluster.run(0.5)
+    assert (scenario.agent.worker.session, scenario.handshakes) == (1, 1)
