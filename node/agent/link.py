@@ -68,7 +68,7 @@ RETRY_S_MAX = 2.0
 SEARCH_BACKOFF_FACTOR = 8
 """A connected worker waits up to this many times as long as its last search for a faster member took."""
 MEMBER_SILENCE_S = 3.0
-"""Time without any frame from its member that ends this wait."""
+"""Time without a sign of progress from its member that ends this wait."""
 
 logger = logging.getLogger(__name__)
 
@@ -133,7 +133,7 @@ class Link:
         self._is_slow = asyncio.Event()
         self._slow_timer: asyncio.TimerHandle | None = None
         self._failover_s = FAILOVER_AFTER_S
-        self._connected_s = self._heard_s = 0.0
+        self._connected_s = self._progress_s = 0.0
         self.output = OutputQueue(self._enqueue)
         self.member: str | None = None
         """The ID of the member that the worker is connected to."""
@@ -187,6 +187,13 @@ class Link:
         if (oldest := self._oldest_urgent()) is not None:
             delay_s = max(self._failover_s - self._waited_s(oldest), min(self._failover_s, PROGRESS_GAP_S_MAX))
             self._slow_timer = asyncio.get_running_loop().call_later(delay_s * self.timeout_scale, self._is_slow.set)
+
+    def _on_progress(self) -> None:
+        self._progress_s = self._clock.monotonic()
+        if self._slow_timer is not None:
+            if (oldest := self._oldest_urgent()) is not None:
+                self._adapt_failover(oldest)
+            self._expect_progress()
 
     def _waited_s(self, batch: _Batch) -> float:
         """Return the time for which a batch has waited on this connection, divided by the timeout scale."""
@@ -260,7 +267,7 @@ class Link:
         """Wait after a search that did not help. If it was slow, handshakes only add to the other members' load."""
         now = self._clock.monotonic
         until_s = now() + SEARCH_BACKOFF_FACTOR * min(search_s, CONNECT_TIMEOUT_S) * (0.5 + self._random() / 2)
-        while now() < until_s and now() < self._heard_s + MEMBER_SILENCE_S:  # noqa: ASYNC110  (both times can move)
+        while now() < until_s and now() < self._progress_s + MEMBER_SILENCE_S:  # noqa: ASYNC110
             await asyncio.sleep(RETRY_S)
 
     async def _find_member(self, last: str | None, *, is_lost: bool = False) -> _Greeted:
@@ -327,13 +334,10 @@ class Link:
         try:
             while True:
                 messages = decode_gateway_frame(await channel.receive())
-                self._heard_s = self._clock.monotonic()
                 for message in messages:
                     self._handle(message)
-                if self._slow_timer is not None and any(map(_shows_progress, messages)):
-                    if (oldest := self._oldest_urgent()) is not None:
-                        self._adapt_failover(oldest)
-                    self._expect_progress()
+                if any(map(_shows_progress, messages)):
+                    self._on_progress()
                 await asyncio.sleep(0)  # `receive` does not yield while frames are buffered.
         except ChannelClosed:
             pass

@@ -19,8 +19,6 @@ from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.protocol.codec import decode_command, decode_reply
 from statemachine.protocol.commands import ERROR_CODES, Detach, Finish
 
-REFUSAL_S = 2.0
-"""Least time that a failed proposal takes. A member with a full queue refuses at once, and retries add to its load."""
 HEALTHY_RENEWALS = 6
 BACKOFF_S_MAX = 8.0
 """Longest delay before an idle worker replaces a session that keeps lapsing early. That happens in an overloaded
@@ -45,14 +43,10 @@ class RemoteLog(Proposer):
         self, commands: Sequence[bytes], *, lane: Lane = Lane.WORK, flow: str = "", timeout_s: float = 10.0
     ) -> Sequence[bytes | LogError]:
         messages = [Propose(request_id=self._link.next_id(), command=command) for command in commands]
-        loop = asyncio.get_running_loop()
-        sent_s = loop.time()
         results = await self._link.request(messages, is_urgent=lane is Lane.URGENT, timeout_s=timeout_s)
         for command, result in zip(commands, results, strict=True):
             if isinstance(result, bytes) and isinstance(report := decode_command(command), Finish | Detach):
                 self._link.output.on_reported(report.run_id)
-        if all(isinstance(result, LogError) for result in results):
-            await asyncio.sleep(sent_s + REFUSAL_S - loop.time())
         return results
 
 
@@ -96,6 +90,8 @@ class WorkerSessionClient(BaseSessionClient):
             reply = await self._propose(command)
         except LogError as error:
             self._set_error(str(error))
+            # A member with a full queue refuses at once. Send it no more requests than with a session.
+            await asyncio.sleep(sent_s + self.config.cluster.renew_every_s - self.clock.boottime())
             notify(lease.Opened(opening=action.opening, code=None))
             return
         if reply.code in ("ok", "stale_incarnation"):

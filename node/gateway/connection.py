@@ -197,15 +197,16 @@ class Connection:
             raise ProtocolError("malformed command") from None
         data = encode_command(command)  # Replicas could disagree on the worker's bytes, such as an unmarked new field.
         if isinstance(command, Report):
-            if isinstance(command, Start) and command.intent:  # Send the current grant and secrets with the response.
+            is_intent = isinstance(command, Start) and command.intent
+            if is_intent:  # Send the current grant and secrets with the response.
                 self.feed.mark_held(command.run_id)
                 self.refresh()
-            self._requests.propose(self, request.request_id, "report", data)
+            self._requests.propose(self, request.request_id, "report", data, is_timed=is_intent)
         elif not isinstance(command, OpenSession | ExpireSession):
             raise ProtocolError(f"a worker may not propose {type(command).__name__}")
         elif self._admit_urgent(request.request_id):
             self._session_requests.add(request.request_id)
-            self._requests.propose(self, request.request_id, "session", data)
+            self._requests.propose(self, request.request_id, "session", data, is_timed=True)
 
     def _admit_urgent(self, request_id: int) -> bool:
         """Count a request against the rate limit, or fail it."""

@@ -58,11 +58,8 @@ class _Command(NamedTuple):
     request_id: int
     kind: Kind
     data: bytes
-
-    @property
-    def is_timed(self) -> bool:
-        """Whether the worker looks for another member if the response is slow."""
-        return self.kind == "session"
+    is_timed: bool
+    """Whether the worker looks for another member if the response is slow."""
 
 
 @dataclass(eq=False, slots=True)
@@ -120,7 +117,7 @@ class Requests:
             self._tasks.spawn(self._batch_renewals())
         self._renewals.append(_Renewal(requester, request_id, renewal))
 
-    def propose(self, requester: Requester, request_id: int, kind: Kind, command: bytes) -> None:
+    def propose(self, requester: Requester, request_id: int, kind: Kind, command: bytes, *, is_timed: bool) -> None:
         tenant, counts = _tenant_of(requester.token), self._in_flight[kind]
         if not within_share(held=counts[tenant], used=self._totals[kind], capacity=IN_FLIGHT_MAX[kind]):
             requester.respond(request_id, None)
@@ -131,7 +128,7 @@ class Requests:
         self._totals[kind] += 1
         if not self._commands:
             self._tasks.spawn(self._batch_commands())
-        self._commands.setdefault(tenant, []).append(_Command(requester, request_id, kind, command))
+        self._commands.setdefault(tenant, []).append(_Command(requester, request_id, kind, command, is_timed))
 
     def stop(self) -> None:
         self._tasks.cancel()
@@ -213,8 +210,11 @@ class Requests:
             await self._probe.require_quorum()
         except LogError as error:
             return [error] * len(commands)
-        patience_s, index, advanced_s = self._config.propose_timeout_s, self._applied_index(), self._clock.monotonic()
-        timeout_s = patience_s if lane is Lane.URGENT else PROPOSE_WAIT_S  # An old renewal is of no use.
+        patience_s, advanced_s = self._config.propose_timeout_s, self._clock.monotonic()
+        with self._reader.read_view() as view:
+            index = view.applied_index()
+            # An old renewal is of no use, and the workers of release 0.4.0 do not wait.
+            timeout_s = patience_s if lane is Lane.URGENT or view.cluster_version() < 5 else PROPOSE_WAIT_S
         proposal = self._tasks.spawn(self._log.propose_many(commands, lane=lane, flow=flow, timeout_s=timeout_s))
         while not (await asyncio.wait([proposal], timeout=PENDING_EVERY_S))[0]:
             previous, index = index, self._applied_index()
@@ -245,7 +245,7 @@ class Requests:
             encode_command(
                 WorkerRequest(now_ms=now_ms, node=worker.node, token_id=worker.token.token_id, http=http, command=data)
             )
-            for worker, _, _, data in batch
+            for worker, _, _, data, _ in batch
         ]
         results = await self._commit(commands, Lane.WORK, tenant, batch)
         for item, result in zip(batch, results, strict=True):

@@ -42,6 +42,8 @@ from statemachine.runs.lifecycle import RUN_ID_AT
 
 VERSION_CHECK_EVERY_S = 1.0
 FOLLOWER_EVERY_S = 1.0
+REVOKING_SPEEDUP = 3
+"""Factor by which steps are more frequent while sessions of workers expire, as each step revokes only a few claims."""
 WAKE_GROUPS_EVERY_S = 0.05
 """Minimum time between two WakeGroups, however many groups there are."""
 UPGRADE_WAIT_S = 15 * 60
@@ -65,7 +67,7 @@ class LeaderLoop:
         self._term: int | None = None
         self._version_check_s = float("-inf")
         self._raise_by_s: float | None = None
-        self._is_waking_groups = False
+        self._is_waking_groups = self._is_revoking = False
         self._tasks = Tasks()
         self._wakeup = Wakeup()
 
@@ -90,7 +92,8 @@ class LeaderLoop:
         while True:
             self.step()
             is_leader = self._log.status.role is Role.LEADER  # An election wakes a follower's loop.
-            await self._wakeup.sleep(until_next(self._config.coordinator_every_s if is_leader else FOLLOWER_EVERY_S))
+            every_s = self._config.coordinator_every_s / (REVOKING_SPEEDUP if self._is_revoking else 1)
+            await self._wakeup.sleep(until_next(every_s if is_leader else FOLLOWER_EVERY_S))
 
     def step(self) -> None:
         status = self._log.status
@@ -119,6 +122,7 @@ class LeaderLoop:
                 self._version_check_s = now_s + VERSION_CHECK_EVERY_S
                 self._check_version(now_s, now_ms, view, status.members)
                 self._retire_removed(now_ms, view, status.members)
+        self._is_revoking = any(isinstance(one.command, ExpireSession) and not one.is_urgent for one in actions)
         for action in actions:
             self._tasks.spawn(self._confirm(action) if has_heartbeats else self._propose(action))
         if repair is not None:
@@ -202,8 +206,6 @@ class LeaderLoop:
             reply = await self._commit(action.command, purpose, lane)
         if reply is not None:
             _log_result(action.command, reply.code, self._is_remote)
-            if reply.code == "ok" and isinstance(action.command, ExpireSession) and not action.is_urgent:
-                self._wakeup.wake()  # After a mass failure, the log sets the pace.
         self._coordinator.on_result(action)
 
     def _is_remote(self, run_id: str) -> bool:

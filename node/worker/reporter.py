@@ -9,7 +9,6 @@ so that their cost on every replica is paid after the last start instead of dela
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container, Sequence
@@ -26,6 +25,8 @@ from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, ReportStall, Start, Withdraw
 
 RETRY_AFTER_S = 0.5
+RETRY_EVERY_S_MAX = 4.0
+"""Limit to which the time between two sends of a report doubles. A full queue refuses at once, and retries add load."""
 REPORTS_IN_FLIGHT_MAX = 2_048
 """Reports in flight. The rest wait here so that they cannot overflow the Raft proposal queue."""
 BULK_IN_FLIGHT_MAX = 512
@@ -88,6 +89,8 @@ class Reporter:
         self._in_flight = self._bulk_in_flight = 0
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_scheduled = False
+        self._flushes = 0
+        """Calls of `wait_idle` in progress. They suspend the backoff, because the claims are about to be revoked."""
         self._urgent_teams: list[str] = []
         """The team of each start request in the urgent lane."""
         self._failing = False
@@ -203,12 +206,17 @@ class Reporter:
 
     async def wait_idle(self, timeout_s: float) -> bool:
         """Wait until every report has a response. Return False on timeout."""
-        with contextlib.suppress(TimeoutError):
+        self._flushes += 1
+        try:
             async with asyncio.timeout(timeout_s):
                 while self._length:
                     self._release(float("inf"), ())
                     self._propose_waiting()
                     await asyncio.wait(self._tasks)
+        except TimeoutError:
+            pass
+        finally:
+            self._flushes -= 1
         return not self._length
 
     def stop(self) -> None:
@@ -221,7 +229,9 @@ class Reporter:
             task.cancel()
 
     async def _report(self, items: Sequence[_Item], lane: Lane, team: str) -> None:
+        now, every_s = asyncio.get_running_loop().time, RETRY_AFTER_S / 2
         while True:
+            retry_s, every_s = now() + every_s, min(2 * every_s, RETRY_EVERY_S_MAX)
             commands = [command for _, command, _ in items]
             results = await self._log.propose_many(commands, lane=lane, flow=team, timeout_s=self._timeout_s)
             failed = []
@@ -236,6 +246,8 @@ class Reporter:
                 return
             items = failed
             await asyncio.sleep(RETRY_AFTER_S)
+            while now() < retry_s and not self._flushes:  # noqa: ASYNC110
+                await asyncio.sleep(RETRY_AFTER_S)
 
     def _warn_once(self, report: Report, error: LogError) -> None:
         if not self._failing:

@@ -18,9 +18,12 @@ from node.base.worker_protocol import ChannelClosed, Pending, Response, encode_f
 from node.gateway.gateway import SILENCE_S
 from node.gateway.requests import IN_FLIGHT_MAX
 from node.service.tokens import TokenRequest
+from node.worker.reporter import Reporter
+from node.worker.worker import FLUSH_REPORTS_S
 from raftlog.base.errors import OutcomeUnknown
+from raftlog.base.interface import Lane
 from statemachine.protocol.codec import decode_command, encode_command
-from statemachine.protocol.commands import OpenSession, WakeGroups, Withdraw, WorkerRequest
+from statemachine.protocol.commands import OpenSession, Start, WakeGroups, Withdraw, WorkerRequest
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 from tests.support.node.remote_workers import QueueChannel
 
@@ -231,22 +234,45 @@ def test_refused_worker_sends_no_more_frames_than_an_idle_one(
     assert len(scenario.channels) == 1
 
 
-def test_worker_backs_off_from_slow_members_until_its_own_falls_silent(scenario: Scenario) -> None:
-    async def refuse() -> None:
+def test_worker_backs_off_from_slow_members_until_its_own_only_refuses(scenario: Scenario) -> None:
+    async def respond() -> None:
         while True:
-            await first.peer.send(encode_frame([Response(request_id=0, reply=None, wall_ms=0)]))
-            await asyncio.sleep(1)
+            await first.peer.send(encode_frame([message]))
+            await asyncio.sleep(2.8)
 
+    message: Pending | Response = Pending()
     first, scenario.handshake_s = scenario.channels[0], 60
     first.peer.close = lambda: None  # type: ignore[method-assign]
     first.peer.is_muted = True
-    refusing = scenario.spawn(refuse())
+    scenario.spawn(respond())
     scenario.cluster.run(45)
     assert scenario.handshakes == 1 + 2 * 2
-    refusing.cancel()
-    scenario.handshake_s = 0
+    message, scenario.handshake_s = Response(request_id=0, reply=None, wall_ms=0), 0
     scenario.cluster.run(8)
     assert scenario.agent.not_ready() is None
+
+
+@pytest.mark.parametrize("offset_s", [0, 0.5, 1])
+def test_slow_request_to_start_does_not_move_the_worker(scenario: Scenario, offset_s: float) -> None:
+    scenario.queue_commands(4)
+    scenario.cluster.run(offset_s)
+    start = Start(now_ms=scenario.cluster.now_ms, run_id="gone", token=1, started_ms=1, intent=True)
+    scenario.spawn(RemoteLog(scenario.agent.link).propose(encode_command(start), lane=Lane.URGENT))
+    scenario.cluster.run(6)
+    assert (scenario.proposed, scenario.handshakes) == ({Start: 1}, 1)
+
+
+def test_refused_report_backs_off_until_it_is_flushed(scenario: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def report() -> None:
+        reporter.report(Withdraw(now_ms=1, run_id="gone", token=1, reason=None), lambda *_: None)
+
+    reporter = Reporter(RemoteLog(scenario.agent.link), timeout_s=5)
+    with monkeypatch.context() as patch:
+        patch.setitem(IN_FLIGHT_MAX, "report", 0)
+        scenario.spawn(report())
+        scenario.cluster.run(21)
+    assert 5 < sum(b"gone" in frame for frame in scenario.channels[0].peer.received) < 12
+    assert scenario.cluster.wait_for(reporter.wait_idle(FLUSH_REPORTS_S))
 
 
 def test_committed_reports_keep_a_worker_from_moving(scenario: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
