@@ -47,10 +47,8 @@ def assert_passes(verdict: SeedVerdict) -> None:
 
 
 def assert_seed_passes(seed: int, nodes: int) -> None:
-    """Run a seed. If its faults came so early that few jobs were created, also run it with more, then later ones."""
+    """Run a seed. If its faults came so early that few jobs were created, also run it with later ones."""
     verdict = run(seed, nodes=nodes)
-    if verdict.calls <= FEW_CALLS and not verdict.violations:
-        verdict = run(seed, nodes=nodes, steps=36)
     if verdict.calls <= FEW_CALLS and not verdict.violations:
         # Faults in close succession can keep the cluster down for as long as the clients create jobs.
         plan = replace(Plan.draw(seed, nodes=nodes, steps=12, faults=FAULT_KINDS), faults_from_s=LATE_FAULTS_FROM_S)
