@@ -19,8 +19,8 @@ from tests.support.cluster.cli import horae
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 
 JOBS, TICKS = 1_000, 30
-RECOVERY_S_MAX = 400
-"""Not a speed target: a cluster whose retries sustain its overload never recovers."""
+RECOVERY_S_MAX = 200
+"""Two slow cores need about 30 s. Retries that sustain the overload make it many minutes."""
 
 
 async def test_cluster_recovers_from_overload_and_accounts_for_every_tick(tmp_path: Path) -> None:
