@@ -59,6 +59,7 @@ class Agent:
             deliver=self._on_message,
             clock=member_clock,
             random=random,
+            has_attempts=lambda: bool(self.worker.attempts),
         )
         self.metrics = AttemptMetrics(
             running=lambda: self.worker.attempts.running_by_kind(),

@@ -65,10 +65,11 @@ IDLE_S = 3600.0
 RETRY_S = 0.3
 """Delay after every member has failed. It doubles up to RETRY_S_MAX."""
 RETRY_S_MAX = 2.0
-SEARCH_BACKOFF_FACTOR = 8
-"""A connected worker waits up to this many times as long as its last search for a faster member took."""
-MEMBER_SILENCE_S = 3.0
-"""Time without a sign of progress from its member that ends this wait."""
+SLOW_SEARCH_S = 1.0
+"""A search for a member that takes this long suggests overload, to which every handshake adds."""
+SEARCHES_PER_S = 25
+"""The rate to which all workers together then slow down, as the senders of RTCP reports do (RFC 3550, 6.2)."""
+SEARCH_DELAY_S_MAX = 60.0
 
 logger = logging.getLogger(__name__)
 
@@ -114,6 +115,7 @@ class Link:
         deliver: Callable[[GatewayMessage | Welcome], None],
         clock: MemberClock,
         random: Callable[[], float],
+        has_attempts: Callable[[], bool],
     ) -> None:
         self._node = node
         self._addresses = addresses
@@ -122,6 +124,7 @@ class Link:
         self._deliver = deliver
         self._clock = clock
         self._random = random
+        self._has_attempts = has_attempts
         self._learned: list[str] = []
         self.next_id = itertools.count(1).__next__
         self._requests: dict[int, tuple[Propose | Renew, _Batch]] = {}
@@ -133,7 +136,11 @@ class Link:
         self._is_slow = asyncio.Event()
         self._slow_timer: asyncio.TimerHandle | None = None
         self._failover_s = FAILOVER_AFTER_S
-        self._connected_s = self._progress_s = 0.0
+        self._connected_s = 0.0
+        self._was_search_slow = False
+        self._created_s = clock.monotonic()
+        self._workers: int | None = None
+        """The number of workers in the cluster, once a member has sent it."""
         self.output = OutputQueue(self._enqueue)
         self.member: str | None = None
         """The ID of the member that the worker is connected to."""
@@ -189,7 +196,6 @@ class Link:
             self._slow_timer = asyncio.get_running_loop().call_later(delay_s * self.timeout_scale, self._is_slow.set)
 
     def _on_progress(self) -> None:
-        self._progress_s = self._clock.monotonic()
         if self._slow_timer is not None:
             if (oldest := self._oldest_urgent()) is not None:
                 self._adapt_failover(oldest)
@@ -203,6 +209,7 @@ class Link:
         """Follow the member's response time, as TCP's retransmission timeout does."""
         wanted_s = max(FAILOVER_ROUND_TRIPS * self._waited_s(batch), FAILOVER_DECAY * self._failover_s)
         self._failover_s = min(max(wanted_s, FAILOVER_AFTER_S), FAILOVER_AFTER_S_MAX)
+        self._was_search_slow &= self._failover_s > FAILOVER_AFTER_S
 
     def _oldest_urgent(self) -> _Batch | None:
         return next((batch for _, batch in self._requests.values() if batch.is_urgent), None)
@@ -254,21 +261,28 @@ class Link:
         while True:
             delay_s = min(delay_s * 2, RETRY_S_MAX) if self._is_slow.is_set() else RETRY_S
             await self._is_slow.wait()
-            started_s = self._clock.monotonic()
+            await self._back_off()
+            if not self._is_slow.is_set():
+                continue
             found = await self._try_members(current.address, skip_last=True)
             if found is not None and self._is_slow.is_set():
                 return found
             if found is not None:
                 found.channel.close()
-            await self._back_off(self._clock.monotonic() - started_s)
             await asyncio.sleep(delay_s)
 
-    async def _back_off(self, search_s: float) -> None:
-        """Wait after a search that did not help. If it was slow, handshakes only add to the other members' load."""
-        now = self._clock.monotonic
-        until_s = now() + SEARCH_BACKOFF_FACTOR * min(search_s, CONNECT_TIMEOUT_S) * (0.5 + self._random() / 2)
-        while now() < until_s and now() < self._progress_s + MEMBER_SILENCE_S:  # noqa: ASYNC110
-            await asyncio.sleep(RETRY_S)
+    async def _back_off(self) -> None:
+        """Wait for this worker's turn to search while the cluster seems overloaded. Running attempts cannot wait."""
+        if self._has_attempts() or not self._suspects_overload():
+            return
+        now_s = self._clock.monotonic()
+        spread_s = (now_s - self._created_s) / 2 if self._workers is None else self._workers / SEARCHES_PER_S
+        until_s = now_s + self._random() * min(spread_s, SEARCH_DELAY_S_MAX)
+        while self._suspects_overload() and self._clock.monotonic() + RETRY_S_MAX < until_s:  # noqa: ASYNC110
+            await asyncio.sleep(RETRY_S_MAX)
+
+    def _suspects_overload(self) -> bool:
+        return self._was_search_slow or (self.member is not None and self._failover_s > 2 * FAILOVER_AFTER_S)
 
     async def _find_member(self, last: str | None, *, is_lost: bool = False) -> _Greeted:
         delay_s, logged = RETRY_S, None
@@ -278,6 +292,7 @@ class Link:
             if logged != self.error:
                 logged = self.error
                 logger.warning("cannot connect to any member; retrying: %s", self.error)
+            await self._back_off()
             await asyncio.sleep(delay_s * (0.5 + self._random() / 2))
             delay_s = min(delay_s * 2, RETRY_S_MAX)
         return found
@@ -290,7 +305,7 @@ class Link:
             waiting.pop()
         errors: dict[str, Exception] = {}
         tasks: list[asyncio.Task[_Greeted | None]] = []
-        found = None
+        found, started_s = None, self._clock.monotonic()
         try:
             while found is None and (waiting or not all(task.done() for task in tasks)):
                 if waiting:
@@ -303,6 +318,7 @@ class Link:
                 is_open = not task.cancel() and not task.cancelled() and task.exception() is None
                 if is_open and (other := task.result()) is not None and other is not found:
                     other.channel.close()
+        self._was_search_slow = self._clock.monotonic() - started_s >= SLOW_SEARCH_S * self.timeout_scale
         if found is None:
             self.error = "; ".join(f"{address}: {str(errors[address]) or 'no response'}" for address in sorted(errors))
             # An address that was learned long ago may now belong to another cluster.
@@ -347,6 +363,7 @@ class Link:
     def _handle(self, message: GatewayMessage) -> None:
         if isinstance(message, Members):
             self._learned = [address for address in map(self._address_of, message.addresses) if address is not None]
+            self._workers = message.workers
             self._deliver(message)
         elif isinstance(message, Response):
             self._on_response(message)

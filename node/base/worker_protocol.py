@@ -119,6 +119,8 @@ class Members(Message, frozen=True, kw_only=True, tag="members"):
     """The API addresses (HOST:PORT) of the other members. Empty if the cluster is behind a reverse proxy."""
 
     addresses: tuple[str, ...]
+    workers: int = 0
+    """The number of workers in the cluster, rounded up to a power of two so that it rarely changes."""
 
 
 class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):

@@ -108,7 +108,7 @@ class Connection:
 
     def is_silent_since(self, time_s: float) -> bool:
         """Return whether the worker seems to be gone. One that waits for its session has nothing to send."""
-        return self.heard_s < time_s and not self._session_requests
+        return self.heard_s < time_s and not self._session_requests and not self.is_backlogged
 
     @property
     def is_backlogged(self) -> bool:

@@ -257,7 +257,11 @@ class Gateway:
         """Check the connections until cancelled."""
         while True:
             self._check()
+            checked_s = self._clock.monotonic()
             await asyncio.sleep(until_next(CHECK_EVERY_S))
+            if (stalled_s := self._clock.monotonic() - checked_s - CHECK_EVERY_S) > CHECK_EVERY_S:
+                for connection in self._connections.values():  # This member was not listening.
+                    connection.heard_s += stalled_s
 
     def _check(self) -> None:
         connections = list(self._connections.values())
@@ -278,15 +282,15 @@ class Gateway:
                 connection.post(members)
 
     def _report_backlog(self) -> None:
-        """Keep most of the workers whose frames wait for CPU time from moving. That wait is not their silence."""
+        """Keep most of the workers whose frames wait for CPU time from moving."""
         waiting = [one for one in self._connections.values() if one.is_backlogged][MOVING_WORKERS_MAX:]
         if waiting and self._has_lease():
             for connection in waiting:
-                connection.heard_s = self._clock.monotonic()
                 connection.report_pending()
 
     def _other_members(self, view: ReadView) -> Members:
-        return Members(addresses=self._callbacks.other_addresses(view))
+        workers = 2 ** view.worker_totals().known.bit_length()
+        return Members(addresses=self._callbacks.other_addresses(view), workers=workers)
 
     def _disconnect_all(self, connections: Sequence[Connection]) -> None:
         for connection in connections:

@@ -14,7 +14,7 @@ from chaos.sim.hosts.host import SimulatedClock
 from node.agent.agent import Agent
 from node.agent.session import RemoteLog
 from node.base.config import NodeConfig
-from node.base.worker_protocol import ChannelClosed, Pending, Response, encode_frame
+from node.base.worker_protocol import ChannelClosed, Members, Pending, decode_gateway_frame, encode_frame
 from node.gateway.gateway import SILENCE_S
 from node.gateway.requests import IN_FLIGHT_MAX
 from node.service.tokens import TokenRequest
@@ -234,22 +234,28 @@ def test_refused_worker_sends_no_more_frames_than_an_idle_one(
     assert len(scenario.channels) == 1
 
 
-def test_worker_backs_off_from_slow_members_until_its_own_only_refuses(scenario: Scenario) -> None:
-    async def respond() -> None:
-        while True:
-            await first.peer.send(encode_frame([message]))
-            await asyncio.sleep(2.8)
-
-    message: Pending | Response = Pending()
+@pytest.mark.parametrize("is_connected", [True, False])
+@pytest.mark.parametrize(("workers", "searches"), [(8, range(8, 12)), (2048, range(1, 3))])
+def test_workers_of_a_large_cluster_back_off_from_slow_members(
+    scenario: Scenario, is_connected: bool, workers: int, searches: range
+) -> None:
     first, scenario.handshake_s = scenario.channels[0], 60
-    first.peer.close = lambda: None  # type: ignore[method-assign]
+    scenario.cluster.wait_for(first.peer.send(encode_frame([Members(addresses=("n2:80",), workers=workers)])))
     first.peer.is_muted = True
-    scenario.spawn(respond())
-    scenario.cluster.run(45)
-    assert scenario.handshakes == 1 + 2 * 2
-    message, scenario.handshake_s = Response(request_id=0, reply=None, wall_ms=0), 0
-    scenario.cluster.run(8)
+    if is_connected:
+        first.peer.close = lambda: None  # type: ignore[method-assign]
+    else:
+        first.close()
+    scenario.cluster.run(60)
+    assert (scenario.handshakes - 1) // (1 if is_connected else 2) in searches
+    scenario.handshake_s = 0
+    scenario.cluster.run(15)
     assert scenario.agent.not_ready() is None
+
+
+def test_worker_learns_the_size_of_the_cluster(scenario: Scenario) -> None:
+    messages = [message for frame in scenario.channels[0].received[1:] for message in decode_gateway_frame(frame)]
+    assert [message.workers for message in messages if isinstance(message, Members)] == [1, 2]
 
 
 @pytest.mark.parametrize("offset_s", [0, 0.5, 1])
@@ -281,3 +287,32 @@ def test_committed_reports_keep_a_worker_from_moving(scenario: Scenario, monkeyp
         scenario.report()
         scenario.cluster.run(0.5)
     assert (scenario.agent.worker.session, scenario.handshakes) == (1, 1)
+
+
+@pytest.mark.parametrize(("latency_s", "moves"), [(0.0, True), (0.8, False)])
+def test_worker_of_a_large_cluster_moves_at_once_only_if_its_member_was_fast(
+    scenario: Scenario, latency_s: float, moves: bool
+) -> None:
+    first = scenario.channels[0]
+    scenario.cluster.wait_for(first.peer.send(encode_frame([Members(addresses=("n2:80",), workers=1024)])))
+    first.latency_s = latency_s
+    scenario.cluster.run(6)
+    first.is_muted = True
+    scenario.cluster.run(5)
+    assert (scenario.agent.link.member == "n2") == moves
+    scenario.cluster.run(35)
+    assert scenario.agent.not_ready() is None
+
+
+def test_member_that_was_paused_does_not_disconnect_its_workers(
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scenario.unreachable = {"n2:80", "n3:80"}
+    scenario.channels[0].peer.is_muted = True
+    clock = scenario.cluster.nodes["n1"].clock
+    monotonic = clock.monotonic
+    monkeypatch.setattr(clock, "monotonic", lambda: monotonic() + SILENCE_S)
+    scenario.cluster.run(3)
+    assert not scenario.channels[0].is_closed
+    scenario.cluster.run(SILENCE_S)
+    assert scenario.channels[0].is_closed
