@@ -67,6 +67,8 @@ RETRY_S = 0.3
 RETRY_S_MAX = 2.0
 SLOW_SEARCH_S = 1.0
 """A search for a member that takes this long suggests overload, to which every handshake adds."""
+SLOW_FAILOVER_S = 2 * FAILOVER_AFTER_S
+"""Responses that extend the failover time beyond this suggest overload too."""
 SEARCHES_PER_S = 25
 """The rate to which all workers together then slow down, as the senders of RTCP reports do (RFC 3550, 6.2)."""
 SEARCH_DELAY_S_MAX = 60.0
@@ -282,7 +284,7 @@ class Link:
             await asyncio.sleep(RETRY_S_MAX)
 
     def _suspects_overload(self) -> bool:
-        return self._was_search_slow or (self.member is not None and self._failover_s > 2 * FAILOVER_AFTER_S)
+        return self._was_search_slow or (self.member is not None and self._failover_s > SLOW_FAILOVER_S)
 
     async def _find_member(self, last: str | None, *, is_lost: bool = False) -> _Greeted:
         delay_s, logged = RETRY_S, None

@@ -52,7 +52,9 @@ LEASE_CHECK_EVERY_S = 2.0
 """Longest interval between reads of a disconnected node's claims."""
 
 REVOKED_CLAIMS_MAX = 250
-"""Claims of workers that are being revoked at a time, so that a mass failure is handled in applies of about 0.1 s."""
+"""Budget in claims that keeps applies short in a mass failure. Silent workers and ended sessions have one each."""
+COUNTED_CLAIMS_MAX = REVOKED_CLAIMS_MAX // 4
+"""The most claims of one node that count against a budget, so that a large node leaves room for the others."""
 ACTION_CLAIMS = 2
 """The cost of an action itself, in claims. It allows 125 actions in flight."""
 FORGET_AFTER_S = 600.0
@@ -387,8 +389,8 @@ def _observe_renewals(last: dict[str, _LastRenewal], now_s: float, sessions: Seq
 
 
 def _cost(claims: int) -> int:
-    """Return the cost of an action that revokes claims. One large node must leave room for the others."""
-    return ACTION_CLAIMS + min(claims, REVOKED_CLAIMS_MAX // 4)
+    """Return the cost of an action that revokes claims."""
+    return ACTION_CLAIMS + min(claims, COUNTED_CLAIMS_MAX)
 
 
 def _suspect(now_ms: int, session: Session) -> Action:
