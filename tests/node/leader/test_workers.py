@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,8 @@ from node.leader.coordinator import FORGET_AFTER_S, FORGET_OBSERVED_S, SLICE_MIN
 from statemachine.model.records import AttemptLease, RunState
 from statemachine.model.workers import WorkerTotals
 from statemachine.protocol import commands as c
+from statemachine.protocol.codec import encode_command
+from tests.support.node.memory_cluster import MemoryCluster
 from tests.support.statemachine.driver import NOW_MS, Driver, open_session, put_job
 from tests.support.statemachine.runs import manual, run_now
 from tests.support.statemachine.workers import expire, from_worker, open_worker, renew_workers, worker_token
@@ -100,6 +103,22 @@ def test_mass_failure_is_handled_in_bounded_steps_and_spares_the_living(
     leader.driver.apply(*map(open_worker, nodes))
     assert leader.run(12, nodes[::100]).live == 4
     assert max(map(len, leader.steps)) == 50
+
+
+@pytest.mark.slow
+def test_leader_steps_faster_while_sessions_expire(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coordinator, "REVOKED_CLAIMS_MAX", coordinator.ACTION_CLAIMS)  # One worker per step.
+    with closing(MemoryCluster(tmp_path)) as cluster:
+        cluster.run(5)
+        opens = [open_worker(f"w{number:02}", now_ms=cluster.now_ms) for number in range(40)]
+        for command in (worker_token(now_ms=cluster.now_ms), *opens):
+            cluster.wait_for(cluster.nodes["n1"].propose(encode_command(command)))
+        live = []
+        for _ in range(120):
+            cluster.run(STEP_S)
+            live.append(cluster.read(lambda view: view.worker_totals().live))
+    assert (live[0], live[-1]) == (40, 0)
+    assert sum(0 < count < 40 for count in live) < 25
 
 
 def test_mass_reconnect_is_handled_in_bounded_steps(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
