@@ -77,7 +77,7 @@ test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some
 	$(VENV)/bin/python -m compileall -qq -j0 $(VENV)/lib || true # like pip, ignore modules that do not compile
 
 sdk: $(DEV)  ## Regenerate the SDK's models and its blocking client
-	$(VENV)/bin/python -m tests.support.sdk_codegen
+	$(VENV)/bin/python -m scripts.generate.sdk
 
 docs: sdk  ## Regenerate the reference pages in docs/ and the SDK
 	HORAE_REWRITE=1 $(PYTEST) tests/test_reference_pages.py tests/horae/cli/test_reference.py tests/httpapi/grpc/test_proto.py
@@ -86,10 +86,10 @@ site: $(DEV)  ## Build the documentation site in build/site; a broken link or an
 	$(VENV)/bin/mkdocs build --strict
 
 record-log: $(DEV)  ## Record the behaviour of a new cluster version (FORCE=1 replaces an unreleased one)
-	$(VENV)/bin/python -m tests.support.statemachine.recorded_log record $(if $(FORCE),--force)
+	$(VENV)/bin/python -m scripts.recorded_log record $(if $(FORCE),--force)
 
 cost-budget: $(DEV)  ## Record the current cost of a create, a run and an idle minute as the budget that CI enforces
-	$(VENV)/bin/python -m tests.support.costs.budget --write
+	$(VENV)/bin/python -m scripts.costs.budget --write
 
 chaos: test-tools  ## Inject faults into simulated clusters and a real one (30 to 60 minutes; see docs/concepts/chaos.md)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 110
@@ -102,7 +102,7 @@ chaos: test-tools  ## Inject faults into simulated clusters and a real one (30 t
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --faults kill-chain
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --faults worker
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 4 --leases --faults worker
-	rm -rf build/next && $(VENV)/bin/python -m tests.support.next_build build/next
+	rm -rf build/next && $(VENV)/bin/python -m scripts.next_build build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause
 
@@ -116,7 +116,7 @@ chaos-short-live: $(DEV)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)
 
 mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (an hour or more)
-	$(VENV)/bin/python -m tests.support.chaos.run_mutants
+	$(VENV)/bin/python -m scripts.mutants.run
 
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (15 minutes)
 	$(VENV)/bin/horae chaos fuzz $(SEED_FLAG) --duration 15m
@@ -126,10 +126,10 @@ power-cut: $(DEV)  ## Cut the power of real nodes under load, which drops their 
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --nemesis power-cut,wipe,defrag
 
 soak: test-tools  ## Check that a real cluster leaks nothing under a steady load with faults (SOAK_DURATION=90m)
-	$(VENV)/bin/python -m tests.support.qualification.soak $(SEED_FLAG) --duration $(SOAK_DURATION)
+	$(VENV)/bin/python -m scripts.qualification.soak $(SEED_FLAG) --duration $(SOAK_DURATION)
 
 qualify: $(DEV)  ## Run or resume the checks of a release, or only STEPS='fuzz soak' (several hours; needs root)
-	$(VENV)/bin/python -m tests.support.qualification.driver $(STEPS)
+	$(VENV)/bin/python -m scripts.qualification.driver $(STEPS)
 
 wheel: $(RUNTIME)  ## Build the server's and the SDK's wheel in dist/
 	rm -rf build/lib sdk/build dist/*.whl

@@ -11,14 +11,14 @@ import lmdb
 import msgspec
 import pytest
 
-from tests.support.costs.budget import PLATFORM, Budget
-from tests.support.costs.meter import CALLS, Cost
-from tests.support.costs.rows import READS, WRITES, counting_rows, row_counts
+from scripts.costs.budget import PLATFORM, Budget
+from scripts.costs.meter import CALLS, Cost
+from scripts.costs.rows import READS, WRITES, counting_rows, row_counts
 
 WITH_EXTRA_CALLS = """
 import sys, msgspec
 from statemachine.machine import Machine
-from tests.support.costs.workloads import measure
+from scripts.costs.workloads import measure
 
 def planted(*args, apply=Machine.apply, **kwargs):
     for _ in range(int(sys.argv[1])):
@@ -38,7 +38,7 @@ def bulk_create(*, calls_per_apply: int, hash_seed: int) -> Cost:
 
 @pytest.mark.slow
 def test_costs_are_within_the_budget() -> None:
-    command = [sys.executable, "-m", "tests.support.costs.budget"]
+    command = [sys.executable, "-m", "scripts.costs.budget"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         pytest.fail(done.stderr, pytrace=False)

@@ -19,10 +19,10 @@ from click.testing import CliRunner
 
 from horae.cli.main import main
 from node.base.config import NodeConfig
+from scripts.generate.reference_pages import sample_exposition
 from tests.support.horae.commands import parse_command_line
 from tests.support.horae.processes import dev
 from tests.support.programs import program
-from tests.support.reference_pages import sample_exposition
 
 __all__ = ["dev"]
 

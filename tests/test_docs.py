@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from horae_sdk import AsyncClient
-from tests.support.reference_pages import sample_exposition
+from scripts.generate.reference_pages import sample_exposition
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = sorted(

@@ -20,6 +20,7 @@ from httpapi.formats.job_definition import job_definition
 from httpapi.openapi import described_routes, document
 from node.interface.errors import Invalid
 from node.policy.validation import admit
+from scripts.generate.reference_pages import jobs_page
 from statemachine.jobs.validation import job_error
 from statemachine.model.job_spec import DEFINITION_FIELDS, EDITABLE_FIELDS, JobRequest, JobSpec, Notify
 from statemachine.model.records import Job
@@ -27,7 +28,6 @@ from statemachine.model.targets import TARGET_TYPES, Target
 from statemachine.protocol.codec import decode_job, encode
 from tests.support.httpapi.backend import NOW_MS, open_backend
 from tests.support.paths import ROOT
-from tests.support.reference_pages import jobs_page
 
 
 def leaf_paths(struct: type[msgspec.Struct], prefix: str) -> Iterator[str]:

@@ -16,9 +16,9 @@ from click.testing import CliRunner
 
 from chaos.live.plan import DEFAULT_KINDS
 from horae.cli.tools import chaos_live
+from scripts.qualification.driver import RECORD, SEEDED, SKIPPED, STEPS, git, qualify
+from scripts.qualification.soak import growth, process_usage
 from tests.support.paths import ROOT
-from tests.support.qualification.driver import RECORD, SEEDED, SKIPPED, STEPS, git, qualify
-from tests.support.qualification.soak import growth, process_usage
 
 
 def commit(path: str, text: str) -> None:
@@ -110,7 +110,7 @@ class TestDriver:
 
     @pytest.mark.slow
     def test_keeps_the_result_of_a_concurrent_driver(self) -> None:
-        set_recipe(f"test $@ = fuzz || PYTHONPATH={ROOT} {sys.executable} -m tests.support.qualification.driver fuzz")
+        set_recipe(f"test $@ = fuzz || PYTHONPATH={ROOT} {sys.executable} -m scripts.qualification.driver fuzz")
         run("soak")
         assert recorded("soak")["result"] == recorded("fuzz")["result"] == "passed"
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.reference_pages import PAGES
+from scripts.generate.reference_pages import PAGES
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 

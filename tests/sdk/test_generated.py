@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.sdk_codegen import GENERATED, PACKAGE
+from scripts.generate.sdk import GENERATED, PACKAGE
 
 
 @pytest.mark.parametrize("name", GENERATED)

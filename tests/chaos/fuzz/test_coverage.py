@@ -18,9 +18,9 @@ from chaos.fuzz.generate import generate
 from chaos.fuzz.model import Model, Token
 from chaos.fuzz.runner import run_scenario
 from node.service.tokens import TokenRequest
+from scripts.mutants.catalog import FUZZ
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import TokenRole
-from tests.support.chaos.mutants import FUZZ
 
 pytestmark = pytest.mark.slow
 

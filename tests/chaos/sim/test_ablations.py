@@ -14,8 +14,8 @@ from node.base.clock import SystemClock
 from node.base.config import ClusterSettings
 from node.leader import repair
 from node.scheduling.tick_loop import TickLoop
+from scripts.mutants.catalog import MUTANTS
 from statemachine.repair import defects
-from tests.support.chaos.mutants import MUTANTS
 from tests.support.chaos.searching import SEARCH_SEEDS_MAX, finds_violation
 
 

@@ -7,7 +7,7 @@ import pytest
 from chaos.checkers.isolation import bystander_ticks
 from chaos.sim.campaign import Campaign, SeedVerdict, run_seed
 from node.base.clock import SystemClock
-from tests.support.chaos.mutants import MUTANTS
+from scripts.mutants.catalog import MUTANTS
 
 pytestmark = pytest.mark.slow
 SEED = 1

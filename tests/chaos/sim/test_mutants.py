@@ -8,9 +8,9 @@ from dataclasses import replace
 
 import pytest
 
+from scripts.mutants.catalog import FUZZ, MUTANTS, ORDINARY, Mutant, StaleMutant
+from scripts.mutants.run import hunt
 from statemachine.model.fair_share import admits, headroom
-from tests.support.chaos.mutants import FUZZ, MUTANTS, ORDINARY, Mutant, StaleMutant
-from tests.support.chaos.run_mutants import hunt
 from tests.support.paths import ROOT
 
 

@@ -20,8 +20,8 @@ from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.plan import CALM_S, HEAL_S, PRUNING_CALM_S, Plan
 from node.base.clock import SystemClock
 from node.base.config import ClusterSettings
+from scripts.mutants.catalog import MUTANTS
 from statemachine.model.records import FINAL_STATES
-from tests.support.chaos.mutants import MUTANTS
 from tests.support.chaos.searching import finds_violation
 from tests.support.paths import ROOT
 

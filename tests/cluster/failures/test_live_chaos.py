@@ -14,7 +14,7 @@ from chaos.live.nemeses.base import paused
 from chaos.live.network import command, missing_tools
 from chaos.live.plan import LivePlan, PlannedFault
 from chaos.live.run import HISTORY_NAME, LiveRun, LiveVerdict
-from tests.support.next_build import NEXT_VERSION, make_next_build
+from scripts.next_build import NEXT_VERSION, make_next_build
 
 WITHOUT_LEASE_CHECK = """
 from node.base.config import ClusterSettings

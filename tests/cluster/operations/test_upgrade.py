@@ -16,6 +16,7 @@ import pytest
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
 from raftlog.process import EXIT_UNSUPPORTED_VERSION
+from scripts.next_build import DEFAULT_PAUSE_REASON
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from tests.support.cluster import docs_shell
 from tests.support.cluster.cli import horae
@@ -29,7 +30,6 @@ from tests.support.cluster.upgrades import (
     wait_cluster_version,
     wait_digests_match,
 )
-from tests.support.next_build import DEFAULT_PAUSE_REASON
 from tests.support.paths import ROOT
 
 DAILY = {"schedule": "@daily", "tz": "UTC", "target": {"type": "noop"}}

@@ -7,8 +7,8 @@ import os
 import click
 
 from horae.cli.main import main
-from tests.support.cli_reference import reference
-from tests.support.config_reference import config_page
+from scripts.generate.cli_reference import reference
+from scripts.generate.config_reference import config_page
 from tests.support.horae.commands import commands
 from tests.support.paths import ROOT
 

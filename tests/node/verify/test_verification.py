@@ -23,10 +23,10 @@ from node.base.clock import rfc3339, unix_ms
 from node.leader.loop import LeaderLoop
 from node.service.core.paging import encode_cursor
 from node.service.search import verification
+from scripts.mutants.catalog import Mutant
 from statemachine.model.records import Run, RunState
 from statemachine.protocol.codec import encode
 from statemachine.store.keys import pack_row, run_id_of, tick_row_key
-from tests.support.chaos.mutants import Mutant
 from tests.support.node.explanations import SlowTarget
 
 pytestmark = pytest.mark.slow

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from scripts import recorded_log
+from scripts.next_build import NEXT_VERSION, make_next_build, replace_once
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
-from tests.support.next_build import NEXT_VERSION, make_next_build, replace_once
-from tests.support.statemachine import recorded_log
 
 versions = pytest.mark.parametrize("version", range(VERSION_MIN, VERSION_MAX + 1))
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.next_build import install_build
+from scripts.next_build import install_build
 from tests.support.paths import ROOT
 
 PREVIOUS_RELEASE = "0.4.0"

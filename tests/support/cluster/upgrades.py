@@ -8,8 +8,8 @@ from typing import Any
 
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
+from scripts.next_build import NEXT_RELEASE, NEXT_VERSION, make_next_build
 from tests.support.cluster.conditions import until
-from tests.support.next_build import NEXT_RELEASE, NEXT_VERSION, make_next_build
 
 __all__ = [
     "HOLD",

@@ -1,4 +1,4 @@
-"""Measure lists of runs on a large state: `python -m tests.support.node.run_search_cost DIRECTORY [JOBS]`.
+"""Measure lists of runs on a large state: `python -m scripts.costs.run_search DIRECTORY [JOBS]`.
 
 The first call fills the directory, which takes minutes and 2 GB for a million jobs. Jobs are created by commands. Their
 runs are written directly: two per job in the database, and two per job in the archive.

@@ -1,4 +1,4 @@
-"""Measure CPU time by the number of workers: `python -m tests.support.statemachine.worker_cost`.
+"""Measure CPU time by the number of workers: `python -m scripts.costs.workers`.
 
 Every worker holds a claim throughout. Each round creates, dispatches and finishes RUNS runs, and renews RUNS workers.
 """
@@ -11,10 +11,10 @@ from time import process_time
 
 from node.base.config import ClusterSettings
 from node.leader.coordinator import Coordinator
+from scripts.costs.apply import spread
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.commands import Command
 from statemachine.protocol.events import RunClaimed
-from tests.support.statemachine.apply_cost import spread
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, put_job
 from tests.support.statemachine.runs import finish, open_node, run_now
 from tests.support.statemachine.workers import from_worker, open_worker, renew_workers, worker_token

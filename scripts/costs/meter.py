@@ -16,13 +16,13 @@ from typing import Any
 from unittest.mock import patch
 
 from chaos.sim.environment.disk import SimulatedDisk
-from tests.support.costs.cluster import Cluster
-from tests.support.costs.rows import READS, WRITES, row_counts
+from scripts.costs.cluster import Cluster
+from scripts.costs.rows import READS, WRITES, row_counts
 from tests.support.paths import ROOT
 
 CALLS, PAGES = "function calls", "pages written"
-LMDB_WRAPPERS = f"{ROOT}/tests/support/costs/rows.py"
-HARNESS = (f"{ROOT}/chaos/", f"{ROOT}/tests/")
+LMDB_WRAPPERS = f"{ROOT}/scripts/costs/rows.py"
+HARNESS = (f"{ROOT}/chaos/", f"{ROOT}/scripts/", f"{ROOT}/tests/")
 
 
 @dataclass

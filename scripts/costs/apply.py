@@ -1,4 +1,4 @@
-"""Measure the cost of a successful run on one replica: `python -m tests.support.statemachine.apply_cost [workload...]`.
+"""Measure the cost of a successful run on one replica: `python -m scripts.costs.apply [workload...]`.
 
 Each workload fires, finishes, rolls up and archives two ticks of its jobs, in batches of the sizes that real nodes
 propose. It reports the second tick: the CPU time of apply, the LMDB operations, and the pages that the commits write.

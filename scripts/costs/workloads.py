@@ -20,9 +20,9 @@ from node.base.clock import rfc3339
 from node.base.config import ArchiveSettings
 from node.base.isolation import error_counts
 from node.cron.zones import load_all_zones
-from tests.support.costs.cluster import EPOCH_MS, Cluster
-from tests.support.costs.meter import Cost, metered
-from tests.support.costs.rows import counting_rows
+from scripts.costs.cluster import EPOCH_MS, Cluster
+from scripts.costs.meter import Cost, metered
+from scripts.costs.rows import counting_rows
 
 Json = dict[str, Any]
 URL = "https://shop.example/callbacks"

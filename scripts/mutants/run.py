@@ -1,4 +1,4 @@
-"""`make mutants`: plant each bug of mutants.py, run the seeds of `make chaos` against it, and report the outcome."""
+"""`make mutants`: plant each bug of catalog.py, run the seeds of `make chaos` against it, and report the outcome."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from chaos.checkers.verdict import CHECKS
 from chaos.fuzz import runner
 from chaos.sim.campaign import Campaign, run_seed
 from node.base.clock import SystemClock
-from tests.support.chaos.mutants import MUTANTS, FuzzCampaign, Mutant, StaleMutant
+from scripts.mutants.catalog import MUTANTS, FuzzCampaign, Mutant, StaleMutant
 from tests.support.paths import ROOT
 
 PACKAGES = ("chaos", "executor", "horae", "httpapi", "node", "raftlog", "sdk/horae_sdk", "statemachine")
@@ -110,7 +110,7 @@ def main(names: tuple[str, ...], seeds: int, jobs: int) -> None:
                 click.echo(f"{name:34} {outcome:8} after {result.seeds:2} seeds  {', '.join(result.checkers)}{note}")
     except StaleMutant as error:
         raise click.ClickException(
-            f"a mutant no longer applies: {error}. Update tests/support/chaos/mutants.py."
+            f"a mutant no longer applies: {error}. Update scripts/mutants/catalog.py."
         ) from error
     click.echo(f"{caught} of {len(mutants)} mutants caught")
     raise SystemExit(0 if caught == len(mutants) else 1)

@@ -1,6 +1,6 @@
 """The cost budget: compare the counts of the workloads with the budget file, or rewrite it.
 
-python -m tests.support.costs.budget [WORKLOAD]... [--functions N] [--write]
+python -m scripts.costs.budget [WORKLOAD]... [--functions N] [--write]
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from pathlib import Path
 
 import msgspec
 
-from tests.support.costs.meter import CALLS, PAGES, Cost
-from tests.support.costs.workloads import WORKLOADS, measure
+from scripts.costs.meter import CALLS, PAGES, Cost
+from scripts.costs.workloads import WORKLOADS, measure
 from tests.support.paths import ROOT
 
 BUDGET = ROOT / "tests/data/cost_budget.json"

@@ -1,7 +1,7 @@
 """Record and replay a log that pins the behaviour and the stored formats of each cluster version.
 
-    python -m tests.support.statemachine.recorded_log record [--force]    record the newest version
-    python -m tests.support.statemachine.recorded_log check VERSION       replay a recording
+    python -m scripts.recorded_log record [--force]    record the newest version
+    python -m scripts.recorded_log check VERSION       replay a recording
 
 A recording holds encoded commands, so it does not change with the tests that it was generated from: the transcripts,
 the command samples and random histories. It also describes the stored types and the limits, which a log cannot cover.

@@ -1,4 +1,4 @@
-"""Measure the CPU time of dispatch from a long queue: `python -m tests.support.statemachine.dispatch_cost`.
+"""Measure the CPU time of dispatch from a long queue: `python -m scripts.costs.dispatch`.
 
 One session has one slot. Each apply finishes its run and dispatches the next. The `plain` case is the baseline.
 """
@@ -10,10 +10,10 @@ import tempfile
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from scripts.costs.apply import START_MS, Bench, finishes, spread
 from statemachine.model.records import Job, Team
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.commands import Command, OpenSession, PutJob, PutTeam, RenewSession, RunNow, Withdraw
-from tests.support.statemachine.apply_cost import START_MS, Bench, finishes, spread
 
 WAITING = 50_000
 TEAMS = 1_000

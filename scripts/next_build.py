@@ -8,7 +8,7 @@ The patches are written as a maintainer would write them (see "Stored formats" i
 - the counter `jobs_paused`, which the codec alone keeps out of the state until the version is raised;
 - new behaviour: a job that is paused without a reason gets DEFAULT_PAUSE_REASON.
 
-`python -m tests.support.next_build DIR` writes the build for `horae chaos live --upgrade-to DIR`.
+`python -m scripts.next_build DIR` writes the build for `horae chaos live --upgrade-to DIR`.
 """
 
 from __future__ import annotations
