@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,6 +17,7 @@ from bench.harness.receiver import EXACTLY_ONCE
 from bench.harness.stats import Round
 from bench.harness.targets import Target, at_least, at_most
 from bench.sustained import RATE, start_load, sustained_figures
+from executor.base.helper_process import module_command
 from node.launcher.cluster import LocalCluster
 
 CONNECTED = "workers connected"
@@ -80,8 +80,8 @@ class Workers:
         processes = math.ceil(self.workers / WORKERS_PER_PROCESS)
         for index in range(processes):
             name, count = f"many{index}", len(range(index, self.workers, processes))
-            arguments = ["-m", WORKERS_MODULE, ",".join(cluster.urls.values()), str(token_file), name, str(count)]
-            cluster.start_process(name, [sys.executable, *arguments])
+            arguments = [",".join(cluster.urls.values()), str(token_file), name, str(count)]
+            cluster.start_process(name, module_command(WORKERS_MODULE, *arguments))
         async with asyncio.timeout(JOIN_TIMEOUT_S):
             while (await api.call("GET", "/v1/cluster"))["workers"]["live"] < self.workers:
                 cluster.check_alive(*(f"many{index}" for index in range(processes)))

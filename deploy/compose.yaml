@@ -20,6 +20,7 @@ x-member: &member
     test:
       - CMD
       - python
+      - -I
       - -c
       - |
         import ssl, urllib.request

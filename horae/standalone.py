@@ -23,6 +23,8 @@ CA_BUNDLES = (
 
 def main(arguments: Sequence[str]) -> None:
     """Run the `horae` command, or act as a Python interpreter for `-m` and `-c`."""
+    if arguments[:1] == ["-P"]:  # The binary never searches the working directory.
+        arguments = arguments[1:]
     if arguments[:1] == ["-m"]:
         sys.argv = list(arguments[1:])
         runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)

@@ -11,10 +11,10 @@ import aiohttp
 import uvloop
 
 from bench.harness.errors import BenchFailed
+from executor.base.helper_process import module_command
 from node.base.clock import SystemClock
 from node.launcher.process import death_signal
 
-ENTRY = "from bench.harness.bare_client import main; main()"
 CONNECTIONS = 256
 """Concurrent connections. More did not increase throughput on the development machine."""
 PASSES = 3
@@ -35,7 +35,7 @@ HEADERS = {
 async def measure_bare_rate(url: str, count: int) -> float:
     """Run the bare client in its own process and return its requests per second. Raises BenchFailed."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", ENTRY, url, str(count)), stdout=subprocess.PIPE, preexec_fn=death_signal()
+        *module_command(__name__, url, str(count)), stdout=subprocess.PIPE, preexec_fn=death_signal()
     )
     output, _ = await process.communicate()
     if process.returncode != 0:
@@ -63,5 +63,9 @@ async def _rate(session: aiohttp.ClientSession, url: str, count: int) -> float:
 
 
 def main() -> None:
-    """Run as `python -c ENTRY URL COUNT` and print the requests per second."""
+    """Take the arguments URL and COUNT, and print the requests per second."""
     sys.stdout.write(f"{uvloop.run(_median_rate(sys.argv[1], int(sys.argv[2])))}\n")
+
+
+if __name__ == "__main__":
+    main()

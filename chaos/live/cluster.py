@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import random
 import shutil
-import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
@@ -29,6 +28,7 @@ from chaos.recording.archived import missing_files
 from chaos.recording.replica_log import Replica, SharedLog
 from chaos.workload.jobs import PINNED_TAGS
 from chaos.workload.requests import NodeUnreachable
+from executor.base.helper_process import module_command
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.interface.errors import HoraeError
 from node.launcher.cluster import loopback_places
@@ -72,8 +72,7 @@ class LiveCluster:
         self, root: Path, plan: LivePlan, *, monotonic: Callable[[], float], progress: Callable[[str], None]
     ) -> None:
         self.root = root
-        # Without PYTHONSAFEPATH, a source tree in the working directory would take precedence.
-        self.next_build = {"PYTHONPATH": str(plan.upgrade_to), "PYTHONSAFEPATH": "1"} if plan.upgrade_to else {}
+        self.next_build = {"PYTHONPATH": str(plan.upgrade_to)} if plan.upgrade_to else {}
         """The environment variables that make Python import the build in `plan.upgrade_to`."""
         self.nodes: dict[str, LiveNode] = {}
         self.workers: dict[str, LiveNode] = {}
@@ -221,7 +220,7 @@ class LiveCluster:
         host, port = self.sink_url.removeprefix("http://").split(":")
         process = NodeProcess(NodePlace(root=self.root, name=SINK), enter=self._namespace_setter(SINK))
         self._stack.push_async_callback(process.close)
-        process.start([sys.executable, "-c", sink.ENTRY, host, port, str(self.sink_file), str(self._plan.seed)])
+        process.start(module_command(sink.__name__, host, port, str(self.sink_file), str(self._plan.seed)))
         async with asyncio.timeout(SINK_START_S):
             while not await _listens(host, int(port)):  # noqa: ASYNC110  (no event to wait for)
                 await asyncio.sleep(POLL_EVERY_S)

@@ -1,7 +1,7 @@
 """The recording target of a live run: an HTTP server in its own process.
 
 It writes each call to disk before it responds. The URL path selects the behaviour, as in the simulator. Run it as
-`python -c "from chaos.live.sink import main; main()" HOST PORT FILE SEED`.
+`python -m chaos.live.sink HOST PORT FILE SEED`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,6 @@ from chaos.workload.hostile import INTERIM
 from chaos.workload.jobs import REFUSAL_SHARES, REFUSING, call_duration_s
 from node.base.clock import SystemClock
 
-ENTRY = "from chaos.live.sink import main; main()"
 HANG_S = 60.0
 """Duration of a call that hangs. It is longer than any attempt timeout in the workload."""
 SUCCEEDED, FAILED = 200, 500
@@ -177,3 +176,7 @@ async def serve(host: str, port: int, record: Record, seed: str) -> None:
 def main() -> None:
     host, port, path, seed = sys.argv[1:]
     asyncio.run(serve(host, int(port), Record(Path(path)), seed))
+
+
+if __name__ == "__main__":
+    main()

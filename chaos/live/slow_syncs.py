@@ -22,7 +22,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-WRAPPER = (sys.executable, "-m", __name__)
+from executor.base.helper_process import module_command
+
+WRAPPER = module_command(__name__)
 """The prefix for a command line."""
 DELAY_FILE_VARIABLE = "SYNC_DELAY_FILE"
 POLL_MS = 10

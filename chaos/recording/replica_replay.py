@@ -15,6 +15,7 @@ import msgspec
 from chaos.history.events import Truth
 from chaos.recording.recorder import RecordingMachine, TruthLog
 from chaos.recording.replica_log import SharedLog
+from executor.base.helper_process import module_command
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.log_reader import LoggedEntry
 from statemachine.protocol.codec import decode_command
@@ -23,7 +24,6 @@ from statemachine.reader import StateReader
 
 COMMIT_EVERY = 500
 """Entries per transaction, to limit the dirty pages held in memory."""
-_ENTRY = f"import sys, {__name__} as m; sys.stdout.buffer.write(m.replay_encoded(sys.stdin.buffer.read()))"
 _TRUTH_TYPES = {kind.__name__: kind for kind in get_args(Truth)}
 
 
@@ -54,7 +54,7 @@ def replay_across_upgrade(shared: SharedLog, root: Path, marks: set[int], build:
 def _replay_on(build: Mapping[str, str], shared: SharedLog, root: Path, marks: set[int]) -> Replayed:
     entries = [(entry, shared.applied_s(index)) for index, entry in sorted(shared.entries.items())]
     request = msgspec.msgpack.encode((entries, shared.recoveries, str(root), marks))
-    response = subprocess.check_output((sys.executable, "-c", _ENTRY), input=request, env={**os.environ, **build})
+    response = subprocess.check_output(module_command(__name__), input=request, env={**os.environ, **build})
     events, digests, last_index = msgspec.msgpack.decode(response)
     truth = [msgspec.convert(value, _TRUTH_TYPES[name]) for name, value in events]
     return Replayed(truth=truth, digests=digests, last_index=last_index)
@@ -110,3 +110,7 @@ def _replayed(shared: SharedLog, disk: LmdbDisk, marks: set[int], until: int) ->
             disk.commit()
     disk.commit()
     return Replayed(truth=log.truth, digests=digests, last_index=index)
+
+
+if __name__ == "__main__":
+    sys.stdout.buffer.write(replay_encoded(sys.stdin.buffer.read()))

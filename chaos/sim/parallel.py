@@ -74,6 +74,7 @@ def _rerun_alone(seed: int, simulate: Simulate, campaign: Campaign) -> SeedVerdi
 @contextmanager
 def worker_pool(jobs: int) -> Iterator[ProcessPoolExecutor]:
     """Yield a process pool that cancels queued seeds on exit. Running seeds are stopped by their own SIGINT."""
+    os.environ["PYTHONSAFEPATH"] = "1"  # the -P of `module_command`; multiprocessing builds its own command lines
     pool = ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=_init_worker)
     try:
         yield pool

@@ -34,8 +34,12 @@ logger = logging.getLogger(__name__)
 
 
 def module_command(module: str, *arguments: str) -> list[str]:
-    """Return the command that runs a module. The standalone binary accepts `-m` too (horae/standalone.py)."""
-    return [sys.executable, "-m", module, *arguments]
+    """Return the command that runs a module. Use it for every Python process.
+
+    `-P` keeps the working directory off the module search path; horae/__init__.py has removed it from PYTHONPATH.
+    The standalone binary accepts the same options (horae/standalone.py).
+    """
+    return [sys.executable, "-P", "-m", module, *arguments]
 
 
 def die_with_parent(parent: int) -> None:

@@ -13,15 +13,14 @@ import os
 import secrets
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from executor.base.helper_process import die_with_parent
+from executor.base.helper_process import die_with_parent, module_command
 
-HORAE = (sys.executable, "-m", "horae")
+HORAE = tuple(module_command("horae"))
 SECRET_BYTES = 32
 EXIT_POLL_S = 0.01
 """Poll interval for an exit. It is short because a chaos run records the time of each exit."""

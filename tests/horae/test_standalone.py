@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+from executor.base.helper_process import module_command
+
 BEGIN = (sys.executable, "-m", "horae.standalone")
 
 
@@ -19,5 +21,5 @@ def test_entry_point_runs_the_cli() -> None:
 
 
 def test_entry_point_acts_as_an_interpreter() -> None:
-    assert printed("-m", "horae", "--version").startswith("horae, version ")
+    assert printed(*module_command("horae", "--version")[1:]).startswith("horae, version ")
     assert printed("-c", "import sys; print(__name__, sys.argv[1:])", "a", "b") == "__main__ ['a', 'b']\n"

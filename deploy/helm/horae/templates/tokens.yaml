@@ -43,7 +43,7 @@ spec:
       containers:
         - name: create-tokens
           {{- include "horae.container" . | nindent 10 }}
-          command: [python, -c, {{ .Files.Get "files/create_tokens.py" | toJson }}]
+          command: [python, -I, -c, {{ .Files.Get "files/create_tokens.py" | toJson }}]
           args: [{{ $name }}, worker{{ if .Values.workers.autoscaling.enabled }}, viewer{{ end }}]
           env:
             - {name: HORAE_URL, value: {{ include "horae.url" . | quote }}}
