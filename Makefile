@@ -56,7 +56,7 @@ test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 
 test-long: test-long-live test-long-sim test-long-seeds  ## Run the next three targets (several hours)
 
-test-long-live: test-tools dist  ## Run the long tests that use real processes and real time
+test-long-live: test-tools wheel dist  ## Run the long tests that use real processes and real time
 	$(PYTEST_LONG) $(LIVE_TESTS)
 
 test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos simulator
@@ -132,9 +132,8 @@ qualify: $(DEV)  ## Run or resume the checks of a release, or only STEPS='fuzz s
 	$(VENV)/bin/python -m scripts.qualification.driver $(STEPS)
 
 wheel: $(RUNTIME)  ## Build the server's and the SDK's wheel in dist/
-	rm -rf build/lib sdk/build dist/*.whl
+	rm -rf dist/*.whl
 	$(PIP) wheel --no-deps --wheel-dir dist . ./sdk
-	rm -rf sdk/build sdk/*.egg-info
 
 dist: dist/horae  ## Build dist/horae, a standalone binary that needs no Python (building it needs Go)
 

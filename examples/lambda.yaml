@@ -1,5 +1,5 @@
 # Invoke an AWS Lambda function with `args` as its event. The run fails if the function does.
-# The nodes need `pip install 'horae[aws]'`, and the keys need the permission lambda:InvokeFunction.
+# The nodes need the `aws` extra, and the keys need the permission lambda:InvokeFunction.
 #
 #   horae secret set aws-access-key-id
 #   horae secret set aws-secret-access-key

@@ -4,7 +4,7 @@ Every way to start Horae imports this module first, so it sets up the module sea
 that the interpreter has already loaded: any other, even `__future__`, could come from the working directory.
 """
 
-# ruff: noqa: PTH117, PTH120
+# ruff: noqa: PTH112, PTH117, PTH118, PTH120
 
 import os
 import sys
@@ -35,4 +35,12 @@ def _exclude_working_directory() -> None:
         os.environ["PYTHONPATH"] = os.pathsep.join(absolute)
 
 
+def _prefer_own_sdk() -> None:
+    """Make `horae_sdk` the copy in this wheel or source tree, whichever version is installed beside it."""
+    for directory in (os.path.join(_ROOT, "horae", "_vendor"), os.path.join(_ROOT, "sdk")):
+        if os.path.isdir(os.path.join(directory, "horae_sdk")):
+            sys.path.insert(0, directory)
+
+
 _exclude_working_directory()
+_prefer_own_sdk()

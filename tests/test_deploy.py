@@ -104,8 +104,8 @@ def test_image_includes_all_packages_and_runs_as_non_root() -> None:
     copied = [words for name, words in parsed if name == "COPY" and not words.startswith("--from")]
     sources = [source for words in copied for source in words.split()[:-1]]
     assert [source for source in sources if not (ROOT / source).exists()] == []
-    packages = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"]
-    assert {*(pattern.rstrip("*") for pattern in packages["find"]["include"]), "sdk/horae_sdk"} <= set(sources)
+    build = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]
+    assert set(build["targets"]["wheel"]["only-include"]) <= set(sources)
     instructions = dict(parsed)
     assert instructions["USER"] == "7101:7101"
     assert {words.split()[0] for name, words in parsed if name == "FROM"} == {"$BASE_IMAGE"}

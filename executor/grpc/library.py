@@ -7,7 +7,7 @@ import ssl
 from importlib import import_module
 from importlib.util import find_spec
 
-INSTALL_HINT = "install the gRPC extra: pip install 'horae[grpc]'"
+INSTALL_HINT = "install the gRPC extra from the Horae checkout: pip install '.[grpc]'"
 
 
 def is_installed() -> bool:

@@ -291,7 +291,7 @@ def socket_path(address: str) -> str:
 
 def _check_kubernetes(kubeconfig: Path | None) -> None:
     if find_spec("kubernetes_asyncio") is None:
-        raise ConfigError("kubernetes: requires an extra package; run `pip install 'horae[kubernetes]'`")
+        raise ConfigError("kubernetes: requires an extra; run `pip install '.[kubernetes]'` in the Horae checkout")
     if kubeconfig is None and "KUBERNETES_SERVICE_HOST" not in os.environ:
         raise ConfigError("kubernetes: this process is not in a pod and has no service account; use --kubeconfig FILE")
     if kubeconfig is not None and not os.access(kubeconfig, os.R_OK):

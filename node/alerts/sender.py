@@ -27,7 +27,9 @@ from node.alerts.protocol import PACKET_BYTES_MAX, TIMEOUT_S, Connect, Done, Sen
 MODULE = "node.alerts.apprise_process"
 INHERITED_VARIABLES = ("PYTHON", "SSL_CERT_", "LD_LIBRARY_PATH", "TZ")
 """Prefixes of the environment variables that the process gets. The others may hold credentials or proxy settings."""
-NO_APPRISE = "needs Apprise, which is not installed on this node; run `pip install 'horae[notify]'` on every member"
+NO_APPRISE = (
+    "needs Apprise, which is not installed on this node; run `pip install '.[notify]'` in each member's Horae checkout"
+)
 NO_SMTP = (
     "needs a mail server, and this node has none; ask the operator to set --smtp-url on every member, or use a "
     "mailtos:// URL"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import sysconfig
 import urllib.request
 import zipfile
 from pathlib import Path
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.browser.dev_node import DevNode
+from tests.support.cluster.previous_release import check_out_previous_release
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.dist
@@ -49,7 +51,9 @@ def test_wheel_contains_every_module_and_dashboard_file(wheel: Path) -> None:
     sources += [*ROOT.glob("*/py.typed"), ROOT / "sdk/horae_sdk/py.typed", ROOT / "httpapi/grpc/horae.proto"]
     with zipfile.ZipFile(wheel) as archive:
         packaged = {name for name in archive.namelist() if ".dist-info/" not in name}
-    assert packaged == {path.relative_to(ROOT).as_posix().removeprefix("sdk/") for path in sources}
+    assert packaged == {
+        path.relative_to(ROOT).as_posix().replace("sdk/horae_sdk", "horae/_vendor/horae_sdk") for path in sources
+    }
 
 
 def test_installed_node_runs_a_command_and_serves_the_dashboard(venv_bin: Path, tmp_path: Path) -> None:
@@ -64,7 +68,63 @@ def test_installed_node_runs_a_command_and_serves_the_dashboard(venv_bin: Path, 
         node.stop()
 
 
-def test_client_is_imported_from_the_installed_package(venv_bin: Path) -> None:
-    program = "import horae, horae_sdk; print(horae.__file__, horae_sdk.__file__)"
-    files = subprocess.check_output([venv_bin / "python", "-c", program], text=True).split()
-    assert [Path(file).is_relative_to(venv_bin.parent) for file in files] == [True, True]
+class Environment:
+    """A virtual environment without Horae that borrows the dependencies of the tests. It has no package index."""
+
+    def __init__(self, root: Path) -> None:
+        subprocess.run([sys.executable, "-m", "venv", "--without-pip", root], check=True)
+        self.python = root / "bin/python"
+        [self.site] = root.glob("lib/*/site-packages")
+        (borrowed := root / "borrowed").mkdir()
+        for path in Path(sysconfig.get_path("purelib")).iterdir():
+            if "horae" not in path.name:
+                (borrowed / path.name).symlink_to(path)
+        (self.site / "borrowed.pth").write_text(str(borrowed))
+
+    def install(self, *arguments: str | Path) -> None:
+        subprocess.run([self.python, "-m", "pip", "install", "--no-index", "--no-compile", *arguments], check=True)
+
+    def uninstall(self, name: str) -> None:
+        subprocess.run([self.python, "-m", "pip", "uninstall", "--yes", name], check=True)
+
+    def has_sdk(self) -> bool:
+        return subprocess.call([self.python, "-c", "from horae_sdk import Client"]) == 0
+
+    def has_cli(self) -> bool:
+        """Return whether the CLI gets as far as the SDK's error for an unreachable cluster."""
+        return subprocess.call([self.python, "-m", "horae", "job", "list", "--server", "127.0.0.1:1"]) == 3
+
+
+@pytest.fixture
+def sdk_wheel() -> Path:
+    [wheel] = (ROOT / "dist").glob("horae_sdk-*.whl")
+    return wheel
+
+
+def test_wheels_do_not_affect_each_other(wheel: Path, sdk_wheel: Path, tmp_path: Path) -> None:
+    with zipfile.ZipFile(wheel) as server, zipfile.ZipFile(sdk_wheel) as sdk:
+        assert set(server.namelist()).isdisjoint(sdk.namelist())
+    environment = Environment(tmp_path / "venv")
+    environment.install(sdk_wheel, wheel)
+    (environment.site / "horae_sdk/__init__.py").write_text("raise ImportError('an incompatible version')")
+    assert environment.has_cli()
+    environment.uninstall("horae-sdk")
+    assert environment.has_cli() and not environment.has_sdk()
+    environment.install(sdk_wheel)
+    environment.uninstall("horae")
+    assert environment.has_sdk() and not environment.has_cli()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", [1, -1], ids=["server first", "SDK first"])
+def test_upgrade_from_the_previous_wheels(wheel: Path, sdk_wheel: Path, tmp_path: Path, order: int) -> None:
+    check_out_previous_release(old := tmp_path / "old")
+    subprocess.run([sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", old, old, old / "sdk"], check=True)
+    environment = Environment(tmp_path / "venv")
+    environment.install(*old.glob("*.whl"))
+    for new in (wheel, sdk_wheel)[::order]:
+        environment.install(new)
+    assert environment.has_cli()
+    if order == -1:  # The server wheel of 0.5.0 takes the SDK's files with it.
+        environment.install("--force-reinstall", "--no-deps", sdk_wheel)
+    assert environment.has_sdk()

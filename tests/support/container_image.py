@@ -104,9 +104,7 @@ def _standard_library() -> Iterator[tuple[str, Path]]:
 
 def _packages() -> Iterator[tuple[str, Path]]:
     """Yield the files of Horae and of the dependencies that the Containerfile installs, but of no others."""
-    find = PROJECT["tool"]["setuptools"]["packages"]["find"]
-    patterns = (f"{where}/{name}/__init__.py" for where in find["where"] for name in find["include"])
-    for folder in (marker.parent for pattern in patterns for marker in ROOT.glob(pattern)):
+    for folder in (ROOT / path for path in PROJECT["tool"]["hatch"]["build"]["targets"]["wheel"]["only-include"]):
         compileall.compile_dir(folder, quiet=1)  # The pods cannot write bytecode.
         yield from (
             (f"{SITE}/{path.relative_to(folder.parent)}", path) for path in filter(Path.is_file, folder.rglob("*"))

@@ -137,6 +137,8 @@ def _awscrt() -> ModuleType:
         import awscrt.exceptions
         import awscrt.http
     except ImportError:
-        raise RequestFailed("this node cannot sign AWS requests; run `pip install 'horae[aws]'`") from None
+        raise RequestFailed(
+            "this node cannot sign AWS requests; run `pip install '.[aws]'` in the Horae checkout"
+        ) from None
     module: ModuleType = awscrt
     return module

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import html.parser
 import re
-import tomllib
 
 import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.middleware.authorization import Access
-from httpapi.routes.ui import CONTENT_TYPES, FOLDER, PAGE_PATHS
+from httpapi.routes.ui import FOLDER, PAGE_PATHS
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve
 
@@ -108,13 +107,6 @@ def test_scripts_use_no_html_injection_and_no_other_origin() -> None:
             text = text.replace(harmless, "")
         assert not MARKUP_SINKS.search(text), file.name
         assert not FOREIGN_URL.search(text), file.name
-
-
-def test_assets_are_package_data() -> None:
-    settings = tomllib.loads((FOLDER.parent.parent / "pyproject.toml").read_text())
-    patterns = settings["tool"]["setuptools"]["package-data"]["httpapi"]
-    found = {path for pattern in patterns for path in FOLDER.parent.glob(pattern)}
-    assert {path for path in FOLDER.rglob("*") if path.suffix[1:] in CONTENT_TYPES} <= found
 
 
 async def test_root_redirects_to_the_dashboard_without_a_token(backend: Backend) -> None:

@@ -100,7 +100,7 @@ async def test_secret_cannot_inject_a_header(http: HttpExecutor, function: str) 
 async def test_missing_extra_is_named(http: HttpExecutor, function: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "awscrt.auth", None)
     monkeypatch.setattr(aws, "_awscrt", aws._awscrt.__wrapped__)
-    assert "horae[aws]" in str((await run(http, assignment(function, aws=LAMBDA))).detail)
+    assert ".[aws]" in str((await run(http, assignment(function, aws=LAMBDA))).detail)
 
 
 @pytest.mark.parametrize(
