@@ -7,15 +7,18 @@ PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
 INSTALL := $(PIP) install --constraint requirements.lock
 UV := $(VENV)/bin/uv --quiet --system-certs pip
 PYTEST := $(VENV)/bin/python -m pytest
-PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0
 LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raftlog/cluster/test_performance.py)
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
 SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,restart,disk-full,clock,pause-worker,kill-gateway
-# SEED=N sets the first seed of chaos, fuzz, power-cut and soak.
+# SEED=N sets the first seed of chaos, fuzz, power-cut and soak, and selects the sample.
 SEED :=
 SEED_FLAG := $(if $(SEED),--seed $(SEED))
+# SAMPLE=0.1 runs a tenth of the mutants, or of each long test's cases.
+SAMPLE := 1
+SAMPLE_FLAGS := --sample $(SAMPLE) $(SEED_FLAG)
+PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0 -p scripts.qualification.sampling $(SAMPLE_FLAGS)
 SOAK_DURATION := 90m
 export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 
@@ -23,7 +26,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
-	test-long-live test-long-sim test-long-seeds chaos chaos-short chaos-short-sim chaos-short-live mutants fuzz power-cut soak qualify dist wheel release lock clean
+	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-short chaos-short-sim chaos-short-live mutants fuzz power-cut soak qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -54,16 +57,13 @@ test-coverage: $(DEV)  ## Run the state machine's tests and require full branch 
 test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 	$(PYTEST) -m 'dist and not long' tests/packaging
 
-test-long: test-long-live test-long-sim test-long-seeds  ## Run the next three targets (several hours)
+test-long: test-long-live test-long-sim  ## Run the next two targets (several hours)
 
 test-long-live: test-tools wheel dist  ## Run the long tests that use real processes and real time
 	$(PYTEST_LONG) $(LIVE_TESTS)
 
 test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos simulator
-	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS)) -k 'not over_many_seeds'
-
-test-long-seeds: $(DEV)  ## Simulate three and five nodes on the first 200 seeds
-	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS)) -k over_many_seeds
+	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS))
 
 test-upgrade: $(DEV)  ## Upgrade from the previous release under load, roll back and upgrade again (needs the Git history)
 	$(PYTEST_LONG) tests/cluster/operations/test_rollback.py
@@ -91,7 +91,9 @@ record-log: $(DEV)  ## Record the behaviour of a new cluster version (FORCE=1 re
 cost-budget: $(DEV)  ## Record the current cost of a create, a run and an idle minute as the budget that CI enforces
 	$(VENV)/bin/python -m scripts.costs.budget --write
 
-chaos: test-tools  ## Inject faults into simulated clusters and a real one (30 to 60 minutes; see docs/concepts/chaos.md)
+chaos: chaos-sim chaos-live  ## Inject faults into simulated clusters and a real one (30 to 60 minutes; see docs/concepts/chaos.md)
+
+chaos-sim: $(DEV)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 110
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 25 --nodes 5
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 6 --hostile
@@ -102,6 +104,8 @@ chaos: test-tools  ## Inject faults into simulated clusters and a real one (30 t
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --faults kill-chain
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --faults worker
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 4 --leases --faults worker
+
+chaos-live: test-tools
 	rm -rf build/next && $(VENV)/bin/python -m scripts.next_build build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause
@@ -116,7 +120,7 @@ chaos-short-live: $(DEV)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)
 
 mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (an hour or more)
-	$(VENV)/bin/python -m scripts.mutants.run
+	$(VENV)/bin/python -m scripts.mutants.run $(SAMPLE_FLAGS)
 
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (15 minutes)
 	$(VENV)/bin/horae chaos fuzz $(SEED_FLAG) --duration 15m
@@ -128,8 +132,11 @@ power-cut: $(DEV)  ## Cut the power of real nodes under load, which drops their 
 soak: test-tools  ## Check that a real cluster leaks nothing under a steady load with faults (SOAK_DURATION=90m)
 	$(VENV)/bin/python -m scripts.qualification.soak $(SEED_FLAG) --duration $(SOAK_DURATION)
 
-qualify: $(DEV)  ## Run or resume the checks of a release, or only STEPS='fuzz soak' (several hours; needs root)
+qualify: $(DEV)  ## Run or resume the checks of a release, or only STEPS='fuzz soak' (at most two hours; needs root)
 	$(VENV)/bin/python -m scripts.qualification.driver $(STEPS)
+
+nightly: $(DEV)  ## Run the steps of `make qualify` at full length on fresh seeds (several hours; needs root)
+	$(VENV)/bin/python -m scripts.qualification.driver --nightly $(STEPS)
 
 wheel: $(RUNTIME)  ## Build the server's and the SDK's wheel in dist/
 	rm -rf dist/*.whl

@@ -10,19 +10,20 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import grimp
 import pytest
 import yaml
 from click.testing import CliRunner
 
 from chaos.live.plan import DEFAULT_KINDS
 from horae.cli.tools import chaos_live
-from scripts.qualification.driver import RECORD, SEEDED, SKIPPED, STEPS, git, qualify
+from scripts.qualification.driver import RECORD, SKIPPED, STEPS, git, qualify
 from scripts.qualification.soak import growth, process_usage
 from tests.support.paths import ROOT
 
 
 def commit(path: str, text: str) -> None:
-    Path(path).parent.mkdir(exist_ok=True)
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
     Path(path).write_text(text)
     git("add", path)
     git("-c", "user.name=test", "-c", "user.email=test@example.com", "commit", "--no-gpg-sign", "-m", path)
@@ -59,7 +60,7 @@ class TestDriver:
         monkeypatch.setenv("MAKEFLAGS", "--ignore-errors")
         Path("build/fuzz.fails").touch()
         code, ran = run()
-        assert (code, [line.split()[0] for line in ran]) == (1, list(STEPS))
+        assert (code, sorted(line.split()[0] for line in ran)) == (1, sorted(STEPS))
         failed = recorded("fuzz")
         assert (failed["result"], failed["commit"]) == ("failed", git("rev-parse", "HEAD"))
         assert run() == (1, [f"fuzz {failed['first_seed']}"])
@@ -67,39 +68,56 @@ class TestDriver:
         assert run("fuzz") == (0, [f"fuzz {failed['first_seed']}"])
 
     @pytest.mark.slow
-    @pytest.mark.parametrize("change", ["tests", "code", "log"])
-    def test_repeats_only_the_failed_simulations_on_the_same_code(self, change: str) -> None:
-        step, log = "test-long-seeds", Path("build/qualify/test-long-seeds.log")
-        source = "import pytest\n@pytest.mark.parametrize('seed', [1, 12])\ndef test_seed(seed): assert seed"
-        commit("tests/test_seeds.py", f"{source} == 1")
-        set_recipe(f"PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 {sys.executable} -m pytest -p xdist.plugin -n 1 tests")
-        assert run(step)[0] == 1
-        failed = recorded(step)
-        commit("tests/test_seeds.py", source)
-        if change == "code":
-            commit("node/new.py", "")
-        if change == "log":
-            os.utime(log, (0, 0))
-        assert run(step)[0] == 0
-        seeds = re.findall(r"PASSED \S+\[(\d+)\]", log.read_text())
-        assert (seeds, recorded(step).get("resumes")) == (
-            (["12"], failed) if change == "tests" else (["1", "12"], None)
-        )
+    def test_repeats_only_the_steps_that_a_fix_can_affect(self) -> None:
+        steps, first = ("fuzz", "soak", "test-kubernetes"), git("rev-parse", "HEAD")
+
+        def repeated_after(path: str) -> set[str]:
+            commit(path, "")
+            return {line.split()[0] for line in run(*steps)[1]}
+
+        run(*steps)
+        assert repeated_after("deploy/Containerfile") == {"test-kubernetes"}
+        assert [recorded(step)["commit"] for step in steps] == [first, first, git("rev-parse", "HEAD")]
+        assert repeated_after("horae/cli/doctor/verify.py") == {"soak", "test-kubernetes"}
+        assert repeated_after("chaos/fuzz/model.py") == {"fuzz"}
+        assert repeated_after("statemachine/machine.py") == repeated_after("unknown/new.py") == set(steps)
+
+    @pytest.mark.slow
+    def test_time_limit_interrupts_a_step_and_the_next_run_resumes(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        set_recipe("trap 'touch build/cleaned; exit 0' INT; test -e build/cleaned || sleep 600")
+        with monkeypatch.context() as patch:
+            patch.setattr("scripts.qualification.driver.TIME_LIMIT_S", 3)
+            code, ran = run("soak", "power-cut")
+        assert (code, len(ran), recorded("soak")["result"]) == (1, 1, "interrupted")
+        assert Path("build/cleaned").exists()
+        assert run("soak") == (0, ran)
+
+    def test_simulation_runs_beside_a_live_step(self) -> None:
+        os.mkfifo("build/pipe")
+        set_recipe("timeout 60 sh -c 'if [ $@ = fuzz ]; then nice >build/pipe; else grep 19 build/pipe; fi'")
+        assert run("soak", "fuzz")[0] == 0
+
+    def test_nightly_run_has_the_full_length_and_keeps_the_record(self) -> None:
+        set_recipe("echo $(SOAK_DURATION) >>build/ran")
+        assert run("soak")[1][1] == "20m"
+        record = RECORD.read_text()
+        assert run("soak", "--nightly")[1][1] == ""
+        assert RECORD.read_text() == record
 
     def test_keeps_a_pass_until_the_code_changes(self) -> None:
-        _, first = run("chaos")
+        _, first = run("chaos-sim")
         for path in ("docs/image.svg", "node/DESIGN.md", "tests/test_new.py"):
             commit(path, "")
         commit(str(RECORD), RECORD.read_text())
-        assert run("chaos") == (0, [])
+        assert run("chaos-sim") == (0, [])
         commit("node/tests.py", "")
-        assert run("chaos")[1] not in ([], first)
+        assert run("chaos-sim")[1] not in ([], first)
 
     @pytest.mark.slow
     def test_repeats_a_pass_on_an_unknown_commit(self) -> None:
-        run("mutants")
+        run("test-upgrade")
         RECORD.write_text(RECORD.read_text().replace(git("rev-parse", "HEAD"), "1" * 40))
-        assert run("mutants") == (0, ["mutants"])
+        assert run("test-upgrade") == (0, ["test-upgrade"])
 
     def test_records_the_seed_before_the_step_can_be_interrupted(self) -> None:
         set_recipe(f"cp {RECORD} build/during")
@@ -109,10 +127,10 @@ class TestDriver:
         assert run("soak") == first
 
     @pytest.mark.slow
-    def test_keeps_the_result_of_a_concurrent_driver(self) -> None:
-        set_recipe(f"test $@ = fuzz || PYTHONPATH={ROOT} {sys.executable} -m scripts.qualification.driver fuzz")
-        run("soak")
-        assert recorded("soak")["result"] == recorded("fuzz")["result"] == "passed"
+    def test_refuses_a_concurrent_driver(self) -> None:
+        set_recipe(f"test $@ = fuzz || ! PYTHONPATH={ROOT} {sys.executable} -m scripts.qualification.driver fuzz")
+        assert run("soak")[0] == 0
+        assert "another qualification" in Path("build/qualify/soak.log").read_text()
 
     @pytest.mark.parametrize("path", ["Makefile", "new.py"])
     def test_refuses_a_dirty_tree(self, path: str) -> None:
@@ -129,13 +147,44 @@ class TestDriver:
     def test_incomplete_step_does_not_pass(self, recipe: str) -> None:
         commit("tests/test_tool.py", "import pytest\ndef test_tool(): pytest.skip('needs a tool')")
         set_recipe(recipe)
-        assert run("test-long-live") == (1, ["test-long-live"])
-        assert recorded("test-long-live")["result"] == "incomplete"
+        assert run("test-kubernetes") == (1, ["test-kubernetes"])
+        assert recorded("test-kubernetes")["result"] == "incomplete"
 
 
 def test_nightly_workflow_runs_every_step() -> None:
     workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())
-    assert tuple(workflow["jobs"]["qualify"]["strategy"]["matrix"]["step"]) == STEPS
+    assert workflow["jobs"]["campaigns"]["strategy"]["matrix"]["step"] == list(STEPS)
+
+
+@pytest.mark.slow
+def test_no_step_imports_code_that_is_declared_not_to_affect_it() -> None:
+    graph = grimp.build_graph("horae", "chaos", "bench", "httpapi", "node", cache_dir=None)
+    serve, tools = "horae.cli.commands.serve", "horae.cli.tools"
+    entry_points = {
+        "fuzz": [f"{tools}.chaos_fuzz"],
+        "chaos-sim": [f"{tools}.chaos_sim"],
+        "mutants": ["chaos.sim.campaign", "chaos.fuzz.runner"],
+        **{name: [serve, f"{tools}.chaos_live", "chaos.live.node"] for name in ("chaos-live", "power-cut")},
+    }
+    for name, step in STEPS.items():
+        modules = set().union(*map(graph.find_upstream_modules, entry_points.get(name, [serve])))
+        assert not [module for module in modules if module.replace(".", "/").startswith(step.unaffected_by)], name
+        assert all((ROOT / path).exists() for path in step.unaffected_by), name
+
+
+@pytest.mark.slow
+def test_sample_keeps_every_test_and_depends_only_on_the_seed(tmp_path: Path) -> None:
+    source = "import pytest\n@pytest.mark.parametrize('n', range(40))\ndef test_many(n): pass\ndef test_one(): pass"
+    (tmp_path / "test_cases.py").write_text(source)
+
+    def collect(seed: int) -> list[str]:
+        command = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "--collect-only", "-q"]
+        options = ["-p", "scripts.qualification.sampling", "--sample=0.1", f"--seed={seed}"]
+        return re.findall(r"::(\S+)", subprocess.check_output(command + options, cwd=tmp_path, text=True))
+
+    first = collect(1)
+    assert [name.partition("[")[0] for name in first] == ["test_many"] * 4 + ["test_one"]
+    assert collect(1) == first != collect(2)
 
 
 @pytest.mark.parametrize("missing", [[], ["not root"]])
@@ -149,10 +198,10 @@ def test_driver_recognizes_skipped_faults(
     assert SKIPPED.findall(output) == output.splitlines() != []
 
 
-@pytest.mark.parametrize("step", SEEDED)
+@pytest.mark.parametrize("step", [name for name, step in STEPS.items() if step.is_seeded])
 def test_seed_reaches_every_command_of_a_step(step: str) -> None:
     recipe = subprocess.check_output(["make", "--dry-run", step, "SEED=77"], cwd=ROOT, text=True)
-    commands = re.findall(r"(?:horae chaos|qualification\.soak) .*", recipe)
+    commands = re.findall(r"(?:horae chaos|qualification\.\w+|mutants\.run) .*", recipe)
     assert commands and all("--seed 77" in command for command in commands)
 
 

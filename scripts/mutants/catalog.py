@@ -1,4 +1,4 @@
-"""Realistic product bugs, each a small edit to one function. `make mutants` (run_mutants.py) plants them one by one.
+"""Realistic product bugs, each a small edit to one function. `make mutants` (run.py) plants them one by one.
 
 When the product changes so that an edit no longer applies, update the edit: test_mutants.py fails until then.
 """

@@ -21,6 +21,7 @@ from chaos.fuzz import runner
 from chaos.sim.campaign import Campaign, run_seed
 from node.base.clock import SystemClock
 from scripts.mutants.catalog import MUTANTS, FuzzCampaign, Mutant, StaleMutant
+from scripts.qualification.sampling import sample
 from tests.support.paths import ROOT
 
 PACKAGES = ("chaos", "executor", "horae", "httpapi", "node", "raftlog", "sdk/horae_sdk", "statemachine")
@@ -94,9 +95,11 @@ def _results_directory() -> Path:
 @click.argument("names", nargs=-1, type=click.Choice(list(MUTANTS)), metavar="[MUTANT]...")
 @click.option("--seeds", type=click.IntRange(1), default=40, show_default=True, help="Seed limit per mutant.")
 @click.option("--jobs", type=click.IntRange(1), default=os.cpu_count(), help="Processes.  [default: one per CPU]")
-def main(names: tuple[str, ...], seeds: int, jobs: int) -> None:
+@click.option("--sample", "share", type=click.FloatRange(0, 1), default=1.0, help="Share of the mutants to plant.")
+@click.option("--seed", default=0, help="Random seed of --sample.")
+def main(names: tuple[str, ...], seeds: int, jobs: int, share: float, seed: int) -> None:
     """Report which planted bugs the chaos suite catches. Exits with 1 if one survives or no longer applies."""
-    mutants = {name: MUTANTS[name] for name in names or MUTANTS}
+    mutants = {name: MUTANTS[name] for name in sample(names or list(MUTANTS), share, seed)}
     caught, hunt_one = 0, partial(hunt, seeds=seeds, results=_results_directory())
     try:
         for mutant in mutants.values():

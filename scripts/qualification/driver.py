@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import fcntl
 import os
 import re
 import secrets
+import signal
 import subprocess
 import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Literal
@@ -17,24 +22,53 @@ import msgspec
 
 from bench.harness.machine import describe_machine
 
-STEPS = (
-    *("test-upgrade", "power-cut", "test-kubernetes", "fuzz", "chaos"),
-    *("test-long-sim", "test-long-live", "mutants", "test-long-seeds", "soak"),
-)
-"""Make targets, roughly from the shortest to the longest."""
-SEEDED = ("power-cut", "fuzz", "chaos", "soak")
-DETERMINISTIC_STEP = "test-long-seeds"
-"""The step whose tests give the same result whenever they run on the same code."""
+TIME_LIMIT_S = 2 * 3600
+CLEAN_UP_S = 60
+"""The time that an interrupted step gets to stop its nodes and remove its mounts."""
 RECORD = Path("qualification.json")
 LOGS = Path("build/qualify")
-TIMESTAMP_TOLERANCE_S = 5
-DOCUMENTATION_AND_TESTS = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", str(RECORD))
 PYTEST_OPTIONS = "-rfEs --color=no -o verbosity_test_cases=1"
 """With a line per test, the log names a failure long before the step ends."""
-PASSED = re.compile(r" PASSED (\S+\])")
-"""Only ids with parameters, because `--deselect` matches prefixes."""
 SKIPPED = re.compile(r"^SKIPPED .*|^.*; (?:skipping .* faults|injecting only .*)$", re.MULTILINE)
 """The lines in which pytest and `horae chaos live` report what they left out."""
+
+# Git pathspecs. A step lists what cannot affect it, so that a new folder affects every step.
+NOT_CODE = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", ".ci", ".github", str(RECORD))
+ASSETS = ("deploy", "examples", "httpapi/ui", "scripts/standalone")
+SIMULATORS = ("chaos/sim", "chaos/fuzz", "scripts/mutants")
+CLIENTS = tuple(f"horae/cli/{name}" for name in ("apply", "cluster", "commands", "doctor", "imports", "job", "run"))
+NOT_SIMULATED = (*ASSETS, *CLIENTS, "chaos/live")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Step:
+    """A make target of the qualification."""
+
+    is_live: bool
+    """True if it starts real nodes. These steps mostly wait, so the others run beside them at low priority."""
+    is_seeded: bool = True
+    short_form: str = ""
+    """The make variable that fits the step into the time limit. A nightly run leaves it out."""
+    unaffected_by: tuple[str, ...] = ()
+
+    def has_code_of(self, commit: str) -> bool:
+        """Return whether the commit exists, and the tree differs from it in nothing that can affect this step."""
+        command = ["git", "diff", "--quiet", commit, "--", *(f":!{path}" for path in NOT_CODE + self.unaffected_by)]
+        return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+
+STEPS = {
+    "test-upgrade": Step(is_live=True, is_seeded=False, unaffected_by=ASSETS + SIMULATORS),
+    "chaos-live": Step(is_live=True, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
+    "power-cut": Step(is_live=True, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
+    "soak": Step(is_live=True, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS),
+    "test-kubernetes": Step(is_live=True, is_seeded=False, unaffected_by=SIMULATORS),
+    "test-long-live": Step(is_live=True, short_form="SAMPLE=0.3"),
+    "fuzz": Step(is_live=False, unaffected_by=NOT_SIMULATED),
+    "chaos-sim": Step(is_live=False, unaffected_by=(*NOT_SIMULATED, "chaos/fuzz")),
+    "test-long-sim": Step(is_live=False, short_form="SAMPLE=0.1", unaffected_by=ASSETS),
+    "mutants": Step(is_live=False, short_form="SAMPLE=0.25", unaffected_by=NOT_SIMULATED),
+}
 
 
 class Outcome(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -48,100 +82,122 @@ class Outcome(msgspec.Struct, kw_only=True, omit_defaults=True):
     duration_s: int | None = None
     machine: dict[str, str]
     problems: list[str] = []
-    resumes: Outcome | None = None
-    passed_before: list[str] = []
-    """The tests that passed in the run that this one resumes, and were not repeated."""
-
-    @property
-    def status(self) -> str:
-        """The result, or "outdated" if the step passed on other code than the tree has now."""
-        return "outdated" if self.result == "passed" and not has_code_of(self.commit) else self.result
 
 
 def git(*arguments: str) -> str:
     return subprocess.check_output(["git", *arguments], text=True).rstrip()
 
 
-def has_code_of(commit: str) -> bool:
-    """Return whether the commit exists, and the tree differs from it only in documentation and tests."""
-    command = ["git", "diff", "--quiet", commit, "--", *(f":!{path}" for path in DOCUMENTATION_AND_TESTS)]
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+class Qualification:
+    """The record of the steps, and the runs that fill it. A nightly run has its own record, which starts empty."""
+
+    def __init__(self, *, is_nightly: bool) -> None:
+        self._is_nightly = is_nightly
+        self._path = LOGS / "nightly.json" if is_nightly else RECORD
+        self._outcomes: dict[str, Outcome] = {}
+        if not is_nightly and RECORD.exists():
+            recorded = msgspec.json.decode(RECORD.read_bytes(), type=dict[str, Outcome])
+            self._outcomes = {name: recorded[name] for name in STEPS if name in recorded}
+
+    def status(self, name: str) -> str:
+        """Return a step's result, "not run", or "outdated" if it passed before a change that can affect it."""
+        if (outcome := self._outcomes.get(name)) is None:
+            return "not run"
+        is_outdated = outcome.result == "passed" and not STEPS[name].has_code_of(outcome.commit)
+        return "outdated" if is_outdated else outcome.result
+
+    async def run(self, names: Sequence[str]) -> None:
+        """Run the steps that have not passed on this code. At the time limit, interrupt them and raise TimeoutError."""
+        commit = git("rev-parse", "HEAD")
+
+        async def run_in_turn(is_live: bool) -> None:
+            for name in names:
+                if STEPS[name].is_live == is_live and self.status(name) != "passed":
+                    await self._run_step(name, commit)
+
+        async with asyncio.timeout(None if self._is_nightly else TIME_LIMIT_S), asyncio.TaskGroup() as group:
+            group.create_task(run_in_turn(is_live=True))
+            group.create_task(run_in_turn(is_live=False))
+
+    async def _run_step(self, name: str, commit: str) -> None:
+        step, previous, log = STEPS[name], self._outcomes.get(name), LOGS / f"{name}.log"
+        seed = secrets.randbelow(10**9) if step.is_seeded else None
+        if previous and previous.result != "passed":
+            seed = previous.first_seed  # With a new seed, the step could miss the bug that it found.
+        command = ["make", name]
+        if seed is not None:
+            command.append(f"SEED={seed}")
+        if step.short_form and not self._is_nightly:
+            command.append(step.short_form)
+        outcome = self._outcomes[name] = Outcome(
+            result="interrupted",
+            commit=commit,
+            command=" ".join(command),
+            first_seed=seed,
+            started_at=datetime.now(UTC).isoformat(timespec="seconds"),
+            machine={field: value for field, value in describe_machine(LOGS).items() if field != "commit"},
+        )
+        self._save()
+        click.echo(f"{outcome.started_at}  {outcome.command} > {log}")
+        started_s = time.monotonic()
+        code = await run_logged(command if step.is_live else ["nice", "-n", "19", *command], log)
+        outcome.duration_s = round(time.monotonic() - started_s)
+        outcome.problems = SKIPPED.findall(log.read_text(errors="replace"))
+        if not step.has_code_of(commit):
+            outcome.problems.append("the code changed while the step ran")
+        outcome.result = "failed" if code else "incomplete" if outcome.problems else "passed"
+        self._save()
+        click.echo("\n  ".join([f"  {name}: {outcome.result} after {outcome.duration_s} s", *outcome.problems]))
+
+    def _save(self) -> None:
+        partial = LOGS / "partial.json"
+        partial.write_bytes(msgspec.json.format(msgspec.json.encode(self._outcomes)) + b"\n")
+        partial.replace(self._path)
 
 
-def load() -> dict[str, Outcome]:
-    return msgspec.json.decode(RECORD.read_bytes(), type=dict[str, Outcome]) if RECORD.exists() else {}
-
-
-def save(step: str, outcome: Outcome) -> None:
-    """Replace a step's outcome, and keep those that other drivers have saved meanwhile."""
-    with (LOGS / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        partial = LOGS / RECORD
-        partial.write_bytes(msgspec.json.format(msgspec.json.encode(load() | {step: outcome})) + b"\n")
-        partial.replace(RECORD)
-
-
-def passed_tests(run: Outcome, log: Path) -> list[str]:
-    """Return the tests that passed in a failed run on this code, or none unless `log` is from that run."""
-    if run.result != "failed" or run.problems or not has_code_of(run.commit) or not log.exists():
-        return []
-    written_after_s = log.stat().st_mtime - datetime.fromisoformat(run.started_at).timestamp()
-    if not 0 <= written_after_s <= run.duration_s + TIMESTAMP_TOLERANCE_S:
-        return []
-    text = log.read_text(errors="replace")
-    return sorted(test for test in PASSED.findall(text) if f"ERROR {test}" not in text)
-
-
-def run_step(step: str, previous: Outcome | None) -> None:
-    """Run a step and save its outcome. A step keeps its seed until it passes, so that a rerun cannot dodge a bug."""
-    seed = secrets.randbelow(10**9) if step in SEEDED else None
-    if previous and previous.result != "passed":
-        seed = previous.first_seed
-    command, log = ["make", step, *([] if seed is None else [f"SEED={seed}"])], LOGS / f"{step}.log"
-    outcome = Outcome(
-        result="interrupted",
-        commit=git("rev-parse", "HEAD"),
-        command=" ".join(command),
-        first_seed=seed,
-        started_at=datetime.now(UTC).isoformat(timespec="seconds"),
-        machine={name: value for name, value in describe_machine(LOGS).items() if name != "commit"},
-    )
-    if step == DETERMINISTIC_STEP and previous and (passed := passed_tests(previous, log)):
-        outcome.resumes, outcome.passed_before = previous, passed
-    options = " ".join([PYTEST_OPTIONS, *(f"--deselect={test}" for test in outcome.passed_before)])
-    save(step, outcome)
-    click.echo(f"{outcome.started_at}  {outcome.command} > {log}")
+async def run_logged(command: Sequence[str], log: Path) -> int:
+    """Run a command and return its exit code. Cancellation interrupts it and its children, as Ctrl-C would."""
     # The caller's options for make and pytest could shorten the step or hide its failures.
-    environment = {**os.environ, "MAKEFLAGS": "", "PYTEST_ADDOPTS": options, "PYTHONUNBUFFERED": "1"}
-    started_s = time.monotonic()
+    environment = {**os.environ, "MAKEFLAGS": "", "PYTEST_ADDOPTS": PYTEST_OPTIONS, "PYTHONUNBUFFERED": "1"}
     with log.open("wb") as output:
-        code = subprocess.call(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment)
-    outcome.duration_s = round(time.monotonic() - started_s)
-    outcome.problems = SKIPPED.findall(log.read_text(errors="replace"))
-    if not has_code_of(outcome.commit):
-        outcome.problems.append("the code changed while the step ran")
-    outcome.result = "failed" if code else "incomplete" if outcome.problems else "passed"
-    save(step, outcome)
-    click.echo("\n  ".join([f"  {outcome.result} after {outcome.duration_s} s", *outcome.problems]))
+        process = await asyncio.create_subprocess_exec(
+            *command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment, process_group=0
+        )
+    try:
+        return await process.wait()
+    finally:
+        for number in (signal.SIGINT, signal.SIGKILL):
+            with suppress(ProcessLookupError, TimeoutError):
+                os.killpg(process.pid, number)
+                await asyncio.wait_for(process.wait(), CLEAN_UP_S)
 
 
 @click.command()
-@click.argument("steps", nargs=-1, type=click.Choice(STEPS))
-def qualify(steps: tuple[str, ...]) -> None:
+@click.argument("steps", nargs=-1, type=click.Choice(list(STEPS)))
+@click.option("--nightly", is_flag=True, help="Run the steps at full length, and leave qualification.json unchanged.")
+def qualify(steps: tuple[str, ...], nightly: bool) -> None:
     """Run those of the STEPS (default: all) that have not passed on this code. Exits with 1 unless they all pass."""
+    if changes := git("status", "--porcelain", "--", f":!{RECORD}"):
+        raise click.ClickException(f"the record names a commit, so commit or remove these changes:\n{changes}")
+    steps = steps or tuple(STEPS)
     LOGS.mkdir(parents=True, exist_ok=True)
-    for step in steps or STEPS:
-        if changes := git("status", "--porcelain", "--", f":!{RECORD}"):
-            raise click.ClickException(f"the record names a commit, so commit or remove these changes:\n{changes}")
-        previous = load().get(step)
-        if previous is None or previous.status != "passed":
-            run_step(step, previous)
-    record = load()
-    statuses = {step: record[step].status if step in record else "not run" for step in STEPS}
-    click.echo("\n".join(f"{step:16} {status}" for step, status in statuses.items()))
-    if any(statuses[step] != "passed" for step in steps or STEPS):
+    with (LOGS / "lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise click.ClickException("another qualification is running in this folder; wait for it to end") from None
+        qualification = Qualification(is_nightly=nightly)
+        try:
+            asyncio.run(qualification.run(steps))
+        except TimeoutError:
+            click.echo("The time limit has passed. Run the command again for the remaining steps.")
+    click.echo("\n".join(f"{name:20} {qualification.status(name)}" for name in STEPS))
+    if any(qualification.status(name) != "passed" for name in steps):
         raise SystemExit(1)
 
 
 if __name__ == "__main__":
+    # A shell ignores SIGINT in background jobs, and the steps would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     qualify()

@@ -22,7 +22,7 @@ def test_actionlint_accepts_the_workflows() -> None:
 
 def test_workflows_use_existing_make_targets() -> None:
     used = {target for file in WORKFLOWS for target in re.findall(r"run: .*\bmake (\S+)", file.read_text())}
-    assert {"qualify", "release"} <= used <= set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
+    assert {"nightly", "release"} <= used <= set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
 
 
 @pytest.mark.parametrize("missing", TOOLS)
