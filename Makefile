@@ -66,7 +66,7 @@ test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos
 	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS))
 
 test-upgrade: $(DEV)  ## Upgrade from the previous release under load, roll back and upgrade again (needs the Git history)
-	$(PYTEST_LONG) tests/cluster/operations/test_rollback.py
+	$(PYTEST_LONG) tests/cluster/operations/test_rollback.py tests/cluster/operations/test_upgrade_from_previous_release.py
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
 	scripts/install-kubernetes $(KUBERNETES_TOOLS)

@@ -325,7 +325,7 @@ class Runtime:
             case SessionEnded() if event.node == self._config.node:
                 self.worker.on_session_ended(event.incarnation)
             case SessionRenewed():
-                self._on_renewed(event)
+                self._observe_session(event.node)
             case ClockSet():
                 self._timekeeper.on_clock_set()
             case ClusterPaused():
@@ -339,14 +339,6 @@ class Runtime:
                 self._ticks.on_event(DueAdded(at_ms=event.at_ms))
             case _:
                 pass
-
-    def _on_renewed(self, event: SessionRenewed) -> None:
-        with self._reader.read_view() as view:
-            clock_ms, has_heartbeats = view.clock_ms(), view.renewals().has_heartbeats
-        # Without a recent probe, this is an old renewal, replayed while catching up.
-        if self.probe.is_current and not has_heartbeats:
-            self._skews.observe_renewal(event.node, event.wall_ms, clock_ms)
-        self._observe_session(event.node)
 
     def _on_heartbeat(self, heartbeat: Heartbeat) -> None:
         if not self._leader.on_heartbeat(heartbeat.nodes) and heartbeat.sender in heartbeat.nodes:

@@ -64,17 +64,14 @@ class Recording(Struct):
     logs: dict[str, list[Entry]]
     """Independent logs by name. Each starts from its snapshot, or else from an empty state at `version`."""
     snapshots: dict[str, tuple[int, bytes]] = {}
-    """The index and the only chunk of a snapshot, by log name.
-
-    Release 0.4.0 wrote those of version 4, after its migrations. Half of them hold records of versions 1 to 3.
-    """
+    """The index and the only chunk of a snapshot, by log name."""
 
 
-def path_of(version: int) -> Any:
+def path_of(version: int | str) -> Any:
     return TESTDATA / f"cluster-version-{version}.msgpack.gz"
 
 
-def load(version: int) -> Recording:
+def load(version: int | str) -> Recording:
     return msgspec.msgpack.decode(gzip.decompress(path_of(version).read_bytes()), type=Recording)
 
 
@@ -169,8 +166,6 @@ def _structs() -> Iterator[Any]:
 
 def _describe(annotation: Any, version: int, newer_values: set[str]) -> str:
     """Describe a type in a way that does not depend on the Python version."""
-    if annotation == c.SessionNode and version < 5:  # `decode_command` rejects the additional values.
-        annotation = c.NodeId
     origin, arguments = get_origin(annotation), get_args(annotation)
     if origin is Annotated:
         metas = [meta for meta in arguments[1:] if isinstance(meta, msgspec.Meta)]

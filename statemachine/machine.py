@@ -292,19 +292,14 @@ class Machine:
         """
         standby = self._state.standby(transaction)
         is_valid = write_chunk(standby, chunk)
-        if version := read_version(standby, standby.tables):
-            cluster_version.check_supported(version, "the snapshot")
+        check_state(standby, standby.tables, "the snapshot")
         return is_valid
 
     def install(self, transaction: Any, *, index: int) -> bool:
-        """Activate the received snapshot. Return False, changing nothing, if it is incomplete or not at `index`.
-
-        Raise UnsupportedVersion if this build cannot use its state.
-        """
+        """Activate the received snapshot. Return False, changing nothing, if it is incomplete or not at `index`."""
         standby = self._state.standby(transaction)
         if not is_complete(standby, index):
             return False
-        check_state(standby, standby.tables, "the snapshot")
         self._state.flip(transaction)
         return True
 

@@ -41,8 +41,6 @@ _decode = decoder_of(dict[str, _Absence])
 
 def track_absences(ctx: ApplyContext) -> None:
     """Update the last absence of the members and worker pools that this apply has changed."""
-    if ctx.version < 5:
-        return
     for node, before, session in ctx.changed_sessions():
         if session is None:
             ctx.transaction.delete(node.encode(), db=ctx.tables.absences)
@@ -131,7 +129,7 @@ def _node_of(run: Run) -> str | None:
 def has_no_node(ctx: ApplyContext, job: Job, run: Run | None = None) -> bool:
     """Return whether no node can start the job's runs, or this run, now."""
     node = None if run is None else _node_of(run)
-    return ctx.version >= 5 and _node_absence(ctx, job, node, TIME_MS_MAX) is not None
+    return _node_absence(ctx, job, node, TIME_MS_MAX) is not None
 
 
 # The policy
@@ -139,7 +137,7 @@ def has_no_node(ctx: ApplyContext, job: Job, run: Run | None = None) -> bool:
 
 def may_misfire(ctx: ApplyContext, run: Run) -> bool:
     """Return whether the run is a tick that has never started. Retries, redrives and requested runs are not."""
-    return ctx.version >= 5 and is_tick(run) and not run.has_started
+    return is_tick(run) and not run.has_started
 
 
 def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:

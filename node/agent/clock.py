@@ -6,7 +6,7 @@ import logging
 from collections import deque
 
 from node.base.clock import Clock
-from node.session.clock_skew import RENEWALS_BEFORE_ALARM, SAMPLES_MAX, TRUSTED_MS, UNCONFIRMED_MAX_MS, add_sample
+from node.session.clock_skew import SAMPLES_MAX, TRUSTED_MS, add_sample
 
 logger = logging.getLogger(__name__)
 
@@ -31,8 +31,6 @@ class MemberClock:
             return
         self._offset_ms = add_sample(self._samples_ms, member_ms - self._boot_ms())
         ahead_ms = self._clock.wall_ms() - self._boot_ms() - self._offset_ms
-        if TRUSTED_MS < ahead_ms <= UNCONFIRMED_MAX_MS + TRUSTED_MS and len(self._samples_ms) < RENEWALS_BEFORE_ALARM:
-            return  # After an outage at version 4, a member's time is this far behind until it hears the others.
         if self._is_trusted and abs(ahead_ms) > TRUSTED_MS:
             logger.error("this worker's clock is %+.1f s off the cluster's; using the cluster's", ahead_ms / 1000)
         self._is_trusted = abs(ahead_ms) <= TRUSTED_MS

@@ -15,7 +15,7 @@ from node.session import lease
 from node.session.lease_client import BaseSessionClient, Notify, opened
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Proposer
-from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
+from statemachine.model.cluster_version import OLDER_REMEDY, VERSION_MAX, VERSION_MIN
 from statemachine.protocol.codec import decode_command, decode_reply
 from statemachine.protocol.commands import ERROR_CODES, Detach, Finish
 
@@ -98,6 +98,8 @@ class WorkerSessionClient(BaseSessionClient):
             self.observe_incarnation(incarnation)
             self.error = None
             self._short_sessions = min(self._short_sessions + (reply.code == "ok"), 10)
+        elif reply.code == "upgrade_required" and reply.detail is None:
+            self._set_error(f"the cluster has not reached cluster version {VERSION_MIN}; {OLDER_REMEDY}")
         else:
             self._set_error(reply.detail or ERROR_CODES.get(reply.code, reply.code))
         notify(opened(action, command, reply.code, sent_s))

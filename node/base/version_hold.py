@@ -12,7 +12,7 @@ from statemachine.cluster.upgrades import newest_versions
 from statemachine.model.records import Session
 
 HELD_SUFFIX = "+held"
-"""Ends the release in the session of a node that holds back a newer version. Release 0.4.0 shows it as it is."""
+"""Ends the release in the session of a node that holds back a newer version."""
 HOLD_REMEDY = "To finish the upgrade, restart each member on the new release without HORAE_HOLD_CLUSTER_VERSION."
 
 

@@ -119,11 +119,6 @@ class ClaimFeed:
         """Return the session if it was opened with this connection's token."""
         return session if isinstance(session, WorkerSession) and session.token_id == self._token.token_id else None
 
-    def _is_outdated(self, view: ReadView) -> bool:
-        """Return whether the worker lacks the cluster version, because it joined just as the version was raised."""
-        session = view.session(self._node)
-        return session is None or session.version_max < view.cluster_version()
-
     def _remove(self, run_id: str) -> None:
         del self._sent[run_id]
         self._removed.append(run_id)
@@ -135,8 +130,6 @@ class ClaimFeed:
         if latest is None:
             return None
         job = latest if latest.version == run.job_version else view.job_version(run.job_id, run.job_version) or latest
-        if job.has_run_values and self._is_outdated(view):
-            return None  # It would send them unexpanded. It cannot renew its session, so the claim will move.
         team, key = view.team(run.team), parse_run_id(run.run_id) if run.kind is RunKind.BACKFILL else None
         denial = view.missing_grant(job)
         needs_secrets = denial is None and job.version == run.job_version and _REFERENCE in _encode(job.target)

@@ -138,7 +138,7 @@ class Gateway:
         with self._reader.read_view() as view:
             if (token := self._valid_token(view, token_id)) is None:
                 return Rejected(reason="the token has been revoked or has expired", final=True)
-            node = worker_id(hello.node, token, view.cluster_version(), view.session)
+            node = worker_id(hello.node, token, view.session)
             session = view.session(node)
         if node in (self._config.node, *self._log.status.members):
             return Rejected(reason=f"node-id: {node} is a member of the cluster; choose another", final=True)
@@ -155,14 +155,12 @@ class Gateway:
 
     def _welcome(self) -> Welcome:
         config = self._config
-        with self._reader.read_view() as view:
-            timeout_scale = config.timeout_scale if view.cluster_version() >= 5 else 1
         return Welcome(
             member=config.node,
             wall_ms=self._clock.wall_ms(),
             api_url=config.api_url,
             is_shared=config.callback_url is not None,
-            timeout_scale=timeout_scale,
+            timeout_scale=config.timeout_scale,
         )
 
     def _valid_token(self, view: ReadView, token_id: str) -> Token | None:
@@ -308,4 +306,4 @@ def _has_lost_id(connection: Connection, view: ReadView) -> bool:
     node, token = connection.node, connection.token
     if token.team is None or team_of(node):
         return False
-    return worker_id(node, token, view.cluster_version(), view.session) != node
+    return worker_id(node, token, view.session) != node

@@ -156,8 +156,6 @@ class Requests:
 
     def _own_sessions(self, batch: Sequence[_Renewal], view: ReadView) -> dict[_Renewal, WorkerSession]:
         """Return the sessions that their workers are authorized to renew by heartbeat. The voters do not check that."""
-        if not view.renewals().has_heartbeats:
-            return {}
         now_ms, version = self._clock.wall_ms(), view.cluster_version()
         tokens = map(view.token, {item.renewal.token_id for item in batch})
         valid = {token.token_id for token in tokens if token is not None and token.admits_workers(now_ms)}
@@ -178,7 +176,7 @@ class Requests:
         return {
             item
             for item, session in sessions.items()
-            if renewals.accepts_heartbeats(session)
+            if session.accepts_heartbeats
             and (session.draining, session.running, session.down)
             == (item.renewal.draining, item.renewal.running, item.renewal.down)
             and (session.http, session.kinds_known) == (self._config.http, kinds)
@@ -211,10 +209,8 @@ class Requests:
         except LogError as error:
             return [error] * len(commands)
         patience_s, advanced_s = self._config.propose_timeout_s, self._clock.monotonic()
-        with self._reader.read_view() as view:
-            index = view.applied_index()
-            # An old renewal is of no use, and the workers of release 0.4.0 do not wait.
-            timeout_s = patience_s if lane is Lane.URGENT or view.cluster_version() < 5 else PROPOSE_WAIT_S
+        index = self._applied_index()
+        timeout_s = patience_s if lane is Lane.URGENT else PROPOSE_WAIT_S  # An old renewal is of no use.
         proposal = self._tasks.spawn(self._log.propose_many(commands, lane=lane, flow=flow, timeout_s=timeout_s))
         while not (await asyncio.wait([proposal], timeout=PENDING_EVERY_S))[0]:
             previous, index = index, self._applied_index()

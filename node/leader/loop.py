@@ -107,7 +107,6 @@ class LeaderLoop:
             # After opening the view, so that no renewal in it counts from before it was sent.
             now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
             actions = self._coordinator.step(now_s, now_ms, view, status.disconnected)
-            has_heartbeats = bool(actions) and view.renewals().has_heartbeats
             if view.scheduling().pause is not None:
                 self._repairer.step_down()  # ticks are overdue on purpose, and need time to recover after the resume
             elif not self._is_waking_groups and self._group_wait_s(view) is not None:
@@ -124,7 +123,7 @@ class LeaderLoop:
                 self._retire_removed(now_ms, view, status.members)
         self._is_revoking = any(isinstance(one.command, ExpireSession) and not one.is_urgent for one in actions)
         for action in actions:
-            self._tasks.spawn(self._confirm(action) if has_heartbeats else self._propose(action))
+            self._tasks.spawn(self._confirm(action))
         if repair is not None:
             self._tasks.spawn(self._repair(repair))
 

@@ -154,8 +154,6 @@ class Notifier:
         """Commit the result. If that fails, the notification stays in the outbox and is sent again."""
         at_ms, number = key
         reason = None if error is None else error[:DETAIL_LENGTH_MAX]
-        with self._reader.read_view() as view:
-            is_final &= view.cluster_version() >= 5
         now_ms = self._clock.wall_ms()
         command = ReportNotification(now_ms=now_ms, at_ms=at_ms, number=number, error=reason, is_final=is_final)
         try:

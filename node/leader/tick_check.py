@@ -85,7 +85,7 @@ class TickScan:
     def step(self, now_ms: int, view: ReadView, members: Sequence[str]) -> Reschedule | None:
         """Check the next jobs. Return a command if any needs one, or if a full pass has ended."""
         versions = [session.tzdata for session in view.sessions() if session.live and session.node in members]
-        if view.cluster_version() < 5 or 2 * len(versions) <= len(members) or is_clock_skewed(now_ms, view.clock_ms()):
+        if 2 * len(versions) <= len(members) or is_clock_skewed(now_ms, view.clock_ms()):
             return None
         # Any two majorities share a member, so two leaders cannot correct a job in opposite directions.
         timekeeping = view.timekeeping() or Timekeeping()

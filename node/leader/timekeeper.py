@@ -63,7 +63,8 @@ class Timekeeper:
     ) -> SetClock | None:
         """Adjust the time that this node keeps, and return the command to propose, if any. `view` must be current."""
         stored_ms, timekeeping = view.clock_ms(), view.timekeeping()
-        if stored_ms is None or view.cluster_version() < 5:
+        if stored_ms is None:  # A new cluster rejects SetClock until its first session opens.
+            self._waiting_since_s = now_s
             return None
         self._skews.observe_cluster_clock(stored_ms, timekeeping)
         readings = self._skews.readings()

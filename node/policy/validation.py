@@ -33,7 +33,6 @@ from node.cron.schedule import (
 from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
 from node.policy.plans import spec_of
-from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.defaults import non_default_reader
 from statemachine.model.fields import ErrorAt, limit_errors
 from statemachine.model.job_spec import IntervalMode, JobRequest, JobSpec, Notify
@@ -55,7 +54,6 @@ TZ_WITHOUT_WALL_TIMES = "UTC"
 _read_spec = non_default_reader(JobRequest, JobSpec.__struct_fields__)
 _TIME_FIELDS: tuple[TimeField, ...] = get_args(TimeField)
 WHOLE_MS_CHARACTERS = len("2026-01-01T00:00:00.000")
-_VERSION_4_EVERY = re.compile(r"@every\s+(\d{1,9}[smhd])+", re.IGNORECASE)
 _interval_inputs = attrgetter("expressions", "tz", "starts_at_ms")
 _OFFSET = re.compile(r"([Zz]|[+-]\d\d:\d\d)\s*\Z", re.ASCII)
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
@@ -101,7 +99,6 @@ def admit(
     now_ms: int,
     allow_link_local: bool = False,
     before: Before | None = None,
-    cluster_version: int = VERSION_MAX,
 ) -> Job:
     """Return the job for a request or, with `before`, its next version. Raises Invalid with every field error."""
     if before is not None:
@@ -128,7 +125,7 @@ def admit(
     if before is not None:
         errors += _replacement_errors(request, before.job)
     args = _encode_args(request.args, errors)
-    times = _parse_times(request, job_id, now_ms, errors, before, cluster_version)
+    times = _parse_times(request, job_id, now_ms, errors, before)
     if errors or over_limit or times is None:
         raise Invalid(errors=field_errors(errors, dict(over_limit).items()))
     since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
@@ -301,7 +298,7 @@ def _with_run_at(request: JobRequest, now_ms: int, errors: list[ErrorAt], *, is_
 
 
 def _parse_times(
-    request: JobRequest, job_id: str, now_ms: int, errors: list[ErrorAt], before: Before | None, cluster_version: int
+    request: JobRequest, job_id: str, now_ms: int, errors: list[ErrorAt], before: Before | None
 ) -> Times | None:
     """Return the schedule and its first tick, or add to `errors` and return None."""
     if (request.schedule is None) == (request.run_at is None):
@@ -310,14 +307,10 @@ def _parse_times(
     try:
         spec = _schedule_spec(request, _zone(request))
         if spec.expressions:
-            spec = with_interval_mode(
-                spec, request.interval_mode, None if before is None else before.job, cluster_version
-            )
+            spec = with_interval_mode(spec, request.interval_mode, None if before is None else before.job)
         schedule = compile_schedule(spec, job_id)
         if request.starts_at is not None and schedule.has_local_days:
             _check_anchor(request.starts_at, spec.tz)
-        if cluster_version < 5:
-            _check_version_4_syntax(spec.expressions)
         if before is not None and has_same_ticks(spec, before.job):
             return spec, _continue_at_ms(request, schedule, job_id, now_ms, before)
         if before is None and request.max_runs is not None and request.runs_used >= request.max_runs:
@@ -338,16 +331,13 @@ def _parse_times(
         return None
 
 
-def with_interval_mode(
-    spec: ScheduleSpec, requested: IntervalMode | None, replaced: Job | None, cluster_version: int
-) -> ScheduleSpec:
+def with_interval_mode(spec: ScheduleSpec, requested: IntervalMode | None, replaced: Job | None) -> ScheduleSpec:
     """Return the schedule with the requested mode, or else the default. `replaced` is the job that it is meant for."""
     if not has_interval_mode(spec.expressions, spec.tz, has_start=spec.starts_at_ms is not None):
         return spec
+    default: IntervalMode = "anchored"
     if replaced is not None and _interval_inputs(replaced) == _interval_inputs(spec):
         default = replaced.interval_mode  # A definition that predates the field must keep its ticks.
-    else:
-        default = "anchored" if cluster_version >= 5 else "epoch"
     return msgspec.structs.replace(spec, interval_mode=requested or default)
 
 
@@ -356,17 +346,6 @@ def _check_anchor(starts_at: str, tz: str) -> None:
     if not _OFFSET.search(starts_at) and is_in_gap(starts_at, tz):
         reason = f"does not exist in {tz}, because the clocks go forward; start one interval earlier or later"
         raise InvalidSchedule(field="starts_at", reason=reason)
-
-
-def _check_version_4_syntax(expressions: Sequence[str]) -> None:
-    """Reject a valid interval that a node of release 0.4.0 could not schedule."""
-    for index, text in enumerate(expressions):
-        if "@every" in text.lower() and not _VERSION_4_EVERY.fullmatch(text.strip()):
-            reason = (
-                "needs cluster version 5; finish the upgrade and release the version if it is held, "
-                "or use whole numbers of s, m, h and d, such as 14d"
-            )
-            raise InvalidSchedule(field="schedule", index=index if len(expressions) > 1 else None, reason=reason)
 
 
 def _errors_in_any_zone(request: JobRequest, job_id: str) -> Iterator[ErrorAt]:

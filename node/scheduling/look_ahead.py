@@ -10,7 +10,7 @@ import math
 from collections.abc import Collection, Mapping
 
 from node.base.config import WARM_UP_MS, ClusterSettings
-from statemachine.model.limits import fire_ahead_max_ms
+from statemachine.model.limits import BURST_AHEAD_MAX_MS
 from statemachine.queries.read_view import ReadView
 
 PROBE_EVERY_MS = 2_000
@@ -90,7 +90,7 @@ class LookAhead:
 
     def _probe(self, now_ms: int, view: ReadView, owned: Collection[int], reach_ms: int) -> None:
         """Decide when each burst opens, so that its last tick is claimed in time for the nodes to open connections."""
-        reach_max_ms = fire_ahead_max_ms(view.cluster_version()) - LIMIT_MARGIN_MS
+        reach_max_ms = BURST_AHEAD_MAX_MS - LIMIT_MARGIN_MS
         counts, rows = view.due_counts(now_ms, now_ms + reach_max_ms, owned)
         self._probed_ms, self._next_probe_ms = now_ms, now_ms + max(PROBE_EVERY_MS, rows // PROBE_ROWS_PER_MS)
         # An open burst stays open, because the sample can miss the ticks that are left.

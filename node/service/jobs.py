@@ -74,7 +74,6 @@ from node.service.search.upcoming import UPCOMING, key_of, place_of, upcoming
 from node.service.teams import TeamNames
 from raftlog.base.interface import Lane
 from statemachine.access.idempotency import completion_key
-from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.job_spec import IntervalMode, JobRequest, OverlapPolicy
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
@@ -132,7 +131,6 @@ class Jobs(BaseService):
         super().__init__(deps)
         self._history = history
         self._create_groups = CreateGroups(self._propose_together)
-        self._cluster_version = 0
         self._team_names = TeamNames(deps.reads)
 
     # --- Reads
@@ -224,13 +222,10 @@ class Jobs(BaseService):
         with self._reads.open_at(0) if job_id is None else await self._reads.open() as (view, _):
             job = None if job_id is None else live_job(view, job_id)
             excluded = None if job is None else excluded_days_of(view, job)
-            version = view.cluster_version() or VERSION_MAX
         if job is not None and not schedule:
             spec = spec_of(job)
         else:
-            spec = with_interval_mode(
-                previews.spec_to_preview(schedule, tz, starts_at, job), interval_mode, job, version
-            )
+            spec = with_interval_mode(previews.spec_to_preview(schedule, tz, starts_at, job), interval_mode, job)
         return previews.preview(spec, from_ms=from_ms, count=count, job=job, excluded=excluded)
 
     async def _read_back(self, job_id: str, index: int | None = None) -> JobView:
@@ -273,24 +268,11 @@ class Jobs(BaseService):
         return self._create_groups.add(create)
 
     def _admit(self, request: JobRequest, job_id: str, now_ms: int, before: Before | None = None) -> Job:
-        if self._cluster_version < 5:  # It never falls.
-            with self._reads.open_at(0) as (view, _):
-                self._cluster_version = view.cluster_version()
-        version = self._cluster_version or VERSION_MAX  # A cluster without a version is new.
-        job = admit(
-            request,
-            job_id=job_id,
-            now_ms=now_ms,
-            allow_link_local=self._deps.allow_link_local,
-            before=before,
-            cluster_version=version,
-        )
-        if job.notify is not None:
-            stored = None if before is None else before.job.notify
-            job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
-        if version < 5:
-            return job
+        job = admit(request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=before)
         replaced = None if before is None else before.job
+        if job.notify is not None:
+            stored = None if replaced is None else replaced.notify
+            job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
         if local_times := local_times_of(request, job, replaced):
             job = replace(job, local_times=local_times)
         return with_no_retry_default(job, replaced)
@@ -474,8 +456,7 @@ class Jobs(BaseService):
         if is_same_definition(job, stored):
             return _unchanged(view, stored)
         check_new_run_at(view, before, job.run_at_ms, now_ms)
-        if view.cluster_version() >= 5:
-            job = replace(job, restored_version=put.restored_version)
+        job = replace(job, restored_version=put.restored_version)
         return PutJob(
             now_ms=now_ms,
             job=self._put_by_name(job) if is_by_name or stored.is_put_by_name else job,
@@ -508,7 +489,7 @@ class Jobs(BaseService):
     def _put_by_name(self, job: Job) -> Job:
         """Mark an admitted job that would leave nothing behind for a repeated put to compare with."""
         is_needed = job.run_at_ms is not None and job.after_completion == "delete"
-        return replace(job, is_put_by_name=True) if is_needed and not 0 < self._cluster_version < 5 else job
+        return replace(job, is_put_by_name=True) if is_needed else job
 
     async def _put_result(self, put: JobPut, command: PutJob, reply: AnyReply | None) -> JobCreated | None:
         """Propose a put's command, unless it has a `reply`. Return None if another write came first."""

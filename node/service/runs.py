@@ -286,9 +286,6 @@ class Runs(BaseService):
         Raise Fenced if the attempt has ended, or if an earlier heartbeat named another `holder`.
         """
         progress = await self._masked_text(run_id, progress)
-        with await self._reads.open("local") as (view, _):
-            if view.cluster_version() < 5:  # A rejected heartbeat would end the attempt.
-                holder = None
         now_ms = self._clock.wall_ms()
         command = commands.Heartbeat(
             now_ms=now_ms, run_id=run_id, token=_clamped(token), progress=progress, holder=holder

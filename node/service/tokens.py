@@ -22,7 +22,7 @@ from node.base.names import identifier_error, label_error, name_error
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule
 from node.interface.access import CALLER, CLUSTER_KEY, JWT_PREFIX, PERSON_PREFIX, Caller
-from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unauthorized, UpgradeRequired
+from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unauthorized
 from node.interface.paging import Page, PageOptions
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok
@@ -131,9 +131,6 @@ class Tokens(BaseService):
         previous = CALLER.set(person)
         try:
             reply = await self._proposer.propose(CreateToken(now_ms=now_ms, token=token))
-        except UpgradeRequired:
-            remedy = "Upgrade every node, and release the version if it is held."
-            raise UpgradeRequired(f"Sign-in requires cluster version 5. {remedy}") from None
         finally:
             CALLER.reset(previous)
         if reply.code == "tokens_limit":

@@ -2,7 +2,7 @@
 
 Members exchange clock readings about twice a second. Each is stored as an offset from this node's CLOCK_BOOTTIME, which
 never jumps. The cluster's time can therefore be computed at any moment, and a jump of the local wall clock is detected
-immediately. That time is the leader's (leader/timekeeper.py), or at cluster version 4 the median of the wall clocks.
+immediately. That time is the leader's (leader/timekeeper.py).
 """
 
 from __future__ import annotations
@@ -14,28 +14,24 @@ from dataclasses import dataclass, field
 from statistics import median
 
 from node.base.clock import Clock
-from statemachine.model.clock import is_clock_skewed, median_ms, nearest_ms
+from statemachine.model.clock import is_clock_skewed, nearest_ms
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.timekeeping import ClockJump, ClockReading, Timekeeping
 
 TRUSTED_MS = 2_000
 """Maximum skew at which the local wall clock is still used, so a wrong clock starts a run at most this early. Larger
-than the replication delay, which makes other clocks appear late.
+than the network delay, which makes other clocks appear late.
 """
 NEAR_MS = 2 * TRUSTED_MS
-"""Two clocks agree if they differ by at most this. If no majority agrees, the previous cluster clock decides."""
+"""Two clocks agree if they differ by at most this."""
 SAMPLES_MAX = 24
-"""Renewals kept per node, about 12 s. The one with the least delay gives the best estimate of that node's clock."""
+"""Readings kept per node, about 12 s. The one with the least delay gives the best estimate of that node's clock."""
 DELAY_MAX_MS = 6_000
-"""Longest plausible delay of a renewal (the session TTL). If one appears later, the sender's clock was set back."""
+"""Longest plausible delay of a reading (the session TTL). If one appears later, the sender's clock was set back."""
 UNCONFIRMED_MAX_MS = 10_000
 """Largest setback to the replicated cluster clock, which may be stale after an outage. A correct clock then misses a
 start deadline by at most this, and a clock that is ahead, but not enough to get no claims, starts a run 5 s early.
 """
-RENEWALS_BEFORE_ALARM = 9
-"""Renewals to see before logging skew. After an outage the first ones are old, so a correct clock looks ahead."""
-SAMPLES_EXPIRE_S = 60.0
-"""Time without a renewal after which a node's clock is ignored."""
 CLOCK_EVERY_MS = 8_000
 """Age of the stored clock at which the leader advances it. With an election, that stays below CLOCK_SKEW_MAX_MS."""
 READING_FRESH_S = 3.0
@@ -68,16 +64,11 @@ class ClockSkews:
         self._clock = clock
         self._node = node
         self._samples: dict[str, _Samples] = {}
-        self._others_ms: list[int] = []
-        self._near_all_ms = range(0)
-        """Local clock offsets that are within TRUSTED_MS of every other node. For these, `time_ms` skips the median."""
         self._agreed_ms: int | None = None
-        """The replicated cluster clock, as an offset from the boot clock. Used when the nodes' clocks disagree."""
+        """The replicated cluster clock, as an offset from the boot clock. Used until the leader's time is known."""
         self._is_trusted = True
-        self._renewals_seen = 0
-        """The largest number of renewals seen from any one other node."""
         self._epoch: int | None = None
-        """The epoch of the cluster's time, or None while the leader does not keep it."""
+        """The epoch of the cluster's time, or None until this node has applied a SetClock."""
         self._kept_ms: int | None = None
         """The leader's time as an offset from the boot clock, or None until it is known."""
         self._learned_s = float("-inf")
@@ -91,10 +82,10 @@ class ClockSkews:
 
     def knows_time(self) -> bool:
         """Return False while `time_ms` is only a guess, as after a start. Others must not adopt such a time."""
-        return (self._agreed_ms if self._epoch is None else self._kept_ms) is not None
+        return self._kept_ms is not None
 
     def known_for_s(self) -> float:
-        """Return the seconds since this node learned the leader's time: 0 until then, and infinity at version 4."""
+        """Return the seconds since this node learned the leader's time, or 0 if it has not."""
         return self._clock.monotonic() - self._learned_s if self.knows_time() else 0.0
 
     def awaits_leader(self) -> bool:
@@ -109,11 +100,15 @@ class ClockSkews:
 
     def observe(self, node: str, reading: ClockReading) -> None:
         """Record a reading that has just arrived from a member."""
-        kept = None if reading.time_ms is None else (reading.epoch, reading.time_ms - self._boot_ms())
+        now_s = self._clock.boottime()
+        boot_ms = _milliseconds(now_s)
+        kept = None if reading.time_ms is None else (reading.epoch, reading.time_ms - boot_ms)
         if kept is not None and reading.leads and reading.epoch == self._epoch and not self.leads:
             self._keep(add_sample(self._leader_samples_ms, kept[1]))
-        self.observe_renewal(node, reading.wall_ms, None)
-        self._samples[node].kept = kept
+        samples = self._samples.setdefault(node, _Samples(now_s))
+        samples.at_s, samples.kept = now_s, kept
+        add_sample(samples.offsets_ms, reading.wall_ms - boot_ms)
+        self._log_change()
 
     def readings(self) -> dict[str, ClockReading]:
         """Return what the clocks of this node and of the recently heard members show now."""
@@ -143,28 +138,11 @@ class ClockSkews:
         self._kept_ms = offset_ms
 
     def reported_ms(self) -> int:
-        """Return the timestamp for a session command: the wall clock itself while the median is the cluster clock."""
+        """Return the timestamp for a session command. A new cluster derives its clock from uncorrected ones."""
         return self._clock.wall_ms() if self._epoch is None else self.time_ms()
 
     def _boot_ms(self) -> int:
         return _milliseconds(self._clock.boottime())
-
-    def observe_renewal(self, node: str, wall_ms: int, clock_ms: int | None) -> None:
-        """Record a renewal that `node` sent at `wall_ms` and that was just applied. `clock_ms` is the cluster clock."""
-        now_s = self._clock.boottime()
-        samples = self._samples.setdefault(node, _Samples(now_s))
-        samples.at_s = now_s
-        add_sample(samples.offsets_ms, wall_ms - _milliseconds(now_s))
-        if node != self._node:
-            self._renewals_seen = max(self._renewals_seen, len(samples.offsets_ms))
-        self._set_cluster_clock(clock_ms)
-        self._others_ms = [
-            max(samples.offsets_ms)
-            for other, samples in self._samples.items()
-            if other != self._node and now_s - samples.at_s < SAMPLES_EXPIRE_S
-        ]
-        self._near_all_ms = _near_all(self._others_ms)
-        self._log_change()
 
     def observe_cluster_clock(self, clock_ms: int | None, timekeeping: Timekeeping | None = None) -> None:
         """Record the cluster clock, read from an up-to-date replica, and follow its last step."""
@@ -174,18 +152,12 @@ class ClockSkews:
             self._leader_samples_ms.clear()
         if timekeeping is not None:
             self._epoch, self._jump = timekeeping.epoch, timekeeping.jump
-        self._set_cluster_clock(clock_ms)
+        if clock_ms is not None:
+            self._agreed_ms = clock_ms - self._boot_ms()
         self._log_change()
 
-    def _set_cluster_clock(self, clock_ms: int | None) -> None:
-        if clock_ms is not None:
-            self._agreed_ms = clock_ms - _milliseconds(self._clock.boottime())
-
     def skews_s(self, live: Collection[str]) -> Mapping[str, float]:
-        """Return the seconds by which each live node's clock is ahead of the median.
-
-        This node's own renewals take the same path as the others', so the replication delay cancels out.
-        """
+        """Return the seconds by which each live node's clock is ahead of the median."""
         offsets_ms = {node: self._samples[node].offsets_ms[-1] for node in live if node in self._samples}
         if self._node in live:
             offsets_ms.setdefault(self._node, self._clock.wall_ms() - self._boot_ms())
@@ -200,28 +172,11 @@ class ClockSkews:
 
     def _time_ms(self, own_ms: int) -> int:
         boot_ms = _milliseconds(self._clock.boottime())
-        if self._epoch is not None:
-            cluster_ms = self._replicated_ms(own_ms, boot_ms) if self._kept_ms is None else boot_ms + self._kept_ms
-        elif own_ms - boot_ms in self._near_all_ms:
-            return own_ms
-        elif self._others_ms:
-            cluster_ms = boot_ms + self._cluster_offset_ms([own_ms - boot_ms, *self._others_ms])
-        else:
-            cluster_ms = self._replicated_ms(own_ms, boot_ms)
+        cluster_ms = self._replicated_ms(own_ms, boot_ms) if self._kept_ms is None else boot_ms + self._kept_ms
         return own_ms if abs(own_ms - cluster_ms) <= TRUSTED_MS else cluster_ms
 
-    def _cluster_offset_ms(self, offsets_ms: Collection[int]) -> int:
-        offset_ms = median_ms(offsets_ms, self._agreed_ms, NEAR_MS)
-        assert offset_ms is not None, "offsets_ms is not empty"
-        if self._agreed_ms is None or not is_clock_skewed(offset_ms, self._agreed_ms):
-            return offset_ms
-        # The median jumped, possibly because of a stale reading. While any node still agrees with the replicated
-        # cluster clock, use that node's time.
-        steady_ms = nearest_ms(offsets_ms, self._agreed_ms)
-        return offset_ms if is_clock_skewed(steady_ms, self._agreed_ms) else steady_ms
-
     def _replicated_ms(self, own_ms: int, boot_ms: int) -> int:
-        """Estimate the time from the replicated cluster clock, until the other members' readings arrive.
+        """Estimate the time from the replicated cluster clock, until the leader's reading arrives.
 
         Return the local time if the two are far apart, because the replicated clock stands still during an outage. If
         the local clock is the wrong one, the state machine gives this node no claims. A jump after the node has
@@ -234,16 +189,14 @@ class ClockSkews:
         near_ms = CLOCK_SKEW_MAX_MS + DELAY_MAX_MS
         if not is_clock_skewed(own_ms - boot_ms, self._agreed_ms, near_ms):
             self._plausible_ms = own_ms - boot_ms
-        elif self._epoch is None or is_clock_skewed(self._plausible_ms, self._agreed_ms, near_ms):
+        elif is_clock_skewed(self._plausible_ms, self._agreed_ms, near_ms):
             return own_ms
         return boot_ms + max(self._agreed_ms, self._plausible_ms - UNCONFIRMED_MAX_MS)
 
     def _log_change(self) -> None:
         own_ms = self._clock.wall_ms()  # Read once, because two readings may differ.
         ahead_ms = own_ms - self._time_ms(own_ms)
-        if (ahead_ms == 0) == self._is_trusted or self.awaits_leader():
-            return
-        if ahead_ms > 0 and self._renewals_seen < RENEWALS_BEFORE_ALARM:
+        if (ahead_ms == 0) == self._is_trusted or not self.knows_time():
             return
         self._is_trusted = ahead_ms == 0
         if self._is_trusted:
@@ -273,12 +226,6 @@ class ReportedClock(CorrectedClock):
 
     def wall_ms(self) -> int:
         return self._skews.reported_ms()
-
-
-def _near_all(readings_ms: Collection[int]) -> range:
-    if not readings_ms:
-        return range(0)
-    return range(max(readings_ms) - TRUSTED_MS, min(readings_ms) + TRUSTED_MS + 1)
 
 
 def _milliseconds(seconds: float) -> int:

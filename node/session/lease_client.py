@@ -206,9 +206,6 @@ class SessionClient(BaseSessionClient):
             version_min = VERSION_MIN if view.cluster_version() else VERSION_MAX  # The first session sets the version.
             current = view.cluster_version() or VERSION_MAX
         version_max = current if self.config.hold_cluster_version else VERSION_MAX
-        scale = self.config.timeout_scale if current >= 5 else 1
-        if scale != self.config.timeout_scale:
-            logger.warning("--timeout-scale does not extend sessions yet; restart this node after the upgrade")
         return replace(
             self._open_command(action, 1 if previous is None else previous.incarnation + 1, version_min, version_max),
             version=self.version + (HELD_SUFFIX if version_max < VERSION_MAX else ""),
@@ -219,20 +216,18 @@ class SessionClient(BaseSessionClient):
             first_token=self.config.first_token,
             takes_buckets=self.config.takes_buckets,
             keys=self.config.keys.report(),
-            timeout_scale=scale,
+            timeout_scale=self.config.timeout_scale,
         )
 
     async def _request_renewal(self, action: Renew) -> str | None:
         """Send a heartbeat, and log the renewal too if it changes the state or the heartbeat fails."""
         with self.reader.read_view() as view:
-            command, has_heartbeats = self._renewal(action, view), view.renewals().has_heartbeats
-            is_change = has_heartbeats and self._changes_state(command, view)
+            command = self._renewal(action, view)
+            is_change = self._changes_state(command, view)
             session = view.session(self.config.node)
             if not self._tokens_logged and view.requires_tokens():
                 self._tokens_logged = True
                 logger.info("the cluster requires tokens; this is permanent and applies to every node")
-        if not has_heartbeats:
-            return await self._log_renewal(command)
         if self.heartbeats.is_stalled(command.applied_index):
             return None
         logged = self._start_logging(command) if is_change else None

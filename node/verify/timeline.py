@@ -17,14 +17,14 @@ from node.policy.plans import make_plan, spec_of
 from node.policy.validation import has_same_ticks
 from statemachine.history.retention import RetentionRule, retention_of
 from statemachine.model.history_files import DAY_MS
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS, REPAIR_UNFIRED_AFTER_MS, TIME_MS_MAX, fire_ahead_max_ms
+from statemachine.model.limits import BURST_AHEAD_MAX_MS, CLOCK_SKEW_MAX_MS, REPAIR_UNFIRED_AFTER_MS, TIME_MS_MAX
 from statemachine.model.records import FINAL_STATES, Job
 from statemachine.queries.read_view import ReadView
 from statemachine.runs.misdated import last_stamp_ms
 from statemachine.store.expired_ticks import UNTRACKED, Span, files_scope, team_scope
 
 Status = Literal["ran", "skipped", "pending", "unverifiable", "unaccounted", "not_due"]
-AHEAD_MS = fire_ahead_max_ms(5) + CLOCK_SKEW_MAX_MS
+AHEAD_MS = BURST_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS
 """How far beyond a change the previous version may have fired."""
 
 
@@ -187,6 +187,4 @@ def _expired(view: ReadView, versions: Sequence[Job], keep: RetentionRule) -> It
 
 
 def _untracked_until_ms(view: ReadView) -> int:
-    if view.cluster_version() < 5:
-        return TIME_MS_MAX
     return max((last_ms for _, last_ms in view.tick_index().expired(UNTRACKED)), default=-1)

@@ -64,12 +64,11 @@ def report_of(
     finished_ms: int,
     log_bytes: int | None,
     random: Callable[[], float],
-    cluster_version: Callable[[], int],
 ) -> Finish | Detach:
     """Build the report for an attempt: Detach if the target completes it asynchronously, otherwise Finish.
 
     A Detach has the remaining timeout, and the backoff to apply if the target never reports. A Finish proposes a retry
-    time; the state machine decides whether to retry. `cluster_version` is only called for a failure that needs it.
+    time; the state machine decides whether to retry.
     """
     job = attempt.definition.job
     if outcome.kind is OutcomeKind.ACCEPTED:
@@ -86,7 +85,7 @@ def report_of(
             log_bytes=log_bytes,
         )
     retries = outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT)
-    return (_failure_report(attempt, outcome, cluster_version) if retries else Finish)(
+    return (_failure_report(attempt, outcome) if retries else Finish)(
         now_ms=finished_ms,
         run_id=attempt.claim.run_id,
         token=attempt.claim.token,
@@ -108,15 +107,13 @@ def report_of(
     )
 
 
-def _failure_report(
-    attempt: ClaimedAttempt, outcome: Outcome, cluster_version: Callable[[], int]
-) -> Callable[..., Finish]:
+def _failure_report(attempt: ClaimedAttempt, outcome: Outcome) -> Callable[..., Finish]:
     """Return the constructor of the report for an attempt that failed or timed out."""
-    if has_no_retry_code(attempt.definition.target, outcome):  # Such a job implies cluster version 5.
+    if has_no_retry_code(attempt.definition.target, outcome):
         return partial(FinishFinal, by="code")
-    if (outcome.refuses_retry or outcome.is_unsent) and cluster_version() >= 5:
-        return partial(FinishFinal, by="header") if outcome.refuses_retry else FinishUnsent
-    return Finish
+    if outcome.refuses_retry:
+        return partial(FinishFinal, by="header")
+    return FinishUnsent if outcome.is_unsent else Finish
 
 
 def internal_error_report(claim: RunClaimed, now_ms: int) -> Finish:

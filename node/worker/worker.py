@@ -217,7 +217,7 @@ class Worker:
 
     def report_stall(self, stall: Stall) -> None:
         """Quarantine the job whose work stalled this node, so that it stalls no other."""
-        if stall.subject is not None and self._cluster_version() >= 5:
+        if stall.subject is not None:
             reason = f"stalled node {self._config.node} in {stall.function}"[:DETAIL_LENGTH_MAX]
             report = ReportStall(now_ms=self._clock.wall_ms(), run_id=stall.subject, reason=reason)
             self._reporter.report(report, lambda report, reply: None, stall.tenant)
@@ -292,8 +292,7 @@ class Worker:
             self._return_blocked_s = now_s + BURST_TAIL_S
         elif waiting and not has_more and now_s >= self._return_blocked_s and self.may_start():
             self._return_blocked_s = now_s + self._config.step_every_s
-            if self._cluster_version() >= 5:  # Before that, a run that keeps moving would not be reported as late.
-                self._withdraw([attempt.claim for attempt in self.attempts.remove_blocked()], None)
+            self._withdraw([attempt.claim for attempt in self.attempts.remove_blocked()], None)
 
     def _teams_in_burst(self) -> set[str]:
         if self._keeper.shutting_down or not self.may_start():
@@ -526,8 +525,6 @@ class Worker:
     def lost(self, claim: RunClaimed, cause: AbandonCause) -> None:
         if cause == "session_replaced" and not self.leases.is_tracked(ClaimKey(claim.run_id, claim.token)):
             return  # The claim has no lease, so it ends with its session.
-        if cause == "stale_connection" and self._cluster_version() < 5:
-            cause = "lease_expired"  # Its explanation includes "lost track of the attempt".
         report = Abandon(now_ms=self._clock.wall_ms(), run_id=claim.run_id, token=claim.token, cause=cause)
         self._reporter.report(report, self._on_response, claim.team)
         self._wakeup.wake()
@@ -564,15 +561,10 @@ class Worker:
                 finished_ms=finished_ms,
                 log_bytes=log.close(),
                 random=self._random,
-                cluster_version=self._cluster_version,
             )
             on_response = self._on_response if attempt.remote is None else partial(self._on_remote_result, attempt)
             self._reporter.report(report, on_response, claim.team)
         self._wakeup.wake()
-
-    def _cluster_version(self) -> int:
-        with self._source.read_view() as view:
-            return view.cluster_version()
 
     def _may_hold_result(self, attempt: ClaimedAttempt) -> bool:
         """Return whether a success can be reported later without changing the outcome of this run or the next."""

@@ -128,7 +128,7 @@ class SnapshotChunk(Message, tag="snapshot_chunk", omit_defaults=True):
     digest: bytes
     """Empty except in the last chunk."""
     percent: Annotated[int, Meta(ge=0, le=100)] | None = None
-    """The share of the snapshot that precedes this chunk. Release 0.4.0 does not send it."""
+    """The share of the snapshot that precedes this chunk."""
 
 
 class SnapshotResponse(Message, tag="snapshot_answer"):
@@ -164,7 +164,7 @@ class ReadIndexResponse(Message, tag="barrier_result"):
     read_index: Number = field(name="index")
 
 
-# Leases; see replica/leases.py. A node of release 0.4.0 rejects these messages.
+# Leases; see replica/leases.py.
 
 
 class LeasePoll(Message, tag="lease_poll"):

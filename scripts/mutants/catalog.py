@@ -194,10 +194,12 @@ MUTANTS: dict[str, Mutant] = {
     ),
     # Scheduling policies
     "max-runs-counts-skips": Mutant("statemachine.runs.lifecycle:change", "refund(ctx, new)", "pass"),
-    "max-runs-ignored": Mutant("statemachine.jobs.fire:_advance", "job.max_runs is not None:", "False:"),
+    "max-runs-ignored": Mutant(
+        "statemachine.jobs.fire:_advance", "job.max_runs is not None:\n        item", "False:\n        item"
+    ),
     "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
-    "absent-node-never-misfires": Mutant("statemachine.misfires:may_misfire", "ctx.version >= 5", "False"),
+    "absent-node-never-misfires": Mutant("statemachine.misfires:may_misfire", "is_tick(run)", "False"),
     "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_start", "< limit", "<= limit"),
     "busy-job-released-early": Mutant(
         "statemachine.runs.early_release:_is_eligible",
@@ -253,9 +255,7 @@ MUTANTS: dict[str, Mutant] = {
     "worker-token-tags-ignored": Mutant(
         "statemachine.model.workers:WorkerPool.matches", "self.required_tags.items() <= ", "", FUZZ
     ),
-    "worker-id-has-no-team": Mutant(
-        "statemachine.model.workers:worker_id", "token.team is None or version < 5", "True", FUZZ
-    ),
+    "worker-id-has-no-team": Mutant("statemachine.model.workers:worker_id", "token.team is None", "True", FUZZ),
     "worker-quarantines-other-teams": Mutant(
         "statemachine.cluster.worker_sessions:worker_request",
         "run.node != request.node or run.state in FINAL_STATES or not may_hold(token, run)",

@@ -63,7 +63,7 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     reply = handle(ctx, inner)
     ctx.caller = None
     if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
-        _append(ctx, command, "put_job", list(map(_create_action, inner.creates, reply.replies)), is_batch=True)
+        _append(ctx, command, "put_job", list(map(_create_action, inner.creates, reply.replies)))
     else:
         verb = inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag)
         about, version = _created_id(reply) or before.about[:NAME_LENGTH_MAX], _subject(ctx, inner).version
@@ -77,9 +77,7 @@ def _create_action(create: c.PutJob, reply: c.JobReply) -> _Action:
     return about, job.name, job.team, None, 1 if reply.code == "ok" else None, reply.code
 
 
-def _append(
-    ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[_Action], *, is_batch: bool = False
-) -> None:
+def _append(ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[_Action]) -> None:
     now_ms, first = ctx.now_ms, _next_number(ctx)
     entries = [
         AuditEntry(
@@ -102,7 +100,7 @@ def _append(
     ]
     keys = list(map(U64.pack, range(first, first + len(actions))))
     ctx.transaction.insert_all(keys, encode_all(entries), db=ctx.tables.audit)
-    retain(ctx, entries, is_batch=is_batch)
+    retain(ctx, entries)
 
 
 def note_action(ctx: ApplyContext, command: c.NoteAction) -> c.PlainReply:

@@ -7,34 +7,28 @@ is shared between series, so a flood can remove only entries of its own kind tha
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from itertools import islice
 
 import msgspec
 
-from statemachine.model.cluster_version import since
-from statemachine.model.fair_share import within_share
 from statemachine.model.history_files import DAY_MS
 from statemachine.model.limits import (
     AUDIT_CALLER_DAILY_MIN,
     AUDIT_CALLERS_MAX,
     AUDIT_DAILY_MAX,
-    AUDIT_ENTRIES_MAX,
     AUDIT_KEPT_MS,
     AUDIT_OVERFLOW_MAX,
     AUDIT_PRUNE_MAX,
-    AUDIT_TEAM_MIN,
 )
 from statemachine.model.records import AuditEntry
 from statemachine.protocol.codec import decode_audit_entry, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, pair_key, team_prefix
-from statemachine.store.usage import add_to_count, count_of
+from statemachine.store.usage import add_to_count
 
 
-@since(5)
 class AuditSeries(msgspec.Struct, array_like=True):
     """The state of one series. It is deleted with the series' newest entry."""
 
@@ -57,11 +51,8 @@ class AuditSeries(msgspec.Struct, array_like=True):
 _decode_series = decoder_of(AuditSeries)
 
 
-def retain(ctx: ApplyContext, entries: Sequence[AuditEntry], *, is_batch: bool) -> None:
+def retain(ctx: ApplyContext, entries: Sequence[AuditEntry]) -> None:
     """Account for the stored entries of one command, and remove a few old ones for each. The newest always stays."""
-    if ctx.version < 5:
-        _retain_by_share(ctx, entries, is_batch=is_batch)
-        return
     # The entries of a command differ only in their subject and their result.
     by_result: defaultdict[bool, list[AuditEntry]] = defaultdict(list)
     for entry in entries:
@@ -125,7 +116,9 @@ def _is_expired(ctx: ApplyContext, entry: AuditEntry) -> bool:
 def _expire(ctx: ApplyContext, entry: AuditEntry) -> None:
     """Remove an entry and every row that refers to it."""
     transaction, tables, number, key = ctx.transaction, ctx.tables, U64.pack(entry.number), _series_key(entry)
-    _remove(ctx, entry)
+    transaction.delete(number, db=tables.audit)
+    if transaction.delete(team_prefix(entry.caller_team or "") + number, db=tables.audit_by_team):
+        add_to_count(transaction, tables.audit_counts, entry.caller_team, -1)
     transaction.delete(number, db=tables.audit_removed)
     series = transaction.read(key, tables.audit_series, _decode_series) or AuditSeries()
     was_overflow = transaction.delete(key + number, db=tables.audit_overflow)
@@ -134,57 +127,3 @@ def _expire(ctx: ApplyContext, entry: AuditEntry) -> None:
     elif was_overflow:
         series.overflow -= 1
         transaction.put(key, encode(series), db=tables.audit_series)
-
-
-def _remove(ctx: ApplyContext, entry: AuditEntry) -> None:
-    """Remove an entry, and its place in its team's share if it was written at cluster version 4."""
-    number = U64.pack(entry.number)
-    ctx.transaction.delete(number, db=ctx.tables.audit)
-    if ctx.transaction.delete(team_prefix(entry.caller_team or "") + number, db=ctx.tables.audit_by_team):
-        add_to_count(ctx.transaction, ctx.tables.audit_counts, entry.caller_team, -1)
-
-
-# Cluster version 4: teams share one limit, and a team that exceeds its share loses its oldest entries.
-
-
-def _retain_by_share(ctx: ApplyContext, entries: Sequence[AuditEntry], *, is_batch: bool) -> None:
-    team = entries[0].caller_team
-    keys = [team_prefix(team or "") + U64.pack(entry.number) for entry in entries]
-    ctx.transaction.insert_all(keys, [b""] * len(keys), db=ctx.tables.audit_by_team)
-    add_to_count(ctx.transaction, ctx.tables.audit_counts, team, len(keys))
-    if is_batch:
-        _prune_own(ctx, team, len(keys))
-    for _ in range(AUDIT_PRUNE_MAX * len(keys)):
-        if (entry := _next_to_prune(ctx, team)) is None:
-            break
-        _remove(ctx, entry)
-
-
-def _prune_own(ctx: ApplyContext, team: str | None, limit: int) -> None:
-    """Remove up to `limit` entries that exceed the team's share, without decoding them."""
-    held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
-    used = ctx.transaction.count(ctx.tables.audit)
-    if excess := bisect_left(range(limit), True, key=lambda gone: _is_within_share(team, held - gone, used - gone)):
-        own = ctx.transaction.rows(team_prefix(team or ""), db=ctx.tables.audit_by_team)
-        keys = [key for key, _ in islice(own, excess)]
-        ctx.transaction.delete_all([key[-U64.size :] for key in keys], db=ctx.tables.audit)
-        ctx.transaction.delete_all(keys, db=ctx.tables.audit_by_team)
-        add_to_count(ctx.transaction, ctx.tables.audit_counts, team, -excess)
-
-
-def _is_within_share(team: str | None, held: int, used: int) -> bool:
-    return held <= AUDIT_TEAM_MIN or within_share(
-        held=held, used=used, capacity=AUDIT_ENTRIES_MAX, use_reserve=team is None
-    )
-
-
-def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
-    if _is_expired(ctx, oldest := _oldest(ctx)):
-        return oldest
-    held = count_of(ctx.transaction, ctx.tables.audit_counts, team)
-    used = ctx.transaction.count(ctx.tables.audit)
-    if _is_within_share(team, held, used):
-        return oldest if used > AUDIT_ENTRIES_MAX else None
-    own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)
-    own.set_range(team_prefix(team or ""))
-    return decode_audit_entry(ctx.transaction.get(own.key()[-U64.size :], db=ctx.tables.audit))

@@ -78,14 +78,14 @@ def renewal_error(node_state: NodeState, incarnation: int, renewal: int) -> str 
     return "renewed" if renewal < session.renewal else None
 
 
-def is_repeat(ctx: ApplyContext, node_state: NodeState, renewal: int) -> bool:
+def is_repeat(node_state: NodeState, renewal: int) -> bool:
     """Return whether a renewal must not let heartbeats resume, because it does not defeat a pending expiry."""
-    return ctx.version >= 5 and renewal == node_state.session.renewal
+    return renewal == node_state.session.renewal
 
 
 def entry_index(ctx: ApplyContext) -> int:
-    """Return `Session.applied_index` for a node that reports none (see `Renewals.accepts_heartbeats`)."""
-    return read_applied_index(ctx.transaction, ctx.tables) + 1 if ctx.version >= 5 else 0
+    """Return `Session.applied_index` for a node that reports none: the index of this entry."""
+    return read_applied_index(ctx.transaction, ctx.tables) + 1
 
 
 def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
@@ -108,7 +108,7 @@ def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
         running=command.running,
         down=command.down,
         keys=command.keys,
-        suspect=node_state.session.suspect and is_repeat(ctx, node_state, command.renewal),
+        suspect=node_state.session.suspect and is_repeat(node_state, command.renewal),
         off_at_ms=ctx.off_at_ms(command.now_ms),
     )
     node_state.wall_ms = command.now_ms
@@ -170,7 +170,7 @@ def retire_member(ctx: ApplyContext, command: RetireMember) -> Reply:
 
 def end_session(ctx: ApplyContext, node_state: NodeState) -> None:
     session = node_state.session
-    if ctx.version >= 5 and (session.suspect or session.draining):
+    if session.suspect or session.draining:
         # The node was alive until moments ago, but its last logged renewal may be days old.
         node_state.wall_ms = ctx.now_ms
         if isinstance(session, WorkerSession):
@@ -204,10 +204,7 @@ def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
 
 
 def _announce(ctx: ApplyContext, command: OpenSession | RenewSession, renewal: int) -> None:
-    renewed = SessionRenewed(
-        node=command.node, incarnation=command.incarnation, renewal=renewal, wall_ms=command.now_ms
-    )
-    ctx.emit(EVERY_NODE, renewed)
+    ctx.emit(EVERY_NODE, SessionRenewed(node=command.node, incarnation=command.incarnation, renewal=renewal))
 
 
 def session_of(ctx: ApplyContext, command: OpenSession) -> Session:

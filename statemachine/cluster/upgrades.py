@@ -9,7 +9,6 @@ from statemachine.model.records import Session
 from statemachine.protocol.codec import Undecodable, decode_command
 from statemachine.protocol.commands import OpenSession, PlainReply, RaiseVersion
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.expired_ticks import UNTRACKED, add_expired
 from statemachine.store.tables import read_applied_index
 from statemachine.store.version_history import read_version, write_version
 
@@ -33,8 +32,6 @@ def raise_version(ctx: ApplyContext, command: RaiseVersion) -> PlainReply:
     sessions = (node_state.session for node_state in ctx.nodes.values())
     if min(newest_versions(sessions, command.members).values()) < command.version:
         return PlainReply(code="upgrade_required")
-    if ctx.version < 5:
-        add_expired(ctx, UNTRACKED, (0, ctx.now_ms))
     index = read_applied_index(ctx.transaction, ctx.tables) + 1
     write_version(ctx.transaction, ctx.tables, command.version, index=index)
     return PlainReply()

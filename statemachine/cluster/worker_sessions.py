@@ -35,7 +35,7 @@ from statemachine.model.records import DISCONNECTED, FINAL_STATES, Run, Token
 from statemachine.model.targets import KubernetesTarget, target_types_at
 from statemachine.model.workers import WorkerPool, WorkerSession, may_hold, name_of, worker_id
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import Undecodable, command_version, decode_command, truncate_command
+from statemachine.protocol.codec import Undecodable, command_version, decode_command
 from statemachine.runs.supersede import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR
@@ -43,8 +43,6 @@ from statemachine.store.sessions import NodeState, WorkerState, pool_id_of, put_
 
 _Report = c.Start | c.Finish | c.Withdraw | c.Abandon | c.Detach
 _MALFORMED = c.PlainReply(code="malformed", detail="not a command that this worker may send")
-_FIELDS_AT_VERSION_4 = c.OpenSession.__struct_fields__.index("timeout_scale")
-"""Release 0.4.0 passes on a worker's bytes and ignores any later field, so this release must ignore it too."""
 
 
 def worker_request(
@@ -57,13 +55,12 @@ def worker_request(
     if token is None or not token.admits_workers(ctx.now_ms):
         return c.PlainReply(code="unknown_token")
     try:
-        data = request.command if ctx.version >= 5 else truncate_command(request.command, _FIELDS_AT_VERSION_4)
-        command = decode_command(data)
+        command = decode_command(request.command)
     except Undecodable:
         return _MALFORMED
     name = name_of(request.node)
     if isinstance(command, c.OpenSession) and command.node == name:
-        if request.node != worker_id(name, token, ctx.version, partial(_session_of_worker, ctx)):
+        if request.node != worker_id(name, token, partial(_session_of_worker, ctx)):
             return c.PlainReply(code="node_taken", detail="this token may not use this node ID")
         return _open(ctx, replace(command, node=request.node, http=request.http), token)
     worker = ctx.workers.get(request.node)
@@ -72,12 +69,12 @@ def worker_request(
     if isinstance(command, _Report):
         run = ctx.run(command.run_id)
         # An earlier worker may have had this id. The reply must not show that a run outside the token's reach exists.
-        if ctx.version >= 5 and (run is None or not may_hold(token, run)):
+        if run is None or not may_hold(token, run):
             return c.PlainReply(code="unknown_run")
-        if run is not None and run.node != request.node:
+        if run.node != request.node:
             ctx.count("fenced_writes")
             return c.PlainReply(code="fenced")
-        if run is not None and (_exceeds_job_limits(ctx, run, command) or _names_foreign_job(ctx, run, command)):
+        if _exceeds_job_limits(ctx, run, command) or _names_foreign_job(ctx, run, command):
             return _MALFORMED
         return handle(ctx, command)
     if isinstance(command, c.ReportStall):
@@ -136,7 +133,7 @@ def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:
         return c.PlainReply(code="node_taken")
     if not command.version_min <= ctx.version <= command.version_max:
         detail = f"this worker does not support cluster version {ctx.version}; run the members' release on it"
-        return c.PlainReply(code="upgrade_required", detail=detail if ctx.version >= 5 else None)
+        return c.PlainReply(code="upgrade_required", detail=detail)
     latest = latest_incarnation(previous)
     if not latest < command.incarnation <= WORKER_INCARNATION_MAX:
         return c.PlainReply(code="stale_incarnation", detail=f"latest incarnation is {latest}")
@@ -218,7 +215,7 @@ def _renew(ctx: ApplyContext, item: c.WorkerRenewal, http: str) -> str:
         return error
     if worker.session.version_max < ctx.version:
         return "upgrade_required"
-    worker.wall_ms, repeats = item.wall_ms, is_repeat(ctx, worker, item.renewal)
+    worker.wall_ms, repeats = item.wall_ms, is_repeat(worker, item.renewal)
     worker.session = replace(
         worker.session,
         renewal=item.renewal,

@@ -42,7 +42,7 @@ class DeadListStatus(Record, frozen=True, kw_only=True):
     stamp: int = 0
     """The highest stamp so far."""
     indexed_from: str = ""
-    """Always empty, except while release 0.4.0 indexes older runs. This release refuses such a state."""
+    """Always empty. It remains because it is part of the stored format."""
 
 
 decode_slice = decoder_of(DeadSlice)

@@ -24,8 +24,7 @@ _ROW = Struct(">QQ")
 
 def note_redrive(ctx: ApplyContext, dead: Run) -> None:
     """Record that a dead run is being redriven, which increments its `retries`."""
-    if ctx.version >= 5:
-        ctx.transaction.put(_key(dead.run_id), _ROW.pack(dead.retries + 1, ctx.now_ms), db=ctx.tables.redriven_runs)
+    ctx.transaction.put(_key(dead.run_id), _ROW.pack(dead.retries + 1, ctx.now_ms), db=ctx.tables.redriven_runs)
 
 
 def current_retries_min(transaction: Transaction, tables: Tables, run_id: str) -> int:

@@ -147,11 +147,8 @@ def _nodes(ctx: ApplyContext, job: Job, after: str) -> Iterator[str]:
     """Yield the ids of the matching members and workers that follow `after`, in order. The team pays for each."""
     need = job.team, job.run_on, job.target_type
     pool_ids = [pool_id for pool_id, pool in ctx.workers.pools.items() if pool_matches(ctx, pool, *need)]
-    members = (node for node in ctx.nodes if node > after)
-    if ctx.version < 5:
-        return merge(members, ctx.workers.ids_after(after) if pool_ids else ())
-    workers = ctx.workers.ids_in_pools(pool_ids, after)
-    return merge((node for node in members if node_matches(ctx, node, *need)), workers)
+    members = (node for node in ctx.nodes if node > after and node_matches(ctx, node, *need))
+    return merge(members, ctx.workers.ids_in_pools(pool_ids, after))
 
 
 def _node_run_ids(ctx: ApplyContext, parent: Run, after: str) -> Iterator[str]:

@@ -87,7 +87,7 @@ def change_history_files(ctx: ApplyContext, command: ChangeHistoryFiles) -> Plai
         return PlainReply(code="version_conflict")
     for file in command.removed:
         ctx.transaction.delete(file_key(file), db=ctx.tables.history_files)
-        if ctx.version >= 5 and (added is None or len(command.removed) == 1):  # A merge keeps every run.
+        if added is None or len(command.removed) == 1:  # A merge keeps every run.
             add_expired(ctx, files_scope(file.keep_hours), (file.from_ms, file.ended_ms))
     if added is not None:
         ctx.transaction.put(file_key(added), encode(added), db=ctx.tables.history_files)

@@ -105,7 +105,7 @@ def _scan(ctx: ApplyContext, position: bytes, end: bytes, recorder: _WaitRecorde
 
 
 def _has_live_node(ctx: ApplyContext, run: Run) -> bool:
-    pools = (pool for pool in ctx.workers.pools.values() if pool.team in (None, run.team) or ctx.version < 5)
+    pools = (pool for pool in ctx.workers.pools.values() if pool.team in (None, run.team))
     return any(pool.totals.live and pool.matches(run.run_on) for pool in pools) or any(
         node_state.session.live and run.run_on.items() <= node_state.session.tags.items()
         for node_state in ctx.nodes.values()
@@ -149,7 +149,7 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
 def queued_since_ms(ctx: ApplyContext, run: Run) -> int:
     """Return when a queued run began to wait. That is after its release if it catches up or is redelivered."""
     since_ms = max(run.ready_ms, run.created_ms)
-    if ctx.version >= 5 and is_tick(run) and not run.has_started:
+    if is_tick(run) and not run.has_started:
         return since_ms  # Otherwise, a tick whose nodes keep failing before they start it would never be late.
     return max([since_ms, *(attempt.finished_ms or 0 for attempt in run.attempts)])
 
@@ -157,7 +157,7 @@ def queued_since_ms(ctx: ApplyContext, run: Run) -> int:
 def _mark_job(ctx: ApplyContext, job: Job, run: Run) -> None:
     """Make the job late if the run has waited too long. A backfill is expected to queue."""
     if ctx.now_ms - queued_since_ms(ctx, run) >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
-        resumed_ms = last_resume_ms(ctx.transaction, ctx.tables) if ctx.version >= 5 else 0
+        resumed_ms = last_resume_ms(ctx.transaction, ctx.tables)
         if resumed_ms and 0 <= ctx.now_ms - resumed_ms < late_after_ms(ctx, job):
             return
         mark_late(ctx, job, JobError(run_id=run.run_id, at_ms=ctx.now_ms, reason=WAITING, detail=WAITING_DETAIL))

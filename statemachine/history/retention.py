@@ -21,6 +21,7 @@ from statemachine.dead.redrives import expired_redrives, forget_redrives, redriv
 from statemachine.model.limits import (
     BACKFILLS_KEPT_MS,
     BACKFILLS_SCAN_MAX,
+    BURST_AHEAD_MAX_MS,
     CLOCK_SKEW_MAX_MS,
     DAY_S,
     FIRE_AHEAD_MAX_MS,
@@ -31,7 +32,6 @@ from statemachine.model.limits import (
     PRUNED_RUNS_MAX,
     TIME_DOUBTED_MS,
     TIME_MS_MAX,
-    fire_ahead_max_ms,
 )
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, Team
 from statemachine.model.timekeeping import Gaps, age_cutoff_ms
@@ -59,7 +59,6 @@ from statemachine.store.keys import (
 )
 from statemachine.store.schedule_cursor import last_version, tick_row
 from statemachine.store.tables import Tables
-from statemachine.store.version_history import read_version
 
 
 class RetentionRule(NamedTuple):
@@ -312,17 +311,17 @@ def _is_prunable(run_id: str, run: Run | None, needed_ms: int | None, ended_befo
 
 
 def _old_versions(transaction: Transaction, tables: Tables, job: Job, now_ms: int) -> Iterator[bytes]:
-    """Yield the keys of archived versions that have no runs left and, from cluster version 5 on, have expired.
+    """Yield the keys of archived versions that have no runs left and have expired.
 
     A version's runs are due at most one look-ahead after it was replaced, so only the oldest run must be checked.
     """
     versions = chain(_archived(transaction, tables, job.job_id), [(b"", job)] if job.deleted_ms is None else [])
     for (key, _), (_, successor) in pairwise(versions):
-        version, replaced_ms = read_version(transaction, tables), successor.updated_ms
-        if version >= 5 and replaced_ms > age_cutoff_ms(read_gaps(transaction, tables), now_ms, JOB_VERSIONS_KEPT_MS):
+        replaced_ms = successor.updated_ms
+        if replaced_ms > age_cutoff_ms(read_gaps(transaction, tables), now_ms, JOB_VERSIONS_KEPT_MS):
             return
         oldest_ms = _oldest_due_ms(transaction, tables, job.job_id)
-        if oldest_ms is None or oldest_ms > replaced_ms + fire_ahead_max_ms(version) + CLOCK_SKEW_MAX_MS:
+        if oldest_ms is None or oldest_ms > replaced_ms + BURST_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS:
             yield key
 
 
@@ -408,7 +407,7 @@ def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
     if job is None or job.version != item.version:
         return []
     pruned = _prune_runs(ctx, job, item)
-    if ctx.version >= 5 and (ticks := [run.until_ms or run.due_ms for run in pruned if run.kind is RunKind.SCHEDULED]):
+    if ticks := [run.until_ms or run.due_ms for run in pruned if run.kind is RunKind.SCHEDULED]:
         add_expired(ctx, job.job_id, (0, max(ticks)))
     if item.dead_before_ms is not None:
         delete_expired(ctx, job, min(item.dead_before_ms, ctx.now_ms - PRUNE_AFTER_MS))

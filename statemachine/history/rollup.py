@@ -80,7 +80,7 @@ def _roll_up_job(ctx: ApplyContext, job: Job, stats: JobStats, entries: Sequence
         stats = with_rollup_entry(stats, entry)
         if notify is not None:
             stats = _notify(ctx, job, notify, stats, entry)
-        elif stats.told_failing and ctx.version >= 5 and entry.kind == "ended" and entry.state is RunState.SUCCEEDED:
+        elif stats.told_failing and entry.kind == "ended" and entry.state is RunState.SUCCEEDED:
             stats = replace(stats, told_failing=False)  # Or a later `notify` would report this old recovery.
     if ctx.job(job.job_id) is not None:
         stats = run_post_run_actions(ctx, job, stats)
@@ -284,7 +284,7 @@ class HealthRollup:
 
 def _is_expected_loss(ctx: ApplyContext, job: Job, entry: RollupEntry) -> bool:
     """Return whether the run is part of a backfill, or was skipped because someone had paused its job."""
-    if ctx.version < 5 or entry.state is not RunState.SKIPPED or is_backfill_id(entry.run_id):
+    if entry.state is not RunState.SKIPPED or is_backfill_id(entry.run_id):
         return is_backfill_id(entry.run_id)
     due_ms = due_ms_of(entry.run_id)
     pauses = [(item.since_ms, item.until_ms or 0) for item in read_cluster_pauses(ctx.transaction, ctx.tables)]

@@ -39,7 +39,7 @@ _GROUPED = "group_queue_by_job"
 
 def scan_stalls(ctx: ApplyContext) -> None:
     """Continue the scan of each table."""
-    if ctx.version < 5 or ctx.scheduling.pause is not None:
+    if ctx.scheduling.pause is not None:
         return
     scan = _Scan(ctx)
     overdue = U64.pack(max(ctx.now_ms - STALL_MIN_MS, 0))

@@ -38,7 +38,7 @@ def record_completion(ctx: ApplyContext, job: Job) -> None:
     if job.is_put_by_name and find_idempotency_entry(ctx, job.team, completion_key(job)) is None:
         entry = IdempotencyEntry(digest=b"", job_id=job.job_id, created_ms=ctx.now_ms)
         store_idempotency_entry(ctx, job.team, completion_key(job), entry)
-    if ctx.version < 5 or (job.source is None and job.max_runs is None):
+    if job.source is None and job.max_runs is None:
         return
     transaction, table, order = ctx.transaction, ctx.tables.completed_jobs, team_prefix(job.team) + b"s"
     newest = next(transaction.rows_before(order, order + b"\xff", db=table), None)

@@ -217,7 +217,7 @@ class _NewJobs:
         self._taken_names.add(name)
         if command.runs_used and job.max_runs is not None:
             start_budget(ctx, job, command.runs_used)
-        if job.first_due_ms is None and ctx.version >= 5:
+        if job.first_due_ms is None:
             maybe_request_completion_check(ctx, job)
         if job.exclude_calendars:
             add_calendar_refs(ctx, job)

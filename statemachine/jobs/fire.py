@@ -16,11 +16,11 @@ from statemachine.jobs.post_run import maybe_remove
 from statemachine.jobs.skips import collides, is_valid_skip, record_skip
 from statemachine.misfires import has_no_node
 from statemachine.model.limits import (
+    BURST_AHEAD_MAX_MS,
     CATCH_UP_PARKED_MAX,
     FIRE_SKIPS_MAX,
     JOB_ID_LENGTH_MAX,
     TIME_MS_MAX,
-    fire_ahead_max_ms,
 )
 from statemachine.model.records import FINAL_STATES, Job, RunKind, RunState, SkipReason
 from statemachine.model.transitions import Transition
@@ -83,7 +83,7 @@ def _is_ahead_of(ctx: ApplyContext, item: FireItem) -> bool:
     """
     clock_ms = ctx.clock_ms
     assert clock_ms is not None, "an owner of buckets has had a session"
-    horizon_ms = clock_ms + fire_ahead_max_ms(ctx.version)
+    horizon_ms = clock_ms + BURST_AHEAD_MAX_MS
     for run in item.runs:
         if run.due_ms > horizon_ms:
             return True
@@ -134,7 +134,7 @@ def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> None:
         set_next_due(ctx, job, item.next_ms)
     elif job.after_completion == "delete":
         _end(ctx, job.job_id, item)
-    if job.max_runs is not None and ctx.version >= 5:
+    if job.max_runs is not None:
         _release_overdue(ctx, item)
 
 
@@ -157,7 +157,7 @@ def _end(ctx: ApplyContext, job_id: str, item: FireItem) -> None:
     """
     job = ctx.job(job_id)
     assert job is not None, "a fired job must exist"
-    last = ctx.run(run_id_of(job_id, item.runs[-1].due_ms)) if item.runs and ctx.version >= 5 else None
+    last = ctx.run(run_id_of(job_id, item.runs[-1].due_ms)) if item.runs else None
     if last is None or last.state in FINAL_STATES:
         maybe_remove(ctx, job)
 

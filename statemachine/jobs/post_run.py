@@ -45,12 +45,10 @@ def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
     """
     if job.after_completion != "delete" or not _has_ended(ctx, job):
         return False
-    is_idle = ctx.version >= 5 and _is_idle(ctx, job)
+    is_idle = _is_idle(ctx, job)
     if not is_idle and not _has_finished_newest_runs(ctx, job):
         return False
-    if ctx.version < 5 or not ctx.transaction.has_prefix(
-        groups_prefix(job.team, job.job_id), db=ctx.tables.dead_groups
-    ):
+    if not ctx.transaction.has_prefix(groups_prefix(job.team, job.job_id), db=ctx.tables.dead_groups):
         record_completion(ctx, job)
         (remove_idle_job if is_idle else remove_job)(ctx, job)
     return True

@@ -8,7 +8,6 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entry
-from statemachine.model.cluster_version import since
 from statemachine.model.limits import (
     JOB_VERSIONS_KEPT_MAX,
     OLDER_EDITS_KEPT_MAX,
@@ -53,7 +52,6 @@ class JobHistory(NamedTuple):
         return next(job.updated_ms for place, job in enumerate(self.versions, 1) if job.version == offset + place)
 
 
-@since(5)
 class _Change(msgspec.Struct):
     """The field of a Job that decides how long it is kept. Decoding only this is faster."""
 
@@ -78,8 +76,7 @@ def archive(ctx: ApplyContext, job: Job) -> None:
     ctx.transaction.put(archive_key(job.job_id, job.version), encode(job), db=ctx.tables.job_archive)
     if job.version > JOB_VERSIONS_KEPT_MAX:
         older = dict(_rows_before(ctx.transaction, ctx.tables, job.job_id, job.version - JOB_VERSIONS_KEPT_MAX + 1))
-        kept = _within_limits(older) if ctx.version >= 5 else []
-        for key in sorted(older.keys() - kept):
+        for key in sorted(older.keys() - _within_limits(older)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
 
 

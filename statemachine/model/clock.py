@@ -1,8 +1,8 @@
-"""The cluster clock up to cluster version 4: the median of the live sessions' wall clocks.
+"""The cluster clock until the leader's first SetClock (timekeeping.py): the median of the live sessions' wall clocks.
 
 A session's clock is read from its node's commands, so the cluster clock lags real time: by a second or two normally, by
 up to a session TTL while nodes fail, and by a whole outage until a majority proposes again. Checks of a proposer's
-clock therefore allow CLOCK_SKEW_MAX_MS. At version 5, the leader's first SetClock ends this rule (timekeeping.py).
+clock therefore allow CLOCK_SKEW_MAX_MS.
 """
 
 from __future__ import annotations

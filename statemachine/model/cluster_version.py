@@ -15,13 +15,13 @@ from msgspec.structs import astuple, replace
 
 from statemachine.model.defaults import FieldReader, non_default_reader
 
-VERSION_FIRST = 4
+VERSION_FIRST = 5
 """The version of everything that has no `since`."""
-VERSION_MIN = 4
+VERSION_MIN = 5
 """The oldest cluster version whose behaviour this build reproduces."""
 VERSION_MAX = 5
 """The newest cluster version that this build supports. A new cluster starts at this version."""
-OLDER_REMEDY = "upgrade to 0.4.0 first"
+OLDER_REMEDY = "run release 0.5.0 first, without --hold-cluster-version, until every member reports cluster version 5"
 """The way to reach VERSION_MIN from an older version."""
 
 Class = TypeVar("Class", bound=type)
@@ -48,13 +48,13 @@ def format_range(lowest: int, highest: int) -> str:
 class since:  # noqa: N801  (reads like `doc` in annotations)
     """A declaration that something exists only from a cluster version on.
 
-        owner: Annotated[str | None, since(5)] = None            # a field
-        mode: Annotated[Literal["a", "b"], since(5, "b")] = "a"  # a value of a Literal
+        owner: Annotated[str | None, since(6)] = None            # a field
+        mode: Annotated[Literal["a", "b"], since(6, "b")] = "a"  # a value of a Literal
 
-        @since(5)                                                # a command, reply, record or target type
+        @since(6)                                                # a command, reply, record or target type
         class Rename(Command): ...
 
-        @since(5, "parked")                                      # a value of an enum
+        @since(6, "parked")                                      # a value of an enum
         class RunState(StrEnum): ...
 
     Until then, commands that use it are rejected, and the field is not stored.

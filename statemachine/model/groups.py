@@ -6,7 +6,6 @@ from typing import Annotated
 
 import msgspec
 
-from statemachine.model.cluster_version import since
 from statemachine.model.fields import doc
 from statemachine.model.limits import GROUP_BACKOFF_STEP_MS, GROUP_NAME_LENGTH_MAX, GROUP_WINDOW_MS
 
@@ -19,7 +18,6 @@ def is_group_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
-@since(5)
 class GroupSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The settings of a concurrency group."""
 
@@ -34,7 +32,6 @@ class GroupSpec(msgspec.Struct, frozen=True, kw_only=True):
     paused: Annotated[bool, doc("Start no attempts. Runs wait until the group is resumed.", "Paused")] = False
 
 
-@since(5)
 class Group(GroupSpec, frozen=True, kw_only=True, omit_defaults=True):
     """A stored group: its settings and its use of them."""
 

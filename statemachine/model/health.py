@@ -55,7 +55,7 @@ def has_default_events(notify: Notify) -> bool:
 
 
 def follows_health(notify: Notify) -> bool:
-    """Return whether the settings ask for one notification when the job stops, from cluster version 5 on."""
+    """Return whether the settings ask for one notification when the job stops."""
     return "unhealthy" in notify.on or has_default_events(notify)
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from statemachine.model.cluster_version import OMIT_DEFAULT, since
+from statemachine.model.cluster_version import OMIT_DEFAULT, VERSION_FIRST, since
 from statemachine.model.fields import doc, field_doc
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
@@ -75,9 +75,8 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
             "Events",
             max_items=5,
         ),
-        msgspec.Meta(extra_json_schema={"maxItems": 8}),  # The later events do not count towards `max_items`.
-        since(4, "output"),
-        since(5, "unhealthy", "overdue"),
+        msgspec.Meta(extra_json_schema={"maxItems": 8}),  # The events below do not count towards `max_items`.
+        since(VERSION_FIRST, "output", "unhealthy", "overdue"),
     ] = DEFAULT_EVENTS
     to: Annotated[
         tuple[str, ...],
@@ -115,7 +114,7 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
             ge=1,
             le=30 * DAY_S,
         ),
-        since(5),
+        OMIT_DEFAULT,
     ] = None
     signing_secret: SigningSecret = None
 
@@ -162,7 +161,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     description: Annotated[
         str | None,
         doc("Purpose of the job, as plain text. Shown on its page and in alerts.", "Description", max_length=1000),
-        since(5),
+        OMIT_DEFAULT,
     ] = None
     runbook_url: Annotated[
         str | None,
@@ -171,7 +170,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
             "Runbook URL",
             max_length=500,
         ),
-        since(5),
+        OMIT_DEFAULT,
     ] = None
     tz: Annotated[
         str,
@@ -272,7 +271,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
             min_length=1,
             max_length=GROUP_NAME_LENGTH_MAX,
         ),
-        since(5),
+        OMIT_DEFAULT,
     ] = None
     start_deadline_s: Annotated[
         float | None,
@@ -328,7 +327,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
             "keeps `schedule`, `tz` and `starts_at` keeps the mode. It is null where it makes no difference.",
             "Interval mode",
         ),
-        since(5),
+        OMIT_DEFAULT,
     ] = "epoch"
     dst_gap: Annotated[
         Literal["after", "skip"],
@@ -444,12 +443,12 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
             ge=0,
             le=1_000_000_000,
         ),
-        since(5),
+        OMIT_DEFAULT,
     ] = 0
     finished: Annotated[
         bool,
         doc("Create the job although `run_at` or `ends_at` has passed, and run no past tick. Updates ignore it."),
-        since(5),
+        OMIT_DEFAULT,
     ] = False
     idempotency_key: Annotated[
         str | None,

@@ -34,8 +34,6 @@ AUDIT_CALLER_DAILY_MIN, AUDIT_CALLERS_MAX = 10, 256
 """The part of a series' allowance that a caller gets whatever the others have used, and the callers that get any."""
 AUDIT_OVERFLOW_MAX = 50_000
 """The newest entries beyond its allowance that a series keeps: about 10 MB."""
-AUDIT_ENTRIES_MAX, AUDIT_TEAM_MIN = 200_000, 1_000
-"""At cluster version 4, the size of the audit log and the smallest share of a team."""
 AUDIT_KEPT_MS = 400 * 24 * 3600 * 1000
 """A year, plus time to review it."""
 AUDIT_PRUNE_MAX = 2
@@ -112,7 +110,7 @@ ALONE_SKEW_MAX_MS = 4_000
 FIRE_AHEAD_MAX_MS = 90_000
 """Maximum lead of an ordinary tick over the cluster clock when it is fired, including clock skew."""
 BURST_AHEAD_MAX_MS = 630_000
-"""Maximum lead of any fired tick from cluster version 5 on: ten minutes for a burst, plus a margin and clock skew."""
+"""Maximum lead of any fired tick: ten minutes for a burst, plus a margin and clock skew."""
 ALONE_RENEWALS = 2
 """Renewals after which the only live session may make the cluster clock jump."""
 LEFT_ALONE_RENEWALS = 20
@@ -375,8 +373,3 @@ REDATED_RUNS_MAX = 128
 """Runs per item of a Reschedule."""
 TIME_DOUBTED_MS = 6 * 3600 * 1000
 """Time after a gap in the cluster's time for which ticks stay known, in case the time returns."""
-
-
-def fire_ahead_max_ms(version: int) -> int:
-    """Return the maximum lead of a fired tick over the cluster clock at a cluster version."""
-    return BURST_AHEAD_MAX_MS if version >= 5 else FIRE_AHEAD_MAX_MS

@@ -12,7 +12,7 @@ from typing import Annotated, Literal, NamedTuple, get_args
 
 import msgspec
 
-from statemachine.model.cluster_version import OMIT_DEFAULT, since
+from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
 from statemachine.model.limits import CAUSE_LENGTH_MAX, RUN_ID_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX, WORD_LENGTH_MAX
@@ -45,7 +45,6 @@ class RunState(StrEnum):
 FINAL_STATES = frozenset({RunState.SUCCEEDED, RunState.DEAD, RunState.CANCELLED, RunState.SKIPPED})
 
 
-@since(5, "unreachable")
 class AttemptOutcome(StrEnum):
     SUCCEEDED = "succeeded"
     FAILED = "failed"
@@ -122,7 +121,7 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """Later versions schedule only ticks after this time. An update looks back by the job's jitter for unreleased
     ticks; this bound keeps it from firing ticks that predate the job, or that already ran and were pruned.
     """
-    stopped_ms: Annotated[int | None, since(5)] = None
+    stopped_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The first tick that is not fired, because `max_runs` is used up or the job was deleted."""
     paused_ms: int | None = None
     """The time of the pause. A paused job has no next tick, and stays paused when it is updated."""
@@ -132,21 +131,21 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The name of the token that paused the job. None if `pause_on_failure` did, or if it was not recorded."""
     interruptions: tuple[Interruption, ...] = ()
     """The job's recent pauses and quarantines that have ended, oldest first."""
-    local_times: Annotated[dict[TimeField, LocalTime], since(5)] = msgspec.field(default_factory=dict)
+    local_times: Annotated[dict[TimeField, LocalTime], OMIT_DEFAULT] = msgspec.field(default_factory=dict)
     """The text of the times that were given without an offset, so that they can follow a change of the zone's rules."""
-    is_put_by_name: Annotated[bool, since(5)] = False
+    is_put_by_name: Annotated[bool, OMIT_DEFAULT] = False
     """True for a one-off job that deletes itself and must not run again if its PUT is repeated (jobs/completed.py)."""
-    has_run_values: Annotated[bool, since(5)] = False
+    has_run_values: Annotated[bool, OMIT_DEFAULT] = False
     """True if run values in the target are expanded. In a job from cluster version 4, such text is literal."""
-    uses_previous_success: Annotated[bool, since(5)] = False
+    uses_previous_success: Annotated[bool, OMIT_DEFAULT] = False
     """True if the target contains `${run:previous_success_due_at}` (statemachine/successes.py)."""
-    updated_by: Annotated[str | None, since(5)] = None
+    updated_by: Annotated[str | None, OMIT_DEFAULT] = None
     """The caller who made this version. None if the cluster did, or if it was not recorded."""
-    change: Annotated[JobChange | None, since(5)] = None
+    change: Annotated[JobChange | None, OMIT_DEFAULT] = None
     """What made this version. None for a new job, and before cluster version 5."""
-    restored_version: Annotated[int | None, since(5)] = None
+    restored_version: Annotated[int | None, OMIT_DEFAULT] = None
     """The version whose definition this edit restored, if it was a rollback."""
-    paused_until_ms: Annotated[int | None, since(5)] = None
+    paused_until_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The time at which the pause ends by itself."""
 
     @property
@@ -194,7 +193,6 @@ def is_same_for_runs(job: Job, before: Job) -> bool:
     return is_same_definition(job, described)
 
 
-@since(5)
 class CompletedJob(Record, frozen=True, kw_only=True):
     """A job that `after_completion: delete` removed."""
 
@@ -265,7 +263,7 @@ class Lease(Record, frozen=True, kw_only=True):
     """Retry delay if the lease expires. The proposer computes it because it includes random jitter."""
     progress: str | None = None
     """Progress text from the last heartbeat."""
-    holder: Annotated[str | None, since(5)] = None
+    holder: Annotated[str | None, OMIT_DEFAULT] = None
     """The first of the target's processes that named itself in a heartbeat."""
 
 
@@ -280,7 +278,6 @@ class AttemptLease(Record, frozen=True, kw_only=True):
     """NAMESPACE/NAME of the attempt's Kubernetes Job. Any node can follow such an attempt (cluster/leases.py)."""
 
 
-@since(5)
 class GroupTurn(Record, frozen=True, kw_only=True):
     """The place of a run's current attempt in a concurrency group (dispatch/groups.py)."""
 
@@ -350,7 +347,7 @@ WaitCause = Literal[
 class Wait(Record, frozen=True, kw_only=True):
     """An obstacle that kept a due run from starting, as it was seen at `at_ms` (dispatch/obstacles.py)."""
 
-    cause: Annotated[WaitCause, since(5, "group_paused", "group_concurrency", "group_rate")]
+    cause: WaitCause
     at_ms: int
     about: str = ""
     """The id of the blocking run, the required tags, the group, or the nodes concerned."""
@@ -472,11 +469,11 @@ class Run(Record, frozen=True, kw_only=True):
     """The obstacles to its first start, one per cause. Empty for a run that started on time."""
     death: Annotated[Death | None, OMIT_DEFAULT] = None
     """Set while the run is dead, unless it is a parent with dead node runs."""
-    previous_success_ms: Annotated[int | None, since(5)] = None
+    previous_success_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The value of `${run:previous_success_due_at}`, if the job uses it (statemachine/successes.py)."""
-    turn: Annotated[GroupTurn | None, since(5)] = None
+    turn: Annotated[GroupTurn | None, OMIT_DEFAULT] = None
     """Set in a run of a concurrency group, from when it is queued and not parked until its attempt ends."""
-    earlier_claims: Annotated[tuple[AttemptClaim, ...] | None, since(5)] = None
+    earlier_claims: Annotated[tuple[AttemptClaim, ...] | None, OMIT_DEFAULT] = None
     """The claims of the attempts before the current one, from which their requests can be rebuilt."""
 
     @property
@@ -614,6 +611,10 @@ class Session(Record, frozen=True, kw_only=True):
     keys: KeyReport | None = None
 
     @property
+    def accepts_heartbeats(self) -> bool:
+        return self.live and not self.suspect
+
+    @property
     def is_available(self) -> bool:
         return self.live and not self.draining and not self.suspect and self.off_at_ms is None
 
@@ -634,7 +635,6 @@ class DueEntry(Record, frozen=True, kw_only=True):
     """Lets the ticker queue ticks per team without reading their jobs."""
 
 
-@since(5)
 class TickCheck(Record, frozen=True, kw_only=True):
     """The conditions under which the leader last checked the next ticks of all jobs."""
 
@@ -660,7 +660,6 @@ class TargetScore(Record, frozen=True, kw_only=True):
     slow: bool = False
 
 
-@since(5)
 class Unreachable(Record, frozen=True, kw_only=True):
     """A target that `node` could not reach, although `reached_by` then reached it for the same run."""
 
@@ -731,9 +730,9 @@ class Token(Record, frozen=True, kw_only=True):
     expires_ms: int | None = None
     tags: Annotated[dict[str, str], OMIT_DEFAULT] = {}
     """Added to the tags of the token's workers, which then get only the runs whose `run_on` has all of them."""
-    person: Annotated[str | None, since(5)] = None
+    person: Annotated[str | None, OMIT_DEFAULT] = None
     """For a login token, the caller ID that all of the person's sign-ins share."""
-    roles: Annotated[dict[str, Role], since(5)] = {}
+    roles: Annotated[dict[str, Role], OMIT_DEFAULT] = {}
     """For a login token, the role in each team. It replaces `role` and `team`."""
 
     def admits_workers(self, now_ms: int) -> bool:
@@ -828,7 +827,7 @@ class Counters(Record, frozen=True, kw_only=True):
     """Notifications dropped after the last try, or because the outbox was full."""
     healed: dict[str, int] = msgspec.field(default_factory=dict)
     """Repairs by type of defect (repair/handler.py)."""
-    next_ticks_corrected: Annotated[int, since(5)] = 0
+    next_ticks_corrected: Annotated[int, OMIT_DEFAULT] = 0
 
 
 class IdempotencyEntry(Record, frozen=True, kw_only=True):
@@ -912,10 +911,6 @@ class JobError(Record, frozen=True, kw_only=True):
     detail: str | None = None
 
 
-StoredEvent = Annotated[NotifyEvent, since(5, "unhealthy", "overdue")]
-
-
-@since(5)
 class Incident(Record, frozen=True, kw_only=True):
     """The state of the alerts of a job that has stopped, or has not been reported as recovered (history/alerts.py)."""
 
@@ -936,7 +931,7 @@ class Notification(Record, frozen=True, kw_only=True):
     """Cluster-wide sequence number."""
     next_ms: int = 0
     """Time of the next delivery attempt."""
-    event: StoredEvent
+    event: NotifyEvent
     url: str
     team: str
     job_id: str
@@ -961,7 +956,7 @@ class Notification(Record, frozen=True, kw_only=True):
     log_bytes: Annotated[int | None, OMIT_DEFAULT] = None
     is_whole_log: Annotated[bool, OMIT_DEFAULT] = False
     """True if the job subscribes to `output`, so that the message should have as much of the log as possible."""
-    may_digest: Annotated[bool, since(5)] = False
+    may_digest: Annotated[bool, OMIT_DEFAULT] = False
     """True if it may be delayed, and sent in one message with others for the same team and destination."""
 
     @property
@@ -977,7 +972,7 @@ class NotificationFailure(Record, frozen=True, kw_only=True):
     """A job's last failed delivery to a destination. The next successful one removes it."""
 
     destination: str
-    event: StoredEvent
+    event: NotifyEvent
     run_id: str
     at_ms: int
     error: str

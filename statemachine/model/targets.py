@@ -117,7 +117,7 @@ TlsField = Annotated[Tls | None, doc("Custom CA and client certificate.", "TLS")
 NoRetryExitCodes = Annotated[
     str | None,
     doc("Exit codes that end the run without a retry, such as 2,64-78.", "Exit codes not to retry", max_length=64),
-    since(5),
+    OMIT_DEFAULT,
 ]
 HTTP_NO_RETRY_DEFAULT = "410"
 """The `no_retry_codes` of a new HTTP job. Other client errors, such as 400, 401 and 404, also occur during deploys."""
@@ -164,7 +164,7 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
             "Status codes not to retry",
             max_length=64,
         ),
-        since(5),
+        OMIT_DEFAULT,
     ] = None
     verify_tls: Annotated[bool, doc("Verify the server's TLS certificate.", "Verify TLS certificates")] = True
     tls: TlsField = None
@@ -375,7 +375,7 @@ class GrpcTarget(BaseTarget, frozen=True, kw_only=True, tag="grpc"):
             "Status codes not to retry",
             max_length=200,
         ),
-        since(5),
+        OMIT_DEFAULT,
     ] = None
 
     def destination(self) -> str:

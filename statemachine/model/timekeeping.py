@@ -1,4 +1,4 @@
-"""The records of the cluster's time from cluster version 5 on, where the leader keeps it (see "Time" in DESIGN.md)."""
+"""The records of the cluster's time, which the leader keeps (see "Time" in DESIGN.md)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from statemachine.model.cluster_version import since
 from statemachine.model.limits import CLOCK_GAPS_MAX, PRUNE_AFTER_MS, TIME_MS_MAX
 from statemachine.model.records import Record
 
@@ -16,7 +15,6 @@ Gaps = tuple[tuple[int, int], ...]
 """Periods as (from, until), oldest first and without overlap."""
 
 
-@since(5)
 class ClockReading(Record, frozen=True, kw_only=True):
     """A member's clocks, as it reports them to the others."""
 
@@ -30,7 +28,6 @@ class ClockReading(Record, frozen=True, kw_only=True):
     """True if the member is the leader, whose `time_ms` the others follow."""
 
 
-@since(5)
 class ClockJump(Record, frozen=True, kw_only=True):
     """A jump of most members' wall clocks that the cluster has not followed. Times are cluster time."""
 
@@ -41,7 +38,6 @@ class ClockJump(Record, frozen=True, kw_only=True):
     """The time at which the leader accepts the jump, if it lasts."""
 
 
-@since(5)
 class Timekeeping(Record, frozen=True, kw_only=True):
     """The history of the cluster clock. The leader's first SetClock creates it."""
 

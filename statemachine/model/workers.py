@@ -73,13 +73,13 @@ class WorkerPool(Record, frozen=True, kw_only=True):
         return self.required_tags.items() <= run_on.items() <= self.tags.items()
 
 
-def worker_id(name: str, token: Token, version: int, session_of: Callable[[str], Session | None]) -> str:
-    """Return the node id of the worker that calls itself `name`, at a cluster version.
+def worker_id(name: str, token: Token, session_of: Callable[[str], Session | None]) -> str:
+    """Return the node id of the worker that calls itself `name`.
 
     It is TEAM/NAME for a team's token, so no team can name a member or a worker of another team. A worker from before
     version 5 keeps its plain id, and so its attempts, until it is forgotten.
     """
-    if token.team is None or version < 5:
+    if token.team is None:
         return name
     earlier = session_of(name)
     return name if isinstance(earlier, WorkerSession) and earlier.token_id == token.token_id else f"{token.team}/{name}"

@@ -47,19 +47,12 @@ from statemachine.model.records import (
     Token,
     Unreachable,
 )
-from statemachine.model.workers import team_of
 from statemachine.protocol.commands import (
     AnyCommand,
     AnyEvent,
     AnyReply,
     Command,
-    ExpireLeases,
-    ExpireSession,
-    ForgetWorkers,
-    RenewWorkers,
     Reply,
-    SuspectSession,
-    WorkerRequest,
 )
 
 T = TypeVar("T")
@@ -130,25 +123,7 @@ def command_version(data: bytes) -> int:
 
 def decode_command(data: bytes) -> AnyCommand:
     """Decode a command. Raise Undecodable on failure."""
-    command = _decode_command(data[_NEWER_PREFIX.size :] if data[:1] == _NEWER else data)
-    if APPLYING_VERSION.get() < 5 and any(map(team_of, _session_nodes(command))):
-        raise Undecodable("a node id cannot contain a team before cluster version 5")
-    return command
-
-
-def _session_nodes(command: Command) -> list[str]:
-    """Return the values of the command's `SessionNode` fields."""
-    if isinstance(command, RenewWorkers):
-        return [renewal.node for renewal in command.renewals]
-    if isinstance(command, ForgetWorkers):
-        return [node for node, _ in command.sessions]
-    return [command.node] if isinstance(command, WorkerRequest | SuspectSession | ExpireSession | ExpireLeases) else []
-
-
-def truncate_command(data: bytes, fields_max: int) -> bytes:
-    """Return an encoded command with at most `fields_max` fields after its tag. Raise Undecodable on failure."""
-    fields = _decode_fields(data[_NEWER_PREFIX.size :] if data[:1] == _NEWER else data)
-    return _VERSION + _pack(fields[: 1 + fields_max])
+    return _decode_command(data[_NEWER_PREFIX.size :] if data[:1] == _NEWER else data)
 
 
 encode_reply: Callable[[Reply], bytes] = encode
@@ -160,7 +135,6 @@ def encode_event(event: AnyEvent) -> bytes:
 
 
 _decode_command: Callable[[bytes], AnyCommand] = decoder_of(AnyCommand)
-_decode_fields: Callable[[bytes], list[msgspec.Raw]] = decoder_of(list[msgspec.Raw])
 decode_reply: Callable[[bytes], AnyReply] = decoder_of(AnyReply)
 decode_event: Callable[[bytes], AnyEvent] = decoder_of(AnyEvent)
 

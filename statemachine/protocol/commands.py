@@ -11,7 +11,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from statemachine.model.cluster_version import since
+from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.groups import GroupSpec
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
@@ -111,7 +111,7 @@ SessionNode = Annotated[
         pattern=rf"\A[0-9A-Za-z._-]{{1,{NODE_LENGTH_MAX}}}(/[0-9A-Za-z._-]{{1,{NODE_LENGTH_MAX}}})?\Z",
     ),
 ]
-"""A NodeId or, from cluster version 5 on, the TEAM/NAME of a team's worker. `decode_command` checks the version."""
+"""A NodeId, or the TEAM/NAME of a team's worker."""
 GroupName = Annotated[str, Meta(max_length=GROUP_NAME_LENGTH_MAX)]
 TokenId = Annotated[str, Meta(min_length=1, max_length=TOKEN_ID_LENGTH_MAX)]
 Address = Annotated[str, Meta(max_length=ADDRESS_LENGTH_MAX)]
@@ -198,7 +198,6 @@ class FireReply(Reply, frozen=True, kw_only=True, tag="fire"):
     codes: tuple[str, ...] = ()
 
 
-@since(5)
 class JobTimes(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """The instants of a job's `run_at`, `starts_at` and `ends_at`."""
 
@@ -207,7 +206,6 @@ class JobTimes(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     ends_at_ms: TimeMs | None
 
 
-@since(5)
 class RescheduleItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """The result of comparing one job's stored next tick with its schedule."""
 
@@ -228,7 +226,6 @@ class RescheduleItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True)
     """The text of a report."""
 
 
-@since(5)
 class Reschedule(Command, frozen=True, kw_only=True, tag="reschedule"):
     """Correct or report next ticks. Each correction is a compare-and-set on the job's version and next tick."""
 
@@ -237,7 +234,6 @@ class Reschedule(Command, frozen=True, kw_only=True, tag="reschedule"):
     """Set once all jobs have been checked."""
 
 
-@since(5)
 class RescheduleReply(Reply, frozen=True, kw_only=True, tag="reschedule"):
     """One code per item: ok | not_due (compare-and-set failed) | unknown_job | quarantined | name_taken | malformed."""
 
@@ -260,7 +256,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     body_digest: Digest = b""
     skip: FireSkip | None = None
     """The previous version's overdue ticks, to record as skipped. An update that would lose one gets `not_due`."""
-    runs_used: Annotated[Count, since(5)] = 0
+    runs_used: Annotated[Count, OMIT_DEFAULT] = 0
     """The part of `max_runs` that a new job has already used elsewhere. An update ignores it."""
 
 
@@ -291,7 +287,7 @@ class PauseJob(Command, frozen=True, kw_only=True, tag="pause_job"):
     expected_version: Count | None = None
     idempotency_key: IdempotencyKey | None = None
     body_digest: Digest = b""
-    until_ms: Annotated[TimeMs | None, since(5)] = None
+    until_ms: Annotated[TimeMs | None, OMIT_DEFAULT] = None
     """The time at which the leader resumes the job. It replaces that of a job that is already paused."""
 
 
@@ -315,7 +311,6 @@ class ReleaseQuarantine(Command, frozen=True, kw_only=True, tag="release_quarant
     job_id: JobId
 
 
-@since(5)
 class ReportStall(Command, frozen=True, kw_only=True, tag="report_stall"):
     """Quarantine a job whose work stalled a node. A member may send the job's id as `run_id`."""
 
@@ -371,7 +366,7 @@ class StepBackfill(Command, frozen=True, kw_only=True, tag="step_backfill"):
     expected_ms: TimeMs | None
     due_ms: Annotated[tuple[TimeMs, ...], Meta(max_length=BACKFILL_SLICE_MAX)] = ()
     next_ms: TimeMs | None = None
-    previous_ms: Annotated[TimeMs, since(5)] = 0
+    previous_ms: Annotated[TimeMs, OMIT_DEFAULT] = 0
     """The tick before `due_ms`, if there is one and the job has `uses_previous_success`."""
 
 
@@ -415,7 +410,6 @@ class CalendarReply(Reply, frozen=True, kw_only=True, tag="calendar"):
 # Concurrency groups
 
 
-@since(5)
 class PutGroup(Command, frozen=True, kw_only=True, tag="put_group"):
     """Create a group or replace its settings. `expected_version` is as in PutCalendar."""
 
@@ -425,7 +419,6 @@ class PutGroup(Command, frozen=True, kw_only=True, tag="put_group"):
     expected_version: Count | None = None
 
 
-@since(5)
 class DeleteGroup(Command, frozen=True, kw_only=True, tag="delete_group"):
     """Delete a group. Rejected with `group_in_use` while it has jobs or runs."""
 
@@ -434,12 +427,10 @@ class DeleteGroup(Command, frozen=True, kw_only=True, tag="delete_group"):
     expected_version: Count | None = None
 
 
-@since(5)
 class WakeGroups(Command, frozen=True, kw_only=True, tag="wake_groups"):
     """Cause a dispatch, because a group's timer is due."""
 
 
-@since(5)
 class GroupReply(Reply, frozen=True, kw_only=True, tag="group"):
     """code: ok | version_conflict | unknown_group | group_in_use (detail: the id of a job, if any) | groups_limit."""
 
@@ -576,12 +567,10 @@ class Finish(Command, frozen=True, kw_only=True, tag="finish"):
     log_bytes: Count | None = None
 
 
-@since(5)
 class FinishUnsent(Finish, frozen=True, kw_only=True, tag="finish_unsent"):
     """Report an attempt that failed or timed out before anything was sent. Another node may try without a retry."""
 
 
-@since(5)
 class FinishFinal(Finish, frozen=True, kw_only=True, tag="finish_final"):
     """Report a failed attempt whose target refused a retry, by a response header or a code in `no_retry_codes`."""
 
@@ -606,7 +595,7 @@ class Abandon(Command, frozen=True, kw_only=True, tag="abandon"):
 
     run_id: RunId
     token: Count
-    cause: Annotated[AbandonCause, since(5, "stale_connection")]
+    cause: AbandonCause
 
 
 class Detach(Command, frozen=True, kw_only=True, tag="detach"):
@@ -631,7 +620,7 @@ class Heartbeat(Command, frozen=True, kw_only=True, tag="heartbeat"):
     run_id: RunId
     token: Count
     progress: str | None = None
-    holder: Annotated[Annotated[str, Meta(max_length=HOLDER_LENGTH_MAX)] | None, since(5)] = None
+    holder: Annotated[Annotated[str, Meta(max_length=HOLDER_LENGTH_MAX)] | None, OMIT_DEFAULT] = None
 
 
 class Complete(Command, frozen=True, kw_only=True, tag="complete"):
@@ -648,7 +637,7 @@ class Complete(Command, frozen=True, kw_only=True, tag="complete"):
     retry_at_ms: TimeMs | None = None
     log_node: NodeId | None = None
     log_bytes: Count | None = None
-    retry: Annotated[bool, since(5)] = True
+    retry: Annotated[bool, OMIT_DEFAULT] = True
 
 
 class LeaseReply(Reply, frozen=True, kw_only=True, tag="lease"):
@@ -684,7 +673,7 @@ class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
     keys: KeyReport | None = None
     first_token: Token | None = None
     """A token to create if this command turns authentication on. Revoking it is therefore permanent."""
-    timeout_scale: Annotated[int, Meta(ge=1, le=TIMEOUT_SCALE_MAX), since(5)] = 1
+    timeout_scale: Annotated[int, Meta(ge=1, le=TIMEOUT_SCALE_MAX), OMIT_DEFAULT] = 1
     """The factor by which the node extends this session's timeouts, and so the leader must too."""
 
 
@@ -943,7 +932,6 @@ class ClearAlarm(Command, frozen=True, kw_only=True, tag="clear_alarm"):
     node: NodeId
 
 
-@since(5)
 class SetClock(Command, frozen=True, kw_only=True, tag="set_clock"):
     """Move the cluster clock to `now_ms`, the leader's time, which includes a step of `step_ms`.
 
@@ -957,7 +945,6 @@ class SetClock(Command, frozen=True, kw_only=True, tag="set_clock"):
     """Members that reported a skewed clock, and have learned the cluster time since."""
 
 
-@since(5)
 class AcceptClock(Command, frozen=True, kw_only=True, tag="accept_clock"):
     """Follow the recorded jump of the wall clocks at once. code: ok | no_clock_jump."""
 
@@ -1000,7 +987,7 @@ class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notific
     at_ms: TimeMs
     number: Count
     error: Reason | None = None
-    is_final: Annotated[bool, since(5)] = False
+    is_final: Annotated[bool, OMIT_DEFAULT] = False
     """True if the notification must not be tried again."""
 
 

@@ -72,12 +72,11 @@ class SessionEnded(msgspec.Struct, frozen=True, kw_only=True, array_like=True, t
 
 
 class SessionRenewed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="session_renewed"):
-    """Sent to every node: a session was opened or renewed at `wall_ms` on its node's clock."""
+    """Sent to every node: a session was opened or renewed."""
 
     node: str
     incarnation: int
     renewal: int
-    wall_ms: int
 
 
 class ClockSet(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="clock_set"):

@@ -310,9 +310,8 @@ class ReadView:
     def has_completed(self, job: Job) -> bool:
         """Return whether a deleted job had no tick left and was due to be removed by `after_completion`."""
         is_ending = job.after_completion == "delete" and (job.run_at_ms or 0) <= (job.deleted_ms or 0)
-        if self.cluster_version() >= 5:  # The tombstone has the next tick, whose row goes when the run is archived.
-            return is_ending and (job.stopped_ms is None or job.first_due_ms is None)
-        return is_ending and first_unrecorded(self._transaction, self._tables, job) is None
+        # The tombstone has the next tick, whose row goes when the run is archived.
+        return is_ending and (job.stopped_ms is None or job.first_due_ms is None)
 
     def tick_index(self) -> TickIndex:
         return TickIndex(self._transaction, self._tables)

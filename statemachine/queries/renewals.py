@@ -5,8 +5,6 @@ See "Heartbeats" in node/DESIGN.md.
 
 from __future__ import annotations
 
-from functools import cached_property
-
 from statemachine.history.alerts import due_alerts
 from statemachine.model.limits import LATE_ROWS_MAX, ROLLUP_MAX
 from statemachine.model.records import Session
@@ -14,10 +12,7 @@ from statemachine.store.checksums import Transaction
 from statemachine.store.keys import LANE_END, PINNED_START, node_digest, split_waiting_key
 from statemachine.store.rollup_queue import backlog_of, oldest_ms
 from statemachine.store.tables import POSTPONED_KEY, Tables
-from statemachine.store.version_history import read_history
 
-HEARTBEATS_VERSION = 5
-"""The first cluster version at which sessions are renewed in memory."""
 STUCK_AFTER_MS = 60_000
 """Wait after which a queued run needs only the maintenance of an idle cluster."""
 ROLLUP_AT_ONCE_MAX = 32
@@ -32,30 +27,12 @@ class Renewals:
         self._transaction = transaction
         self._tables = tables
 
-    @cached_property
-    def _heartbeats_index(self) -> int | None:
-        history = read_history(self._transaction, self._tables)
-        return next((index for version, index in history if version >= HEARTBEATS_VERSION), None)
-
-    @property
-    def has_heartbeats(self) -> bool:
-        return self._heartbeats_index is not None
-
-    def accepts_heartbeats(self, session: Session) -> bool:
-        """Return whether a heartbeat may renew the session.
-
-        One from before the upgrade must first log a renewal. That defeats any expiry that a leader decided without a
-        poll, and that is still on its way to the log.
-        """
-        is_upgraded = self._heartbeats_index is not None and session.applied_index >= self._heartbeats_index
-        return is_upgraded and session.live and not session.suspect
-
     def check(self, session: Session | None, incarnation: int, renewal: int, *, to_renew: bool) -> bool:
         """Return whether this version of the session accepts heartbeats if `to_renew`, or else will never again."""
         if session is None or session.incarnation != incarnation:
             return False
         if to_renew:
-            return self.accepts_heartbeats(session)
+            return session.accepts_heartbeats
         return session.renewal == renewal and (session.suspect or not session.live)
 
     def has_maintenance(self, now_ms: int) -> bool:

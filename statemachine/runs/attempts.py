@@ -211,7 +211,7 @@ def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:
     if run.stop is not None:
         end_stopped(ctx, run, finished_ms=ctx.now_ms)
     elif command.reason is None or _may_still_run(ctx, run, command):
-        if ctx.version >= 5 and command.reason is None:
+        if command.reason is None:
             ctx.returned_by[run.run_id] = run.node
         requeue(ctx, _with_kept_definition(ctx, run), Transition.WITHDRAW)
     elif command.reason == SkipReason.SUPERSEDED:
@@ -365,7 +365,7 @@ def expire_lease(ctx: ApplyContext, run: Run) -> Reply:
     if clock_ms < lease.until_ms:
         return PlainReply(code="leased")
     detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
-    if ctx.version >= 5 and (sender := ctx.nodes.get(str(run.node))) is not None and not sender.session.live:
+    if (sender := ctx.nodes.get(str(run.node))) is not None and not sender.session.live:
         detail += f"; node {run.node} is down, so check that the target tries every URL in Horae-Callback-Urls"
     attempt = _detached_attempt(ctx, run, AttemptOutcome.TIMED_OUT, detail)
     end_attempt(ctx, run, attempt, retry_at_ms=min(ctx.now_ms + lease.backoff_ms, TIME_MS_MAX))

@@ -52,7 +52,7 @@ def release_next_tick(ctx: ApplyContext, job_id: str) -> None:
 def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
     is_in_order = run.catch_up or job.misfire_policy == "catch_up"
     # Only a long jitter rules a tick out, not the early firing of a burst.
-    from_ms = max(ctx.now_ms, run.due_ms) if ctx.version >= 5 else ctx.now_ms
+    from_ms = max(ctx.now_ms, run.due_ms)
     if is_in_order or job.all_nodes or run.release_ms - from_ms > FIRE_AHEAD_MAX_MS:
         return False
     if job.group is not None and is_queue_full(ctx, job):
@@ -76,7 +76,7 @@ def _last_scheduled_tick(ctx: ApplyContext, job_id: str, before: bytes | None = 
 
 def is_out_of_order(ctx: ApplyContext, run: Run) -> bool:
     """Return whether a scheduled tick must wait for the Release of an earlier one, which was lost or overtaken."""
-    if ctx.version < 5 or run.kind is not RunKind.SCHEDULED or run.state is not RunState.SCHEDULED:
+    if run.kind is not RunKind.SCHEDULED or run.state is not RunState.SCHEDULED:
         return False
     earlier = _last_scheduled_tick(ctx, run.job_id, tick_row_key(run.job_id, run.due_ms))
     return earlier is not None and earlier.release_ms <= run.release_ms

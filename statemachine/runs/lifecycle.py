@@ -113,10 +113,10 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         fields["parked"] = False
     if run.kind is _NODE:
         fields["node"] = run.node
-        keeps_place = move is Transition.PARK and run.catch_up and ctx.version >= 5  # Release times order parked runs.
+        keeps_place = move is Transition.PARK and run.catch_up  # Release times order parked runs.
         if state is _QUEUED and run.token and not keeps_place:  # Its node gets the full time to become available again.
             fields["release_ms"] = max(run.release_ms, ctx.now_ms)
-    if run.attempts and fields.get("attempt", 0) > run.attempt and ctx.version >= 5:
+    if run.attempts and fields.get("attempt", 0) > run.attempt:
         fields["earlier_claims"] = _with_current_claim(run)
     fields["state"] = state
     new = msgspec.structs.replace(run, **fields)
@@ -387,8 +387,7 @@ def _stop_waiting(ctx: ApplyContext, run: Run) -> None:
         return
     found = ctx.transaction.delete(parked_key(overlap_scope(run), run.release_ms, run.run_id), db=ctx.tables.parked)
     assert found, "a parked run must be in parked"
-    if ctx.version >= 5:  # The next parked run may fit where this one did not.
-        ctx.freed.add(overlap_scope(run))
+    ctx.freed.add(overlap_scope(run))  # The next parked run may fit where this one did not.
 
 
 def hold(ctx: ApplyContext, run: Run, change: int) -> None:

@@ -47,7 +47,7 @@ def is_misdated(run: Run, now_ms: int) -> bool:
 
 def ready_ms(ctx: ApplyContext, run: Run) -> int:
     """Return the release time of a run's next attempt, which must not wait for a tick that ran too early."""
-    return ctx.now_ms if ctx.version >= 5 and is_future(run.release_ms, ctx.now_ms) else run.release_ms
+    return ctx.now_ms if is_future(run.release_ms, ctx.now_ms) else run.release_ms
 
 
 def redate(ctx: ApplyContext, run: Run) -> None:

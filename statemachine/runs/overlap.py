@@ -372,7 +372,7 @@ def note_parked(ctx: ApplyContext, job: Job, run: Run) -> None:
 
 def note_blocked(ctx: ApplyContext, job: Job, run: Run, blocker_id: str | None) -> None:
     """Make the job late if `run`, which was skipped or parked, is a tick and its blocker is overdue."""
-    if blocker_id is None or not is_tick(run) or (is_backfill_id(blocker_id) and ctx.version < 5):
+    if blocker_id is None or not is_tick(run):
         return
     blocker = ctx.run(blocker_id)
     assert blocker is not None, "an active run must exist"

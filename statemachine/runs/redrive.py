@@ -90,6 +90,6 @@ def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
 def _next_attempt(ctx: ApplyContext, run: Run) -> int:
     """Return the number of a dead run's next attempt. The number of an attempt that never started is reused."""
     # A quarantine ends a claimed attempt without recording it, although its target may have been called.
-    if ctx.version < 5 or (run.reason == QUARANTINED and run.claimed_ms is not None):
+    if run.reason == QUARANTINED and run.claimed_ms is not None:
         return run.attempt + 1
     return run.attempts[-1].attempt + 1 if run.attempts else 1

@@ -164,9 +164,8 @@ def _is_still_needed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     if job.paused_ms is not None or not (run.redelivered or _is_ready_and_wanted(ctx, job, run)):
         return False
     # The tick was due before the change, so the new definition does not fire it again.
-    if ctx.version >= 5:  # A run that kept its place may have been promoted since its row's version was replaced.
-        version = max(version, run.job_version)
-    successor = definition_at(ctx, job.job_id, version + 1) or job
+    # A run that kept its place may have been promoted since its row's version was replaced.
+    successor = definition_at(ctx, job.job_id, max(version, run.job_version) + 1) or job
     return successor.paused_ms is None and run.ready_ms <= successor.updated_ms
 
 
@@ -176,7 +175,7 @@ def _keeps_its_place(ctx: ApplyContext, job: Job, run: Run) -> bool:
     The first in line must not be re-armed either, or the parked runs would overtake it.
     """
     is_first = run.exclusive and run.state is not RunState.SCHEDULED and run.ready_ms <= job.updated_ms
-    is_candidate = (run.parked or is_first) and ctx.version >= 5 and job.paused_ms is None
+    is_candidate = (run.parked or is_first) and job.paused_ms is None
     before = definition_at(ctx, job.job_id, run.job_version) if is_candidate else None
     if before is None or (job.change != "describe" and job.group == before.group):
         return False

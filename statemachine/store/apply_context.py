@@ -83,7 +83,7 @@ class ApplyContext:
     def __init__(self, transaction: Transaction, tables: Tables, proposer: str) -> None:
         self.transaction, self.tables, self.proposer = transaction, tables, proposer
         self.version = APPLYING_VERSION.get()
-        """The cluster version. New behaviour must depend on it, as in `if ctx.version >= 5`."""
+        """The cluster version. Changed behaviour depends on it; see "Making a change" in DESIGN.md."""
         self.subject: str | None = None
         """Id of the job or run being processed. If an exception is raised now, that job is quarantined."""
         self.caller: str | None = None
@@ -107,7 +107,7 @@ class ApplyContext:
         self.targets = Targets(transaction, tables)
         self.reachability = Reachability(transaction, tables)
         self.groups = Groups(transaction, tables)
-        self.workers = Workers(transaction, tables, self.version)
+        self.workers = Workers(transaction, tables)
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
         """The scopes (`keys.overlap_scope`) whose parked runs may have become unblocked (runs/overlap.py)."""
@@ -154,7 +154,7 @@ class ApplyContext:
 
     def extra_weight(self, run: Run) -> int:
         """Return how many further runs a large one counts as in the limits of an apply."""
-        return len(encode_run(run)) // RUN_WEIGHT_BYTES if self.version >= 5 else 0
+        return len(encode_run(run)) // RUN_WEIGHT_BYTES
 
     def charge_bulk(self, team: str, run: Run) -> None:
         """Count a run that a command changes among many. One apply can contain a thousand such commands."""
@@ -162,12 +162,12 @@ class ApplyContext:
 
     def has_bulk_budget(self, team: str) -> bool:
         """Return whether the team has been charged less than BULK_RUNS_MAX in this apply."""
-        return self._bulk_runs.get(team, 0) < BULK_RUNS_MAX or self.version < 5
+        return self._bulk_runs.get(team, 0) < BULK_RUNS_MAX
 
     # Time
 
     def observe_clock(self, wall_ms: int) -> None:
-        """Advance the cluster clock, or at version 4 the proposer's clock reading, to a command's timestamp.
+        """Advance the cluster clock to a command's timestamp or, before the first SetClock, the proposer's reading.
 
         Either only moves forward here, because a command may have been delayed. A skewed reading is left for the
         next renewal to correct, because a node that knows its clock is wrong puts cluster time in its other commands.

@@ -50,7 +50,7 @@ def add_expired(ctx: ApplyContext, scope: str, *added: Span) -> None:
 def end_team_retention(ctx: ApplyContext, name: str, before: Team | None, keep_days: float | None) -> None:
     """Record what has expired under a team's `keep_days`, if that is about to change to `keep_days`."""
     days = None if before is None else before.keep_days
-    if ctx.version < 5 or days == keep_days or not ctx.transaction.get(HISTORY_KEY, db=ctx.tables.meta):
+    if days == keep_days or not ctx.transaction.get(HISTORY_KEY, db=ctx.tables.meta):
         return  # Without an archive, only PruneRuns has deleted runs.
     if days is None:
         add_expired(ctx, team_scope(name), *read_expired(ctx.transaction, ctx.tables, files_scope(None)))

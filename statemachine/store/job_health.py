@@ -113,7 +113,7 @@ def index_health(ctx: ApplyContext, changes: Iterable[HealthChange]) -> None:
 
 def is_watched(ctx: ApplyContext, job: Job) -> bool:
     """Return whether the job's notifications follow its health."""
-    return ctx.version >= 5 and (notify := ctx.notify_of(job)) is not None and follows_health(notify)
+    return (notify := ctx.notify_of(job)) is not None and follows_health(notify)
 
 
 def request_alert_check(ctx: ApplyContext, job: Job) -> None:

@@ -11,7 +11,7 @@ from functools import lru_cache
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from statemachine.model.limits import FIRE_AHEAD_MAX_MS, HISTORY_READS_MAX, fire_ahead_max_ms
+from statemachine.model.limits import BURST_AHEAD_MAX_MS, FIRE_AHEAD_MAX_MS, HISTORY_READS_MAX
 from statemachine.model.records import DueEntry, Job, RollupEntry, Run, RunState, SkipReason
 from statemachine.protocol.codec import decode_job, decode_run, encode
 from statemachine.protocol.events import DueChanged
@@ -30,7 +30,6 @@ from statemachine.store.keys import (
     unpack_row,
 )
 from statemachine.store.tables import Tables
-from statemachine.store.version_history import read_version
 
 RunOf = Callable[[str], Run | None]
 """A function that looks up a run by id."""
@@ -99,7 +98,7 @@ def is_archived_tick(ctx: ApplyContext, job_id: str, due_ms: int) -> bool:
 
 def skipped_until(transaction: Transaction, tables: Tables, run_of: RunOf, job_id: str, from_ms: int) -> int | None:
     """Return the end of the job's last skipped range, or None if it ends before `from_ms`."""
-    newest_ms, rows, ahead_ms = 0, 0, fire_ahead_max_ms(read_version(transaction, tables))
+    newest_ms, rows = 0, 0
     prefix = row_prefix(job_id, scheduled=True)
     for key, _ in rows_before(transaction, tables, prefix, None):
         due_ms = row_due_ms(key, prefix)
@@ -109,7 +108,7 @@ def skipped_until(transaction: Transaction, tables: Tables, run_of: RunOf, job_i
         if due_ms < from_ms:
             # Keep scanning: this run, of another job version, may lie inside a range that starts earlier.
             newest_ms, rows = max(newest_ms, due_ms), rows + 1
-            if due_ms < newest_ms - (ahead_ms if rows <= RUNS_AHEAD_MAX else FIRE_AHEAD_MAX_MS):
+            if due_ms < newest_ms - (BURST_AHEAD_MAX_MS if rows <= RUNS_AHEAD_MAX else FIRE_AHEAD_MAX_MS):
                 break
     return None
 

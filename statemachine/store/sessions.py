@@ -138,10 +138,9 @@ class WorkerState(NodeState):
 class Workers:
     """One apply's view of the tables `workers`, `worker_pools`, `pool_workers` and `free_workers`."""
 
-    def __init__(self, transaction: Transaction, tables: Tables, version: int) -> None:
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
         self._transaction = transaction
         self._tables = tables
-        self._version = version
         self._loaded: dict[str, WorkerState] = {}
         self._pools: dict[str, WorkerPool] | None = None
         self._changed_pools: dict[str, None] = {}
@@ -159,17 +158,10 @@ class Workers:
         """The ids of the workers that this apply has read."""
         return list(self._loaded)
 
-    def ids_after(self, after: str) -> Iterator[str]:
-        """Yield the ids of all workers that follow `after`, in order."""
-        rows = self._transaction.rows(b"", after.encode() + b"\0", db=self._tables.workers)
-        stored = (key.decode() for key, _ in rows)
-        unstored = sorted(node for node, worker in self._loaded.items() if worker.stored is None and node > after)
-        return merge(stored, unstored)
-
     def ids_in_pools(self, pool_ids: Collection[str], after: str) -> Iterator[str]:
-        """Yield the ids of these pools' workers that follow `after`, in order. It needs cluster version 5."""
+        """Yield the ids of these pools' workers that follow `after`, in order."""
         transaction, tables = self._transaction, self._tables
-        if transaction.count(tables.pool_workers) < transaction.count(tables.workers):  # Once, after an upgrade.
+        if transaction.count(tables.pool_workers) < transaction.count(tables.workers):  # Version 4 did not fill it.
             sessions = (decode_worker(value) for _, value in transaction.cursor(db=tables.workers))
             transaction.put_all([(key, b"") for key in sorted(map(pool_key, sessions))], db=tables.pool_workers)
         start = after.encode() + b"\0"
@@ -261,7 +253,7 @@ class Workers:
         for node, worker in self._loaded.items():
             if worker.session is not worker.stored:
                 transaction.put(node.encode(), encode(worker.session), db=tables.workers)
-                if worker.stored is None and self._version >= 5:
+                if worker.stored is None:
                     transaction.put(pool_key(worker.session), b"", db=tables.pool_workers)
         for name, position in self._positions.items():
             transaction.put(name, position, db=tables.rotation)

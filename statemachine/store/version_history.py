@@ -5,7 +5,7 @@ from __future__ import annotations
 from statemachine.model import cluster_version
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
-from statemachine.store.tables import DEAD_LIST_KEY, VERSIONS_KEY, Tables
+from statemachine.store.tables import VERSIONS_KEY, Tables
 
 _decode_history = decoder_of(list[tuple[int, int]])
 
@@ -26,21 +26,6 @@ def check_state(transaction: Transaction, tables: Tables, source: str) -> None:
     """Raise UnsupportedVersion unless this build can use the state. `source` names it, as in "the snapshot"."""
     if version := read_version(transaction, tables):
         cluster_version.check_supported(version, source)
-    if version == 4 and not _is_migrated(transaction, tables):
-        raise cluster_version.UnsupportedVersion(
-            f"{source} has jobs or dead runs that release 0.4.0 has not indexed yet; {cluster_version.OLDER_REMEDY}, "
-            "and let it run until it has finished (docs/runbooks/upgrade.md)"
-        )
-
-
-def _is_migrated(transaction: Transaction, tables: Tables) -> bool:
-    """Return whether release 0.4.0 has added the jobs and dead runs of older cluster versions to its indexes."""
-    if transaction.get(b"indexed_until", db=tables.meta) != b"\xff" or "job_names" in transaction.ledger.sums:
-        return False
-    if (status := transaction.get(DEAD_LIST_KEY, db=tables.meta)) is None:
-        return not transaction.count(tables.dead_counts)
-    _, indexed_from = decoder_of(tuple[int, str])(status)  # a DeadListStatus
-    return not indexed_from
 
 
 def write_version(transaction: Transaction, tables: Tables, version: int, *, index: int) -> None:

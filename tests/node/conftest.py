@@ -1,6 +1,7 @@
 """Fixtures that provide an in-process node and an HTTP target."""
 
+from tests.support.next_version import next_version
 from tests.support.node.fixtures import idle, live
 from tests.support.node.http_sink import sink
 
-__all__ = ["idle", "live", "sink"]
+__all__ = ["idle", "live", "next_version", "sink"]

@@ -16,7 +16,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, scratch_driver, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick
 from tests.support.statemachine.runs import SECOND, run_now
 from tests.support.statemachine.workers import open_worker, renew_workers, worker_token
 
@@ -404,15 +404,6 @@ def test_absent_node_does_not_stop_catch_up_on_the_others(driver: Driver, monkey
     due_ms = cluster.now_ms + SECOND
     missed = tick(due_ms, runs=(c.FireRun(due_ms=due_ms, release_ms=due_ms, catch_up=True),))
     assert cluster.apply(fire(missed, now_ms=cluster.now_ms)).codes == ("ok",)
-
-
-def test_version_4_runs_every_waiting_tick() -> None:
-    with scratch_driver(4) as driver:
-        cluster = Cluster(driver)
-        cluster.expire()
-        cluster.wait(10)
-        cluster.open()
-        assert cluster.drain() == [list(range(1, 11))] and not driver.table("absences")
 
 
 def test_an_absence_begins_at_the_renewal_that_reports_it(driver: Driver) -> None:

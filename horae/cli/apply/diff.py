@@ -107,7 +107,7 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
         del request["kind"]
     for name in PROGRESS_FIELDS:
         if not request.get(name):
-            request.pop(name, None)  # Release 0.4.0 rejects them.
+            request.pop(name, None)  # No progress is not a change to show.
     if state == "quarantined":
         # Only the cluster sets this state. An exported job that was also paused must not be recreated active.
         state = "paused" if body.get("paused_at") else None
@@ -232,8 +232,6 @@ def _as_stored(target: Json, current: Json) -> Json:
     """Return a manifest's target with the `no_retry_codes` that the server gives it when it replaces `current`."""
     if target.get("no_retry_codes") is not None:
         return target
-    if "no_retry_codes" not in current:  # Release 0.4.0 does not have the field.
-        return {name: value for name, value in target.items() if name != "no_retry_codes"}
     has_default = target["type"] == "http" and (current["type"] != "http" or current["no_retry_codes"] is not None)
     return {**target, "no_retry_codes": HTTP_NO_RETRY_DEFAULT} if has_default else target
 
@@ -255,14 +253,10 @@ def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
     old = {name: current[name] for name in desired.definition if name in current}
     target = _as_stored(desired.definition["target"], current["target"])
-    # Release 0.4.0 rejects a field that it does not know, even as null.
-    new = {name: value for name, value in desired.definition.items() if name in old or value is not None}
-    patch = merge_patch(old, new | {"target": target})
+    patch = merge_patch(old, {**desired.definition, "target": target})
     if desired.definition["target"]["type"] != current["target"]["type"]:
         patch["target"] = target  # The server keeps no field of the old type.
-    if "interval_mode" not in current:  # Release 0.4.0 does not have the field.
-        patch.pop("interval_mode", None)
-    elif "interval_mode" in patch:
+    if "interval_mode" in patch:
         patch["interval_mode"] = desired.request.get("interval_mode")  # With null, the server chooses.
     if (delay_s := desired.request.get("run_in")) is not None:
         patch |= {"run_at": None, "run_in": delay_s}

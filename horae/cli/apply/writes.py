@@ -19,7 +19,6 @@ from horae.cli.apply.diff import (
     DesiredJob,
     build_patch,
     diff_job,
-    read_desired,
     without_masks,
 )
 from horae.cli.apply.resources import Resource
@@ -34,8 +33,6 @@ from node.policy.resources import CHANGES_MAX
 FAR_FUTURE = datetime.datetime(2999, 1, 1, tzinfo=datetime.UTC).isoformat()
 """Temporary start time that keeps a new job from firing before it is paused."""
 PAUSE_PATHS = frozenset(("state", "paused_until"))
-NO_SUCH_OPERATION = (404, 405)
-"""Statuses with which a node of release 0.4.0 answers a request to validate."""
 STEPS_BYTES_MAX = 900_000
 """Size of the steps in one request, which may have 1 MiB."""
 
@@ -57,16 +54,11 @@ class DryRun:
 
 
 async def try_steps(client: AsyncClient, steps: Sequence[Json]) -> list[Json]:
-    """Return the result of each step in a dry run. A node of release 0.4.0 accepts all. Raises Refused."""
+    """Return the result of each step in a dry run. Raises Refused."""
     if len(steps) > CHANGES_MAX or (len(steps) > 1 and len(msgspec.json.encode(steps)) > STEPS_BYTES_MAX):
         half = len(steps) // 2
         return await try_steps(client, steps[:half]) + await try_steps(client, steps[half:])
-    try:
-        return [*(await client.validate_changes(cast("Any", steps)))["results"]] if steps else []
-    except Refused as rejected:
-        if rejected.status not in NO_SUCH_OPERATION:
-            raise
-        return [{}] * len(steps)
+    return [*(await client.validate_changes(cast("Any", steps)))["results"]] if steps else []
 
 
 def raise_problem(result: Json) -> None:
@@ -110,10 +102,7 @@ def _update_steps(desired: DesiredJob, current: Json) -> Iterator[Json]:
     if desired.masked:
         yield step("patch_job", current, build_patch(desired, current))
     elif desired.has_secret or paths - PAUSE_PATHS:
-        request = _for_update(desired.request)
-        if "interval_mode" not in current and request.get("interval_mode") == "epoch":
-            del request["interval_mode"]  # Release 0.4.0 has only this mode, and no field for it.
-        yield step("update_job", current, request)
+        yield step("update_job", current, _for_update(desired.request))
     if "state" in paths and desired.state == "active":
         yield step("resume_job", desired.definition)
 
@@ -142,9 +131,7 @@ async def validate_job(client: AsyncClient, desired: DesiredJob, dry_run: DryRun
     """Have the server check a new job, and return the response of POST /v1/jobs:validate. Raises Invalid or Refused."""
     request = without_masks(desired.request)
     result = await (dry_run or DryRun()).check(client, desired, [step("validate_job", desired.definition, request)])
-    if not result:  # The node has release 0.4.0.
-        read_desired(request, team=None, now_ms=SystemClock().wall_ms())
-    return dict(result.get("job", {}))
+    return dict(result["job"])
 
 
 async def validate_new_job(client: AsyncClient, desired: DesiredJob, dry_run: DryRun | None) -> DesiredJob | None:

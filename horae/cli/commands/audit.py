@@ -55,7 +55,7 @@ def _table(page: Json) -> str:
 
 def _row(item: Json) -> Sequence[Any]:
     before, after = ("-" if item[name] is None else item[name] for name in ("version_before", "version_after"))
-    removed = item.get("removed_after")  # A node of 0.4.0 does not report it.
+    removed = item["removed_after"]
     outcome = item["outcome"] + (f" (+{removed:,} removed)" if removed else "")
     return (
         *(item["at"], item["caller_name"], item["verb"], item["name"] or item["about"], item["team"]),

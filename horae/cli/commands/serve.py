@@ -184,7 +184,7 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
     "--hold-cluster-version",
     is_flag=True,
     help="Keep the current cluster version after an upgrade, so that you can roll back. New features stay off until "
-    "no member has this setting. Prefer the environment variable: release 0.4.0 rejects the flag and the key.",
+    "no member has this setting.",
 )
 @setting(
     "--log-mib",

@@ -439,7 +439,7 @@ def _delays(facts: Facts) -> Iterator[Note]:
 
 def check_notifications(facts: Facts) -> Iterator[Note]:
     if (failing := facts.overview.get("failing_destinations")) is None:
-        yield Note("skipped", "This check needs a quorum, and a node with release 0.5.0 or later")
+        yield Note("skipped", "This check needs a quorum")
         return
     remedy = "`horae job show` names the destination. Correct it, and try it with `horae notify test`."
     for item in failing:

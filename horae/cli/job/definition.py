@@ -282,12 +282,12 @@ def export(server: str, output: str, selection: Selection) -> None:
 
 
 def _interval_mode(job: Json) -> dict[str, Any]:
-    """Return the field that keeps the ticks of a job from release 0.4.0, which does not report it."""
+    """Return `interval_mode` if the job's ticks depend on it."""
     from node.interface.jobs import has_interval_mode
 
     expressions = [job["schedule"]] if isinstance(job["schedule"], str) else job["schedule"] or []
     has_mode = has_interval_mode(expressions, job["tz"], has_start=job["starts_at"] is not None)
-    return {"interval_mode": job.get("interval_mode", "epoch")} if has_mode else {}
+    return {"interval_mode": job["interval_mode"]} if has_mode else {}
 
 
 def _pause(job: Json) -> dict[str, Any]:
@@ -299,13 +299,7 @@ def _pause(job: Json) -> dict[str, Any]:
 
 def _progress(job: Json) -> dict[str, Any]:
     """Return the fields that keep a job from repeating its work when the manifest creates it."""
-    if "finished" in job:
-        used, is_finished = job["runs_used"], job["finished"]
-    else:  # Release 0.4.0 reports only statistics. They include manual runs, which errs towards running less.
-        ended = sum(job["stats"]["runs"][state] for state in ("succeeded", "dead", "cancelled"))
-        is_finished = job["next_run_at"] is None and (job["state"] == "active" or bool(job["run_at"] and ended))
-        used = job["max_runs"] and (job["max_runs"] if is_finished else ended)
-    return {name: value for name, value in (("runs_used", used), ("finished", is_finished)) if value}
+    return {name: job[name] for name in ("runs_used", "finished") if job[name]}
 
 
 def _source(job: Json) -> dict[str, Any]:

@@ -335,10 +335,7 @@ def build_request(options: dict[str, Any]) -> Json:
         body = parse_json("-f", file.read())
         if not isinstance(body, dict):
             raise click.UsageError("-f: expected a JSON object with the fields of a job.")
-        from httpapi.formats.decode import with_durations
-        from statemachine.model.job_spec import JobRequest
-
-        return with_durations(JobRequest, body)  # Release 0.4.0 accepts only numbers.
+        return body
     if "--name" not in given:
         raise click.UsageError("Specify the job's name with --name, or the whole job with -f.")
     if len(TIMING_FLAGS.keys() & given.keys()) != 1:

@@ -100,7 +100,7 @@ class Proposer:
         if not self._time_known_for_s():
             await self._log.read_index(timeout_s=WRITE_TIMEOUT_S)
             with self._reader.read_view() as view:
-                if view.timekeeping() is None:  # No leader keeps the time in a new cluster, or at version 4.
+                if view.timekeeping() is None:  # No leader keeps the time in a new cluster.
                     return
         while not self._time_known_for_s():
             if self._clock.monotonic() > started_s + STARTUP_WAIT_S:
@@ -150,11 +150,8 @@ class Proposer:
         if not path:
             return UpgradeRequired(f"This operation {message}. {remedy}")
         path = path.partition(".")[2] or path  # The request has no wrapper such as PutJob's `job`.
-        path = path.removesuffix("_ms")  # A pause's `until_ms` is `until` in the request.
-        subject = f"The value of `{path}`"
-        if path == "has_run_values":  # The server derives it from the target.
-            path, subject = "target", "A run value in `target`, such as ${run:id},"
-        return UpgradeRequired(f"{subject} {message}. {remedy}", [FieldError(path=path, message=message)])
+        path = path.removesuffix("_ms")  # A command's `until_ms` is `until` in the request.
+        return UpgradeRequired(f"The value of `{path}` {message}. {remedy}", [FieldError(path=path, message=message)])
 
     async def audit(self, verb: AuditAction, about: str = "") -> None:
         """Write an audit entry for an action that is not a command. Call this before performing the action."""

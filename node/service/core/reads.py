@@ -99,9 +99,7 @@ class Reads:
         """Return a cursor that does not reveal `last`, which may be the key of another team's row."""
         if last is None or (keyring := self._keys.keyring) is None:
             return encode_cursor(listing, last)
-        with self.open_at(0) as (view, _):
-            all_can_decrypt = view.cluster_version() >= 5
-        return encode_cursor(listing, last, keyring.cluster_secret.primary if all_can_decrypt else None)
+        return encode_cursor(listing, last, keyring.cluster_secret.primary)
 
     async def page(
         self,

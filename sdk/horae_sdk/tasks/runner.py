@@ -188,7 +188,8 @@ class Runner:
         result, delay_s = attempt.result, None
         try:
             if result is not None:
-                self._complete(attempt, result)
+                with self._client(attempt) as client:
+                    client.complete_run(attempt.run.run_id, fence_token=attempt.run.fence_token, **result)
                 return self._forget(attempt)
             if self._heartbeat(attempt):
                 attempt.retry_s, delay_s = RETRY_S_MIN, jobs.HEARTBEAT_S / HEARTBEATS_PER_LEASE
@@ -207,19 +208,6 @@ class Runner:
             delay_s = attempt.retry_s = min(attempt.retry_s * 2, RETRY_S_MAX)
         with self._changed:
             return self._report_in(attempt, delay_s if attempt.result is result else 0)
-
-    def _complete(self, attempt: Attempt, result: dict[str, Any]) -> None:
-        """Report the result. Cluster version 4 cannot refuse a retry, so it gets an ordinary failure instead."""
-        run = attempt.run
-        with self._client(attempt) as client:
-            try:
-                client.complete_run(run.run_id, fence_token=run.fence_token, **result)
-            except Conflict as error:
-                if error.problem.get("type") != "urn:horae:error:upgrade-required":
-                    raise
-                log.warning("Run %s may be retried despite DoNotRetry: %s", run.run_id, error.detail)
-                result = {**result, "retry": True}
-                client.complete_run(run.run_id, fence_token=run.fence_token, **result)
 
     def _heartbeat(self, attempt: Attempt) -> bool:
         """Return whether the attempt has a lease, and start it if so."""

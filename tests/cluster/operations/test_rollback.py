@@ -26,7 +26,7 @@ from bench.harness.api import Api, Json, Refused
 from node.launcher.cluster import LocalCluster
 from node.launcher.process import HORAE
 from raftlog.process import EXIT_UNSUPPORTED_VERSION
-from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
+from statemachine.model.cluster_version import VERSION_MIN
 from statemachine.model.limits import ARCHIVE_AFTER_MS
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, api_time, create, final_runs_of, http_target, runs_of, until
@@ -35,11 +35,11 @@ from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.cluster.sink import RecordedRequest, Sink
 from tests.support.cluster.upgrades import (
     HOLD,
-    THIS_BUILD,
+    NEXT_VERSION,
+    make_next_build,
     restart_on,
     wait_cluster_version,
     wait_digests_match,
-    wait_indexed,
     wipe_and_restart_on,
 )
 
@@ -51,7 +51,7 @@ FLAGS = ("--archive-after-s", str(ARCHIVE_AFTER_MS // 1000), "--archive-wait-s",
 COMMANDS = {"HORAE_ALLOW_COMMANDS": "true"}
 """Only n1 runs commands, because the test wipes or kills the other members."""
 WRITE_EVERY_S = 0.5
-NEW_FEATURE: Json = {"schedule": RARE_SCHEDULE, "target": {"type": "noop"}, "description": "Needs version 5."}
+NEW_FEATURE: Json = {"schedule": RARE_SCHEDULE, "target": {"type": "noop"}, "owner": "ann"}
 
 
 @pytest.fixture
@@ -71,8 +71,6 @@ async def test_rollback_and_second_upgrade_lose_nothing(
     cluster: LocalCluster, api: Api, sink: Sink, previous: dict[str, str], tmp_path: Path
 ) -> None:
     operator, load = Operator(cluster, api, tmp_path), Load(api, sink)
-    for name in MEMBERS:
-        await wait_indexed(api, name)
     token = await api.call("POST", "/v1/tokens", json={"name": "workers", "role": "worker"})
     (tmp_path / "token").write_text(token["token"])
     await operator.restart_worker(previous)
@@ -80,32 +78,38 @@ async def test_rollback_and_second_upgrade_lose_nothing(
     async with load.running():
         await operator.wait_archived()
         await operator.install(HOLD, version("horae"))
-        await operator.check_held_under_each_leader()
         await operator.wait_archived()
         await check_verification(cluster)
         backup = str(tmp_path / "held.backup")
         assert (await horae("cluster", "backup", backup, "--server", cluster.urls["n1"]))[0] == 0
 
-        await operator.install(previous | HOLD, PREVIOUS_RELEASE)  # The old release ignores the variable.
+        await operator.install(previous | HOLD, PREVIOUS_RELEASE)
         await operator.wait_archived()
         await load.check()
         restore = [*HORAE, "cluster", "restore", backup, "--data-dir", str(tmp_path / "restored")]
         await asyncio.to_thread(subprocess.run, restore, env=os.environ | previous, cwd=tmp_path, check=True)
 
         await operator.install(HOLD, version("horae"))
+
+        # The next build has a newer cluster version even if this release has none.
+        newer = make_next_build(tmp_path / "next")
+        await operator.restart_worker(newer)
+        for name in MEMBERS:
+            await restart_on(cluster, name, newer | HOLD)
+        await operator.check_held_under_each_leader()
         await cluster.stop("n3")
         for name in ("n1", "n2"):
-            await restart_on(cluster, name, THIS_BUILD)
+            await restart_on(cluster, name, newer)
         await operator.check_held(["n3"])
-        await restart_on(cluster, "n3", THIS_BUILD)
-        await wait_cluster_version(api, VERSION_MAX)
+        await restart_on(cluster, "n3", newer)
+        await wait_cluster_version(api, NEXT_VERSION)
         await create(api, "new", **NEW_FEATURE)
 
-        await wait_cluster_version(api, VERSION_MAX, node="n2")
+        await wait_cluster_version(api, NEXT_VERSION, node="n2")
         await restart_on(cluster, "n2", previous, wait=False)
         assert await cluster.wait_exit("n2") == EXIT_UNSUPPORTED_VERSION
-        assert f"the data directory requires cluster version {VERSION_MAX}" in cluster.log_tail("n2")
-        await restart_on(cluster, "n2", HOLD)  # A hold that comes too late has no effect.
+        assert f"the data directory requires cluster version {NEXT_VERSION}" in cluster.log_tail("n2")
+        await restart_on(cluster, "n2", newer | HOLD)  # A hold that comes too late has no effect.
         await operator.wait_archived()
 
     ticks = await load.check()

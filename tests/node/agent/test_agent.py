@@ -13,7 +13,6 @@ from node.base.clock import rfc3339
 from node.base.worker_protocol import JoinRejected
 from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX
 from node.service.secrets import SecretRequest
-from node.session.clock_skew import RENEWALS_BEFORE_ALARM
 from statemachine.model.records import RunState
 from tests.support.node.fixtures import ShiftedClock
 from tests.support.node.remote_workers import Member, eventually, open_member
@@ -116,15 +115,12 @@ def test_a_wrong_clock_is_replaced_with_the_time_of_the_members(ahead_ms: int, c
     assert own.wall_ms() - clock.wall_ms() == corrected_ms
 
 
-@pytest.mark.parametrize(("ahead_ms", "samples"), [(10_000, RENEWALS_BEFORE_ALARM), (-3_000, 1), (60_000, 1)])
-def test_skew_that_an_outage_explains_is_logged_only_if_it_lasts(
-    ahead_ms: int, samples: int, caplog: pytest.LogCaptureFixture
-) -> None:
+@pytest.mark.parametrize("ahead_ms", [10_000, -3_000, 60_000])
+def test_skew_is_logged_once(ahead_ms: int, caplog: pytest.LogCaptureFixture) -> None:
     own = ShiftedClock()
     own.stop()
     clock = MemberClock(own)
-    for _ in range(samples):
-        assert not caplog.records
+    for _ in range(2):
         clock.observe(own.wall_ms() - ahead_ms, 0.01)
     assert [record.levelname for record in caplog.records] == ["ERROR"]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Coroutine, Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +26,6 @@ from statemachine.protocol.codec import decode_command, encode_command
 from statemachine.protocol.commands import OpenSession, Start, WakeGroups, Withdraw, WorkerRequest
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 from tests.support.node.remote_workers import QueueChannel
-from tests.support.statemachine.driver import set_version
 
 pytestmark = pytest.mark.slow
 
@@ -35,11 +33,8 @@ pytestmark = pytest.mark.slow
 class Scenario:
     """A cluster with a worker that was given only n1's address. `channels` are its ends of all connections."""
 
-    def __init__(self, root: Path, held_version: int | None = None) -> None:
+    def __init__(self, root: Path) -> None:
         self.cluster = MemoryCluster(root)
-        if held_version is not None:
-            self.cluster.settings["hold_cluster_version"] = True
-            set_version(self.cluster.machine, held_version)
         self.channels: list[QueueChannel] = []
         self.unreachable: set[str] = set()
         self.handshakes, self.handshake_s = 0, 0.0
@@ -208,15 +203,6 @@ def test_commands_that_wait_in_a_long_queue_are_proposed_once(scenario: Scenario
     assert scenario.proposed == {Withdraw: 1, OpenSession: 1}
     assert isinstance(report.result(), bytes)
     assert (scenario.agent.worker.session, scenario.agent.not_ready(), len(scenario.channels)) == (2, None, 1)
-
-
-def test_member_gives_up_on_a_queued_command_while_workers_of_the_previous_release_may_run(tmp_path: Path) -> None:
-    scenario = Scenario(tmp_path, held_version=4)
-    with closing(scenario.cluster):
-        scenario.queue_commands(20)
-        report = scenario.report()
-        scenario.cluster.run(8)
-        assert isinstance(report.exception(), OutcomeUnknown)
 
 
 def test_command_does_not_wait_for_the_end_of_an_outage(scenario: Scenario) -> None:

@@ -15,9 +15,8 @@ from node.interface.errors import LogLost
 from node.service.tokens import TokenRequest
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import AttemptOutcome, RunState
-from statemachine.model.workers import WorkerSession
 from statemachine.protocol import commands
-from statemachine.protocol.codec import decode_reply, decoder_of, encode, encode_command
+from statemachine.protocol.codec import decode_reply, encode_command
 from tests.support.node.remote_workers import Member, QueueChannel, eventually, open_member
 from tests.support.statemachine.driver import open_session
 
@@ -178,18 +177,6 @@ async def test_an_idle_worker_is_listed_with_the_time_of_its_last_heartbeat(memb
     [renewed] = (await member.api.cluster.workers()).items
     assert logged_renewal(member) == 0
     assert opened.renewed_ms < renewed.renewed_ms <= member.live.clock.wall_ms()
-
-
-async def test_an_outdated_worker_gets_no_job_with_run_values(member: Member) -> None:
-    await member.start_worker("w1")
-    with member.live.log.machine.begin(write=True) as transaction:  # as if it had joined just before the version rose
-        workers = transaction.tables.workers
-        session = decoder_of(WorkerSession)(transaction.get(b"w1", db=workers))
-        transaction.put(b"w1", encode(replace(session, version_max=4)), db=workers)
-    held = await member.api.jobs.run_now(await member.create_job("held", url="http://example.com/${run:id}"))
-    await member.live.wait_for_run(held, RunState.CLAIMED)
-    plain = await member.start_run()
-    assert [one.run_id for one in member.target.assignments] == [plain.run_id]
 
 
 async def test_a_worker_expands_run_values(member: Member) -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 
@@ -11,8 +12,8 @@ import pytest
 
 from node.base import worker_protocol as wire
 from node.gateway import gateway, requests
-from node.leader.loop import LeaderLoop
 from node.service.tokens import TokenRequest
+from statemachine.cluster import worker_sessions
 from statemachine.model.records import Run, RunState
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
@@ -20,6 +21,7 @@ from statemachine.protocol.codec import encode, encode_command
 from tests.support.node.jobs import job_request
 from tests.support.node.remote_workers import TAGS, Member, eventually, open_member
 from tests.support.node.rogue_worker import RogueWorker, every_report
+from tests.support.statemachine.workers import open_worker
 
 NAME = "payments-1"
 NUMBERS = count()
@@ -29,17 +31,18 @@ NUMBERS = count()
 async def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Member]:
     monkeypatch.setattr(requests, "COMMAND_BATCH_S", 0)
     monkeypatch.setattr(requests, "RENEW_BATCH_S", 0)
+    monkeypatch.setattr(gateway, "CHECK_EVERY_S", 0.05)
     async with open_member(tmp_path) as opened:
         yield opened
 
 
-@pytest.fixture
-async def old_member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Member]:
-    """A member that stays at cluster version 4 until a test raises it."""
-    monkeypatch.setattr(LeaderLoop, "_check_version", lambda *_: None)
-    monkeypatch.setattr(gateway, "CHECK_EVERY_S", 0.05)
-    async with open_member(tmp_path, version=4) as opened:
-        yield opened
+@contextmanager
+def plain_ids() -> Iterator[None]:
+    """Give the workers of teams plain IDs, as cluster version 4 did."""
+    with pytest.MonkeyPatch.context() as patch:
+        for module in (gateway, worker_sessions):
+            patch.setattr(module, "worker_id", lambda name, *_: name)
+        yield
 
 
 async def token_of(member: Member, team: str | None) -> str:
@@ -131,32 +134,33 @@ async def test_more_tokens_do_not_give_a_team_more_requests_in_flight(
     assert (await asyncio.gather(*(worker.open() for worker in workers)))[-1] == "ok"
 
 
-async def test_a_team_cannot_take_the_id_of_a_local_worker_at_version_4(old_member: Member) -> None:
-    channel = old_member.connect(await token_of(old_member, "a"))
+async def test_a_team_cannot_keep_the_id_of_a_local_worker_from_version_4(member: Member) -> None:
+    token_id = await token_of(member, "a")
+    with plain_ids():
+        member.live.log.apply([encode_command(open_worker("n4-w12", token_id=token_id))])
+    channel = member.connect(token_id)
     await channel.send(wire.encode_frame(wire.Hello(protocol=wire.PROTOCOL_VERSION, node="n4-w12")))
     greeting = wire.decode_greeting(await channel.receive())
     assert isinstance(greeting, wire.Rejected) and greeting.final
-    await connect(old_member, old_member.token_id, "n4-w12")
+    await connect(member, member.token_id, "n4-w13")
 
 
 @pytest.mark.slow
-async def test_an_upgrade_keeps_attempts_and_ends_the_hold_of_a_squatter(old_member: Member) -> None:
-    member, other = old_member, await token_of(old_member, "a")
-    member.token_id = await token_of(member, "v")
-    await member.start_worker("old")
-    started = await member.start_run(team="v")
-    # Team a takes over the ID under which a worker of team v has left an asynchronous run.
-    await (victim := await connect(member, member.token_id)).open(slots=2, tags={"only": "this"})
-    request = job_request("b", team="v", target=HttpTarget(url="http://a/"), run_on=TAGS | {"only": "this"})
-    run = await member.api.jobs.run_now((await member.api.jobs.create(request)).job_id)
-    await detach(member, victim, run)
-    await victim.renew(draining=True)
-    await victim.expire()
-    squatter, lurker = await connect(member, other), await connect(member, other, "future")
-    assert [await squatter.open(2), await lurker.renew()] == ["ok", "unknown_session"]
+async def test_an_upgrade_keeps_attempts_and_ends_the_hold_of_a_squatter(member: Member) -> None:
+    other, member.token_id = await token_of(member, "a"), await token_of(member, "v")
+    with plain_ids():
+        await member.start_worker("old")
+        started = await member.start_run(team="v")
+        # Team a takes over the ID under which a worker of team v has left an asynchronous run.
+        await (victim := await connect(member, member.token_id)).open(slots=2, tags={"only": "this"})
+        request = job_request("b", team="v", target=HttpTarget(url="http://a/"), run_on=TAGS | {"only": "this"})
+        run = await member.api.jobs.run_now((await member.api.jobs.create(request)).job_id)
+        await detach(member, victim, run)
+        await victim.renew(draining=True)
+        await victim.expire()
+        squatter, lurker = await connect(member, other), await connect(member, other, "future")
+        assert [await squatter.open(2), await lurker.renew()] == ["ok", "unknown_session"]
 
-    raise_version = c.RaiseVersion(now_ms=member.live.clock.wall_ms(), version=5, members=("n1",))
-    await member.live.log.propose(encode_command(raise_version))
     before = stored(member, run)
     assert set(await squatter.forge(run.run_id)) == {"unknown_run"}
     assert stored(member, run) == before and await member.live.logs.read(run.run_id, 1) is None
@@ -168,8 +172,8 @@ async def test_an_upgrade_keeps_attempts_and_ends_the_hold_of_a_squatter(old_mem
     assert [worker.node for worker in (await member.api.cluster.workers()).items] == ["old", NAME, f"v/{NAME}"]
 
 
-async def test_a_worker_cannot_hide_the_version_of_a_command(old_member: Member) -> None:
-    """Release 0.4.0 cannot decode this report, so only its version mark makes all replicas reject it."""
-    await (rogue := await connect(old_member, await token_of(old_member, "a"))).open()
+async def test_a_worker_cannot_hide_the_version_of_a_command(member: Member, next_version: None) -> None:
+    """An older release cannot decode a newer report, so only its version mark makes all replicas reject it."""
+    await (rogue := await connect(member, await token_of(member, "a"))).open()
     [unsent] = [report for report in every_report("a-run", 1, 0) if isinstance(report, c.FinishUnsent)]
     assert await rogue.ask(wire.Propose(request_id=9, command=encode(unsent))) == "upgrade_required"

@@ -13,11 +13,11 @@ from tests.support.node.ticker import BEGIN_MS, CLUSTER
 DUE_MS = BEGIN_MS + 700_000
 
 
-def view_of(counts: dict[int, int], version: int = 5) -> Any:
+def view_of(counts: dict[int, int]) -> Any:
     def due_counts(from_ms: int, until_ms: int, owned: object) -> tuple[dict[int, int], int]:
         return {at_ms: count for at_ms, count in counts.items() if from_ms <= at_ms <= until_ms}, 0
 
-    return SimpleNamespace(due_counts=due_counts, cluster_version=lambda: version)
+    return SimpleNamespace(due_counts=due_counts)
 
 
 def lead_s(look_ahead: LookAhead, view: Any) -> float:
@@ -50,9 +50,8 @@ def test_a_burst_opens_in_proportion_to_its_size_and_the_rate(
     assert lead_s(look_ahead, view_of({DUE_MS: ticks})) == expected_s
 
 
-@pytest.mark.parametrize(("version", "limit_s"), [(4, 60), (5, 600)])
-def test_no_burst_opens_earlier_than_the_state_machine_accepts(version: int, limit_s: int) -> None:
-    assert limit_s - 2 <= lead_s(LookAhead(CLUSTER), view_of({DUE_MS: 10_000_000}, version)) <= limit_s
+def test_no_burst_opens_earlier_than_the_state_machine_accepts() -> None:
+    assert 598 <= lead_s(LookAhead(CLUSTER), view_of({DUE_MS: 10_000_000})) <= 600
 
 
 def test_a_burst_allows_for_the_ticks_before_it() -> None:

@@ -196,15 +196,11 @@ def test_lease_gets_the_remaining_timeout() -> None:
     definition = Definition(job=job, target=target)
     work = ClaimedAttempt(claim=claim("r"), definition=definition, args=b"null")
     accepted = Outcome(kind=OutcomeKind.ACCEPTED, status=202)
-    report = report_of(
-        work, accepted, started_ms=1000, finished_ms=3500, log_bytes=4, random=lambda: 0.5, cluster_version=lambda: 5
-    )
+    report = report_of(work, accepted, started_ms=1000, finished_ms=3500, log_bytes=4, random=lambda: 0.5)
     assert isinstance(report, Detach)
     assert (report.left_ms, report.heartbeat_ms, report.backoff_ms) == (87_500, 30_000, 15_000)
     assert (report.now_ms, report.started_ms, report.log_bytes) == (3500, 1000, 4)
-    late = report_of(
-        work, accepted, started_ms=1000, finished_ms=99_000, log_bytes=4, random=lambda: 0.5, cluster_version=lambda: 5
-    )
+    late = report_of(work, accepted, started_ms=1000, finished_ms=99_000, log_bytes=4, random=lambda: 0.5)
     assert isinstance(late, Detach) and late.left_ms == 0
 
 

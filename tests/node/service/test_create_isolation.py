@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from node.interface.errors import Invalid, UpgradeRequired
 from node.interface.jobs import JobName, JobPut, JobRequest
 from node.service.jobs import Jobs
-from statemachine.model.cluster_version import VERSION_MIN
 from statemachine.protocol.commands import PutJob
+from tests.support.next_version import NEWER_NOTIFY
 from tests.support.node.jobs import job_request
 from tests.support.node.memory_cluster import MemoryCluster
 from tests.support.statemachine.driver import set_version
@@ -24,10 +24,10 @@ Write = Callable[[Jobs, list[JobRequest]], Awaitable[Sequence[object]]]
 
 
 @pytest.fixture
-def held(tmp_path: Path) -> Iterator[MemoryCluster]:
+def held(tmp_path: Path, next_version: None) -> Iterator[MemoryCluster]:
     with closing(MemoryCluster(tmp_path)) as cluster:
         cluster.settings["hold_cluster_version"] = True
-        set_version(cluster.machine, VERSION_MIN)
+        set_version(cluster.machine)
         cluster.run(15)
         yield cluster
 
@@ -61,12 +61,12 @@ def errors_and_names(cluster: MemoryCluster, write: Awaitable[Sequence[object]])
 
 @pytest.mark.parametrize("write", [concurrent_creates, concurrent_puts, batch_of_creates, batch_of_puts])
 def test_only_the_jobs_that_need_a_newer_version_fail(held: MemoryCluster, write: Write) -> None:
-    requests = [job_request("a"), job_request("b", description="text")]
-    requests += [job_request("c"), job_request("d", runbook_url="https://example.test/")]
+    requests = [job_request("a"), job_request("b", notify=NEWER_NOTIFY)]
+    requests += [job_request("c"), job_request("d", notify=NEWER_NOTIFY)]
     (a, b, c, d), names = errors_and_names(held, write(held.serving[0].node.service.jobs, requests))
     assert (a, c, names) == (None, None, {"a", "c"})
     assert isinstance(b, UpgradeRequired) and isinstance(d, UpgradeRequired)
-    assert [error.path for error in (*b.errors, *d.errors)] == ["description", "runbook_url"]
+    assert [error.path for error in (*b.errors, *d.errors)] == ["notify", "notify"]
 
 
 def test_only_the_job_that_cannot_be_decoded_fails(held: MemoryCluster) -> None:

@@ -3,13 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from node.session.clock_skew import (
-    RENEWALS_BEFORE_ALARM,
-    SAMPLES_EXPIRE_S,
-    SAMPLES_MAX,
     TRUSTED_MS,
     ClockSkews,
     CorrectedClock,
@@ -17,7 +12,7 @@ from node.session.clock_skew import (
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import RunState
 from statemachine.model.targets import NoopTarget
-from statemachine.model.timekeeping import Timekeeping
+from statemachine.model.timekeeping import ClockReading, Timekeeping
 from tests.support.node.fixtures import LiveNode
 
 EPOCH_MS = 1_796_004_000_000
@@ -55,22 +50,18 @@ def skews(clock: FakeClock) -> ClockSkews:
 
 
 def renew(skews: ClockSkews, clock: FakeClock, delay_ms: int = 0, **off_ms: int) -> None:
-    """Renew each given node in turn, one second apart, with the given clock offset."""
+    """Send each given node's reading in turn, one second apart, with the given clock offset. n3 is the leader."""
+    skews.observe_cluster_clock(clock.true_ms() - 1000, Timekeeping())
     for node, off in off_ms.items():
         clock.passed_ms += 1000
-        sent_ms = clock.true_ms() + off
+        reading = ClockReading(wall_ms=clock.true_ms() + off, time_ms=clock.true_ms(), epoch=0, leads=node == "n3")
         clock.passed_ms += delay_ms
-        skews.observe_renewal(node, sent_ms, clock.true_ms() - 1000)
+        skews.observe(node, reading)
 
 
 def test_skew_is_measured_against_the_median(clock: FakeClock, skews: ClockSkews) -> None:
     renew(skews, clock, n1=-5, n2=59_993, n3=-3)
     assert skews.skews_s(["n1", "n2", "n3"]) == {"n1": -0.002, "n2": 59.996, "n3": 0.0}
-
-
-def test_replication_delay_cancels_out(clock: FakeClock, skews: ClockSkews) -> None:
-    renew(skews, clock, 40, n1=0, n2=0, n3=0)
-    assert set(skews.skews_s(["n1", "n2", "n3"]).values()) == {0.0}
 
 
 def test_skew_is_reported_only_for_live_nodes_with_renewals(clock: FakeClock, skews: ClockSkews) -> None:
@@ -104,68 +95,14 @@ def test_another_nodes_jump_does_not_affect_a_correct_clock(clock: FakeClock, sk
         assert skews.time_ms() == clock.wall_ms()
 
 
-@pytest.mark.parametrize("jump_ms", [jump_ms for jump_ms in JUMPS_MS if abs(jump_ms) > TRUSTED_MS])
-def test_previous_cluster_clock_breaks_a_tie_between_two_nodes(
-    clock: FakeClock, skews: ClockSkews, jump_ms: int
-) -> None:
-    renew(skews, clock, n1=0, n2=0)
-    clock.off_ms = jump_ms
-    assert skews.time_ms() == clock.true_ms()
-    clock.off_ms = 0
-    for _ in range(SAMPLES_MAX):
-        renew(skews, clock, n1=0, n2=jump_ms)
-        assert skews.time_ms() == clock.true_ms()
-
-
-def test_slow_replication_is_not_mistaken_for_skew(clock: FakeClock, skews: ClockSkews) -> None:
+def test_slow_network_is_not_mistaken_for_skew(clock: FakeClock, skews: ClockSkews) -> None:
     renew(skews, clock, 20, n1=0, n2=0, n3=0)
     renew(skews, clock, 5000, n1=0, n2=0, n3=0)
     assert skews.time_ms() == clock.wall_ms()
 
 
-def test_jump_of_a_majority_is_followed(clock: FakeClock, skews: ClockSkews) -> None:
-    renew(skews, clock, n1=0, n2=0, n3=0)
-    for jump_ms in (HOUR, -HOUR):
-        renew(skews, clock, n1=0, n2=jump_ms, n3=jump_ms)
-        skews.observe_cluster_clock(clock.true_ms() + jump_ms)  # the state machine follows the same renewals
-        assert skews.time_ms() == clock.true_ms() + jump_ms
-
-
-@pytest.mark.parametrize(("own_ms", "other_ms"), [(450_000, 0), (0, 450_000)])
-def test_a_stale_reading_does_not_confirm_a_jump(
-    clock: FakeClock, skews: ClockSkews, own_ms: int, other_ms: int
-) -> None:
-    """Simulator seed 50: n2 reports a wrong time and is cut off, then another clock shows the same wrong time."""
-    renew(skews, clock, n2=450_000, n1=0, n3=0)
-    clock.off_ms = own_ms
-    renew(skews, clock, n1=own_ms, n3=other_ms)
-    assert skews.time_ms() == clock.true_ms()
-
-
-def test_consecutive_wrong_clocks_do_not_form_a_majority(clock: FakeClock, skews: ClockSkews) -> None:
-    renew(skews, clock, n1=0, n2=MINUTE, n3=0)
-    renew(skews, clock, n1=0, n2=0, n3=MINUTE)
-    assert skews.time_ms() == clock.true_ms()
-
-
-@pytest.mark.parametrize(("before_ms", "jump_ms"), [(MINUTE, YEAR), (HOUR, 450_000), (-HOUR, -YEAR), (10_000, HOUR)])
-def test_stale_wrong_reading_does_not_support_the_next_wrong_clock(
-    clock: FakeClock, skews: ClockSkews, monkeypatch: pytest.MonkeyPatch, before_ms: int, jump_ms: int
-) -> None:
-    """The last renewal of n2 had a wrong time, and this node's clock jumps before the next one.
-
-    All three clocks then differ. Without the guard, the median would pick one of the wrong ones.
-    """
-    renew(skews, clock, n1=0, n2=before_ms, n3=0)
-    clock.off_ms = jump_ms
-    assert skews.time_ms() == clock.true_ms()
-    monkeypatch.setattr("node.session.clock_skew.NEAR_MS", YEAR * 9)
-    monkeypatch.setattr("node.session.clock_skew.is_clock_skewed", lambda *args: False)
-    assert skews.time_ms() == clock.true_ms() + min(before_ms, jump_ms, key=abs)
-
-
 @pytest.mark.parametrize(("jump_ms", "behind_ms"), [(8_000, 1500), (10_000, 0), (-10_000, 1500)])
-def test_replicated_clock_is_used_until_another_node_renews(
+def test_replicated_clock_is_used_until_the_leader_is_heard(
     clock: FakeClock, skews: ClockSkews, jump_ms: int, behind_ms: int
 ) -> None:
     """A node that restarts with a wrong clock gets its first claims before the other nodes renew."""
@@ -193,24 +130,19 @@ def test_stale_replicated_clock_is_ignored_after_an_outage(clock: FakeClock, ske
     assert skews.time_ms() == clock.wall_ms()
 
 
-def test_single_node_uses_its_own_clock(clock: FakeClock, skews: ClockSkews) -> None:
-    clock.off_ms = YEAR
-    assert skews.time_ms() == clock.wall_ms()
-    renew(skews, clock, n1=YEAR)
-    assert skews.time_ms() == clock.wall_ms()
-
-
-def test_silent_nodes_clock_is_ignored(clock: FakeClock, skews: ClockSkews) -> None:
-    renew(skews, clock, n2=HOUR, n3=HOUR, n1=0)
-    clock.passed_ms += round(SAMPLES_EXPIRE_S * 1000)
-    renew(skews, clock, n1=0)
-    assert skews.time_ms() == clock.wall_ms()
+def test_time_is_a_guess_until_the_leader_is_heard(clock: FakeClock, skews: ClockSkews) -> None:
+    skews.observe_cluster_clock(clock.true_ms())
+    assert not skews.knows_time()
+    renew(skews, clock, n2=MINUTE, n4=MINUTE)
+    assert (skews.knows_time(), skews.time_ms()) == (False, clock.true_ms())
+    renew(skews, clock, n3=0)
+    assert skews.knows_time()
 
 
 def test_skew_is_logged_once_when_detected_and_once_when_resolved(
     clock: FakeClock, skews: ClockSkews, caplog: pytest.LogCaptureFixture
 ) -> None:
-    for off_ms in (*[0] * RENEWALS_BEFORE_ALARM, MINUTE, MINUTE, 0, 0):
+    for off_ms in (0, MINUTE, MINUTE, 0, 0):
         clock.off_ms = off_ms
         renew(skews, clock, n1=off_ms, n2=0, n3=0)
     detected, resolved = caplog.records
@@ -261,21 +193,6 @@ async def test_claim_that_is_not_due_does_not_count_as_running(live: LiveNode) -
 
     running, held = await live.wait_until(held_and_renewed)
     assert running == 0 < held
-
-
-near = st.integers(-3 * TRUSTED_MS, 3 * TRUSTED_MS)
-
-
-@given(own=near, others=st.lists(near, min_size=1, max_size=4), agreed=near)
-def test_fast_path_agrees_with_the_median(own: int, others: list[int], agreed: int) -> None:
-    clock = FakeClock()
-    skews = ClockSkews(clock, "n1")
-    for number, off_ms in enumerate(others, 2):
-        skews.observe_renewal(f"n{number}", clock.true_ms() + off_ms, clock.true_ms() + agreed)
-    clock.off_ms = own
-    quickly = skews.time_ms()
-    skews._near_all_ms = range(0)
-    assert skews.time_ms() == quickly
 
 
 @pytest.mark.parametrize("jump_ms", [MINUTE, -MINUTE, YEAR])

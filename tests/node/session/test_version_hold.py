@@ -10,9 +10,11 @@ import pytest
 
 from chaos.fuzz.cluster import MemoryNode
 from node.interface.errors import UpgradeRequired
+from scripts.next_build import NEXT_VERSION
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.protocol.codec import decode_command
 from statemachine.protocol.commands import OpenSession
+from tests.support.next_version import NEWER_NOTIFY
 from tests.support.node.jobs import job_request
 from tests.support.node.leader import open_session
 from tests.support.node.memory_cluster import NAMES, MemoryCluster
@@ -22,7 +24,7 @@ SETTLE_S = 15
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
+def cluster(tmp_path: Path, next_version: None) -> Iterator[MemoryCluster]:
     """Members that start with the hold when time first passes."""
     with closing(MemoryCluster(tmp_path)) as created:
         created.settings["hold_cluster_version"] = True
@@ -31,7 +33,7 @@ def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
 
 @pytest.fixture
 def held(cluster: MemoryCluster) -> MemoryCluster:
-    set_version(cluster.machine, VERSION_MIN)
+    set_version(cluster.machine, VERSION_MAX)
     cluster.run(SETTLE_S)
     return cluster
 
@@ -51,9 +53,9 @@ def version_and_holders(cluster: MemoryCluster) -> tuple[int, list[str]]:
 @pytest.mark.slow
 def test_version_rises_when_the_last_hold_is_released(held: MemoryCluster) -> None:
     for number, name in enumerate(NAMES):
-        assert version_and_holders(held) == (VERSION_MIN, list(NAMES[number:]))
+        assert version_and_holders(held) == (VERSION_MAX, list(NAMES[number:]))
         restart(held, name, hold=False)
-    assert version_and_holders(held) == (VERSION_MAX, [])
+    assert version_and_holders(held) == (NEXT_VERSION, [])
 
 
 @pytest.mark.slow
@@ -64,36 +66,38 @@ def test_member_that_is_down_keeps_its_hold(held: MemoryCluster) -> None:
     held.crash(last, 1000)
     held.run(60)
     assert held.read(lambda view: [one.node for one in view.sessions() if one.live]) == others
-    assert version_and_holders(held) == (VERSION_MIN, [last])
+    assert version_and_holders(held) == (VERSION_MAX, [last])
 
 
 def test_error_and_metric_show_the_hold(held: MemoryCluster) -> None:
     service = held.serving[0].node.service
-    with pytest.raises(UpgradeRequired, match=f"held at {VERSION_MIN} by {', '.join(NAMES)}.*HORAE_HOLD_CLUSTER"):
-        held.wait_for(service.jobs.create(job_request("new", description="text")))
+    with pytest.raises(UpgradeRequired, match=f"held at {VERSION_MAX} by {', '.join(NAMES)}.*HORAE_HOLD_CLUSTER"):
+        held.wait_for(service.jobs.create(job_request("new", notify=NEWER_NOTIFY)))
     assert b"\nhorae_cluster_version_holds 3.0" in service.cluster.metrics_text()[0]
 
 
 def test_new_cluster_starts_at_the_newest_version(cluster: MemoryCluster) -> None:
     cluster.run(SETTLE_S)
-    assert version_and_holders(cluster) == (VERSION_MAX, [])
+    assert version_and_holders(cluster) == (NEXT_VERSION, [])
+    nodes = cluster.call(lambda api: api.cluster.status()).nodes
+    assert {(node.cluster_version_min, node.cluster_version_max) for node in nodes} == {(VERSION_MIN, NEXT_VERSION)}
 
 
 def test_leader_holds_the_version_before_it_has_a_session(cluster: MemoryCluster) -> None:
     """A restored backup can have sessions without the hold."""
-    set_version(cluster.machine, VERSION_MIN)
+    set_version(cluster.machine, VERSION_MAX)
     for name, node in cluster.nodes.items():
-        cluster.apply(node, open_session(name, version_max=VERSION_MAX))
+        cluster.apply(node, open_session(name, version_max=NEXT_VERSION))
     cluster.run(SETTLE_S)
-    assert version_and_holders(cluster) == (VERSION_MIN, list(NAMES))
+    assert version_and_holders(cluster) == (VERSION_MAX, list(NAMES))
 
 
 def test_hold_that_loses_a_race_with_the_rise_is_dropped(held: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     def raise_first(node: MemoryNode, command: bytes) -> bytes:
         if isinstance(decode_command(command), OpenSession):
-            set_version(held.machine, VERSION_MAX)
+            set_version(held.machine, NEXT_VERSION)
         return MemoryCluster.apply(held, node, command)
 
     monkeypatch.setattr(held, "apply", raise_first)
     restart(held, NAMES[1], hold=True)
-    assert held.read(lambda view: view.session(NAMES[1])).version_max == VERSION_MAX
+    assert held.read(lambda view: view.session(NAMES[1])).version_max == NEXT_VERSION

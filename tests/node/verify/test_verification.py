@@ -20,12 +20,12 @@ from chaos.fuzz.cluster import MemoryCluster
 from chaos.sim.hosts.node import ARCHIVE
 from executor.noop import NoopExecutor
 from node.base.clock import rfc3339, unix_ms
-from node.leader.loop import LeaderLoop
 from node.service.core.paging import encode_cursor
 from node.service.search import verification
 from scripts.mutants.catalog import Mutant
 from statemachine.model.records import Run, RunState
 from statemachine.protocol.codec import encode
+from statemachine.store.expired_ticks import UNTRACKED
 from statemachine.store.keys import pack_row, run_id_of, tick_row_key
 from tests.support.node.explanations import SlowTarget
 
@@ -405,11 +405,8 @@ def test_an_unreadable_file_fails_the_check_until_it_is_forgotten(cluster: Clust
 
 
 def test_jobs_from_cluster_version_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(LeaderLoop, "_check_version", lambda *_: None)
-    old = Mutant(
-        "node.session.lease_client:SessionClient._member_open_command", "if view.cluster_version() else VERSION_MAX", ""
-    )
-    with old.planted(), closing(Cluster(tmp_path)) as cluster:
+    monkeypatch.setattr("statemachine.jobs.versions._within_limits", lambda _: [])  # It kept only recent definitions.
+    with closing(Cluster(tmp_path)) as cluster:
         plain, edited, limited = cluster.create("a"), cluster.create("b"), cluster.create("c", max_runs=2)
         cluster.until(16)
         cluster.lose(plain, 10)
@@ -417,6 +414,11 @@ def test_jobs_from_cluster_version_4(tmp_path: Path, monkeypatch: pytest.MonkeyP
             cluster.send("PATCH", f"jobs/{edited}", {"timeout_s": number + 1})
         cluster.until(21)
         monkeypatch.undo()
+        with cluster.read_view() as view:
+            stopped = replace(view.job(limited), stopped_ms=None)
+        with cluster.machine.begin(write=True) as state:  # The rows as release 0.5.0 leaves them at the rise.
+            state.put(limited.encode(), encode(stopped), db=state.tables.jobs)
+            state.put(UNTRACKED.encode(), encode([(0, EPOCH_MS + 21_000)]), db=state.tables.expired_ticks)
         cluster.until(41)
         cluster.send("PATCH", f"jobs/{limited}", {"max_runs": 3})
         cluster.until(51)

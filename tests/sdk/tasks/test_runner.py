@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 import httpx
 import pytest
 
-from horae_sdk.tasks import DoNotRetry, Run, jobs, runner
+from horae_sdk.tasks import Run, jobs, runner
 from horae_sdk.tasks.runner import Attempt, Runner
 from tests.support.applications import eventually
 
@@ -81,21 +81,3 @@ def test_waiting_function_does_not_start_on_a_lapsed_lease(cluster: Cluster, mon
     cluster.status = 200
     eventually(lambda: len(cluster.completed) == 2)
     assert statuses == [200]
-
-
-def test_failure_is_reported_if_the_cluster_version_lacks_do_not_retry(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    def respond(request: httpx.Request) -> httpx.Response:
-        if json.loads(request.content).get("retry", True):
-            return Cluster.respond(cluster, request)
-        problem = {"type": "urn:horae:error:upgrade-required", "status": 409, "detail": "held"}
-        return httpx.Response(409, json=problem, headers={"Content-Type": "application/problem+json"})
-
-    def fail() -> None:
-        raise DoNotRetry
-
-    monkeypatch.setattr(cluster, "respond", respond)
-    cluster.call("a", fail)
-    eventually(lambda: cluster.completed == {"a": "failed"})
-    assert "may be retried despite DoNotRetry: held" in caplog.text

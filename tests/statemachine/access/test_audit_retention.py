@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from collections.abc import Callable
 
 import pytest
 
@@ -13,7 +12,9 @@ from statemachine.model.history_files import DAY_MS
 from statemachine.model.records import AuditEntry
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
-from tests.support.statemachine.driver import NOW_MS, Driver, put_job, set_version
+from statemachine.store.keys import U64, team_prefix
+from statemachine.store.usage import add_to_count
+from tests.support.statemachine.driver import NOW_MS, Driver, put_job
 
 DAILY, OVERFLOW, CALLERS = 16, 6, 6
 NOTE = c.NoteAction(now_ms=NOW_MS, verb="note")
@@ -22,15 +23,20 @@ NOTE = c.NoteAction(now_ms=NOW_MS, verb="note")
 @pytest.fixture
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
     sizes = {"DAILY_MAX": DAILY, "OVERFLOW_MAX": OVERFLOW, "CALLERS_MAX": CALLERS, "CALLER_DAILY_MIN": 1}
-    for name, value in (sizes | {"ENTRIES_MAX": 16, "TEAM_MIN": 2}).items():
+    for name, value in sizes.items():
         monkeypatch.setattr(audit_retention, f"AUDIT_{name}", value)
 
 
 @pytest.fixture
-def old(tmp_path: Path) -> Iterator[Driver]:
-    driver = Driver(tmp_path / "old", version=4)
-    yield driver
-    driver.environment.close()
+def old(driver: Driver) -> Driver:
+    """A state with two entries of cluster version 4, which counted them by team instead of by series."""
+    send(driver, NOTE, NOTE)
+    [series] = driver.table("audit_series")
+    with driver.machine.begin(write=True) as state:
+        state.delete(series, db=state.tables.audit_series)
+        state.put_all([(team_prefix("t") + U64.pack(number), b"") for number in (1, 2)], db=state.tables.audit_by_team)
+        add_to_count(state, state.tables.audit_counts, "t", 2)
+    return driver
 
 
 def send(driver: Driver, *commands: c.Command, token: str = "T", team: str | None = "t", at_ms: int = NOW_MS) -> None:
@@ -143,8 +149,6 @@ def test_the_allowance_is_renewed_after_the_time_returns_from_the_future(driver:
 
 
 def test_expiry_leaves_no_rows_behind(old: Driver, small: None) -> None:
-    send(old, NOTE, NOTE)
-    set_version(old.machine, 5)
     send(old, *[NOTE] * 20)
     for _ in range(DAILY // 2):
         send(old, NOTE, team="later", at_ms=NOW_MS + limits.AUDIT_KEPT_MS)
@@ -154,30 +158,5 @@ def test_expiry_leaves_no_rows_behind(old: Driver, small: None) -> None:
 
 
 def test_entries_of_version_4_survive_a_flood_after_the_upgrade(old: Driver, small: None) -> None:
-    send(old, *[NOTE] * 5)
-    set_version(old.machine, 5)
     send(old, *[NOTE] * 100)
-    assert numbers(old)[:5] == [1, 2, 3, 4, 5]
-
-
-def test_at_version_4_a_team_loses_its_own_oldest_entries(old: Driver, small: None) -> None:
-    for team in [None, "blue", *["red"] * 40]:
-        send(old, NOTE, team=team)
-    assert numbers(old) == [1, 2, 38, 39, 40, 41, 42]
-    assert len(old.table("audit_by_team")) == 7
-
-
-def test_at_version_4_a_batch_removes_the_teams_oldest_entries(old: Driver, small: None) -> None:
-    send(old, batch(put_job("other")), team="other")
-    for name in "AB":
-        send(old, batch(*(put_job(f"{name}{number}") for number in range(10))))
-    assert [entry.about for entry in entries(old)] == ["other", "B4", "B5", "B6", "B7", "B8", "B9"]
-    assert [int.from_bytes(count) for count in old.table("audit_counts").values()] == [1, 6]
-
-
-def test_at_version_4_the_oldest_entries_are_removed_by_size_and_age(old: Driver, small: None) -> None:
-    for team in range(20):
-        send(old, NOTE, team=f"t{team}")
-    assert numbers(old) == list(range(5, 21))
-    send(old, NOTE, at_ms=NOW_MS + limits.AUDIT_KEPT_MS)
-    assert numbers(old) == list(range(7, 22))
+    assert numbers(old)[:2] == [1, 2]

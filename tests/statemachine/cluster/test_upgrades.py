@@ -7,14 +7,12 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from statemachine.dead.index import DeadListStatus
 from statemachine.machine import Machine
 from statemachine.model import cluster_version
 from statemachine.model.cluster_version import VERSION_FIRST, UnsupportedVersion, since
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import command_version, encode, encode_command
-from statemachine.store.keys import U64
-from statemachine.store.tables import DEAD_LIST_KEY, VERSIONS_KEY
+from statemachine.store.tables import VERSIONS_KEY
 from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, open_session, put_job, scratch_driver
 
 Install = Callable[[int, int], None]
@@ -107,7 +105,7 @@ def test_log_that_starts_at_a_dropped_version_is_not_replayed(driver: Driver) ->
 
 def test_first_version_does_not_depend_on_the_build(install: Install) -> None:
     digests = set()
-    for supported in ((4, 5), (5, 6)):
+    for supported in ((5, 5), (5, 6)):
         install(*supported)
         with scratch_driver(None) as driver:
             driver.put("A")
@@ -189,32 +187,10 @@ def test_entries_of_a_dropped_version_are_not_replayed(driver: Driver, install: 
         assert driver.machine.unreplayable_index(transaction, driver.index) is None
 
 
-# Data from before the baseline
-
-INDEXED = {b"indexed_until": b"\xff"}
-
-
-def write_old_state(driver: Driver, version: int, meta: dict[bytes, bytes], dead_runs: int = 0) -> None:
+@pytest.mark.parametrize("version", [3, 4])
+def test_state_from_before_the_baseline_is_refused(driver: Driver, version: int) -> None:
     with driver.machine.begin(write=True) as state:
-        state.put_all({VERSIONS_KEY: encode([(version, 0)]), **meta}.items(), db=state.tables.meta)
-        state.put_all([(b"t", U64.pack(dead_runs))] * dead_runs, db=state.tables.dead_counts)
-
-
-@pytest.mark.parametrize(
-    ("version", "meta", "dead_runs"),
-    [
-        pytest.param(3, {}, 0, id="release-0.3.0"),
-        pytest.param(4, {}, 0, id="no-job-indexed"),
-        pytest.param(4, {b"indexed_until": b"J"}, 0, id="some-jobs-indexed"),
-        pytest.param(4, INDEXED, 1, id="no-dead-run-indexed"),
-        pytest.param(4, INDEXED | {DEAD_LIST_KEY: encode(DeadListStatus(indexed_from="1"))}, 1, id="some-indexed"),
-    ],
-)
-def test_state_that_needs_release_0_4_is_refused(
-    driver: Driver, install: Install, version: int, meta: dict[bytes, bytes], dead_runs: int
-) -> None:
-    install(4, 5)
-    write_old_state(driver, version, meta, dead_runs)
+        state.put(VERSIONS_KEY, encode([(version, 0)]), db=state.tables.meta)
     snapshot = driver.machine.open_snapshot()
     chunk = snapshot.read(b"", 1 << 20).data
     snapshot.close()
@@ -226,16 +202,6 @@ def test_state_that_needs_release_0_4_is_refused(
 
     commit_id = driver.reader.commit_id()
     for use in (lambda: Machine(driver.environment), driver.reader.verify, install_snapshot):
-        with pytest.raises(UnsupportedVersion, match=r"upgrade to 0\.4\.0 first"):
+        with pytest.raises(UnsupportedVersion, match=r"run release 0\.5\.0 first"):
             use()
     assert driver.reader.commit_id() == commit_id
-
-
-def test_state_with_rows_in_the_name_index_of_version_1_is_refused(driver: Driver, install: Install) -> None:
-    install(4, 5)
-    write_old_state(driver, 4, INDEXED)
-    driver.reader.check_version()
-    with driver.machine.begin(write=True) as state:
-        state.ledger.add("job_names", 1)
-    with pytest.raises(UnsupportedVersion):
-        driver.reader.check_version()

@@ -1,22 +1,24 @@
-"""The ids of teams' workers, the reach of their reports, and both across the rise to cluster version 5."""
+"""The ids of teams' workers, including those from cluster version 4, and the reach of their reports."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any
 
-import msgspec
 import pytest
-from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from statemachine.model.limits import NODE_LENGTH_MAX, TEAM_LENGTH_MAX
 from statemachine.model.records import AttemptLease, RunState
 from statemachine.model.targets import HttpTarget, KubernetesTarget
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import encode
 from tests.support.node.rogue_worker import every_report
-from tests.support.statemachine.driver import NOW_MS, VERSION, Driver, open_session, put_job, scratch_driver
+from tests.support.statemachine.driver import (
+    NOW_MS,
+    Driver,
+    mark_as_upgraded,
+    put_job,
+)
 from tests.support.statemachine.runs import claims, finish, manual, open_node, run_now
 from tests.support.statemachine.workers import expire, from_worker, open_worker, renew_workers, worker_token
 
@@ -25,10 +27,11 @@ REPORT: dict[str, Any] = {"now_ms": NOW_MS, "run_id": RUN, "token": 1, "started_
 DETACH = c.Detach(**REPORT, left_ms=30_000, heartbeat_ms=30_000, backoff_ms=0)
 LEASED = c.Start(**REPORT, lease=AttemptLease(length_ms=30_000))
 REMOTE = c.Start(**REPORT, lease=AttemptLease(length_ms=30_000, remote="shop/a-1"))
-RAISE = c.RaiseVersion(now_ms=NOW_MS, version=5, members=("n1",))
 
 
-def set_up(driver: Driver) -> Iterator[Driver]:
+@pytest.fixture
+def cluster(driver: Driver) -> Iterator[Driver]:
+    """A member without slots, the token W without a team, and the tokens A and V of the teams a and v."""
     open_node(driver, slots=0, version_max=5)
     driver.apply(worker_token(), worker_token("A", team="a"), worker_token("V", team="v"))
     yield driver
@@ -36,16 +39,16 @@ def set_up(driver: Driver) -> Iterator[Driver]:
 
 
 @pytest.fixture
-def cluster(driver: Driver) -> Iterator[Driver]:
-    """A member without slots, the token W without a team, and the tokens A and V of the teams a and v."""
-    yield from set_up(driver)
-
-
-@pytest.fixture
-def old() -> Iterator[Driver]:
-    """The same at cluster version 4."""
-    with scratch_driver(4) as driver:
-        yield from set_up(driver)
+def old(cluster: Driver) -> Driver:
+    """The same with two workers as cluster version 4 left them: with plain ids, and not in `pool_workers`."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("statemachine.cluster.worker_sessions.worker_id", lambda name, *_: name)
+        cluster.apply(open_worker("w1", token_id="V"), open_worker("w2", token_id="A"))
+    listed = cluster.table("pool_workers")
+    with cluster.machine.begin(write=True) as state:
+        state.delete_all(listed, db=state.tables.pool_workers)
+    mark_as_upgraded(cluster.machine)
+    return cluster
 
 
 def codes(driver: Driver, *commands: c.Command) -> list[str]:
@@ -115,8 +118,8 @@ def test_one_team_cannot_use_up_the_workers_of_the_cluster(cluster: Driver, monk
 
 
 def test_a_worker_from_version_4_keeps_its_id_and_attempts_until_it_is_forgotten(old: Driver) -> None:
-    old.apply(put_job(team="v"), open_worker("w1", token_id="V"), run_now("A", "1"))
-    assert codes(old, from_worker("w1", LEASED, "V"), expire("w1"), RAISE) == ["ok"] * 3
+    old.apply(put_job(team="v"), run_now("A", "1"))
+    assert codes(old, from_worker("w1", LEASED, "V"), expire("w1")) == ["ok"] * 2
     assert codes(old, open_worker("v/w1", token_id="V"), open_worker("w1", 2, token_id="A")) == ["node_taken"] * 2
     assert claims(old.apply(open_worker("w1", 2, token_id="V"))) == [("w1", RUN)]
     forget = c.ForgetWorkers(now_ms=NOW_MS, sessions=(("w1", 2),))
@@ -124,33 +127,6 @@ def test_a_worker_from_version_4_keeps_its_id_and_attempts_until_it_is_forgotten
     assert codes(old, open_worker("w1", 3, token_id="V"), open_worker("v/w1", token_id="V")) == ["node_taken", "ok"]
 
 
-def test_workers_from_version_4_get_node_runs_before_and_after_the_rise(old: Driver) -> None:
-    old.apply(put_job(team="v", all_nodes=True), open_worker("w1", token_id="V"), open_worker("w2", token_id="A"))
-    assert sorted(node for node, _ in claims(old.apply(open_worker("w3"), run_now("A", "1")))) == ["w1", "w3"]
-    assert not old.table("pool_workers")
-    old.apply(RAISE)
-    old.apply(open_worker("v/w4", token_id="V"))
+def test_workers_from_version_4_get_node_runs(old: Driver) -> None:
+    old.apply(put_job(team="v", all_nodes=True), open_worker("w3"), open_worker("v/w4", token_id="V"))
     assert sorted(node for node, _ in claims(old.apply(run_now("A", "2")))) == ["v/w4", "w1", "w3"]
-
-
-@pytest.mark.parametrize(
-    "command",
-    [
-        open_worker("a/w1", token_id="A"),
-        from_worker("w9", expire("a/w1"), "A"),
-        renew_workers("w1", "a/w1"),
-        expire("a/w1"),
-        c.SuspectSession(now_ms=NOW_MS, node="a/w1", incarnation=1, renewal=1),
-        c.ExpireLeases(now_ms=NOW_MS, node="a/w1", incarnation=1, renewal=1, run_ids=()),
-        c.ForgetWorkers(now_ms=NOW_MS, sessions=(("a/w1", 1),)),
-    ],
-)
-def test_an_id_with_a_team_is_malformed_at_version_4(old: Driver, command: c.Command) -> None:
-    assert codes(old, command) == ["malformed"]
-
-
-@pytest.mark.parametrize("extra", [3, 0, "junk"])
-def test_a_field_that_release_0_4_ignores_is_ignored_at_version_4(old: Driver, extra: object) -> None:
-    fields = msgspec.msgpack.decode(encode(replace(open_session("w1", 1, slots=1, ahead=1), version_max=5))[1:])
-    assert codes(old, from_worker("w1", VERSION + msgspec.msgpack.encode([*fields, extra]))) == ["ok"]
-    assert not old.table("timeout_scales")

@@ -7,7 +7,7 @@ import pytest
 from statemachine.model.records import AttemptOutcome, RunKind, RunState
 from statemachine.protocol.commands import Deadline, Finish, Redrive, RunNow, Withdraw
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, scratch_driver
+from tests.support.statemachine.driver import NOW_MS, Driver
 
 
 def die(driver: Driver, job_id: str, nonce: str, now_ms: int = NOW_MS) -> str:
@@ -43,20 +43,16 @@ def test_dead_runs_are_filtered_by_team(owned: Driver, dead: list[str]) -> None:
     assert listed(owned, "x" * 500) == []
 
 
-@pytest.mark.parametrize(("version", "attempt"), [(4, 2), (5, 1)])
-def test_a_redrive_reuses_the_number_of_a_first_attempt_that_never_started(version: int, attempt: int) -> None:
+def test_a_redrive_reuses_the_number_of_a_first_attempt_that_never_started(driver: Driver) -> None:
     run_id, end_ms = run_id_of("A", NOW_MS, RunKind.MANUAL, "x"), NOW_MS + 1000
-    with scratch_driver(version) as driver:
-        driver.open()
-        driver.put("A", max_retries=2, run_timeout_s=1)
-        driver.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x"))
-        driver.renew(renewal=1, now_ms=end_ms)
-        driver.apply(
-            Deadline(now_ms=end_ms, run_id=run_id, at_ms=end_ms), Withdraw(now_ms=end_ms, run_id=run_id, token=1)
-        )
-        assert (driver.run(run_id).state, driver.run(run_id).attempts) == (RunState.DEAD, ())
-        driver.apply(Redrive(now_ms=end_ms, run_id=run_id))
-        assert (driver.run(run_id).attempt, driver.run(run_id).attempts_max) == (attempt, attempt + 2)
+    driver.open()
+    driver.put("A", max_retries=2, run_timeout_s=1)
+    driver.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x"))
+    driver.renew(renewal=1, now_ms=end_ms)
+    driver.apply(Deadline(now_ms=end_ms, run_id=run_id, at_ms=end_ms), Withdraw(now_ms=end_ms, run_id=run_id, token=1))
+    assert (driver.run(run_id).state, driver.run(run_id).attempts) == (RunState.DEAD, ())
+    driver.apply(Redrive(now_ms=end_ms, run_id=run_id))
+    assert (driver.run(run_id).attempt, driver.run(run_id).attempts_max) == (1, 3)
 
 
 def test_a_redrive_is_rejected_if_too_many_runs_are_parked(

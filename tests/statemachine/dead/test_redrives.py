@@ -9,7 +9,7 @@ from statemachine.model.history_files import DAY_MS
 from statemachine.model.records import Run
 from statemachine.protocol import commands as c
 from tests.support.statemachine.dead_runs import Cluster
-from tests.support.statemachine.driver import Driver, scratch_driver
+from tests.support.statemachine.driver import Driver
 from tests.support.statemachine.history import a_file
 
 
@@ -33,12 +33,6 @@ def expire(cluster: Cluster, after_ms: int) -> None:
 def test_stale_copy_is_not_restored(driver: Driver) -> None:
     cluster = Cluster(driver)
     assert cluster.apply(c.RestoreRun, run=redrive_and_expire(cluster), sequence=1).code == "unknown_run"
-
-
-def test_version_4_records_no_redrive() -> None:
-    with scratch_driver(4) as driver:
-        redrive_and_expire(Cluster(driver))
-        assert not driver.table("redriven_runs")
 
 
 @pytest.mark.slow

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Container
 from itertools import count
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -280,13 +279,6 @@ def test_invalid_reports_are_rejected(cluster: Cluster) -> None:
     run_id = cluster.trigger()
     assert cluster.report(run_id, c.FinishUnsent, SUCCEEDED).code == "malformed"
     assert cluster.report(run_id, c.Finish, AttemptOutcome.UNREACHABLE).code == "malformed"
-
-
-def test_version_4_does_not_reroute(tmp_path: Path) -> None:
-    cluster = Cluster(Driver(tmp_path, version=4))
-    cluster.put()
-    assert cluster.report(cluster.trigger(), c.FinishUnsent, FAILED).code == "upgrade_required"
-    cluster.driver.environment.close()
 
 
 def test_timeout_of_an_asynchronous_attempt_names_its_dead_sender(cluster: Cluster) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -373,18 +372,6 @@ def test_tick_whose_claims_are_all_lost_makes_its_job_late(line: Timeline) -> No
     line.send(c.Abandon, run_id=run_id, token=1, cause="lease_expired")
     line.wait(6)
     assert line.cause() == ("late", "unreported", run_id)
-
-
-def test_cluster_version_4_sends_each_dead_run_and_no_stop(tmp_path: Path) -> None:
-    line = Timeline(Driver(tmp_path, version=4))
-    line.driver.open()
-    line.driver.own_all()
-    line.create(max_retries=0, notify=QUICK)
-    for _ in range(2):
-        line.finish(line.tick(), FAILED)
-    succeed(line)
-    line.tick(runs=(), skips=(skipped(line.due_ms, line.due_ms, 1),))
-    assert [(item.event, item.may_digest) for item in outbox(line)] == [("dead", False)] * 2 + [("recovered", False)]
 
 
 @pytest.mark.parametrize(("takes_s", "is_overdue"), [(8, False), (10, False), (11, True), (20, True)])

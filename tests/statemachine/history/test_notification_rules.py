@@ -57,11 +57,10 @@ def test_dead_runs_and_the_first_success_after_them_are_notified() -> None:
     ]
 
 
-@pytest.mark.parametrize(("version", "events"), [(4, ["dead", "recovered"]), (5, ["dead"])])
-def test_a_recovery_while_notifications_were_off_is_not_sent_later(version: int, events: list[str]) -> None:
+def test_a_recovery_while_notifications_were_off_is_not_sent_later() -> None:
     notify, times = Notify(on=ALL, url="http://a"), dict.fromkeys(("now_ms", "started_ms", "finished_ms"), NOW_MS)
     steps = ((notify, AttemptOutcome.FAILED), (None, AttemptOutcome.SUCCEEDED), (notify, AttemptOutcome.SUCCEEDED))
-    with scratch_driver(version) as driver:
+    with scratch_driver() as driver:
         driver.open("n1")
         for number, (setting, outcome) in enumerate(steps, 1):
             driver.apply(put_job("A", version=number, notify=setting, max_retries=0))
@@ -69,7 +68,7 @@ def test_a_recovery_while_notifications_were_off_is_not_sent_later(version: int,
             driver.apply(c.Finish(run_id=claim.run_id, token=claim.token, outcome=outcome, **times))
             driver.apply(c.RenewSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=number))
         with driver.read_view() as view:
-            assert [notice.event for notice in view.notifications_until(2**47 - 1)] == events
+            assert [notice.event for notice in view.notifications_until(2**47 - 1)] == ["dead"]
 
 
 def test_failures_below_the_threshold_trigger_no_failure_or_recovery() -> None:

@@ -13,7 +13,7 @@ from statemachine.model.records import Team
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, scratch_driver, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 FINISHED: dict[str, Any] = {"after_completion": "delete", "first_due_ms": None}
 SOURCE = JobSource(name="files:shop", keys=("jobs.yaml",))
@@ -60,18 +60,6 @@ def test_one_off_that_was_put_by_name_is_not_created_again(owned: Driver) -> Non
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="B"))
     with owned.read_view() as view:
         assert [view.has_completed(view.job(job_id)) for job_id in (first, "B")] == [True, False]
-
-
-def test_version_4_remembers_nothing() -> None:
-    with scratch_driver(4) as driver:
-        driver.open()
-        first = f"J{driver.index}"
-        complete(driver, "a", source=SOURCE)
-        assert driver.table("completed_jobs") == {}
-        driver.put("B", name="a", after_completion="delete")
-        driver.apply(c.DeleteJob(now_ms=NOW_MS, job_id="B"))
-        with driver.read_view() as view:
-            assert [view.has_completed(view.job(job_id)) for job_id in (first, "B")] == [True, False]
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from statemachine.model.records import Run
 from statemachine.protocol import commands as c
 from statemachine.store.keys import node_run_id, run_id_of
 from tests.support.statemachine.dead_runs import Cluster
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, scratch_driver, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 from tests.support.statemachine.runs import finish
 
 RUN_ID = run_id_of("D", NOW_MS)
@@ -88,13 +88,6 @@ def test_cancelled_run_does_not_keep_the_job(driver: Driver) -> None:
     cluster.apply(c.CancelRun, run_id=RUN_ID)
     cluster.apply(c.Withdraw, run_id=RUN_ID, token=1)
     assert not exists(cluster)
-
-
-def test_version_4_deletes_the_job_of_a_dead_run() -> None:
-    with scratch_driver(4) as driver:
-        cluster = start(driver)
-        cluster.fail(RUN_ID)
-        assert not exists(cluster)
 
 
 @pytest.mark.parametrize("runs", [FEW_RUNS - 1, FEW_RUNS])

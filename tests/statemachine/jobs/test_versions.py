@@ -14,7 +14,7 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, scratch_driver, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 RECENT = limits.JOB_VERSIONS_KEPT_MAX + 1
 LARGE = b'"' + b"x" * 60_000 + b'"'
@@ -86,12 +86,6 @@ def test_large_versions_are_limited_by_size(owned: Driver, monkeypatch: pytest.M
     monkeypatch.setattr("statemachine.jobs.versions.OLDER_VERSIONS_BYTES_MAX", 1)
     toggle(owned, 41, 42)
     assert numbers(owned)[:-RECENT] == [9, 10]
-
-
-def test_cluster_version_4_keeps_only_the_recent_versions() -> None:
-    with scratch_driver(4) as driver:
-        edit(driver, 1, 30)
-        assert numbers(driver) == list(range(31 - RECENT, 31))
 
 
 @pytest.mark.parametrize(("other", "is_kept"), [({}, True), ({"priority": 9}, False)])

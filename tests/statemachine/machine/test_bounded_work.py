@@ -15,7 +15,7 @@ from statemachine.protocol import commands as c
 from statemachine.store import schedule_cursor
 from statemachine.store.keys import parked_key
 from statemachine.store.tables import COUNTERS_KEY, POSTPONED_KEY
-from tests.support.statemachine.driver import NOW_MS, Driver, put_job, scratch_driver
+from tests.support.statemachine.driver import NOW_MS, Driver, put_job
 from tests.support.statemachine.runs import claims, finish, manual, open_node, run_now, teams_of
 from tests.support.statemachine.workers import expire, from_worker, open_worker, worker_token
 
@@ -127,14 +127,6 @@ def test_parked_runs_beyond_a_team_s_budget_wait_for_maintenance(large: Driver, 
     assert large.table("parked") == {}
     assert not any(key.startswith(POSTPONED_KEY) for key in large.table("meta"))
     invariants.check(large)
-
-
-def test_version_4_changes_all_parked_runs_at_once() -> None:
-    with scratch_driver(4) as driver:
-        driver.open()
-        add_large_runs(driver, "A", overlap_policy="queue_all")
-        driver.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
-        assert driver.table("parked") == {}
 
 
 def test_replacing_runs_is_rejected_beyond_the_budget(large: Driver) -> None:

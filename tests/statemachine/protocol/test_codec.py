@@ -79,7 +79,7 @@ def test_a_reply_round_trips(reply: c.Reply) -> None:
         ev.JobDeleted(job_id="A"),
         ev.JobUpdated(job_id="A", version=2),
         ev.SessionEnded(node="n1", incarnation=1),
-        ev.SessionRenewed(node="n1", incarnation=1, renewal=2, wall_ms=3),
+        ev.SessionRenewed(node="n1", incarnation=1, renewal=2),
         ev.BucketsMoved(),
         ev.DueChanged(at_ms=1),
         ev.RunsPruned(runs=(("r", 1),)),

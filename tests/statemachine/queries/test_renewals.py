@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 from msgspec.structs import replace
 
@@ -56,21 +54,6 @@ def test_a_suspect_session_stays_closed_until_a_renewal_defeats_its_expiry(drive
     driver.apply(c.ExpireSession(now_ms=NOW_MS, node=node, incarnation=1, renewal=2))
     assert lease_state(driver, node, renewal=2) == CLOSED
     assert lease_state(driver, node, incarnation=2) == lease_state(driver, "unknown") == NEITHER
-
-
-@BOTH
-def test_a_session_from_before_the_upgrade_logs_a_new_renewal_first(tmp_path: Path, node: str) -> None:
-    driver = start(Driver(tmp_path, version=4))
-    renew(driver, node, 1)
-    with driver.read_view() as view:
-        assert not view.renewals().has_heartbeats
-    assert driver.apply(c.RaiseVersion(now_ms=NOW_MS, version=5, members=("n1",))).reply.code == "ok"
-    if node == "w1":
-        renew(driver, node, 1)  # sent again through another member
-    assert lease_state(driver, node) == NEITHER
-    renew(driver, node, 2)
-    assert lease_state(driver, node) == OPEN
-    driver.environment.close()
 
 
 def test_a_node_is_down_since_its_expiry_and_not_since_its_last_logged_renewal(driver: Driver) -> None:

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import pytest
-
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol import commands as c
 from tests.support.statemachine.driver import NOW_MS, scratch_driver
 from tests.support.statemachine.runs import finish, manual, open_node, run_now
 
 
-@pytest.mark.parametrize("version", [4, 5])
-def test_claims_survive_a_loss_an_edit_and_a_redrive(version: int) -> None:
-    with scratch_driver(version) as driver:
+def test_claims_survive_a_loss_an_edit_and_a_redrive() -> None:
+    with scratch_driver() as driver:
         open_node(driver)
         driver.own_all()
         driver.put(max_retries=0)
@@ -28,4 +25,4 @@ def test_claims_survive_a_loss_an_edit_and_a_redrive(version: int) -> None:
         driver.apply(c.Redrive(now_ms=NOW_MS, run_id=run_id))
         run = driver.run(run_id)
         assert (run.attempt, run.job_version) == (3, 3)
-        assert run.earlier_claims == (((1, 1, 2), (2, 2, 3)) if version >= 5 else None)
+        assert run.earlier_claims == ((1, 1, 2), (2, 2, 3))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -51,10 +50,3 @@ def test_refusal_ends_the_run(driver: Driver, report: c.Command, why: str, cause
 
 def test_success_cannot_refuse_a_retry(driver: Driver) -> None:
     assert claimed(driver).apply(final(AttemptOutcome.SUCCEEDED, by="header")).reply.code == "malformed"
-
-
-def test_version_4_rejects_refusals(tmp_path: Path) -> None:
-    driver = claimed(Driver(tmp_path, version=4))
-    assert driver.apply(final(AttemptOutcome.FAILED, by="header")).reply.code == "upgrade_required"
-    assert driver.apply(COMPLETE).reply.code == "upgrade_required"
-    driver.environment.close()

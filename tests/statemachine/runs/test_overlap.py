@@ -11,7 +11,7 @@ from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.records import FINAL_STATES, AttemptOutcome, Run, RunKind, RunState
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, scratch_driver, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 from tests.support.statemachine.reference.histories import PROPOSALS, SLOW, commands, initial_commands
 from tests.support.statemachine.reference.model import Model
 
@@ -155,18 +155,16 @@ def test_newer_ticks_wait_for_a_catch_up_run_parked_behind_another_run(owned: Dr
     assert states(owned, newer) == [("claimed", False)]
 
 
-@pytest.mark.parametrize(("version", "state"), [(4, ("queued", True)), (5, ("claimed", False))])
-def test_cancelling_a_parked_catch_up_run_promotes_the_next_one(version: int, state: tuple[str, bool]) -> None:
-    with scratch_driver(version) as driver:
-        driver.open("n1")
-        driver.own_all()
-        driver.put("A", overlap_policy="queue_all", max_concurrent=2, first_due_ms=NOW_MS)
-        missed, runs = run_id_of("A", NOW_MS), (c.FireRun(due_ms=NOW_MS, release_ms=NOW_MS, catch_up=True),)
-        driver.apply(run_now("x"), fire(tick(NOW_MS, NOW_MS + SECOND, runs=runs)))
-        driver.apply(c.Release(now_ms=NOW_MS, run_id=missed, token=0), run_now("y"))
-        assert states(driver, missed, manual("y")) == [("queued", True), ("queued", True)]
-        driver.apply(c.CancelRun(now_ms=NOW_MS, run_id=missed))
-        assert states(driver, manual("y")) == [state]
+def test_cancelling_a_parked_catch_up_run_promotes_the_next_one(driver: Driver) -> None:
+    driver.open("n1")
+    driver.own_all()
+    driver.put("A", overlap_policy="queue_all", max_concurrent=2, first_due_ms=NOW_MS)
+    missed, runs = run_id_of("A", NOW_MS), (c.FireRun(due_ms=NOW_MS, release_ms=NOW_MS, catch_up=True),)
+    driver.apply(run_now("x"), fire(tick(NOW_MS, NOW_MS + SECOND, runs=runs)))
+    driver.apply(c.Release(now_ms=NOW_MS, run_id=missed, token=0), run_now("y"))
+    assert states(driver, missed, manual("y")) == [("queued", True), ("queued", True)]
+    driver.apply(c.CancelRun(now_ms=NOW_MS, run_id=missed))
+    assert states(driver, manual("y")) == [("claimed", False)]
 
 
 def test_parked_runs_per_job_are_limited(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,8 +10,8 @@ import pytest
 from scripts.next_build import install_build
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "0.4.0"
-PREVIOUS_COMMIT = "137b605d6f1a51108ec83861f1c14f227c377229"
+PREVIOUS_RELEASE = "0.5.0"
+PREVIOUS_COMMIT = "4e14043d540ba59ba6d4160741dadc0abe27d0f5"
 
 
 def check_out_previous_release(

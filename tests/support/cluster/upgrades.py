@@ -20,7 +20,6 @@ __all__ = [
     "restart_on",
     "wait_cluster_version",
     "wait_digests_match",
-    "wait_indexed",
     "wipe_and_restart_on",
 ]
 
@@ -62,13 +61,3 @@ async def wipe_and_restart_on(cluster: LocalCluster, name: str, build: Mapping[s
     await cluster.stop(name)
     shutil.rmtree(cluster.places[name].data_dir)
     await restart_on(cluster, name, build)
-
-
-async def wait_indexed(api: Api, node: str) -> None:
-    """Wait until a node of release 0.4.0 has indexed the older jobs and dead runs."""
-
-    async def is_indexed() -> bool:
-        labels, groups = [await api.call("GET", path, node=node) for path in ("/v1/labels", "/v1/dead-run-groups")]
-        return bool(groups["complete"] and not labels["has_more"])
-
-    await until("release 0.4.0 to finish indexing", is_indexed, 60)

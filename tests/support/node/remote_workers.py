@@ -16,12 +16,10 @@ from node.base.config import NodeConfig
 from node.base.keyring import Keyring, KeyStore
 from node.base.worker_protocol import ChannelClosed
 from node.service.tokens import TokenCreated, TokenRequest
-from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import Run
 from statemachine.model.targets import HttpTarget
 from tests.support.node.fixtures import CONFIG, WAIT_S, LiveNode, open_node
 from tests.support.node.jobs import job_request
-from tests.support.statemachine.driver import set_version
 
 TAGS = {"pool": "test"}
 
@@ -138,11 +136,9 @@ class Member:
 
 
 @asynccontextmanager
-async def open_member(directory: Path, version: int = VERSION_MAX) -> AsyncIterator[Member]:
+async def open_member(directory: Path) -> AsyncIterator[Member]:
     config = replace(CONFIG, keys=KeyStore(Keyring.of_secret(b"the cluster secret of this test")))
     async with open_node(directory, config) as live:
-        if version != VERSION_MAX:
-            set_version(live.log.machine, version)
         running = asyncio.create_task(live.node.runtime.run())
         await live.wait_for_session()
         created = await live.service.tokens.create(TokenRequest(name="workers", role="worker", tags=TAGS))

@@ -65,7 +65,6 @@ spec:
             - name: HORAE_FIRST_TOKEN_DIGEST
               valueFrom: {secretKeyRef: {name: {{ include "horae.secret" . }}, key: first-token-digest, optional: true}}
             {{- if $values.holdClusterVersion }}
-            # Release 0.4.0 ignores this variable, but would reject the key in horae.toml.
             - {name: HORAE_HOLD_CLUSTER_VERSION, value: "true"}
             {{- end }}
             # These are for the CLI under `kubectl exec`.

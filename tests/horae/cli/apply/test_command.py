@@ -55,8 +55,7 @@ def summary(result: Any) -> dict[str, int]:
 @pytest.mark.parametrize(
     ("stored", "listed", "changes"),
     [
-        ({}, None, []),  # a server of release 0.4.0
-        ({"no_retry_codes": None}, None, []),  # a job from that release
+        ({"no_retry_codes": None}, None, []),  # a job from release 0.4.0
         ({"no_retry_codes": "410"}, None, []),
         ({"no_retry_codes": "4xx"}, None, [("4xx", "410")]),
         ({"no_retry_codes": None}, "410", [(None, "410")]),

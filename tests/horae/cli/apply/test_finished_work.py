@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from horae.cli.job.definition import _progress
 from node.base.clock import rfc3339
 from tests.support.horae.cli import Horae, create, shown_job
 from tests.support.httpapi.backend import JOB, NOW_MS, TICK_MS
@@ -122,12 +121,3 @@ def test_an_ephemeral_dkron_job_is_not_imported_again(horae: Horae, server: Serv
     horae("dkron", "import", "-", "--one-node", input=text)
     run_ticks(server, 1)
     assert json.loads(horae("dkron", "import", "-", "--one-node", input=text).stdout)["summary"]["completed"] == 1
-
-
-def test_progress_is_estimated_for_a_node_that_does_not_report_it(horae: Horae, server: Server) -> None:
-    create(horae, "--max-runs", "2")
-    for expected in ({"runs_used": 1}, {"runs_used": 2, "finished": True}):
-        run_ticks(server, 1)
-        job = shown_job(horae, "beat")
-        del job["runs_used"], job["finished"]
-        assert _progress(job) == expected

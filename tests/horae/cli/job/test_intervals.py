@@ -6,7 +6,6 @@ import json
 
 import yaml
 
-from horae.cli.apply.diff import build_patch, diff_job, read_desired
 from tests.support.horae.cli import Horae, shown_job
 
 JOB = {"name": "a", "schedule": "@every 14d", "starts_at": "2099-01-05T18:00:00Z", "target": {"type": "noop"}}
@@ -27,13 +26,6 @@ def test_epoch_job_survives_its_old_file_an_update_and_an_export(horae: Horae) -
     assert {shown_job(horae, name)["next_run_at"] for name in ("a", "copy")} == {before["next_run_at"]}
     horae("job", "update", "a", "--interval-mode", "anchored")
     assert shown_job(horae, "a")["next_run_at"] == before["starts_at"] != before["next_run_at"]
-
-
-def test_mode_is_not_sent_to_a_release_without_it() -> None:
-    desired = read_desired(JOB, team=None, now_ms=0)
-    current = {name: value for name, value in desired.definition.items() if name != "interval_mode"}
-    assert diff_job(desired, current | {"state": "active"}) == []
-    assert "interval_mode" not in build_patch(desired, current)
 
 
 def test_preview_counts_from_the_start(horae: Horae) -> None:

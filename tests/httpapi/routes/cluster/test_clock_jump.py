@@ -21,7 +21,7 @@ def record_jump(backend: Backend) -> None:
     now_ms = backend.clock.now_ms
     jump = ClockJump(offset_ms=JUMP_MS, since_ms=now_ms, accept_ms=now_ms + 300_000)
     backend.apply(c.SetClock(now_ms=now_ms, jump=jump))
-    backend.skews.observe_cluster_clock(now_ms)  # The backend has no runtime that would learn the time.
+    backend.skews.lead(now_ms)  # The backend has no runtime that would learn the time.
 
 
 def expired_runs(backend: Backend) -> list[str]:

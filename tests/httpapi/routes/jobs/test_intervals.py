@@ -7,9 +7,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import send
-from tests.support.statemachine.driver import set_version
 
 TIMES = {"schedule": "@every 14d", "starts_at": "2027-01-05T18:00:00", "tz": "Europe/Berlin"}
 JOB: dict[str, Any] = {"name": "payroll", "target": {"type": "noop"}} | TIMES
@@ -37,10 +35,8 @@ async def test_backfill_counts_from_a_past_anchor(api: TestClient) -> None:
     assert (plan["count"], plan["last_at"]) == (3, "2026-11-03T17:00:00.000Z")
 
 
-async def test_job_from_version_4_keeps_its_ticks_until_they_are_changed(api: TestClient, backend: Backend) -> None:
-    set_version(backend.log.machine, 4)
-    await send(api, "POST", "/v1/jobs", JOB, status=201)
-    set_version(backend.log.machine, 5)
+async def test_epoch_job_keeps_its_ticks_until_they_are_changed(api: TestClient) -> None:
+    await send(api, "POST", "/v1/jobs", JOB | {"interval_mode": "epoch"}, status=201)
     job = await send(api, "GET", PATH)
     assert timing(job) == EPOCH
     for body in (job, JOB):
@@ -49,16 +45,6 @@ async def test_job_from_version_4_keeps_its_ticks_until_they_are_changed(api: Te
     assert timing(await send(api, "PUT", PATH, JOB | {"ends_at": "2030-01-01T00:00:00"})) == EPOCH
     assert timing(await send(api, "PUT", PATH, JOB | {"schedule": "@every 2w"})) == ANCHORED
     assert timing(await send(api, "PATCH", PATH, {"interval_mode": "epoch"})) == EPOCH
-
-
-@pytest.mark.parametrize(
-    "change", [{"schedule": "@every 2w"}, {"schedule": "@every 1.5h"}, {"interval_mode": "anchored"}]
-)
-async def test_version_4_rejects_what_its_nodes_cannot_schedule(api: TestClient, backend: Backend, change: Any) -> None:
-    set_version(backend.log.machine, 4)
-    response = await api.post("/v1/jobs", json=JOB | change)
-    assert not response.ok
-    assert "version 5" in await response.text()
 
 
 async def test_mode_is_null_until_it_matters(api: TestClient) -> None:

@@ -23,7 +23,7 @@ async def started(idle: LiveNode) -> None:
     """Let the idle node confirm the quorum and learn the cluster's time, as opening a session does."""
     await idle.node.runtime.probe.barrier(1.0)
     skews = idle.node.runtime._skews
-    skews.observe_cluster_clock(skews.time_ms())
+    skews.lead(skews.time_ms())
 
 
 @pytest.mark.slow

@@ -269,7 +269,7 @@ class Model:
 
     def renewed(self, command: c.OpenSession | c.RenewSession, renewal: int) -> None:
         fields = {"node": command.node, "incarnation": command.incarnation, "renewal": renewal}
-        self.events.append(("*", ev.SessionRenewed(wall_ms=command.now_ms, **fields)))
+        self.events.append(("*", ev.SessionRenewed(**fields)))
 
     def remove(self, job: Job) -> None:
         job = self.jobs.pop(job.job_id)
