@@ -288,10 +288,11 @@ def preview(view: Preview, *, schedule: Iterable[str], tz: str) -> Json:
     )
 
 
-def token(record: Token) -> Json:
+def token(record: Token, owner: str | None) -> Json:
     return _fill(
         responses.TokenResponse,
         record,
+        owner=owner,
         role=max(record.roles.values(), key=ROLES.index) if record.roles else record.role,
     )
 

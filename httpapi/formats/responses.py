@@ -541,6 +541,9 @@ class TokenResponse(ResponseBody, frozen=True, kw_only=True):
     tags: Annotated[dict[str, str], field_doc(TokenRequest, "tags")]
     roles: Roles
     person: Annotated[str | None, doc("For a session, the person's caller ID in the audit log.")]
+    owner: Annotated[
+        str | None, doc("The person or JWT subject who created the token, directly or through other tokens.")
+    ]
     created_at: CreatedAt
     expires_at: Annotated[Instant | None, field_doc(TokenRequest, "expires_at")]
 

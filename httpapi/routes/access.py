@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated, Literal
 
 from aiohttp import web
@@ -30,6 +31,7 @@ route = Routes(tag="tokens")
 
 audit_route = Routes(tag="audit")
 
+OWNER = parameters.text("owner", "Filter by `owner`. The prefix `sso:` is optional.")
 CALLER_ID = parameters.text("caller", "Filter by the caller's name or ID.")
 VERB = parameters.choice(
     "verb", "Filter by action. `put_job` covers creating and updating a job.", Literal[AUDIT_VERBS]
@@ -46,12 +48,16 @@ TO = parameters.range_end("Only entries before this time (RFC 3339 with an offse
     scope=scopes.in_handler,
     responses={200: Response("A page of tokens.", TokenPageResponse, headers=READ_HEADERS)},
 )
-async def list_tokens(api: Scheduler, team: TeamFilter, page: Paging) -> web.Response:
+async def list_tokens(
+    api: Scheduler, team: TeamFilter, owner: Annotated[str | None, OWNER], page: Paging
+) -> web.Response:
     """List tokens, oldest first.
 
     The sessions of single sign-on follow the API tokens. Token values are not stored, so they are never returned.
     """
-    return page_response(await scopes.list_by_team(api.tokens.list, team, page), render.token)
+    found = await scopes.list_by_team(partial(api.tokens.list, owner=owner), team, page)
+    owners = await api.tokens.owners()
+    return page_response(found, lambda token: render.token(token, owners.name_of(token)))
 
 
 @route(
@@ -71,7 +77,8 @@ async def create(api: Scheduler, body: TokenRequest, _key: IdempotencyKey) -> we
     with an `Idempotency-Key`. In that case, revoke the token and create another.
     """
     created = await api.tokens.create(body)
-    return json_response(render.token(created.token) | {"token": created.text}, status=201)
+    owner = (await api.tokens.owners()).name_of(created.token)
+    return json_response(render.token(created.token, owner) | {"token": created.text}, status=201)
 
 
 @route(

@@ -106,7 +106,7 @@ async def start_login(request: web.Request) -> web.Response:
 async def finish_login(api: Scheduler, request: web.Request, body: LoginBody) -> web.Response:
     """Finish a sign-in from a terminal."""
     created = await _sign_in(api, request, body.code, body.verifier, body.redirect_uri)
-    return json_response(render.token(created.token) | {"token": created.text}, status=201)
+    return json_response(render.token(created.token, created.token.name) | {"token": created.text}, status=201)
 
 
 @route(

@@ -24,8 +24,9 @@ from node.cron.schedule import InvalidSchedule
 from node.interface.access import CALLER, CLUSTER_KEY, JWT_PREFIX, PERSON_PREFIX, Caller
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unauthorized
 from node.interface.paging import Page, PageOptions
-from node.service.core.base import BaseService
+from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
+from node.service.core.token_owners import TokenOwners
 from statemachine.model.fields import doc, limit_errors
 from statemachine.model.limits import DAY_S, RUN_ON_MAX, TEAM_LENGTH_MAX, TIME_MS_MAX, TOKENS_MAX
 from statemachine.model.records import (
@@ -88,10 +89,21 @@ class Tokens(BaseService):
     _required: tuple[int | None, bool] = (None, False)
     """The commit at which the replica was last asked whether tokens are required, and its answer."""
 
+    def __init__(self, deps: Dependencies) -> None:
+        super().__init__(deps)
+        self._owners = TokenOwners(deps.reads)
+
+    async def owners(self) -> TokenOwners:
+        """Return the owners of the tokens on this node. The first call reads the whole audit log."""
+        await self._owners.refresh()
+        return self._owners
+
     async def create(self, request: TokenRequest) -> TokenCreated:
-        """Create a token. Raise Conflict if the name is taken."""
+        """Create a token that belongs to the caller's owner, if any. Raise Conflict if the name is taken."""
+        caller = CALLER.get()
+        owner_key = None if caller is None else (await self.owners()).key_of(caller.caller_id)
         now_ms = self._clock.wall_ms()
-        token_id = self._deps.new_id()
+        token_id = self._deps.new_id() + (f"-{owner_key}" if owner_key else "")
         text = new_token(token_id, self._deps.random_bytes(SECRET_BYTES))
         token = Token(
             token_id=token_id,
@@ -112,7 +124,17 @@ class Tokens(BaseService):
         if reply.code == "tokens_limit":
             raise Conflict(f"The team has used its share of the cluster's {TOKENS_MAX} tokens. Revoke some first.")
         expect_ok(reply)
+        if caller is not None and owner_key and await self._is_revoked(caller):
+            # The removal of the owner may have listed their tokens before this one existed.
+            await self._proposer.propose(RevokeToken(now_ms=now_ms, token_id=token_id))
+            raise Unauthorized("The token is invalid or has been revoked.")
         return TokenCreated(token=token, text=text)
+
+    async def _is_revoked(self, caller: Caller) -> bool:
+        if caller.caller_id.startswith(JWT_PREFIX):
+            return False
+        with await self._reads.open() as (view, _):
+            return view.token(caller.login_id or caller.caller_id) is None
 
     async def create_login(self, person: Caller) -> TokenCreated:
         """Create the login token of a person whom the identity provider has authenticated. Raise Conflict."""
@@ -138,11 +160,19 @@ class Tokens(BaseService):
         expect_ok(reply)
         return TokenCreated(token=token, text=text)
 
-    async def list(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Token]:
-        """List tokens, including expired ones, oldest first."""
+    async def list(
+        self, *, team: str | None = None, owner: str | None = None, **page: Unpack[PageOptions]
+    ) -> Page[Token]:
+        """List tokens, including expired ones, oldest first. `owner` is a name such as `alice@example.com`."""
+        if owner is not None:
+            await self._owners.refresh(await self._reads.read_index(page.get("consistency", "linearizable")))
 
         def items_after(view: ReadView, after: str | None) -> Iterator[Token]:
-            return (token for token in view.tokens(after) if team in (None, token.team))
+            return (
+                token
+                for token in view.tokens(after)
+                if team in (None, token.team) and (owner is None or self._owners.is_owned_by(token, owner))
+            )
 
         return await self._reads.page("tokens", items_after, lambda token: token.token_id, page)
 

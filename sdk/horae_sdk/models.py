@@ -2259,6 +2259,8 @@ class TokenCreatedResponse(TypedDict):
     """With single sign-on, the role in each team (`*` is all teams), which overrides `role` and `team`."""
     person: str | None
     """For a session, the person's caller ID in the audit log."""
+    owner: str | None
+    """The person or JWT subject who created the token, directly or through other tokens."""
     created_at: str
     """Creation time."""
     expires_at: str | None
@@ -2286,6 +2288,8 @@ class TokenResponse(TypedDict):
     """With single sign-on, the role in each team (`*` is all teams), which overrides `role` and `team`."""
     person: str | None
     """For a session, the person's caller ID in the audit log."""
+    owner: str | None
+    """The person or JWT subject who created the token, directly or through other tokens."""
     created_at: str
     """Creation time."""
     expires_at: str | None

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import call, client_options
+from horae.cli.support.api import CommandFailed, call, client_options, for_each, if_found
 from horae.cli.support.connection import read_secret_file, server_option
 from horae.cli.support.options import FILE, Duration, parse_tags, setting
-from horae.cli.support.output import Json, cell, fields, show, table
+from horae.cli.support.output import Json, cell, fields, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from node.base.clock import SystemClock, rfc3339
 from statemachine.model.records import ROLES
 
+if TYPE_CHECKING:
+    from horae_sdk import AsyncClient
+
 LIFETIME_S_MAX = 100 * 365 * 86_400
+REVOKE_ROUNDS_MAX = 20
 
 
 @click.group()
@@ -72,31 +76,65 @@ def create(server: str, output: str | None, name: str, expires_in: int | None, *
 
 @token.command("list")
 @click.option("--team", help="Filter by team.")
+@click.option("--owner", help="Filter by owner, such as alice@example.com.")
 @page_options()
 @client_options
-def list_tokens(server: str, output: str | None, team: str | None, **paging: Any) -> None:
+def list_tokens(server: str, output: str | None, team: str | None, owner: str | None, **paging: Any) -> None:
     """List tokens without their secret values.
 
     \b
     Example:
       horae token list
     """
-    work = page_fetcher(lambda client, **at: client.tokens(team=team, **at), **paging)
+    work = page_fetcher(lambda client, **at: client.tokens(team=team, owner=owner, **at), **paging)
     show(call(server, work), output, _table)
 
 
 @token.command()
-@click.argument("token_id", metavar="TOKEN_ID")
+@click.argument("token_id", metavar="[TOKEN_ID]", required=False)
+@click.option("--owner", help="Revoke all sessions and tokens of this owner, including worker tokens.")
 @server_option
-def revoke(server: str, token_id: str) -> None:
-    """Revoke a token by its ID, which `horae token list` shows.
+def revoke(server: str, token_id: str | None, owner: str | None) -> None:
+    """Revoke a token by its ID, or all tokens of a person.
+
+    `horae token list` shows the IDs and the owners.
 
     \b
-    Example:
+    Examples:
       horae token revoke 01JD0000000000000000000000
+      horae token revoke --owner alice@example.com
     """
-    call(server, lambda client: client.revoke_token(token_id))
-    click.echo(f"revoked token {cell(token_id)}", err=True)
+    if owner and token_id is None:
+        call(server, lambda client: _revoke_owned(client, owner))
+    elif token_id and owner is None:
+        call(server, lambda client: client.revoke_token(token_id))
+        click.echo(f"revoked token {cell(token_id)}", err=True)
+    else:
+        raise click.UsageError("Specify exactly one of TOKEN_ID and --owner.")
+
+
+async def _revoke_owned(client: AsyncClient, owner: str) -> None:
+    """Revoke an owner's tokens until none is left, because they can create others meanwhile. Raises CommandFailed."""
+
+    async def revoke_one(item: Json) -> None:
+        await if_found(client.revoke_token(item["token_id"]))
+        click.echo(f"revoked token {item['token_id']} ({sanitize(item['name'])})", err=True)
+
+    caller = await client.whoami()
+    if (caller["role"], caller["team"]) != ("admin", None):
+        raise CommandFailed("--owner needs the role admin in all teams, because other callers cannot see every token.")
+    for number in range(REVOKE_ROUNDS_MAX):
+        owned = [item async for item in client.all_tokens(owner=owner)]
+        if not owned and number == 0:
+            raise CommandFailed(f"No token belongs to {sanitize(owner)}. `horae token list` shows the owners.")
+        if not owned:
+            return
+        if any(caller["caller_id"] in (item["token_id"], item["person"]) for item in owned):
+            raise CommandFailed(
+                f"Your own token belongs to {sanitize(owner)}. Use another admin's, or `horae token bootstrap`."
+            )
+        await for_each(owned, revoke_one)
+    raise CommandFailed(f"{sanitize(owner)} keeps creating tokens. Disable the account at the provider, and try again.")
 
 
 @token.command()
@@ -123,10 +161,17 @@ def bootstrap(cluster_secret_file: Path) -> None:
 
 
 def _table(page: Json) -> str:
-    columns = ("TOKEN ID", "NAME", "ROLE", "TEAM", "EXPIRES")
+    columns = ("TOKEN ID", "NAME", "ROLE", "TEAM", "EXPIRES", "OWNER")
     rows = [
-        [item["token_id"], item["name"], role, "all" if team == "*" else team, item["expires_at"] or "never"]
+        [
+            item["token_id"],
+            item["name"],
+            role,
+            "all" if team == "*" else team,
+            item["expires_at"] or "never",
+            item.get("owner"),
+        ]
         for item in page["items"]
         for team, role in (item.get("roles") or {item["team"] or "*": item["role"]}).items()
     ]
-    return with_page_hint(table(columns, rows), page)
+    return with_page_hint(table(columns, rows, truncate=False), page)

@@ -27,7 +27,7 @@ export function showTokens(page) {
     title: "Tokens",
     intro: identity()?.caller_id === "anonymous" ? NOT_REQUIRED : "A token's value is shown only once, when it is created.",
     path: "/v1/tokens",
-    searchText: (token) => `${token.name} ${token.token_id} ${token.role}`,
+    searchText: (token) => `${token.name} ${token.token_id} ${token.role} ${token.owner ?? ""}`,
     filters: teamFilter(),
     columns: [
       { title: "Name", class: "column-name", cell: nameCell },
@@ -79,7 +79,7 @@ function isOwn(token) {
 }
 
 function nameCell(token) {
-  return [element("span", {}, element("strong", {}, token.name), isOwn(token) && [" ", element("span", { class: "chip" }, "yours")]), soft(token.token_id)];
+  return [element("span", {}, element("strong", {}, token.name), isOwn(token) && [" ", element("span", { class: "chip" }, "yours")]), soft(token.token_id), !token.person && token.owner && soft(`owned by ${token.owner}`)];
 }
 
 function expiryCell({ expires_at: at }) {

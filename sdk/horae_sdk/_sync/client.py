@@ -694,14 +694,14 @@ class Client:
         return self._json("POST", "/v1/tokens", body=body, repeatable=False)
 
     def tokens(
-        self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None
+        self, *, team: str | None = None, owner: str | None = None, limit: int | None = None, cursor: str | None = None
     ) -> models.TokenPageResponse:
         """Return a page of API tokens, oldest first."""
-        return self._get("/v1/tokens", team=team, limit=limit, cursor=cursor)
+        return self._get("/v1/tokens", team=team, owner=owner, limit=limit, cursor=cursor)
 
-    def all_tokens(self, *, team: str | None = None) -> Iterator[models.TokenResponse]:
+    def all_tokens(self, *, team: str | None = None, owner: str | None = None) -> Iterator[models.TokenResponse]:
         """Iterate over all API tokens."""
-        return items_of(lambda cursor: self.tokens(team=team, limit=PAGE_ITEMS_MAX, cursor=cursor))
+        return items_of(lambda cursor: self.tokens(team=team, owner=owner, limit=PAGE_ITEMS_MAX, cursor=cursor))
 
     def revoke_token(self, token_id: str) -> None:
         """Revoke an API token."""

@@ -15,6 +15,7 @@ from node.base.access_keys import token_digest
 from node.interface.access import CALLER, Caller
 from node.interface.errors import Conflict, Invalid, NotFound, Unauthorized
 from node.service import tokens
+from node.service.core.token_owners import TokenOwners
 from node.service.tokens import TokenRequest
 from raftlog.base.interface import NOTES
 from statemachine.model.records import ANONYMOUS
@@ -132,3 +133,30 @@ async def test_a_node_logs_once_that_tokens_are_required(live: LiveNode, caplog:
     for _ in range(renewals.qsize() + 3):
         await asyncio.wait_for(renewals.get(), WAIT_S)
     assert caplog.text.count("the cluster requires tokens") == 1
+
+
+async def sign_in(node: LiveNode, name: str, subject: str = "a") -> Caller:
+    person = Caller.with_roles({"*": "admin"}, caller_id=f"sso:{subject * 24}", name=f"sso:{name}")
+    return await node.service.tokens.authenticate((await node.service.tokens.create_login(person)).text)
+
+
+async def test_owner_is_the_subject_whatever_its_name_or_credential(idle: LiveNode) -> None:
+    await sign_in(idle, "bob", "b")
+    CALLER.set(await sign_in(idle, "former"))
+    await idle.service.tokens.create(TokenRequest(name="by-session", role="admin"))
+    await sign_in(idle, "alice")
+    CALLER.set(Caller.with_roles({"*": "admin"}, caller_id=f"jwt:{'a' * 24}", name="jwt:1234"))
+    await idle.service.tokens.create(TokenRequest(name="by-jwt", role="admin"))
+    owned = (await idle.service.tokens.list(owner="alice")).items
+    assert {token.name for token in owned} == {"by-session", "by-jwt", "sso:former", "sso:alice"}
+    without_audit_log = TokenOwners(idle.service.tokens._reads)
+    assert {without_audit_log.name_of(token) for token in owned} == {"a" * 13}
+
+
+async def test_request_that_outlasts_its_owners_removal_gets_no_token(idle: LiveNode) -> None:
+    alice = await sign_in(idle, "alice")
+    await idle.service.tokens.revoke(str(alice.login_id))
+    CALLER.set(alice)
+    with pytest.raises(Unauthorized):
+        await idle.service.tokens.create(TokenRequest(name="late", role="admin"))
+    assert not (await idle.service.tokens.list()).items

@@ -14,7 +14,7 @@ def test_token_is_created_listed_and_revoked(horae: Horae) -> None:
     created = json.loads(horae("token", "create", "ci", "--role", "editor", "--team", "red").stdout)
     assert created["token"].startswith(f"hor_{created['token_id']}_")
     shown = horae("token", "list", "--team", "red", "-o", "table").stdout
-    assert shown.splitlines()[1].split() == [created["token_id"], "ci", "editor", "red", "never"]
+    assert shown.splitlines()[1].split() == [created["token_id"], "ci", "editor", "red", "never", "-"]
     assert created["token"] not in shown
     assert "revoked" in horae("token", "revoke", created["token_id"]).stderr
     assert json.loads(horae("token", "list", "--all").stdout)["items"] == []

@@ -1,0 +1,89 @@
+"""Removing a person revokes every token that they created."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from horae_sdk import AsyncClient, Client
+from httpapi.middleware.authorization import Access
+from node.service.core import token_owners
+from node.service.core.token_owners import TokenOwners
+from tests.support.horae.cli import Horae
+from tests.support.httpapi.threaded import Server, serve_in_thread
+
+
+@pytest.fixture
+def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
+    monkeypatch.setattr(token_owners, "ENTRIES_PER_TURN", 2)
+    with serve_in_thread(lambda backend: backend.app(access=Access(requires_tokens=True))) as server:
+        monkeypatch.setenv("HORAE_TOKEN", server.backend.create_token("admin"))
+        yield server
+
+
+@pytest.fixture
+def alice(server: Server) -> str:
+    return str(server.backend.sign_in({"*": "admin"})["Authorization"].split()[1])
+
+
+def create(horae: Horae, creator: str, name: str, role: str = "admin") -> str:
+    created = horae("token", "create", name, "--role", role, env={"HORAE_TOKEN": creator})
+    return str(json.loads(created.stdout)["token"])
+
+
+def owners(horae: Horae, *options: str) -> list[str | None]:
+    return [item["owner"] for item in json.loads(horae("token", "list", *options).stdout)["items"]]
+
+
+def test_removal_revokes_sessions_tokens_and_their_descendants(horae: Horae, alice: str) -> None:
+    first = create(horae, alice, "first")
+    rotated = create(horae, first, "rotated")
+    horae("token", "revoke", first.split("_")[1])
+    create(horae, rotated, "pool", "worker")
+    assert owners(horae, "--owner", "alice") == ["sso:alice"] * 3
+    horae("token", "revoke", "--owner", "alice")
+    assert owners(horae) == [None]
+    for token in (alice, rotated):
+        assert "revoked" in horae("whoami", env={"HORAE_TOKEN": token}, exit_code=1).stderr
+
+
+def test_tokens_of_release_0_5_get_their_owner_from_the_audit_log(horae: Horae, alice: str) -> None:
+    async def skip(*_: Any) -> None: ...
+
+    with pytest.MonkeyPatch.context() as old_release:
+        old_release.setattr(TokenOwners, "refresh", skip)
+        old_release.setattr(TokenOwners, "key_of", lambda *_: None)
+        first = create(horae, alice, "first")
+        second = create(horae, first, "second")
+    horae("token", "revoke", first.split("_")[1])
+    assert ["-" in token.split("_")[1] for token in (second, create(horae, second, "third"))] == [False, True]
+    horae("token", "revoke", "--owner", "sso:alice")
+    assert owners(horae) == [None]
+
+
+def test_token_created_during_the_removal_is_revoked_too(
+    horae: Horae, server: Server, alice: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    revoke = AsyncClient.revoke_token
+
+    async def create_first(client: AsyncClient, token_id: str) -> None:
+        if token_id in alice:
+            with Client(server.address, token=alice) as own:
+                own.create_token("late", role="admin")
+        await revoke(client, token_id)
+
+    monkeypatch.setattr(AsyncClient, "revoke_token", create_first)
+    assert "late" in horae("token", "revoke", "--owner", "alice").stderr
+    assert owners(horae) == [None]
+
+
+def test_removal_that_would_be_incomplete_is_refused(horae: Horae, server: Server, alice: str) -> None:
+    horae("token", "create", "red", "--role", "viewer", "--team", "red", env={"HORAE_TOKEN": alice})
+    for token in (alice, create(horae, alice, "own"), server.backend.create_token("admin", "red")):
+        horae("token", "revoke", "--owner", "alice", env={"HORAE_TOKEN": token}, exit_code=1)
+    horae("token", "revoke", "--owner", "alcie", exit_code=1)
+    horae("token", "revoke", "--owner", "", exit_code=2)
+    assert owners(horae).count("sso:alice") == 3
