@@ -1,4 +1,4 @@
-"""Refer to jobs in commands that a person is invited to paste into a shell."""
+"""Split command lines, and write commands that a person is invited to paste into a shell."""
 
 from __future__ import annotations
 
@@ -8,6 +8,30 @@ import shlex
 from node.base.ulid import resembles_ulid
 
 _PLAIN_NAME = re.compile(r"\w[\w .:/@+-]*", re.ASCII)
+_LITERAL = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|\$\{(?:run|secret):[^\s{}'"\\]*\}""", re.DOTALL)
+"""An escaped character, a quoted string or one of Horae's references."""
+
+
+class ShellOperator(ValueError):
+    """A command line contains an operator that only a shell understands. The message is the operator."""
+
+
+def split_command(text: str, operators: str = ";&|<>()`\n") -> list[str]:
+    """Split a command line into arguments by the shell's quoting rules, without expanding anything.
+
+    Raise ShellOperator if a character of `operators` is neither quoted nor escaped, and ValueError for invalid quoting.
+    """
+    text = _LITERAL.sub(lambda found: "" if found[0] == "\\\n" else found[0], text)  # shlex keeps line continuations.
+    words = shlex.split(text)
+    if operator := re.search(f"[{re.escape(operators)}]+", _LITERAL.sub("_", text).strip()):
+        raise ShellOperator(operator[0])
+    return words
+
+
+def with_shell(script: str) -> str:
+    """Return the command line that `split_command` splits into `sh`, `-c` and `script`."""
+    escaped = script.replace("\\", "\\\\").replace('"', '\\"')
+    return f'sh -c "{escaped}"'
 
 
 def job_arguments(*, name: str, job_id: str, team: str) -> str:

@@ -406,8 +406,15 @@ def _read_document(flag: str, file: str) -> Any:
 
 
 def _parse_words(flag: str, text: str) -> list[str]:
+    from node.base.shell import ShellOperator, split_command, with_shell
+
     try:
-        return shlex.split(text)
+        return split_command(text)
+    except ShellOperator as operator:
+        raise click.UsageError(
+            f"{flag}: {str(operator)!r} is a shell operator, but the command runs without a shell. Quote it to pass it "
+            f"as an argument, or use a shell:\n  {flag} {shlex.quote(with_shell(text))}"
+        ) from None
     except ValueError as error:
         raise click.UsageError(f"{flag}: invalid shell quoting ({error}). Check the quotes and backslashes.") from None
 

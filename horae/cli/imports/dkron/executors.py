@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import shlex
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -11,6 +10,7 @@ import msgspec
 
 from executor.base.secret_refs import escape_references
 from horae.cli.imports.go_cron import duration_s
+from node.base.shell import split_command
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 
 CALL_TIMEOUT_S = 30
@@ -77,12 +77,7 @@ def _shell(config: dict[str, str], notes: list[str]) -> tuple[dict[str, Any], fl
 
 def _words(command: str) -> list[str]:
     """Split a command as Dkron does without a shell. Raises ValueError for operators, at which Dkron stops reading."""
-    lexer = shlex.shlex(command, posix=True, punctuation_chars=";&|<>")
-    lexer.whitespace_split, lexer.commenters = True, ""
-    words = shlex.split(command)
-    if list(lexer) != words or any(word and not word.strip(";&|<>") for word in words):
-        raise ValueError
-    return words
+    return split_command(command, operators=";&|<>")
 
 
 def _http(config: dict[str, str], notes: list[str]) -> tuple[dict[str, Any], float]:

@@ -173,3 +173,7 @@ def test_notes_name_the_jobs_that_share_a_line(horae: Horae) -> None:
     listed = [LISTED, LISTED | {"name": "everywhere", "tags": {}}]
     shown = horae("dkron", "import", "-", "--dry-run", input=json.dumps(listed))
     assert "note (report): tags: start nodes with --tag role=web" in shown.stderr
+
+
+def test_quoted_operators_are_arguments() -> None:
+    assert job(executor_config={"command": r"a '|' \;"})["target"]["argv"] == ["a", "|", ";"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from executor.registry import REGISTRY
 from horae.cli.support.job_options import JobCommand, build_request
 from httpapi.formats.decode import build
 from statemachine.model.job_spec import JobRequest
+from tests.support.horae.cli import Horae, create, shown_job
 
 ONE_TARGET = "exactly one of --url " + "".join(
     rf".*(--[\w-]+ \({kind}\)|--{kind})" for kind in REGISTRY if kind != "http"
@@ -139,3 +141,51 @@ def test_secrets_are_read_from_files(tmp_path: Path) -> None:
 def test_misused_flags_are_usage_errors(flags: str, mentioned: str) -> None:
     with pytest.raises(click.UsageError, match=mentioned):
         request(flags)
+
+
+@pytest.mark.parametrize("flag", ["--command", "--image a --command", "--image a --entrypoint"])
+def test_unquoted_shell_operators_are_refused(flag: str) -> None:
+    for rest in (
+        "&& b",
+        "||b",
+        "|b",
+        ";b",
+        "&",
+        ">b",
+        ">>b",
+        "2>&1",
+        "<b",
+        "<<b",
+        "$(b)",
+        "`b`",
+        "\nb",
+        r"\\;",
+        "'b';",
+    ):
+        with pytest.raises(click.UsageError, match=f"{flag.split()[-1]} 'sh -c "):
+            request(f"{flag} {shlex.quote(f'a {rest}')}")
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        (r"find \( -exec {} \;", ["find", "(", "-exec", "{}", ";"]),
+        (r"""a '&&' "\">" b'|'c""", ["a", "&&", '">', "b|c"]),
+        ("\na \\\n b 'c\nd' ${run:due_at}\n", ["a", "b", "c\nd", "${run:due_at}"]),
+    ],
+)
+def test_quoted_and_escaped_operators_are_arguments(text: str, words: list[str]) -> None:
+    assert request(f"--command {shlex.quote(text)}")["target"]["argv"] == words
+
+
+@pytest.mark.parametrize(
+    "script", ["echo start && touch done", r"""echo "it's $HOME" \\ '\"' `pwd` >done""", "echo \\\n a\ntouch done"]
+)
+def test_suggested_shell_form_works_when_pasted(horae: Horae, script: str, tmp_path: Path) -> None:
+    create(horae)
+    suggestion = horae("job", "update", "beat", "--command", script, exit_code=2).stderr.partition(":\n  ")[2]
+    pasted = subprocess.check_output(["sh", "-c", rf"printf '%s\0' {suggestion}"], text=True).split("\0")[:-1]
+    horae("job", "update", "beat", *pasted)
+    argv = shown_job(horae, "beat")["target"]["argv"]
+    subprocess.run(argv, cwd=tmp_path, check=True)
+    assert argv == ["sh", "-c", script] and (tmp_path / "done").exists()
