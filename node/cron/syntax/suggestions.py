@@ -33,6 +33,14 @@ _NICKNAME_ALIASES = {
     "@weekends": "0 0 * * 0,6",
     "@noon": "0 12 * * *",
 }
+_SYSTEMD_SHORTHANDS = {
+    "minutely": "* * * * *",
+    "weekly": "0 0 * * mon",
+    "quarterly": "0 0 1 */3 *",
+    **dict.fromkeys(("semiannually", "semi-annually", "biannually", "bi-annually"), "0 0 1 1,7 *"),
+    "anually": "@yearly",
+}
+"""The words of systemd's OnCalendar that do not mean the same with an @ in front. @weekly is Sunday."""
 _COMMENT = re.compile(r"\s#(?!\d).*$")
 _PROGRAM = re.compile(r"[.~]?/[A-Za-z._]")
 _CLOCK = re.compile(r"(\d{1,2})(?::(\d\d))?(?::00)?([ap]m)?", re.IGNORECASE)
@@ -127,7 +135,7 @@ def _line_guesses(line: str) -> Iterator[str]:
     if _ENGLISH_INTERVAL.fullmatch(line):
         yield from _nickname_guesses("@" + line.lower())
     if len(fields) == 1:
-        yield "@" + line.lower()
+        yield _SYSTEMD_SHORTHANDS.get(line.lower(), "@" + line.lower())
         yield from _clock_guesses(line, ["*"] * 3)
     if len(fields) > len(KINDS):
         if _PROGRAM.match(fields[5]):  # a crontab line that includes its command

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import random
+import re
+import shutil
+import subprocess
 from datetime import date, timedelta
 from itertools import product
 
 import pytest
 
+from node.base.clock import unix_ms
 from node.cron.hashing import hash_resolver
 from node.cron.pattern import Pattern, canonical, pattern_of
 from node.cron.schedule import InvalidSchedule, ScheduleSpec, compile_schedule, instant_text, parse_run_at
@@ -461,3 +465,14 @@ def test_error_has_the_index_of_the_invalid_expression() -> None:
         compile_schedule(ScheduleSpec(expressions=("0 0 * * *", "0 25 * * *"), tz="UTC"), "job")
     assert error.value.index == 1
     assert str(error.value).startswith('schedule[1]: hour: "25" ')
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
+def test_suggestion_for_a_systemd_shorthand_has_the_ticks_of_systemd() -> None:
+    words = "minutely hourly daily weekly Weekly monthly quarterly yearly annually anually"
+    for word in (*words.split(), "semiannually", "semi-annually", "biannually", "bi-annually"):
+        command = ["env", "TZ=UTC", "systemd-analyze", "calendar", "--iterations=9", "--base-time=@1800000000", word]
+        times = re.findall(r"(\S+) (\S+) UTC", subprocess.check_output(command, text=True))
+        ticks = [1_800_000_000_000, *(unix_ms(f"{day}T{time}.000Z") for day, time in times)]
+        schedule = compile_schedule(ScheduleSpec(expressions=(str(rejection(word).suggestion),), tz="UTC"), "job")
+        assert [schedule.next(tick) for tick in ticks[:9]] == ticks[1:], word
