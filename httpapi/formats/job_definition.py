@@ -109,6 +109,12 @@ def version_changes(before: Job, job: Job) -> list[Change]:
     return changes
 
 
+def source_changes(before: Job, job: Job) -> list[Change]:
+    """Return the change of `source`, if any, which `version_changes` omits because a rollback does not restore it."""
+    old, new = msgspec.to_builtins((before.source, job.source))
+    return [] if old == new else [Change(path="source", old=old, new=new)]
+
+
 def restored(job: Job) -> dict[str, Any]:
     """Return the request that restores a version's definition, with its secrets and its times as they were written."""
     return merged(job, {"source": None} | {name.removesuffix("_ms"): text for name, text in job.local_times.items()})

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from httpapi.formats import responses
-from httpapi.formats.job_definition import job_definition, version_changes, with_secrets_masked
+from httpapi.formats.job_definition import job_definition, source_changes, version_changes, with_secrets_masked
 from node.base.clock import rfc3339, rfc3339_or_none
 from node.interface.access import Caller
 from node.interface.cluster import ClusterView
@@ -107,7 +107,9 @@ def job_version(step: Step) -> Json:
         step.job,
         change=step.kind,
         paused_until=rfc3339_or_none(step.job.paused_until_ms),
-        changes=[] if step.before is None else version_changes(step.before, step.job),
+        changes=[]
+        if step.before is None
+        else version_changes(step.before, step.job) or source_changes(step.before, step.job),
         definition=job_definition(step.job),
     )
 

@@ -134,7 +134,7 @@ def deliver(request: Send, failures: Failures) -> str | None:
     try:
         plugin = load_plugin(service, request)
     except Exception:  # Its text may contain the URL.
-        return f"the URL is not valid for {service.schemes[0]}://; see docs/how-to/notifications.md for its format"
+        return f"the URL is not valid for {service.schemes[0]}://; see Apprise's documentation for its format"
     title = title_of(message, service.style)
     if service.style == "incident":
         title, body = "", title

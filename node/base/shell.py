@@ -8,8 +8,8 @@ import shlex
 from node.base.ulid import resembles_ulid
 
 _PLAIN_NAME = re.compile(r"\w[\w .:/@+-]*", re.ASCII)
-_LITERAL = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|\$\{(?:run|secret):[^\s{}'"\\]*\}""", re.DOTALL)
-"""An escaped character, a quoted string or one of Horae's references."""
+_LITERAL = re.compile(r"""\\.|"(?:\\.|[^"\\])*"|'[^']*'""", re.DOTALL)
+"""An escaped character or a quoted string."""
 
 
 class ShellOperator(ValueError):

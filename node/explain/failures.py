@@ -30,8 +30,8 @@ _UNANSWERED = ("no response within ", "the response was not complete within ")
 """The details of HTTP calls that timed out after the request was sent."""
 _STILL_WORKING = " The request was sent and the target may still be working, so a retry or redrive can overlap it."
 _ASYNC_REMEDY = (
-    "For long work, have the target answer 202 and report its result later "
-    "(docs/reference/http-targets.md#asynchronous-completion)."
+    "For long work, have the target answer 202 with the header `Horae-Completion: async`, and report its result "
+    "later to a URL in the request's `Horae-Callback-Urls` header."
 )
 _GRANT_COMMAND = re.compile(r"; an admin can grant \w+ with `(horae team set [^`]+)`")
 _DETAILS: tuple[tuple[re.Pattern[str], FindingCode, str], ...] = tuple(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from node.base.wording import plural
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, schedule_of, worst
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.explain.runs import calendar_finding, deleted_finding, explain_run
@@ -80,7 +81,7 @@ def _no_record(evidence: Evidence, tick_ms: int, before: Run | None, keep: Reten
         days = (evidence.now_ms - keep.after_ms) / 86_400_000
         kept, option = f"for {duration(round(days, 3) * 86_400_000)}", f"--keep-days {min(int(2 * days) + 1, 400)}"
     elif keep.runs is not None and before is None:
-        kept, option = f"for its last {keep.runs:,} runs", f"--keep-runs {2 * keep.runs}"
+        kept, option = f"for its last {plural(keep.runs, 'run')}", f"--keep-runs {2 * keep.runs}"
     else:
         message = "Neither a run nor a skip is stored for it."
         if tick_ms < evidence.job.updated_ms:

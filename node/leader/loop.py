@@ -11,6 +11,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.proposals import commit
 from node.base.tasks import Tasks, Wakeup, until_next
+from node.base.wording import plural
 from node.leader.coordinator import Action, Coordinator, LeaderCommand
 from node.leader.pause_ends import PauseEnds
 from node.leader.repair import Repairer
@@ -223,9 +224,9 @@ class LeaderLoop:
 
 def _describe(command: LeaderCommand) -> str:
     if isinstance(command, AssignBuckets):
-        return f"reassign {len(command.moves)} buckets"
+        return f"reassign {plural(len(command.moves), 'bucket')}"
     if isinstance(command, ForgetWorkers):
-        return f"forget {len(command.sessions)} workers"
+        return f"forget {plural(len(command.sessions), 'worker')}"
     if isinstance(command, SuspectSession):
         return f"mark node {command.node} as suspect"
     if isinstance(command, ExpireLeases):

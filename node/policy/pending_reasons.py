@@ -7,6 +7,7 @@ from itertools import islice
 import msgspec
 
 from executor.registry import REGISTRY
+from node.base.wording import plural
 from statemachine.dispatch.capacity import spare_fraction
 from statemachine.dispatch.groups import group_wait
 from statemachine.dispatch.obstacles import Obstacles
@@ -72,7 +73,7 @@ def describe_wait(wait: Wait, team: str) -> str:
     """Return an obstacle as a clause in the present tense, such as "no node is live"."""
     about, kind = wait.about, wait.target_type
     where = f" with the tags {about}" if about else ""
-    holder = f"node {about} has no slot for team {team}" if about else f"team {team} holds {wait.used} slots"
+    holder = f"node {about} has no slot for team {team}" if about else f"team {team} holds {plural(wait.used, 'slot')}"
     # A worker pool's totals do not tell why its workers are unavailable.
     unavailable = f"{about}: not renewing, or clock skew" if about else "workers: draining, not renewing, or clock skew"
     return {

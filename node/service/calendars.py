@@ -48,8 +48,7 @@ class Calendars(BaseService):
         reply = await self._proposer.propose(command)
         if reply.code == "unknown_calendar":
             raise NotFound.of("calendar", name)
-        if reply.code == "calendar_in_use":
-            raise Conflict(
-                f"Job {reply.detail} uses calendar {name}. Remove it from the job's exclude_calendars first."
-            )
+        if reply.code == "calendar_in_use" and reply.detail:
+            job = self._reads.job_name(reply.detail)
+            raise Conflict(f"Job {job} uses calendar {name}. Remove it from the job's exclude_calendars first.")
         expect_ok(reply)

@@ -82,7 +82,8 @@ class Groups(BaseService):
         if reply.code == "unknown_group":
             raise _not_found(team, name)
         if reply.code == "group_in_use" and reply.detail:
-            raise Conflict(f"Job {reply.detail} uses group {name}. Remove `group` from the job first.")
+            job = self._reads.job_name(reply.detail)
+            raise Conflict(f"Job {job} uses group {name}. Remove `group` from the job first.")
         if reply.code == "group_in_use":
             raise Conflict(f"Group {name} still has unfinished runs. Let them finish or cancel them first.")
         expect_ok(reply)

@@ -1048,8 +1048,8 @@ class Notify(TypedDict):
     """Notification settings."""
 
     on: NotRequired[list[Literal["dead", "failed", "late", "output", "overdue", "recovered", "skipped", "unhealthy"]]]
-    """Events to send notifications for. The default sends one message when the job stops working, even if no run is
-    dead, and one when it recovers."""
+    """Events to send notifications for. The default pair, `dead` and `recovered`, also covers `unhealthy`: it sends
+    one message when the job stops working for any reason, and one when it recovers."""
     to: NotRequired[list[str]]
     """Destinations: e-mail addresses, Apprise URLs such as `slack://…`, or `${secret:NAME}` references to them."""
     url: NotRequired[str]

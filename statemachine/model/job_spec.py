@@ -70,8 +70,8 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     on: Annotated[
         tuple[NotifyEvent, ...],
         doc(
-            "Events to send notifications for. The default sends one message when the job stops working, even if no "
-            "run is dead, and one when it recovers.",
+            "Events to send notifications for. The default pair, `dead` and `recovered`, also covers `unhealthy`: it "
+            "sends one message when the job stops working for any reason, and one when it recovers.",
             "Events",
             max_items=5,
         ),

@@ -13,6 +13,7 @@ import click
 from horae.cli.support.api import CommandFailed, call, client_options, own_team
 from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json, combined, sanitize, show
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae.cli.apply.execute import Applier, ApplyResult
@@ -133,7 +134,7 @@ def apply(
             changed = " or changed" if applier.dry_run else ""
             click.echo(f"Nothing was pruned{changed}, because of the errors below.", err=True)
         for owner, count in applier.other_owners.items():
-            note = f"{count} of the jobs still belong to {owner}, whose --prune deletes them once they leave it."
+            note = f"{owner} still owns {count} of the jobs, and its --prune deletes those that leave it."
             click.echo(f"{sanitize(note)} To move them to these files, pass --source or --prune.", err=True)
     finally:  # The results are also reported after a connection failure.
         outcomes = [applier.results[number] for number in sorted(applier.results)] + pruned
@@ -239,9 +240,10 @@ def _jobs_to_prune(
     ]
     for former, count in applier.former_sources.items():
         origin = "had no source" if former is None else f"came from {former}"
+        others = "without a source" if former is None else "that still have that source"
         notes.append(
-            f"{count} of the jobs {origin}, and belong to these files from now on. Jobs that were removed from the "
-            "files before that are not pruned; delete them with `horae job delete`."
+            f"{count} of the jobs {origin}, and will belong to these files from now on. "
+            f"Any other jobs {others} are not pruned."
             + ("" if former is None else " To apply the same files from several places, pass --source.")
         )
     return list(filter(is_original, jobs)), notes
@@ -256,7 +258,7 @@ def _prune(server: str, jobs: Sequence[Json], *, is_dry_run: bool, is_confirmed:
     if not is_confirmed:
         for job in jobs:
             click.echo(f"  - {sanitize(job['team'])}/{sanitize(job['name'])}", err=True)
-        if not click.confirm(f"Delete {len(jobs)} jobs that are not in the manifests?", err=True):
+        if not click.confirm(f"Delete {plural(len(jobs), 'job')} that the manifests no longer define?", err=True):
             click.echo("Nothing was pruned.", err=True)
             return []
     return call(server, lambda client: prune(client, jobs))
@@ -294,7 +296,8 @@ def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry
         later += f" ({SKIPPED})" if item.result == "skipped" else ""
         kind = "" if item.kind == "Job" else f"{item.kind.lower()} "
         yield f"{colored} {kind}{sanitize('/'.join(filter(None, (item.team, item.name))))}{later}"
-        if is_dry_run:
+        # If only the source changed, no edit of the files explains the update.
+        if is_dry_run or all(change.path.startswith("source") for change in item.changes):
             yield from format_diff(item.changes)
     shown = {name: count for name, count in counts.items() if count or name not in OMITTED_IF_ZERO}
     yield summary_line(shown, is_dry_run=is_dry_run)

@@ -14,7 +14,8 @@ from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.connection import read_secret_file
 from horae.cli.support.options import FILE
-from horae.cli.support.output import Json, fields, format_time, output_option, plural, sanitize, show
+from horae.cli.support.output import Json, fields, format_time, output_option, sanitize, show
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from node.service.backups.format import BackupHeader, ReadHistory

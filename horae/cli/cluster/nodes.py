@@ -9,8 +9,9 @@ import click
 from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.completers import complete_nodes
 from horae.cli.support.options import POSITIVE_DURATION
-from horae.cli.support.output import Json, plural, sanitize, show, table
+from horae.cli.support.output import Json, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
@@ -200,7 +201,7 @@ def describe_workers(totals: Json) -> str:
     if not totals["known"]:
         return "none"
     counts = f"{totals['live']} live ({totals['available']} available), {totals['known'] - totals['live']} stopped"
-    return f"{counts}; {totals['running']} running, {totals['slots']} slots (see `horae cluster workers`)"
+    return f"{counts}; {totals['running']} running, {plural(totals['slots'], 'slot')} (see `horae cluster workers`)"
 
 
 def _worker_table(page: Json) -> str:

@@ -10,7 +10,8 @@ from pathlib import Path
 import click
 
 from horae.cli.support.api import CommandFailed
-from horae.cli.support.output import Json, fields, output_option, plural, show
+from horae.cli.support.output import Json, fields, output_option, show
+from node.base.wording import plural
 
 data_dir_option = click.option(
     "--data-dir", required=True, type=click.Path(path_type=Path), help="Data directory of a stopped node."

@@ -5,7 +5,8 @@ from __future__ import annotations
 import click
 
 from horae.cli.support.api import CommandFailed, call, client_options
-from horae.cli.support.output import Json, format_time, plural, sanitize, show, table
+from horae.cli.support.output import Json, format_time, sanitize, show, table
+from node.base.wording import plural
 
 
 @click.command()

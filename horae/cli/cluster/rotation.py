@@ -30,6 +30,7 @@ from horae.cli.support.output import Json, sanitize
 from node.base.access_keys import CLUSTER, CLUSTER_TOKEN_S, cluster_token, completion_key, parse_token
 from node.base.clock import SystemClock, unix_ms
 from node.base.keyring import KEY_BYTES, Keyring, Keys, RetiredCompletionKey, fingerprint
+from node.base.wording import plural
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 
 KINDS = ("cluster_secret", "encryption_key")
@@ -102,8 +103,9 @@ class Rotation:
         old = keyring.encryption_key.previous and fingerprint(keyring.encryption_key.previous)
 
         def pending(view: Json) -> list[str]:
-            count = view["keys"]["secrets_by_key"].get(old)
-            return [f"{count} stored secrets still need encryption key {old}; see the leader's log"] if count else []
+            count = view["keys"]["secrets_by_key"].get(old, 0)
+            problem = f"encryption key {old} is still needed for {plural(count, 'stored secret')}; see the leader's log"
+            return [problem] if count else []
 
         view = self._wait(keyring, pending, "Run this command again to continue.")
         if old:

@@ -17,6 +17,7 @@ from horae.cli.support.api import ClusterUnavailable, call, client_options
 from horae.cli.support.output import Json, fields, format_time, sanitize, show, table
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.version_hold import HOLD_REMEDY, describe_hold
+from node.base.wording import plural
 from statemachine.model.cluster_version import format_range
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ def describe_lost_quorum(view: Json) -> str:
     members = [item for item in view["nodes"] if item["role"] in ("leader", "follower")]
     reached = [item["node"] for item in members if item["reachable"]]
     age = "it has no data" if view["stale_s"] is None else f"its data is up to {math.ceil(view['stale_s'])} s old"
-    counts = f"{len(reached)} of {len(members)} members ({', '.join(reached) or 'none'})"
+    counts = f"{len(reached)} of {plural(len(members), 'member')} ({', '.join(reached) or 'none'})"
     disks = [slow for item in members if (slow := describe_slow_disk(item))]
     return ". ".join([sanitize(f"No quorum: node {view['node']} reaches {counts}, and {age}"), *disks])
 
@@ -112,8 +113,8 @@ def _database(size: Json) -> str:
 
 
 def _archive(archive: Json) -> str:
-    text = f"{archive['runs']:,} runs in {archive['files']:,} files ({mib(archive['size_bytes'])})"
-    missing = f"; {archive['files_missing']:,} files MISSING on this node" if archive["files_missing"] else ""
+    text = f"{plural(archive['runs'], 'run')} in {plural(archive['files'], 'file')} ({mib(archive['size_bytes'])})"
+    missing = f"; {plural(archive['files_missing'], 'file')} MISSING on this node" if archive["files_missing"] else ""
     return text + missing + (f"; {archive['last_error']}" if archive["last_error"] else "")
 
 

@@ -12,6 +12,7 @@ from horae.cli.support.options import TIME, job_argument, team_option
 from horae.cli.support.output import Json, cell, format_time, progress, show, table
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.watch import show_or_watch, watch_option
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
@@ -175,7 +176,7 @@ def cancel(server: str, output: str | None, backfill_id: str, reason: str | None
 
 def _planned(plan: Json) -> str:
     span = f", from {format_time(plan['first_at'])} to {format_time(plan['last_at'])}" if plan["count"] else ""
-    return f"{plan['count']} ticks{span}"
+    return f"{plural(plan['count'], 'tick')}{span}"
 
 
 def _table(page: Json) -> str:

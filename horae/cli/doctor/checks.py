@@ -19,8 +19,9 @@ from horae.cli.cluster.status import (
     describe_timeout_scales,
     describe_unreachable,
 )
-from horae.cli.support.output import Json, cell, plural, sanitize
+from horae.cli.support.output import Json, cell, sanitize
 from node.base.version_hold import HOLD_REMEDY, describe_hold
+from node.base.wording import plural
 
 Result = Literal["ok", "skipped", "warning", "error"]
 
@@ -151,7 +152,9 @@ def check_quorum(facts: Facts) -> Iterator[Note]:
     members = [node for node in facts.status["nodes"] if node["role"] in ("leader", "follower")]
     up = sum(bool(node["reachable"]) for node in members)
     spare = max(up - len(members) // 2 - 1, 0)
-    detail = f"{up} of {len(members)} members are connected, so {spare} more may fail"
+    detail = (
+        f"{up} of {plural(len(members), 'member')} {'is' if up == 1 else 'are'} connected, so {spare} more may fail"
+    )
     if up < len(members) and not spare:
         yield Note("warning", detail, "Restore the missing members before you restart another one.")
     yield Note("ok", f"The leader is {facts.status['leader']}. {detail}")
@@ -182,9 +185,9 @@ def check_nodes(facts: Facts) -> Iterator[Note]:
 def check_workers(facts: Facts) -> Iterator[Note]:
     totals = facts.status["workers"]
     if unavailable := totals["live"] - totals["available"]:
-        detail = f"{unavailable} of {totals['live']} workers are draining or unresponsive, or have a skewed clock"
+        detail = f"Workers that are draining or unresponsive, or have a skewed clock: {unavailable} of {totals['live']}"
         yield Note("warning", detail, "See their state in `horae cluster workers`.")
-    yield Note("ok", f"{totals['available']} available, with {totals['slots']} slots")
+    yield Note("ok", f"{totals['available']} available, with {plural(totals['slots'], 'slot')}")
 
 
 def check_raft(facts: Facts) -> Iterator[Note]:
@@ -345,7 +348,7 @@ def check_archive(facts: Facts) -> Iterator[Note]:
             yield Note("warning", f"{node} {archive['last_error']}", remedy)
         if archive["lag_s"] > ARCHIVE_LAG_S_MAX:
             yield Note("error", f"Archiving on {node} has been behind for {archive['lag_s']:,.0f} s", remedy)
-    yield Note("ok", f"The archive holds {max((item['runs'] for item in archives.values()), default=0):,} runs")
+    yield Note("ok", f"The archive holds {plural(max((item['runs'] for item in archives.values()), default=0), 'run')}")
 
 
 def check_backups(facts: Facts) -> Iterator[Note]:
@@ -394,7 +397,7 @@ def check_jobs(facts: Facts) -> Iterator[Note]:
         if not facts.jobs_error:
             yield Note("warning" if facts.has_quorum else "skipped", "This check needs a quorum")
         return
-    scope = f"{jobs['checked']:,} job{'' if jobs['checked'] == 1 else 's'}"
+    scope = plural(jobs["checked"], "job")
     if jobs["next_cursor"] is not None:
         scope = f"the first {jobs['checked']:,} of {jobs['total']:,} jobs (--jobs-max)"
     remedy = (

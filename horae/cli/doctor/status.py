@@ -15,9 +15,10 @@ from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
 from horae.cli.doctor.checks import describe_failing_destination
 from horae.cli.support.api import ClusterUnavailable, client_options, optional
-from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, plural, sanitize
+from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, sanitize
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.shell import job_arguments
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient

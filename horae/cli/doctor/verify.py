@@ -10,7 +10,8 @@ import click
 from horae.cli.support.api import call, client_options, find_job_id
 from horae.cli.support.completers import complete_teams
 from horae.cli.support.options import TIME, optional_job_argument
-from horae.cli.support.output import Json, plural, readable_time, show, status_line, table
+from horae.cli.support.output import Json, readable_time, show, status_line, table
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient

@@ -27,6 +27,7 @@ from horae.cli.support.manifests import (
 )
 from horae.cli.support.output import sanitize
 from node.base.clock import SystemClock
+from node.base.wording import plural
 from node.cron.schedule import compile_schedule, instant_text, pin_tzdata
 from node.cron.zones import LAST_S
 from node.interface.errors import Invalid
@@ -173,4 +174,5 @@ def _may_prune(outcomes: Sequence[Outcome], gone: Sequence[Outcome], options: Im
         return True
     for item in gone:
         click.echo(f"  - {sanitize(item.team)}/{sanitize(str(item.name))}", err=True)
-    return click.confirm(f"Delete {len(gone)} jobs whose entries have disappeared?", err=True)
+    jobs = plural(len(gone), "job whose entry has", "jobs whose entries have")
+    return click.confirm(f"Delete {jobs} disappeared?", err=True)

@@ -10,7 +10,7 @@ from horae.cli.run.logs import LogPrinter, has_failed, last_failure, log_options
 from horae.cli.support.api import CommandFailed, call, find_job
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import job_argument, team_option
-from horae.cli.support.output import Json, format_time, sanitize
+from horae.cli.support.output import Json, format_cause, format_time, sanitize
 from node.base.clock import SystemClock, rfc3339
 from node.base.shell import job_arguments
 
@@ -33,8 +33,8 @@ def logs(
 ) -> None:
     """Print the output of a job's latest run that started.
 
-    The run's ID and state go to stderr. With --follow, a run that is due but still waits is preferred to one that has
-    finished. For a job with --all-nodes, the log of each node is printed in turn. For an older run, use
+    The run's ID, state and error go to stderr. With --follow, a run that is due but still waits is preferred to one
+    that has finished. For a job with --all-nodes, the log of each node is printed in turn. For an older run, use
     `horae run logs`.
 
     \b
@@ -54,8 +54,10 @@ def logs(
             raise CommandFailed(f"Job {name} {problem}. To see its runs, use `horae run list {sanitize(arguments)}`.")
         if "parent_run_id" in run:
             run = await client.run(run["parent_run_id"])
-        click.echo(f"--- run {run['run_id']}, due {format_time(run['due_at'])}, {run['state']}", err=True)
         number = attempt or (last_failure(run) if failed and not follow else None)
+        cause = format_cause(run, number) if number or run["state"] != "running" else ""
+        state = ": ".join(filter(None, (run["state"], sanitize(cause))))
+        click.echo(f"--- run {run['run_id']}, due {format_time(run['due_at'])}, {state}", err=True)
         printer = LogPrinter(client, attempt=number, follow=follow, tail=tail, only_failed_nodes=failed)
         await printer.print_run(run["run_id"])
 

@@ -27,7 +27,6 @@ from horae.cli.support.output import (
     cell,
     format_next_run,
     format_time,
-    plural,
     progress,
     sanitize,
     show,
@@ -35,6 +34,7 @@ from horae.cli.support.output import (
 from horae.cli.support.times import parse_end
 from node.base.clock import SystemClock, unix_ms
 from node.base.durations import parse_duration, terms_of
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient

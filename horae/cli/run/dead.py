@@ -18,13 +18,13 @@ from horae.cli.support.output import (
     combined,
     fields,
     fitted_table,
-    plural,
     progress,
     show,
 )
 from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_options, with_page_hint
 from horae.cli.support.times import format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient

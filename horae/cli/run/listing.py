@@ -18,7 +18,7 @@ from horae.cli.support.output import (
     Json,
     fields,
     fitted_table,
-    format_error,
+    format_cause,
     format_time,
     readable_time,
     table,
@@ -117,7 +117,9 @@ def _run_table(page: Json, *, with_job: bool, wide: bool) -> str:
 
 
 def _run_row(run: Json) -> Json:
-    first = next((each for each in run["attempts"] if each["outcome"] != "lost" or each["started_at"]), run)
+    # A redrive releases the run again, and keeps the earlier attempts.
+    current = (each for each in run["attempts"] if not each["finished_at"] or each["finished_at"] >= run["release_at"])
+    first = next((each for each in current if each["outcome"] != "lost" or each["started_at"]), run)
     ended_at = parse_time("now") if run["state"] == "running" else run["finished_at"]
     return {
         "JOB": run.get("job_name") or run["job_id"],
@@ -134,11 +136,7 @@ def _run_row(run: Json) -> Json:
 
 def _reason(run: Json) -> str:
     """Return the run's reason and the error of its last attempt, followed by what else is unusual about it."""
-    last = run["attempts"][-1] if run["attempts"] else None
-    error = None
-    if last is not None and last["outcome"] != "succeeded":
-        error = last.get("detail") or (last["outcome"] if last["status"] is None else f"status {last['status']}")
-    text = format_error(run["reason"], error)
+    text = format_cause(run)
     notes = {
         run["kind"]: run["kind"] != "scheduled",
         f"attempt {run['attempt']}": run["attempt"] > 1,

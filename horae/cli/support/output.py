@@ -79,11 +79,6 @@ def show(value: Any, output: str | None, as_text: Callable[[Any], str]) -> None:
     _print(msgspec.json.format(msgspec.json.encode(value), indent=2))
 
 
-def plural(count: int, noun: str, nouns: str | None = None) -> str:
-    """Return a count with its noun, as in "1 run" or "2 runs". Pass `nouns` for an irregular plural."""
-    return f"{count:,} {noun if count == 1 else nouns or noun + 's'}"
-
-
 def format_time(time: str) -> str:
     """Format an RFC 3339 time in the local zone. In a pipe it stays RFC 3339, so that a script can split the line."""
     if terminal_width() is not None:
@@ -115,6 +110,16 @@ def format_error(reason: str | None, detail: str | None) -> str:
     """Format a run's error. A reason is left out if the detail implies it."""
     is_implied = detail and reason in ("failed", "timed_out", detail)
     return ": ".join(filter(None, (None if is_implied else reason, detail)))
+
+
+def format_cause(run: Json, attempt: int | None = None) -> str:
+    """Format the error of an attempt, by default the last, which also gets the run's reason. Empty if there is none."""
+    ended = {item["attempt"]: item for item in run["attempts"]}
+    last = max(ended, default=None)
+    item, error = ended.get(attempt or last), None
+    if item is not None and item["outcome"] != "succeeded":
+        error = item.get("detail") or (item["outcome"] if item["status"] is None else f"status {item['status']}")
+    return format_error(run["reason"] if attempt in (None, last) else None, error)
 
 
 def _print(text: str | bytes) -> None:

@@ -16,6 +16,7 @@ from chaos.fuzz.runner import run_scenario, search, shrink_scenario
 from chaos.fuzz.scenario import parse_scenario
 from horae.cli.support.options import POSITIVE_DURATION
 from node.base.clock import SystemClock
+from node.base.wording import plural
 
 PROGRESS_EVERY = 200
 FINDINGS_SHOWN = 5
@@ -67,7 +68,7 @@ def _replay(file: TextIO) -> None:
         raise click.BadParameter(str(error), param_hint="--replay") from None
     if findings := run_scenario(steps):
         _fail(findings)
-    click.echo(f"passed: {len(steps)} steps")
+    click.echo(f"passed: {plural(len(steps), 'step')}")
 
 
 def _fail(findings: Sequence[Finding]) -> NoReturn:

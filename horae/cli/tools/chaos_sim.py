@@ -21,6 +21,7 @@ from chaos.sim.parallel import run_campaign
 from chaos.sim.shrinking import shrink_seed
 from horae.cli.tools.chaos_report import PAGE, write_page
 from node.base.clock import SystemClock
+from node.base.wording import plural
 
 SHOWN_MAX = 10
 LINES_MAX = 20
@@ -217,14 +218,15 @@ class _Report:
 
     def _summary(self, now_s: float) -> str:
         took_s = now_s - self.started_s
-        return f"{self.done} of {self.seeds} seeds, {len(self.failed)} failed, {took_s / self.done:.2f} s per seed"
+        seeds = plural(self.seeds, "seed")
+        return f"{self.done} of {seeds}, {len(self.failed)} failed, {took_s / self.done:.2f} s per seed"
 
     def conclude(self, now_s: float) -> None:
         self._clear()
         took_s = max(now_s - self.started_s, 1e-3)
         click.echo(
-            f"{'FAILED' if self.failed else 'passed'}: {self.done - len(self.failed)} of {self.done} seeds had no"
-            f" violations; {self.virtual_s:.0f} s simulated in {took_s:.0f} s"
+            f"{'FAILED' if self.failed else 'passed'}: {self.done - len(self.failed)} of {plural(self.done, 'seed')}"
+            f" had no violations; {self.virtual_s:.0f} s simulated in {took_s:.0f} s"
             f" ({self.virtual_s / took_s:.0f} times real time)"
         )
 
@@ -253,7 +255,8 @@ def _shrink(failed: SeedVerdict, campaign: Campaign, clock: SystemClock) -> None
     shrunk = shrink_seed(failed, campaign, clock.monotonic)
     least = "" if shrunk.minimal else "at most "
     click.echo(
-        f"seed {failed.seed}: needs {least}{shrunk.faults} of {len(campaign.numbers)} faults ({shrunk.tries} runs)"
+        f"seed {failed.seed}: needs {least}{shrunk.faults} of {plural(len(campaign.numbers), 'fault')}"
+        f" ({plural(shrunk.tries, 'run')})"
     )
     for line in shrunk.verdict.faults:
         click.echo(f"  {line}")

@@ -91,8 +91,10 @@ def details(run: Run) -> str:
         parts.append(f"on {run['node']}")
     if run["attempt"] > 1:
         parts.append(f"attempt {run['attempt']}")
-    if run["attempts"] and run["attempts"][0]["started_at"] is not None:
-        parts.append(f"+{unix_ms(run['attempts'][0]['started_at']) - unix_ms(run['release_at'])} ms")
+    starts = (unix_ms(item["started_at"]) for item in run["attempts"] if item["started_at"])
+    # A redrive releases the run again, and keeps the earlier attempts.
+    if delays := [delay_ms for at_ms in starts if (delay_ms := at_ms - unix_ms(run["release_at"])) >= 0]:
+        parts.append(f"+{delays[0]} ms")
     if run["state"] in ("retrying", "dead") and run["attempts"]:
         parts.append(str(run["attempts"][-1].get("detail") or run["attempts"][-1]["outcome"]))
     elif run["reason"] is not None:

@@ -1,7 +1,7 @@
 // A job's recent outcomes, oldest first, as a small chart with a summary for screen readers.
 
 import { svg } from "../lib/dom.js";
-import { formatTime } from "../lib/format.js";
+import { count, formatTime } from "../lib/format.js";
 import { RUN_STATES, toneOf } from "./states.js";
 
 export const STRIP_RUNS = 20;
@@ -38,5 +38,5 @@ function bar(run, x) {
 function summary(runs) {
   if (runs.length === 0) return "No runs yet";
   const counts = RUN_STATES.map((state) => [state, runs.filter((run) => run.state === state).length]).filter(([, number]) => number > 0);
-  return `Last ${runs.length} runs: ${counts.map(([state, number]) => `${number} ${state}`).join(", ")}; latest: ${runs.at(-1).state}`;
+  return `Last ${count(runs.length, "run")}: ${counts.map(([state, number]) => `${number} ${state}`).join(", ")}; latest: ${runs.at(-1).state}`;
 }

@@ -35,7 +35,7 @@ export function versionsPanel(page, changed) {
       cursor = body.next_cursor;
       for (const version of body.items) {
         const isOldest = !cursor && version === body.items.at(-1);
-        const isEdit = version.changes.length > 0;
+        const isEdit = version.changes.some((change) => change.path !== "source");
         list.append(itemOf(version, isReplaced && (isEdit || isOldest) && rollbackButton(job, version.version)));
         isReplaced ||= isEdit;
         start.hidden = !isOldest || version.version === 1;

@@ -2,7 +2,7 @@
 
 import { element, svg } from "../lib/dom.js";
 import { read } from "../lib/api.js";
-import { timeElement } from "../lib/format.js";
+import { count, timeElement } from "../lib/format.js";
 import { showBanners } from "../components/cluster_banner.js";
 import { showPolled } from "../lib/polling.js";
 import { badge } from "../components/states.js";
@@ -85,7 +85,7 @@ function render({ cluster, workers }) {
 function describeWorkers(totals) {
   if (!totals?.known) return "none";
   const [live, available, running, slots] = [totals.live, totals.available, totals.running, totals.slots].map((number) => number.toLocaleString("en-GB"));
-  return `${live} live, ${available} available; ${running} running in ${slots} slots`;
+  return `${live} live, ${available} available; ${running} running in ${count(slots, "slot")}`;
 }
 
 function workerTable(workers) {

@@ -126,7 +126,7 @@ function clusterTile({ quorum, pause, alarms, nodes, clock_jump: jump }) {
     [nodes.some((node) => node.slow_commit_s), "Disk slow", "warn"],
     [true, "Healthy", null],
   ].find(([applies]) => applies);
-  return tile("Cluster", status, `${live}/${nodes.length} nodes up`, "/ui/cluster", tone);
+  return tile("Cluster", status, `${live}/${count(nodes.length, "node")} up`, "/ui/cluster", tone);
 }
 
 function attentionOf({ jobs, unhealthy_jobs: unhealthy, dead, cluster }, team) {

@@ -13,6 +13,7 @@ from node.archive.manifest import read_manifest
 from node.archive.peers import ReadLogTail
 from node.archive.replica import Replica
 from node.base.config import NodeConfig
+from node.base.wording import plural
 from node.interface.cluster import ArchiveStatus
 from node.interface.errors import Conflict, NotFound, Unavailable
 from node.leader.log_tails import local_tail
@@ -72,8 +73,8 @@ class Archive(BaseService):
         copies = {file.path: sum(file.path in paths for paths in held.values()) for file in files}
         if short := [path for path, count in copies.items() if count == 0 or (count < needed and path in own)]:
             raise Conflict(
-                f"Node {node} was not removed: {len(short)} history files would have too few copies. Wait until the "
-                "other members have fetched them (see `horae doctor`). If they are lost, run "
+                f"Node {node} was not removed: {plural(len(short), 'history file')} would have too few copies. "
+                "Wait until the other members have fetched them (see `horae doctor`). If they are lost, run "
                 "`horae cluster forget-history`."
             )
 

@@ -89,6 +89,12 @@ class Reads:
             with self.open_at(index) as opened:
                 yield opened
 
+    def job_name(self, job_id: str) -> str:
+        """Return a job's `team/name` for a message, or its ID if this node does not have the job."""
+        with self.open_at(0) as (view, _):
+            job = view.job(job_id)
+        return job_id if job is None else f"{job.team}/{job.name}"
+
     async def start_page(self, listing: str, page: PageOptions) -> tuple[int, str | None, int]:
         """Return a page's read index, the key in its cursor, and its limit. Raise Malformed or Unavailable."""
         after = decode_cursor(listing, page.get("cursor"), self._keys.cluster_secrets())

@@ -42,7 +42,8 @@ async def test_calendar_cannot_be_deleted_while_a_job_uses_it(api: TestClient) -
     await put(api)
     job_id = (await create_job(api, exclude_calendars=["x"]))["job_id"]
     assert (await (await api.get(f"/v1/jobs/{job_id}")).json())["exclude_calendars"] == ["x"]
-    assert (await api.delete("/v1/calendars/x")).status == 409
+    refused = await api.delete("/v1/calendars/x")
+    assert refused.status == 409 and "Job default/" in (await refused.json())["detail"]
     assert (await api.patch(f"/v1/jobs/{job_id}", json={"exclude_calendars": None})).status == 200
     assert (await api.delete("/v1/calendars/x", headers={"If-Match": '"7"'})).status == 412
     assert (await api.delete("/v1/calendars/x")).status == 204

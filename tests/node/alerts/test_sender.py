@@ -118,7 +118,7 @@ async def test_errors_name_the_cause_but_not_the_url(services: Services, mail: M
         SLACK: "HTTP 404 Not Found: no_service",
         PAGERDUTY: "HTTP 307 Temporary Redirect",
         "nobody@example.com": "the mail server rejected the recipient (SMTP 550)",
-        "tgram://x1:hunter2": "the URL is not valid for tgram://; see docs/how-to/notifications.md for its format",
+        "tgram://x1:hunter2": "the URL is not valid for tgram://; see Apprise's documentation for its format",
     }
     assert await asyncio.gather(*(sender.send(url, MESSAGE) for url in expected)) == list(expected.values())
     assert services.bodies("discord.com") == []

@@ -67,7 +67,7 @@ async def test_timeout_after_the_request_points_to_asynchronous_completion(live:
         job = await live.service.jobs.create(job_request(name, target=HttpTarget(url=url), max_retries=0, timeout_s=1))
         await live.wait_for_run(await live.service.jobs.run_now(job.job_id), RunState.DEAD)
         timeout = finding((await live.service.explanations.explain(job.job_id))[0], "timeout")
-        assert ("still be working" in timeout.message) == ("#asynchronous-completion" in str(timeout.remedy))
+        assert ("still be working" in timeout.message) == ("Horae-Completion: async" in str(timeout.remedy))
         return "still be working" in timeout.message
 
     await live.wait_for_session()

@@ -255,3 +255,26 @@ def test_jobs_in_subfolders_are_kept_without_recursion(
     (jobs / "sub/two.yaml").write_text("name: [")
     prune(horae, jobs, *flags, exit_code=1)
     assert names(server) == "a b c d"
+
+
+def test_an_export_in_another_folder_reports_the_new_source(horae: Horae, jobs: Path) -> None:
+    export = jobs.parent / "export.yaml"
+    export.write_text(horae("job", "export", "c").stdout)
+    assert "source.keys" in horae("job", "apply", "-f", str(export), "-o", "table").stdout
+    assert horae("job", "history", "c", "-o", "table").stdout.splitlines()[1].split()[-1] == "source"
+
+
+def test_notice_after_a_return_to_an_earlier_source_is_about_the_other_source(
+    horae: Horae, server: Server, tmp_path: Path
+) -> None:
+    for source, defined in (("first", "ab"), ("second", "ac"), ("first", "a")):
+        write(tmp_path / "jobs.yaml", *defined)
+        notice = prune(horae, tmp_path, "--source", source).stderr
+    assert names(server) == "a c"
+    assert "files:second" in notice and "still have that source are not pruned" in notice
+
+
+def test_confirmation_for_one_job_is_singular(horae: Horae, jobs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
+    (jobs / "two.yaml").unlink()
+    assert "Delete 1 job " in horae("job", "apply", "-f", str(jobs), "--prune", input="n\n").stderr

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.support.horae.cli import Horae
+from tests.support.horae.cli import Horae, create
 
 
 def test_each_command_changes_only_what_it_names(horae: Horae) -> None:
@@ -23,3 +23,9 @@ def test_each_command_changes_only_what_it_names(horae: Horae) -> None:
     horae("group", "delete", "mail", exit_code=1)
     horae("group", "delete", "mail", "--team", "red")
     assert json.loads(horae("group", "list").stdout)["items"] == []
+
+
+def test_delete_names_the_job_that_uses_the_group(horae: Horae) -> None:
+    horae("group", "set", "mail", "--max-concurrent", "1")
+    create(horae, "--group", "mail")
+    assert "default/beat" in horae("group", "delete", "mail", exit_code=1).stderr

@@ -125,3 +125,11 @@ def test_run_on_all_nodes(horae: Horae, server: Server, on_start: OnStart) -> No
     on_start(fail_node_run)
     assert horae("job", "run", "beat", "--wait", exit_code=4).stdout == "==> n1 <==\nbroken\n"
     assert horae("job", "logs", "beat", "--failed").stdout == "==> n1 <==\nbroken\n"
+
+
+def test_cause_of_the_printed_attempt_is_shown(horae: Horae, server: Server) -> None:
+    run_id = server.backend.fire(create(horae, "--max-retries", "1")["job_id"])
+    for detail in ("exit code 3", "exit code 4"):
+        server.backend.finish(run_id, b"text\n", outcome="failed", detail=detail)
+        assert detail in horae("job", "logs", "beat", "--failed").stderr
+    assert "exit code 3" in horae("job", "logs", "beat", "--attempt", "1").stderr

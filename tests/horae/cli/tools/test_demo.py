@@ -12,6 +12,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from rich.console import Console
 
+from horae.cli.run.listing import _run_row
 from horae.cli.tools.demo_jobs import sample_jobs, sink_application
 from horae.cli.tools.demo_view import LATEST_RUNS_MAX, SEEN_RUNS_MAX, Feed, details, line, screen
 from node.base.clock import unix_ms
@@ -139,3 +140,13 @@ async def test_flaky_endpoint_fails_intermittently() -> None:
         assert statuses == {200, 500}
         hello = await client.post("/hello", json=None, headers={"Horae-Run-Id": "r1", "Horae-Attempt": "2"})
         assert await hello.text() == "hello, run r1, attempt 2\n"
+
+
+def test_delay_of_a_redriven_run_counts_from_the_redrive() -> None:
+    run = run_of(release_at="2026-11-30T01:00:52.260Z", started_at=None, team="a", kind="scheduled")
+    assert details(run) == "on n2"
+    run["attempts"].append(
+        run["attempts"][0] | dict.fromkeys(("started_at", "finished_at"), "2026-11-30T01:00:52.265Z")
+    )
+    assert details(run) == "on n2, +5 ms"
+    assert _run_row(run)["DELAY"] == "5ms"
