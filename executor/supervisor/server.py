@@ -7,6 +7,8 @@ import contextlib
 import math
 import os
 import socket
+import sys
+from typing import Any
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
 from executor.base.watchdog import Stall
@@ -43,7 +45,9 @@ class Supervisor:
         self._results_kept_s = RESULTS_KEPT_S
 
     async def serve(self, listener: socket.socket) -> None:
-        server = await asyncio.start_unix_server(self._serve_node, sock=listener, backlog=BACKLOG)
+        # To delete the socket later, Python 3.13 looks up its address, which names a descriptor of the node process.
+        options: dict[str, Any] = {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
+        server = await asyncio.start_unix_server(self._serve_node, sock=listener, backlog=BACKLOG, **options)
         reaping = asyncio.create_task(self._reap_without_node())
         try:
             while True:
