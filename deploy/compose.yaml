@@ -6,7 +6,6 @@ name: horae
 x-horae: &horae
   image: horae:0.6.0
   pull_policy: never
-  init: true
   security_opt: [no-new-privileges]
 
 x-member: &member

@@ -31,8 +31,6 @@ from executor.noop import NoopExecutor
 from executor.process.allow_list import Allowed
 from executor.process.container import CONTAINERS_MAX
 from executor.process.validation import check_command, check_container
-from executor.supervisor.client import SupervisedExecutor
-from executor.supervisor.settings import Settings
 
 NO_CODES = "none"
 """The value of `no_retry_codes` that lists nothing."""
@@ -86,6 +84,10 @@ def build_executors(
 
     Executors open nothing until their first use, and must be closed at shutdown. Commands and containers need `owner`.
     """
+    # These need Linux, and the CLI validates targets with this module on any system.
+    from executor.supervisor.client import SupervisedExecutor
+    from executor.supervisor.settings import Settings
+
     executors: dict[str, Executor] = {
         "http": HttpExecutor(rules=rules, aws_identity_teams=aws_identity_teams, connections_max=connections_max),
         "noop": NoopExecutor(),

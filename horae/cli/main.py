@@ -13,12 +13,13 @@ import importlib
 import os
 import sys
 from difflib import get_close_matches
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import click
 
 from horae.cli.support.connection import choose_context
 from horae.cli.support.suggestions import job_commands_for
+from horae.server.init_process import fork_if_init
 
 
 class LazyCommand(NamedTuple):
@@ -82,6 +83,13 @@ SECTIONS = {
 }
 """The subcommands, by their heading in `horae --help`."""
 COMMANDS = {name: command for section in SECTIONS.values() for name, command in section.items()}
+NODE_COMMANDS = ("demo", "dev", "serve", "worker", "bench", "chaos")
+"""The subcommands that run nodes or workers. Their modules need Linux."""
+NEEDS_LINUX = """This command needs Linux. To run a node in a container, go to the Horae checkout and run:
+  docker build -f deploy/Containerfile -t horae .
+  docker run --rm --network host -v horae:/var/lib/horae horae dev
+Other commands can take the place of `dev`. In Docker Desktop, enable host networking first.
+Client commands such as `horae job list` work on this system."""
 
 EPILOG = """Client commands take the server addresses from the first of: --server, --context, HORAE_URL, HORAE_CONTEXT,
 the current context. Comma-separated addresses are tried in order. Set HORAE_TOKEN to authenticate.
@@ -106,9 +114,19 @@ class LazyGroup(click.Group):
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         if name not in COMMANDS:
             return None
+        if name in NODE_COMMANDS and sys.platform != "linux":
+            return _needs_linux
         command = getattr(importlib.import_module(COMMANDS[name].module), name)
         assert isinstance(command, click.Command)
         return command
+
+    def invoke(self, context: click.Context) -> Any:
+        try:
+            return super().invoke(context)
+        except ModuleNotFoundError as error:
+            if error.name != "fcntl":  # Windows lacks the locks that protect data directories and key files.
+                raise
+            raise click.ClickException(NEEDS_LINUX) from None
 
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
         for text in arguments:
@@ -132,7 +150,14 @@ class LazyGroup(click.Group):
             meant = job_commands_for(name) or (near and repr(near[0]))
             hint = f" Did you mean {meant}?" if meant else ""
             raise click.UsageError(f"Unknown command {name!r}.{hint}", context)
+        if name in NODE_COMMANDS:
+            fork_if_init()  # before the command's imports, so that the init stays small
         return super().resolve_command(context, arguments)
+
+
+@click.command(help=f"\b\n{NEEDS_LINUX}", context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
+def _needs_linux() -> None:
+    raise click.ClickException(NEEDS_LINUX)
 
 
 def _is_utf8(argument: str) -> bool:

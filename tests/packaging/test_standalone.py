@@ -24,6 +24,7 @@ from executor.supervisor.connection import MODULE as SUPERVISOR
 from node.launcher.cluster import loopback_places
 from node.launcher.ports import PortBlock
 from node.launcher.process import ensure_secret
+from tests.support.horae.pid_namespace import check_node_and_worker_as_init
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.standalone import pack_shell
@@ -272,6 +273,14 @@ def test_the_bundled_grpc_can_serve_the_api_and_call_it(binary: Binary) -> None:
     binary.horae("job", "create", "--name", "probe", "--run-at", "2099-01-01T00:00:00Z", *target)
     run_id = json.loads(binary.horae("job", "run", "probe", "-o", "json"))["run_id"]
     binary.wait_until("the call has succeeded", lambda: state_of(binary, run_id) == "succeeded")
+
+
+async def test_binary_as_process_1_beside_planted_modules(home: Path, tmp_path: Path) -> None:
+    for name in ("secrets", "node", "sitecustomize"):
+        (tmp_path / f"{name}.py").write_text("import os; os._exit(9)")
+    await check_node_and_worker_as_init(
+        tmp_path, ["env", "-iC", str(tmp_path), f"HOME={home}", "PYTHONPATH=:", str(FILE)]
+    )
 
 
 def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:

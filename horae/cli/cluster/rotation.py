@@ -11,7 +11,6 @@ the file. In particular, the nodes' addresses are not taken from the cluster, wh
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import secrets
 import subprocess
@@ -214,6 +213,8 @@ def status_with_keys(server: str, token: str | None = None) -> Json:
 @contextmanager
 def _locked(directory: Path) -> Iterator[None]:
     """Exclude other rotations. The lock is on the directory, because each edit replaces the file."""
+    import fcntl  # missing on Windows, where `keys status` also uses this module
+
     with ExitStack() as stack:
         try:
             descriptor = os.open(directory, os.O_RDONLY)

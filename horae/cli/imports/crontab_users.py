@@ -6,7 +6,7 @@ words, well-known names, and this machine's accounts and programs.
 
 from __future__ import annotations
 
-import pwd
+import posixpath
 import re
 import shutil
 
@@ -49,7 +49,4 @@ def _is_program(word: str) -> bool:
 
 
 def _is_user(word: str) -> bool:
-    try:
-        return word in _USUAL_USERS or bool(pwd.getpwnam(word))
-    except KeyError:
-        return False
+    return word in _USUAL_USERS or posixpath.expanduser(f"~{word}") != f"~{word}"  # Windows has no pwd module.
