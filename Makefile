@@ -3,6 +3,8 @@ VENV := .venv
 RUNTIME := $(VENV)/.installed-runtime
 DEV := $(VENV)/.installed-dev
 DIST := $(VENV)/.installed-dist
+NEWEST_PYTHON := 3.14
+NEWEST := $(VENV)/python$(NEWEST_PYTHON)
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
 INSTALL := $(PIP) install --constraint requirements.lock
 UV := $(VENV)/bin/uv --quiet --system-certs pip
@@ -67,6 +69,19 @@ test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos
 
 test-upgrade: $(DEV)  ## Upgrade from the previous release under load, roll back and upgrade again (needs the Git history)
 	$(PYTEST_LONG) tests/cluster/operations/test_rollback.py tests/cluster/operations/test_upgrade_from_previous_release.py
+
+.PHONY: test-newest-python test-newest-python-full
+PYTEST_NEWEST := PATH="$$PATH:$(abspath $(VENV))/bin" $(NEWEST)/bin/python -m pytest
+NEWEST_TESTS := $(addprefix tests/,horae/test_working_directory.py horae/server/test_init_process.py \
+	horae/server/test_restart_in_place.py horae/cli/job/test_job.py executor/base executor/supervisor/test_listener.py \
+	sdk/test_client.py sdk/tasks/test_declarations.py test_reference_pages.py \
+	cluster/failures/test_failover.py::test_tick_delay_is_bounded_when_the_leader_dies_just_before_it)
+
+test-newest-python: $(NEWEST)/.installed  ## Test a failover, every helper process, the CLI and the SDK on the newest Python (needs micromamba)
+	$(PYTEST_NEWEST) $(NEWEST_TESTS)
+
+test-newest-python-full: test-newest-python  ## Also run the tests of `make test` on the newest Python
+	$(PYTEST_NEWEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
 	scripts/install-kubernetes $(KUBERNETES_TOOLS)
@@ -182,4 +197,11 @@ $(DEV): pyproject.toml requirements.lock | $(VENV)/bin/python
 
 $(DIST): $(RUNTIME)
 	$(INSTALL) -e '.[dist]'
+	@touch $@
+
+$(NEWEST)/bin/python: | $(DEV)
+	micromamba create --quiet --yes --prefix $(abspath $(NEWEST)) --override-channels --channel conda-forge python=$(NEWEST_PYTHON)
+
+$(NEWEST)/.installed: $(DEV) | $(NEWEST)/bin/python
+	$(UV) install --python $(NEWEST)/bin/python --constraint requirements.lock -e '.[dev]'
 	@touch $@

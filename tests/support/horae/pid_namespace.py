@@ -34,7 +34,7 @@ async def check_node_and_worker_as_init(root: Path, program: Sequence[str]) -> N
     """Check that each reaps the orphans of a command, reports the command's exit code, and stops on SIGTERM."""
     flags = "--allow-commands", "--tag", "is=n1"
     async with LocalCluster(root, size=1, program=as_init(*program), flags=flags) as cluster, Api(cluster.urls) as api:
-        token = await api.call("POST", "/v1/tokens", {"name": "w1", "role": "worker", "tags": {"is": "w1"}})
+        token = await api.call("POST", "/v1/tokens", json={"name": "w1", "role": "worker", "tags": {"is": "w1"}})
         (root / "token").write_text(token["token"])
         cluster.start_worker("w1", root / "token", flags=["--allow-commands"])
         await until("the worker has joined", lambda: api.pages("/v1/cluster/workers"), 30)
