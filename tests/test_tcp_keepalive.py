@@ -83,6 +83,12 @@ async def client(address: str, folder: Path) -> None:
         await opened.cluster()
 
 
+async def proxied_client(address: str, folder: Path) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("https_proxy", address)
+        await client("https://horae.invalid", folder)
+
+
 async def cli(address: str, folder: Path) -> None:
     async with cli_client(address, None, None) as opened:
         await opened.cluster()
@@ -109,7 +115,8 @@ async def raft(address: str, folder: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "connect", [http_target, proxy, grpc_target, kubernetes, s3, client, cli, worker, forwarded_request, raft]
+    "connect",
+    [http_target, proxy, grpc_target, kubernetes, s3, client, proxied_client, cli, worker, forwarded_request, raft],
 )
 async def test_outgoing_connection_has_keepalive(
     connect: Callable[[str, Path], Awaitable[None]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -122,7 +129,7 @@ async def test_outgoing_connection_has_keepalive(
         accepted, address = await asyncio.wait_for(asyncio.get_running_loop().sock_accept(silent), 30)
         with accepted:
             try:
-                if connect in (client, cli):  # These set the options between connecting and sending.
+                if connect in (client, proxied_client, cli):  # These set the options between connecting and sending.
                     await asyncio.get_running_loop().sock_recv(accepted, 1)
                 assert_keepalive(address)
             finally:

@@ -29,8 +29,9 @@ _TO_SYNC = {
     r"\basyncio client": "blocking client",
     r"Awaitable\[(.+?)\]\]": r"\1]",
     r"\b(async|await) ": "",
+    r"AsyncByteStream": "SyncByteStream",
     r"\bAsync(?=[A-Z])": "",
-    r"\b(__)?a(enter|exit|close|closing|iter_bytes)(?=\b|__)": r"\1\2",
+    r"\b(__)?a(enter|exit|close|closing|iter|iter_bytes)(?=\b|__)": r"\1\2",
     r"asynccontextmanager": "contextmanager",
     r"handle_async_request": "handle_request",
     r"\._async\.": "._sync.",
@@ -121,6 +122,7 @@ def _formatted(source: str) -> str:
 GENERATED: dict[str, Callable[[], str]] = {
     "models.py": models,
     "_sync/client.py": partial(blocking, "client.py"),
+    "_sync/pool.py": partial(blocking, "pool.py"),
     "_sync/transport.py": partial(blocking, "transport.py"),
 }
 """The generator of each file, by its path in the package."""

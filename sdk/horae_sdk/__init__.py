@@ -1,9 +1,11 @@
 """The Python SDK of Horae, a distributed cron. The types of requests and responses are in `horae_sdk.models`."""
 
 from horae_sdk._async.client import RESUME_AFTER_S, AsyncClient
+from horae_sdk._async.pool import AsyncPool
 from horae_sdk._events import LogEvent, LogPiece
 from horae_sdk._requests import parse_addresses
 from horae_sdk._sync.client import Client
+from horae_sdk._sync.pool import Pool
 from horae_sdk.errors import (
     AuthError,
     BadAddress,
@@ -22,6 +24,7 @@ from horae_sdk.errors import (
 __all__ = [
     "RESUME_AFTER_S",
     "AsyncClient",
+    "AsyncPool",
     "AuthError",
     "BadAddress",
     "BadArgument",
@@ -34,6 +37,7 @@ __all__ = [
     "LogPiece",
     "NoQuorum",
     "NotFound",
+    "Pool",
     "RateLimited",
     "Refused",
     "Unreachable",

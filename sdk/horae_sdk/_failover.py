@@ -13,6 +13,7 @@ from typing import Any
 
 import httpx
 
+from horae_sdk._proxies import ProxiedError
 from horae_sdk._requests import without_password
 from horae_sdk.errors import (
     FOREIGN_PROBLEM_TYPE,
@@ -28,6 +29,8 @@ BACKOFF_S = 0.1
 BACKOFF_S_MAX = 2.0
 DETAIL_LENGTH_MAX = 200
 """Maximum characters quoted from an error response that is not Horae's, such as a proxy's error page."""
+PROXY_DENIALS = ("401", "403", "407")
+"""The statuses with which a proxy refuses a client. Repeating a wrong password could lock the account."""
 
 
 class Tries:
@@ -44,13 +47,14 @@ class Tries:
         self._deadline = time.monotonic() + retry_s
         self._round: dict[str, ClientError] = {}
         self._broken = False
+        self._hopeless: set[str] = set()
         self.definite = True
         """False once a try may have been applied."""
 
     def __iter__(self) -> Iterator[tuple[str, float]]:
         wait_s, backoff_s = 0.0, BACKOFF_S
         while True:
-            self._round = {}
+            self._round, self._hopeless = {}, set()
             for address in self._addresses:
                 yield address, wait_s
                 wait_s = 0.0
@@ -64,13 +68,16 @@ class Tries:
             wait_s = min((error.retry_after_s for error in failures if isinstance(error, Refused)), default=0.0)
             wait_s += random.uniform(backoff_s / 2, backoff_s)
             backoff_s = min(backoff_s * 2, BACKOFF_S_MAX)
-            hopeless = all(isinstance(error, Unreachable) and error.certificate_rejected for error in failures)
-            if hopeless or time.monotonic() + wait_s > self._deadline:
+            if self._hopeless.issuperset(self._round) or time.monotonic() + wait_s > self._deadline:
                 return
 
     def failed(self, address: str, error: httpx.RequestError, timeout_s: float) -> None:
         """Record a try that got no complete response."""
-        self._record(address, network_error(address, error, read_only=self._read_only, timeout_s=timeout_s))
+        failure = network_error(address, error, read_only=self._read_only, timeout_s=timeout_s)
+        self._record(address, failure)
+        error = error.error if isinstance(error, ProxiedError) else error
+        if failure.certificate_rejected or _proxy_status(error) in PROXY_DENIALS:
+            self._hopeless.add(address)
         self._broken = isinstance(error, httpx.ReadError | httpx.WriteError | httpx.RemoteProtocolError)
 
     def rejected(self, address: str, response: httpx.Response, content: bytes) -> Refused | None:
@@ -91,6 +98,7 @@ class Tries:
             definite=self.definite,
             certificate_rejected=any(error.certificate_rejected for error in unreachable),
             connected=any(error.connected for error in unreachable),
+            proxied=any(error.proxied for error in unreachable),
         )
 
     def _record(self, address: str, error: ClientError) -> None:
@@ -106,26 +114,44 @@ class Tries:
 
 def network_error(address: str, error: httpx.RequestError, *, read_only: bool, timeout_s: float) -> Unreachable:
     """Return the exception for a try that got no complete response."""
+    route, stage = without_password(address), None
+    if isinstance(error, ProxiedError):
+        route, stage, error = f"{route} via {error.proxy}", error.stage, error.error
     cause = _root_cause(error)
-    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
-    untrusted = isinstance(cause, ssl.SSLCertVerificationError)
+    unsent = stage != "sent" if stage else isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
     timed_out = isinstance(error, httpx.TimeoutException)
     if isinstance(cause, ssl.SSLCertVerificationError):
         reason = f"its certificate is not accepted: {getattr(cause, 'verify_message', '') or cause}"
+    elif isinstance(error, httpx.ProxyError):
+        reason = f"the proxy responded with {str(error)[:DETAIL_LENGTH_MAX]}"
     elif timed_out:
         reason = "the connection timed out" if unsent else f"no response within {timeout_s:g} s"
     elif unsent and isinstance(cause, ssl.SSLError):
-        reason = "TLS handshake failed; if the node does not use TLS, use an http:// address"
+        reason = "TLS handshake failed; if it does not use TLS, use an http:// address"
     elif isinstance(cause, OSError) and cause.errno and not isinstance(cause, ssl.SSLError):
         reason = (os.strerror(cause.errno) if cause.errno > 0 else str(cause.strerror)).lower()
     else:
         reason = str(error)[:DETAIL_LENGTH_MAX] or "the connection was closed"
     return Unreachable(
-        [f"{without_password(address)}: {reason}"],
-        definite=read_only or unsent,
-        certificate_rejected=untrusted,
+        [f"{route}: cannot connect to the proxy: {reason}" if stage == "connect" else f"{route}: {reason}"],
+        definite=read_only or unsent or _proxy_status(error) in ("401", "407"),
+        certificate_rejected=isinstance(cause, ssl.SSLCertVerificationError) and stage != "connect",
         connected=timed_out and not unsent,
+        proxied=stage is not None,
     )
+
+
+def is_proxy_error(response: httpx.Response) -> bool:
+    """Return whether a forwarding proxy responded in place of the node. Proxies use 500 to 504 for a dead node."""
+    return (response.is_server_error or str(response.status_code) in PROXY_DENIALS) and not _is_problem(response)
+
+
+def _proxy_status(error: httpx.RequestError) -> str:
+    return str(error)[:3] if isinstance(error, httpx.ProxyError) else ""
+
+
+def _is_problem(response: httpx.Response) -> bool:
+    return bool(response.headers.get("Content-Type", "").startswith("application/problem+json"))
 
 
 def _root_cause(error: BaseException) -> BaseException:
@@ -142,8 +168,7 @@ def _response_error(
     address: str, response: httpx.Response, content: bytes, *, read_only: bool
 ) -> Refused | Unreachable:
     status = response.status_code
-    is_problem = response.headers.get("Content-Type", "").startswith("application/problem+json")
-    problem = json_object(content) if is_problem else None
+    problem = json_object(content) if _is_problem(response) else None
     if problem is None and status in (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT):
         reason = f"the proxy cannot reach a node (status {status})"
         return Unreachable([f"{without_password(address)}: {reason}"], definite=read_only)

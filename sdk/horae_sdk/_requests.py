@@ -38,13 +38,14 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 def parse_addresses(text: str) -> tuple[str, ...]:
     """Return the base URLs in a list such as "http://a:8101,b:8101". Raises BadAddress."""
-    addresses = tuple(_base_url(part.strip()) for part in text.split(",") if part.strip())
+    addresses = tuple(base_url(part.strip()) for part in text.split(",") if part.strip())
     if not addresses:
         raise BadAddress(f"No server address was given. Use a URL such as {DEFAULT_ADDRESS}")
     return addresses
 
 
-def _base_url(text: str) -> str:
+def base_url(text: str) -> str:
+    """Return an HTTP or HTTPS URL with a scheme and without a trailing slash. Raises BadAddress."""
     url = text if "://" in text else f"http://{text}"
     try:
         parts = httpx.URL(url)
@@ -68,7 +69,7 @@ def default_tls(addresses: Sequence[str]) -> ssl.SSLContext:
         return _without_cas()
     file = os.environ.get("HORAE_CACERT", "").strip()
     if not file:
-        return _system_cas()
+        return system_cas()
     try:
         return ssl.create_default_context(cafile=os.path.expanduser(file))  # noqa: PTH111
     except OSError as error:
@@ -77,7 +78,7 @@ def default_tls(addresses: Sequence[str]) -> ssl.SSLContext:
 
 
 # Loading the system's CAs takes tens of milliseconds, which httpx would spend on every connection, even without TLS.
-_system_cas = cache(ssl.create_default_context)
+system_cas = cache(ssl.create_default_context)
 _without_cas = cache(lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
 
 

@@ -92,7 +92,8 @@ class Unreachable(ClientError):
     """No node responded.
 
     `tries` has one error message per address. `certificate_rejected` is True if the TLS certificate of any node failed
-    verification. `connected` is True if any node accepted the request and then did not respond in time.
+    verification. `connected` is True if any node accepted the request and then did not respond in time. `proxied`
+    is True if any try used a proxy from the environment.
     """
 
     def __init__(
@@ -102,16 +103,20 @@ class Unreachable(ClientError):
         definite: bool = False,
         certificate_rejected: bool = False,
         connected: bool = False,
+        proxied: bool = False,
     ) -> None:
         super().__init__(tries)
         self.tries = tuple(tries)
         self.certificate_rejected = certificate_rejected
         self.connected = connected
+        self.proxied = proxied
         self.definite = definite
         if certificate_rejected:
             self.remedy = "Set HORAE_CACERT to the file of the CA that signed the certificate, or pass `tls`."
         elif connected:
             self.remedy = NoQuorum.remedy
+        elif proxied:
+            self.remedy = "Check the proxy's URL and that it can reach a running node, or add the nodes to NO_PROXY."
         else:
             self.remedy = "Check that Horae is running, and the `addresses` argument or HORAE_URL."
 

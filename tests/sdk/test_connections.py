@@ -1,4 +1,4 @@
-"""The blocking client, the asyncio client and the CLI's transport, against servers that send scripted bytes."""
+"""The blocking client, the asyncio client and the CLI's client, against servers that send scripted bytes."""
 
 from __future__ import annotations
 
@@ -6,76 +6,15 @@ import asyncio
 import ssl
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from horae.cli.support.api import connect
 from horae.server.tls import server_context
 from horae_sdk import AsyncClient, BadArgument, Client, Unreachable
 from tests.support.certificates import Authority
-
-OK = b'HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\n{"a":1}'
-Call = Callable[..., Awaitable[Any]]
-
-
-@dataclass
-class Server:
-    address: str = ""
-    requests: list[tuple[int, bytes]] = field(default_factory=list)
-    """The client's port and the head of each request."""
-
-    @property
-    def connections(self) -> int:
-        return len({port for port, _ in self.requests})
-
-
-@asynccontextmanager
-async def scripted(
-    response: bytes, *, closes: bool = False, tls: ssl.SSLContext | None = None
-) -> AsyncIterator[Server]:
-    seen, writers = Server(), []
-
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writers.append(writer)
-        with suppress(asyncio.IncompleteReadError, OSError):
-            while not writer.is_closing():
-                seen.requests.append((writer.get_extra_info("peername")[1], await reader.readuntil(b"\r\n\r\n")))
-                writer.write(response)
-                if closes:
-                    writer.close()
-
-    async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=tls) as server:
-        seen.address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        try:
-            yield seen
-        finally:
-            for writer in writers:
-                writer.transport.abort()
-            await asyncio.sleep(0)
-
-
-@pytest.fixture(params=["blocking", "asyncio", "cli"])
-async def client_of(request: pytest.FixtureRequest) -> AsyncIterator[Callable[..., Awaitable[Call]]]:
-    """A factory of clients of each kind. A client is a function that takes a method's name and arguments."""
-    async with AsyncExitStack() as stack:
-
-        async def create(address: str, tls: ssl.SSLContext | None = None, **options: Any) -> Call:
-            if request.param == "blocking":
-                blocking = stack.enter_context(Client(address, tls=tls, retry_s=0, **options))
-                return lambda method, *arguments: asyncio.to_thread(getattr(blocking, method), *arguments)
-            client = await stack.enter_async_context(
-                connect(address, None, tls, **options)
-                if request.param == "cli"
-                else AsyncClient(address, tls=tls, retry_s=0, **options)
-            )
-            return lambda method, *arguments: getattr(client, method)(*arguments)
-
-        yield create
+from tests.support.scripted_http import OK, scripted
 
 
 @pytest.mark.parametrize(
@@ -135,14 +74,6 @@ async def test_certificate_is_verified(client_of: Any, tmp_path: Path) -> None:
         with pytest.raises(Unreachable, match="HORAE_CACERT") as failure:
             await (await client_of(f"https://{server.address}"))("cluster")
     assert failure.value.certificate_rejected
-
-
-async def test_proxy_variables_are_ignored(client_of: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with scripted(OK) as server, scripted(OK) as proxy:
-        monkeypatch.setenv("http_proxy", f"http://{proxy.address}")
-        monkeypatch.setenv("no_proxy", "")
-        await (await client_of(server.address))("cluster")
-    assert (len(server.requests), proxy.requests) == (1, [])
 
 
 async def test_concurrent_calls_share_a_client(client_of: Any) -> None:

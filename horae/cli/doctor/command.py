@@ -57,11 +57,11 @@ def doctor(server: str, output: str | None, jobs_max: int) -> None:
     """
     import asyncio
 
-    from horae_sdk import BadAddress, BadHeader
+    from horae_sdk import BadArgument
 
     try:
         facts = asyncio.run(_collect(server, current_token()[0], current_tls(), jobs_max))
-    except (BadAddress, BadHeader) as error:
+    except BadArgument as error:
         raise click.UsageError(str(error)) from None
     findings = run_checks(facts)
     results = {finding.result for finding in findings}
@@ -118,11 +118,11 @@ async def _check_jobs(client: AsyncClient, jobs_max: int) -> Json:
 
 
 async def _count_overdue(client: AsyncClient) -> int | None:
-    from horae_sdk import Refused
+    from horae_sdk import ClientError
 
     try:
         found = re.search(r"^horae_jobs_overdue (\d+)", await client.metrics(), re.MULTILINE)
-    except Refused:  # A reverse proxy may hide /metrics.
+    except ClientError:  # A reverse proxy may hide /metrics.
         return None
     return int(found[1]) if found else None
 
@@ -134,6 +134,8 @@ def _remedy_for(error: ClientError) -> str:
         return f"Renew the certificate if it has expired or names another host. Otherwise: {CA_HINT}"
     if isinstance(error, Unreachable) and error.connected:
         return "The node accepts connections, so it is overloaded, paused or waiting for its disk. Check its log."
+    if isinstance(error, Unreachable) and error.proxied:
+        return error.remedy
     if isinstance(error, Refused) and error.problem.get("type") == "urn:horae:error:rebuilding":
         return "See docs/runbooks/corruption.md."
     if isinstance(error, NoQuorum):

@@ -23,7 +23,7 @@ from node.base.ulid import resembles_ulid
 if TYPE_CHECKING:
     import ssl
 
-    from horae_sdk import AsyncClient, Refused
+    from horae_sdk import AsyncClient, ClientError, Refused
 
 T = TypeVar("T")
 CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
@@ -69,10 +69,10 @@ async def connect(
     server: str, token: str | None, tls: ssl.SSLContext | None, **options: Any
 ) -> AsyncIterator[AsyncClient]:
     """Yield a client that tries each address once, because a person is waiting. Raises BadArgument."""
-    from horae.cli.support.transport import Transport
-    from horae_sdk import AsyncClient
+    from horae.cli.support.throttling import ThrottledPool
+    from horae_sdk import AsyncClient, parse_addresses
 
-    async with Transport(tls) as transport:
+    async with ThrottledPool(parse_addresses(server), tls) as transport:
         yield AsyncClient(server, token=token or "", retry_s=0, transport=transport, **options)
 
 
@@ -110,8 +110,7 @@ def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str
         if isinstance(error, Unreachable) and error.connected:
             message = f"The cluster accepted the request but did not respond ({sanitize(error.detail)}).\n{SLOW_HINT}"
         else:
-            hint = CA_HINT if isinstance(error, Unreachable) and error.certificate_rejected else _connection_hint()
-            message = f"Cannot reach the cluster ({sanitize(error.detail)}).\n{hint}"
+            message = f"Cannot reach the cluster ({sanitize(error.detail)}).\n{_connection_hint(error)}"
         raise ClusterUnavailable(_with_outcome(message, error)) from None
 
 
@@ -170,7 +169,13 @@ def _has_malformed_run_id() -> bool:
     return not all(RUN_ID_PREFIX.match(run_id) for run_id in run_ids if run_id is not None)
 
 
-def _connection_hint() -> str:
+def _connection_hint(error: ClientError) -> str:
+    from horae_sdk import Unreachable
+
+    if isinstance(error, Unreachable) and error.certificate_rejected:
+        return CA_HINT
+    if isinstance(error, Unreachable) and error.proxied:
+        return error.remedy
     choice = current_servers()
     if choice is None or choice.origin == DEFAULT_ORIGIN:
         return "Start a local node with `horae dev`, or select a cluster with HORAE_URL or `horae context`."

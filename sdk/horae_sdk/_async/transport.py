@@ -1,4 +1,4 @@
-"""The client's connections, and the loop that sends a request until a node gives a conclusive response."""
+"""The loop that sends a request until a node gives a conclusive response."""
 
 from __future__ import annotations
 
@@ -11,31 +11,18 @@ from contextlib import aclosing, asynccontextmanager
 
 import httpx
 
+from horae_sdk._async.pool import AsyncPool
 from horae_sdk._failover import Tries, network_error
-from horae_sdk._requests import SOCKET_OPTIONS, default_tls, encode_headers
+from horae_sdk._requests import encode_headers
 from horae_sdk.errors import BadArgument, NotFound
 
-CONNECTIONS_MAX = 100
 CONNECT_TIMEOUT_S = 3.0
 STREAM_SILENCE_S = 45.0
 """A stream that delivers nothing for this long, not even a heartbeat, counts as broken."""
 
 
-class _Pool:
-    """The connections of one process or event loop.
-
-    Each request in flight has an httpx transport to itself, because the cost of httpx's own pool grows with the square
-    of its connections.
-    """
-
-    def __init__(self) -> None:
-        self.owner = asyncio.get_running_loop()
-        self.slots = asyncio.Semaphore(CONNECTIONS_MAX)
-        self.idle: list[httpx.AsyncBaseTransport] = []
-
-
 class AsyncTransport:
-    """A connection pool that fails over between addresses and prefers the one that responded last."""
+    """A sender that fails over between addresses and prefers the one that responded last."""
 
     def __init__(
         self,
@@ -50,18 +37,16 @@ class AsyncTransport:
         self.addresses = tuple(addresses)
         self._timeout_s = timeout_s
         self._retry_s = retry_s
-        self._tls = tls or default_tls(addresses if custom is None else ())
-        self._custom = custom
+        self._pool = custom or AsyncPool(addresses, tls)
+        self._owns_pool = custom is None
         self._headers = encode_headers(
             {"User-Agent": "horae"} | ({"Authorization": f"Bearer {token}"} if token else {})
         )
-        self._pool: _Pool | None = None
 
     async def aclose(self) -> None:
         """Close the idle connections now, and the others when their requests end."""
-        pool, self._pool = self._pool, None
-        while pool is not None and pool.idle and pool.owner == asyncio.get_running_loop():
-            await pool.idle.pop().aclose()
+        if self._owns_pool:
+            await self._pool.aclose()
 
     async def send(
         self,
@@ -150,26 +135,5 @@ class AsyncTransport:
         if request.url.userinfo:
             credentials = base64.b64encode(f"{request.url.username}:{request.url.password}".encode())
             request.headers.setdefault("Authorization", f"Basic {credentials.decode()}")
-        async with self._connection() as connection, aclosing(await connection.handle_async_request(request)) as opened:
+        async with aclosing(await self._pool.handle_async_request(request)) as opened:
             yield opened
-
-    @asynccontextmanager
-    async def _connection(self) -> AsyncIterator[httpx.AsyncBaseTransport]:
-        if self._custom is not None:
-            yield self._custom
-            return
-        pool = self._pool
-        if pool is None or pool.owner != asyncio.get_running_loop():  # Sockets must not be shared with another owner.
-            pool = self._pool = _Pool()
-        async with pool.slots:
-            try:
-                connection = pool.idle.pop()
-            except IndexError:
-                connection = httpx.AsyncHTTPTransport(verify=self._tls, socket_options=SOCKET_OPTIONS)
-            try:
-                yield connection
-            finally:
-                if pool is self._pool:
-                    pool.idle.append(connection)
-                else:
-                    await connection.aclose()

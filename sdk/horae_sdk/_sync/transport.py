@@ -1,12 +1,10 @@
 # Generated from _async/transport.py by `make sdk`. Do not edit.
-"""The client's connections, and the loop that sends a request until a node gives a conclusive response."""
+"""The loop that sends a request until a node gives a conclusive response."""
 
 from __future__ import annotations
 
 import base64
-import os
 import ssl
-import threading
 import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
@@ -14,30 +12,17 @@ from contextlib import closing, contextmanager
 import httpx
 
 from horae_sdk._failover import Tries, network_error
-from horae_sdk._requests import SOCKET_OPTIONS, default_tls, encode_headers
+from horae_sdk._requests import encode_headers
+from horae_sdk._sync.pool import Pool
 from horae_sdk.errors import BadArgument, NotFound
 
-CONNECTIONS_MAX = 100
 CONNECT_TIMEOUT_S = 3.0
 STREAM_SILENCE_S = 45.0
 """A stream that delivers nothing for this long, not even a heartbeat, counts as broken."""
 
 
-class _Pool:
-    """The connections of one process or event loop.
-
-    Each request in flight has an httpx transport to itself, because the cost of httpx's own pool grows with the square
-    of its connections.
-    """
-
-    def __init__(self) -> None:
-        self.owner = os.getpid()
-        self.slots = threading.Semaphore(CONNECTIONS_MAX)
-        self.idle: list[httpx.BaseTransport] = []
-
-
 class Transport:
-    """A connection pool that fails over between addresses and prefers the one that responded last."""
+    """A sender that fails over between addresses and prefers the one that responded last."""
 
     def __init__(
         self,
@@ -52,18 +37,16 @@ class Transport:
         self.addresses = tuple(addresses)
         self._timeout_s = timeout_s
         self._retry_s = retry_s
-        self._tls = tls or default_tls(addresses if custom is None else ())
-        self._custom = custom
+        self._pool = custom or Pool(addresses, tls)
+        self._owns_pool = custom is None
         self._headers = encode_headers(
             {"User-Agent": "horae"} | ({"Authorization": f"Bearer {token}"} if token else {})
         )
-        self._pool: _Pool | None = None
 
     def close(self) -> None:
         """Close the idle connections now, and the others when their requests end."""
-        pool, self._pool = self._pool, None
-        while pool is not None and pool.idle and pool.owner == os.getpid():
-            pool.idle.pop().close()
+        if self._owns_pool:
+            self._pool.close()
 
     def send(
         self,
@@ -150,26 +133,5 @@ class Transport:
         if request.url.userinfo:
             credentials = base64.b64encode(f"{request.url.username}:{request.url.password}".encode())
             request.headers.setdefault("Authorization", f"Basic {credentials.decode()}")
-        with self._connection() as connection, closing(connection.handle_request(request)) as opened:
+        with closing(self._pool.handle_request(request)) as opened:
             yield opened
-
-    @contextmanager
-    def _connection(self) -> Iterator[httpx.BaseTransport]:
-        if self._custom is not None:
-            yield self._custom
-            return
-        pool = self._pool
-        if pool is None or pool.owner != os.getpid():  # Sockets must not be shared with another owner.
-            pool = self._pool = _Pool()
-        with pool.slots:
-            try:
-                connection = pool.idle.pop()
-            except IndexError:
-                connection = httpx.HTTPTransport(verify=self._tls, socket_options=SOCKET_OPTIONS)
-            try:
-                yield connection
-            finally:
-                if pool is self._pool:
-                    pool.idle.append(connection)
-                else:
-                    connection.close()

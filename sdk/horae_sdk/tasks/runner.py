@@ -27,10 +27,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-import httpx
-
-from horae_sdk._requests import default_tls
 from horae_sdk._sync.client import Client
+from horae_sdk._sync.pool import Pool
 from horae_sdk.errors import ClientError, Conflict, NotFound
 from horae_sdk.tasks import jobs
 from horae_sdk.tasks.context import CURRENT_RUN, DoNotRetry, Run
@@ -131,7 +129,7 @@ class Runner:
         self._attempts: dict[tuple[str, int], Attempt] = {}
         self._timers: list[tuple[float, int, Attempt]] = []
         self._numbers = itertools.count()
-        self._transport: httpx.HTTPTransport | None = None
+        self._transport: Pool | None = None
         self._preferred = ""
         self._is_draining = False
 
@@ -143,8 +141,7 @@ class Runner:
             if self._is_draining or len(self._attempts) >= ATTEMPTS_MAX:
                 return False
             if self._transport is None:
-                self._tls = self._tls or default_tls(attempt.addresses)
-                self._transport = httpx.HTTPTransport(verify=self._tls)
+                self._transport = Pool(attempt.addresses, self._tls)
                 threading.Thread(target=self._keep_time, name="horae-timer", daemon=True).start()
                 atexit.register(self.drain)
             self._attempts[attempt.key] = attempt
@@ -231,7 +228,7 @@ class Runner:
     def _client(self, attempt: Attempt) -> Iterator[Client]:
         """Start with the node that responded last, so that a dead one does not delay every attempt."""
         addresses = ",".join(sorted(attempt.addresses, key=lambda address: address != self._preferred))
-        options: dict[str, Any] = {"tls": self._tls, "timeout_s": REPORT_TIMEOUT_S, "retry_s": 0}
+        options: dict[str, Any] = {"timeout_s": REPORT_TIMEOUT_S, "retry_s": 0}
         client = Client(addresses, token=attempt.completion_token, transport=self._transport, **options)
         yield client
         self._preferred = client.address

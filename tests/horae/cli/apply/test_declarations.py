@@ -157,7 +157,7 @@ def test_no_team_is_created_silently(horae: Horae, command: str, text: str) -> N
 
 
 def test_a_throttled_apply_waits(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("horae.cli.support.transport.THROTTLED_WAIT_S", 0)
+    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_WAIT_S", 0)
     errors = [TooMany("Slow down.", retry_after_s=1)]
 
     async def create(original: Any, *arguments: Any, **options: Any) -> Any:

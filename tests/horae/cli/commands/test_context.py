@@ -14,7 +14,7 @@ from click.testing import CliRunner, Result
 
 from horae.cli.main import main
 from horae.cli.support.contexts import Context, Contexts, contexts_path, read_contexts, write_contexts
-from horae.cli.support.transport import Transport
+from horae_sdk import AsyncPool
 from node.interface.errors import HoraeError
 from tests.support.httpapi.threaded import Server
 
@@ -161,14 +161,14 @@ def test_context_token_is_sent_only_to_its_servers(
     run: Run, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen: list[str | None] = []
-    send = Transport.handle_async_request
+    send = AsyncPool.handle_async_request
 
-    async def noted(self: Transport, request: httpx.Request) -> httpx.Response:
+    async def noted(self: AsyncPool, request: httpx.Request) -> httpx.Response:
         if request.url.path == "/v1/cluster":
             seen.append(request.headers.get("Authorization"))
         return await send(self, request)
 
-    monkeypatch.setattr(Transport, "handle_async_request", noted)
+    monkeypatch.setattr(AsyncPool, "handle_async_request", noted)
     (tmp_path / "token").write_text("abc\n")
     run("context", "set", "prod", "--server", server.address, "--token-file", str(tmp_path / "token"))
     run("cluster", "status")

@@ -73,3 +73,16 @@ def test_a_slow_node_is_not_reported_as_unreachable(horae: Horae, monkeypatch: p
         message = horae("job", "list", "--server", f"127.0.0.1:{silent.getsockname()[1]}", exit_code=3).stderr
     assert "horae doctor" in message
     assert "Cannot reach" not in message
+
+
+@pytest.mark.parametrize("command", ["job list", "doctor", "login"])
+@pytest.mark.parametrize(("scheme", "exit_code"), [("http", 3), ("socks5", 2)])
+def test_unusable_proxy_is_named_and_spares_a_local_node(
+    horae: Horae, monkeypatch: pytest.MonkeyPatch, command: str, scheme: str, exit_code: int
+) -> None:
+    monkeypatch.setenv("all_proxy", f"{scheme}://me:hunter2@127.0.0.1:1")
+    for name in ("http_proxy", "https_proxy", "no_proxy"):
+        monkeypatch.setenv(name, "")
+    output = horae(*command.split(), "--server", "https://horae.invalid", exit_code=exit_code).output
+    assert [text in output for text in ("all_proxy", "NO_PROXY", "hunter2")] == [True, True, False]
+    horae("job", "list")
