@@ -15,9 +15,9 @@ from contextlib import asynccontextmanager, closing, suppress
 from typing import Any, cast
 
 from aiohttp import EMPTY_PAYLOAD, StreamReader, web
-from aiohttp.http_exceptions import ContentEncodingError, HttpProcessingError
 
 from executor.base.keepalive import enable_keepalive
+from httpapi.aiohttp_adapter import ConnectionHandler, ContentEncodingError, HttpProcessingError, rewrite_urls
 from httpapi.formats.decode import shorten
 from httpapi.formats.problem import ExpectationFailed, Unexpected, problem_response
 from httpapi.framework.parsing import has_undecoded_body
@@ -107,7 +107,39 @@ class Listener:
             )
 
 
-class ProblemHandler(web.RequestHandler):
+class _SharedTransport:
+    """A transport that reads only while aiohttp has not paused it and its handler does not hold it."""
+
+    def __init__(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+        self._is_paused = self._is_held = False
+
+    def __getattr__(self, name: str) -> Any:
+        setattr(self, name, method := getattr(self._transport, name))  # Later calls go straight to the transport.
+        return method
+
+    def pause_reading(self) -> None:
+        self._is_paused = True
+        self._update()
+
+    def resume_reading(self) -> None:
+        self._is_paused = False
+        self._update()
+
+    def hold(self, is_held: bool) -> None:
+        self._is_held = is_held
+        self._update()
+
+    def _update(self) -> None:
+        if self._transport.is_closing():
+            return
+        if self._is_paused or self._is_held:
+            self._transport.pause_reading()
+        else:
+            self._transport.resume_reading()
+
+
+class ProblemHandler(ConnectionHandler):
     """A connection handler that sends aiohttp's own error responses as problem documents."""
 
     def __init__(self, manager: web.Server, connections: Connections) -> None:
@@ -119,11 +151,12 @@ class ProblemHandler(web.RequestHandler):
         self._last_body = EMPTY_PAYLOAD
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._tracked = cast("asyncio.Transport", transport)  # aiohttp clears self.transport before connection_lost
+        # aiohttp clears self.transport before connection_lost.
+        self._tracked = cast("Any", _SharedTransport(cast("asyncio.Transport", transport)))
         self._connections.add(self._tracked)
         if hasattr(transport, "set_read_buffer_limits"):  # a paused TLS transport would read 256 KiB ahead
             transport.set_read_buffer_limits(high=1, low=0)
-        super().connection_made(transport)
+        super().connection_made(self._tracked)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._connections.remove(self._tracked)
@@ -139,37 +172,29 @@ class ProblemHandler(web.RequestHandler):
             if not self._deferred:
                 self._connections.defer(self._tracked, self._parse_deferred)
             self._deferred += data
-            self._pause_transport_reading()
-
-    def _resume_transport_reading(self) -> None:
-        if not self._deferred:
-            super()._resume_transport_reading()
+            self._tracked.hold(True)
 
     def _parse_deferred(self) -> None:
         data, self._deferred = self._deferred, b""
         if self.transport is not None:
             self._connections.parse(self._parse, data)
-        if not (self._reading_paused or self._buffer_paused):
-            self._resume_transport_reading()
+            self._tracked.hold(False)
 
     def _parse(self, data: bytes) -> None:
         """Parse `data`. Close the connection if it exceeds HEAD_BYTES_MAX or PIPELINED_MAX."""
-        if self._payload_parser is not None:  # A WebSocket, which limits its own frames.
+        if self.is_websocket:  # It limits its own frames.
             super().data_received(data)
             return
-        requests, body_bytes = self._request_count, _received_bytes(self._last_body)
-        super().data_received(data)
+        body_bytes = _received_bytes(self._last_body)
+        new_bodies = self.feed(data)
         body_bytes = _received_bytes(self._last_body) - body_bytes
-        for index in range(requests - self._request_count, 0):
-            self._last_body = self._messages[index][1]
-            body_bytes += _received_bytes(self._last_body)
+        for body in new_bodies:
+            self._last_body = body
+            body_bytes += _received_bytes(body)
         self._head_bytes = max(0, self._head_bytes + len(data) - body_bytes)
         # Inside a body, the count also includes data that the parser has not reached yet.
-        if len(self._messages) > PIPELINED_MAX or (self._head_bytes > HEAD_BYTES_MAX and self._last_body.is_eof()):
-            if self._waiter is not None and not self._messages:
-                self.force_close()
-            else:
-                self.close()
+        if self.queued_requests > PIPELINED_MAX or (self._head_bytes > HEAD_BYTES_MAX and self._last_body.is_eof()):
+            self.close()
 
     def handle_error(
         self,
@@ -204,7 +229,7 @@ class ProblemHandler(web.RequestHandler):
         if has_undecoded_body(request):
             # aiohttp would decode the unread rest without yielding. A closing connection discards it undecoded.
             self.close()
-        if self._close:
+        if self.is_closing:
             resp.force_close()
         self._head_bytes = 0
         result = await super().finish_response(request, resp, start_time)
@@ -253,9 +278,8 @@ async def serving(
     runner = web.AppRunner(app, access_log=None, handle_signals=False, shutdown_timeout=close_s)
     await runner.setup()
     manager: Any = runner.server
-    if (proxy := app.get(PROXY)) is not None and proxy.prefix:  # middleware would be too late: it runs after routing
-        make_request = manager.request_factory
-        manager.request_factory = lambda message, *rest: make_request(proxy.without_prefix(message), *rest)
+    if (proxy := app.get(PROXY)) is not None and proxy.prefix:
+        rewrite_urls(manager, proxy.without_prefix)
     connections = app.get(CONNECTIONS) or Connections()
     try:
         with closing(Listener(listening, lambda: ProblemHandler(manager, connections), tls)):

@@ -1,4 +1,4 @@
-"""Requests to the Kubernetes API server. kubernetes_asyncio provides the credentials and the connections.
+"""Requests to the Kubernetes API server. kubernetes_asyncio provides the credentials.
 
 Objects are plain JSON instead of the library's models, which would drop the fields that they do not know.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ssl
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any, Generic, TypeVar
@@ -15,7 +16,6 @@ from weakref import WeakSet
 import aiohttp
 import msgspec
 from kubernetes_asyncio.client import Configuration
-from kubernetes_asyncio.client.rest import RESTClientObject
 from kubernetes_asyncio.config import load_incluster_config, load_kube_config
 
 from executor.base.interface import Unavailable
@@ -61,7 +61,7 @@ class KubernetesApi:
 
     def __init__(self, kubeconfig: Path | None) -> None:
         self._kubeconfig = kubeconfig
-        self._loading: asyncio.Task[tuple[Configuration, RESTClientObject]] | None = None
+        self._loading: asyncio.Task[tuple[Configuration, aiohttp.ClientSession]] | None = None
         self._streams: WeakSet[aiohttp.ClientResponse] = WeakSet()
 
     async def call(self, method: str, path: str, body: Json | None = None, **query: str) -> Json:
@@ -109,13 +109,13 @@ class KubernetesApi:
         for _ in range(2):  # The second try has fresh credentials.
             loading = self._loading = self._loading or asyncio.create_task(self._load())
             try:
-                config, client = await asyncio.shield(loading)
+                config, session = await asyncio.shield(loading)
                 headers = {"Content-Type": "application/merge-patch+json" if method == "PATCH" else "application/json"}
                 if token := await config.get_api_key_with_prefix("BearerToken"):
                     headers["Authorization"] = token.strip()
-                url = f"{config.host}{path}"
-                response: aiohttp.ClientResponse = await client.request(
-                    method, url, query, headers, body, _preload_content=False, _request_timeout=timeout
+                url, name = f"{config.host}{path}", config.tls_server_name or None
+                response = await session.request(
+                    method, url, params=query, headers=headers, json=body, timeout=timeout, server_hostname=name
                 )
                 if response.status < 300:
                     return response
@@ -129,25 +129,33 @@ class KubernetesApi:
                 await self.close()
         raise error
 
-    async def _load(self) -> tuple[Configuration, RESTClientObject]:
+    async def _load(self) -> tuple[Configuration, aiohttp.ClientSession]:
         config = Configuration()
-        config.connection_pool_maxsize = 0  # Each running container has a log stream, so slots are the limit.
-        config.disable_strict_ssl_verification = True  # Many clusters have a CA that Python 3.13 would reject.
         try:
             if self._kubeconfig is None:
                 load_incluster_config(config)
             else:
                 async with asyncio.timeout(CREDENTIALS_TIMEOUT_S):
                     await load_kube_config(str(self._kubeconfig), client_configuration=config, persist_config=False)
-            client = RESTClientObject(config)
-            connector: Any = client.pool_manager.connector
-            connector._socket_factory = keepalive_socket  # The library has no setting for it.
-            return config, client
+            return config, _open_session(config)
         except Exception as error:  # The library passes on the errors of YAML, files, TLS and exec plugins.
             # A YAML error quotes the file, which may hold a token.
             reason = "invalid YAML" if type(error).__module__.startswith("yaml") else str(error) or "timed out"
             source = self._kubeconfig or "the pod's service account (outside a pod, use --kubeconfig)"
             raise _BadCredentials(f"cannot load Kubernetes credentials from {source}: {reason}") from None
+
+
+def _open_session(config: Configuration) -> aiohttp.ClientSession:
+    """Return a session with TCP keepalive, for which the library's own client has no setting."""
+    tls = ssl.create_default_context(cafile=config.ssl_ca_cert)
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Many clusters have a CA that Python 3.13 would reject.
+    if not config.verify_ssl:
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    if config.cert_file:
+        tls.load_cert_chain(config.cert_file, config.key_file)
+    # Each running container has a log stream, so slots limit the connections.
+    connector = aiohttp.TCPConnector(limit=0, ssl=tls, socket_factory=keepalive_socket)
+    return aiohttp.ClientSession(connector=connector, proxy=config.proxy or None, trust_env=True)
 
 
 class _BadCredentials(Exception):

@@ -47,6 +47,7 @@ from horae.server.rebuild import DamageHandler, DatabaseDamaged, record_alarms, 
 from horae.server.sd_notify import Notifier
 from horae.server.settings import ServeSettings
 from horae.server.tls import NodeTls
+from httpapi.aiohttp_adapter import verify_aiohttp
 from httpapi.app import build_app, build_rebuilding_app
 from httpapi.framework.forwarding import Peers
 from httpapi.middleware.authorization import Access
@@ -105,10 +106,11 @@ def run_node(settings: ServeSettings, on_listening: Callable[[], None] | None = 
     """Run a node until SIGTERM or SIGINT. Return 0 after a clean shutdown, or 1 after a failure.
 
     Return EXIT_UNSUPPORTED_VERSION if this release does not support the cluster version.
-    Blocks and installs signal handlers. Raises ConfigError for invalid settings.
+    Blocks and installs signal handlers. Raises ConfigError for invalid settings or an incompatible aiohttp.
     Calls `on_listening` once the API accepts requests.
     """
     settings.validate()
+    asyncio.run(verify_aiohttp())
     _log_store(settings)
     _archive_bucket(settings)
     _backup_schedule(settings)

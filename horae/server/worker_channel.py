@@ -24,10 +24,8 @@ class WorkerConnector:
     def __init__(self, token: str, *, tls: ssl.SSLContext | None, insecure: bool = False) -> None:
         self._tls = tls
         self._insecure = insecure
-        connector = aiohttp.TCPConnector(limit=0, ssl=tls or True, socket_factory=keepalive_socket)
-        self._session = aiohttp.ClientSession(
-            connector=connector, timeout=aiohttp.ClientTimeout(), headers={"Authorization": f"Bearer {token}"}
-        )
+        self._headers = {"Authorization": f"Bearer {token}"}
+        self._connector = aiohttp.TCPConnector(limit=0, ssl=tls or True, socket_factory=keepalive_socket)
 
     def url_of(self, address: str) -> str | None:
         """Return the URL of a member's HOST:PORT, or None if the token would cross the network unencrypted."""
@@ -37,8 +35,19 @@ class WorkerConnector:
 
     async def connect(self, url: str) -> Channel:
         """Connect to the member with this base URL. Raises ChannelClosed or JoinRejected."""
+        responses: list[aiohttp.ClientResponse] = []
+
+        async def keep(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+            responses.append(await send(request))
+            return responses[-1]
+
         try:
-            socket = await self._session.ws_connect(url + CONNECT_PATH, max_msg_size=GATEWAY_FRAME_BYTES_MAX)
+            async with aiohttp.ClientSession(
+                connector=self._connector, connector_owner=False, timeout=aiohttp.ClientTimeout(), middlewares=[keep]
+            ) as session:
+                socket = await session.ws_connect(
+                    url + CONNECT_PATH, headers=self._headers, max_msg_size=GATEWAY_FRAME_BYTES_MAX
+                )
         except aiohttp.WSServerHandshakeError as error:
             if error.status == 401:
                 raise JoinRejected(REJECTIONS[401]) from None
@@ -47,8 +56,8 @@ class WorkerConnector:
             raise ChannelClosed(f"its certificate is not trusted (--tls-ca): {error.certificate_error}") from None
         except (OSError, aiohttp.ClientError) as error:
             raise ChannelClosed(getattr(error, "strerror", None) or type(error).__name__) from None
-        # aiohttp has no public way to close a client WebSocket without waiting for the peer.
-        return WebSocketChannel(socket, socket._response.close)
+        # Closing the WebSocket would wait for the peer. Closing the handshake's response does not.
+        return WebSocketChannel(socket, responses.pop().close)
 
     async def close(self) -> None:
-        await self._session.close()
+        await self._connector.close()

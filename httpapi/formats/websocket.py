@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
-from aiohttp import ClientError, WSMessage, WSMsgType, web
-from aiohttp._websocket.reader import WebSocketDataQueue
-from aiohttp.http import WebSocketReader, WebSocketWriter
+from aiohttp import ClientError, WSMessage, WSMsgType
 
+from httpapi.aiohttp_adapter import BoundedWebSocket
 from node.base.worker_protocol import WORKER_FRAME_BYTES_MAX, ChannelClosed
 
 READ_AHEAD_BYTES = 4 * 1024
@@ -24,23 +22,11 @@ class WebSocket(Protocol):
     async def receive(self) -> WSMessage: ...
 
 
-class WorkerSocket(web.WebSocketResponse):
+class WorkerSocket(BoundedWebSocket):
     """The member's end of a worker's WebSocket. aiohttp alone would parse 4,000 tiny messages ahead of the handler."""
 
     def __init__(self) -> None:
-        # Compression would let a small frame cost much time, and pongs would be written without back-pressure.
-        super().__init__(compress=False, autoping=False, autoclose=False)
-
-    def _post_start(self, request: web.BaseRequest, protocol: str | None, writer: WebSocketWriter) -> None:
-        self._ws_protocol, self._writer = protocol, writer
-        self._reader = WebSocketDataQueue(request.protocol, READ_AHEAD_BYTES, loop=asyncio.get_running_loop())
-        self._parser = WebSocketReader(self._reader, WORKER_FRAME_BYTES_MAX, compress=False, decode_text=False)
-        request.protocol.set_parser(self._parser)
-        request.protocol.keep_alive(False)
-
-    @property
-    def is_backlogged(self) -> bool:
-        return self._waiting and self._reader is not None and bool(self._reader._buffer)
+        super().__init__(read_ahead_bytes=READ_AHEAD_BYTES, message_bytes_max=WORKER_FRAME_BYTES_MAX)
 
 
 class WebSocketChannel:
@@ -49,10 +35,12 @@ class WebSocketChannel:
     def __init__(self, socket: WebSocket, abort: Callable[[], object]) -> None:
         self._socket = socket
         self._abort = abort
+        self._is_receiving = False
 
     @property
     def is_backlogged(self) -> bool:
-        return isinstance(self._socket, WorkerSocket) and self._socket.is_backlogged  # Only members have time slices.
+        # Only members have time slices.
+        return self._is_receiving and isinstance(self._socket, WorkerSocket) and self._socket.queued_messages > 0
 
     async def send(self, frame: bytes) -> None:
         try:
@@ -61,10 +49,13 @@ class WebSocketChannel:
             raise ChannelClosed("the connection was closed") from None
 
     async def receive(self) -> bytes:
+        self._is_receiving = True
         try:
             message = await self._socket.receive()
         except (OSError, ClientError):
             raise ChannelClosed("the connection was closed") from None
+        finally:
+            self._is_receiving = False
         if message.type is not WSMsgType.BINARY:
             raise ChannelClosed("the connection was closed")
         return bytes(message.data)

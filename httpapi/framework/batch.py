@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from aiohttp import web
-from aiohttp.http_exceptions import HttpProcessingError
 from msgspec.structs import replace
 
+from httpapi.aiohttp_adapter import HttpProcessingError
 from httpapi.formats import render
 from httpapi.formats.problem import Interrupted, TooSlow, Unexpected, problem, unreadable_body
 from httpapi.framework.job_requests import job_request

@@ -13,7 +13,6 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 from urllib.parse import urlsplit
 
 from aiohttp import web
-from aiohttp.http_parser import RawRequestMessage
 from yarl import URL
 
 LOOPBACK = "127.0.0.0/8,::1"
@@ -34,14 +33,13 @@ class ReverseProxy:
         """The path of the public URL, such as "/horae", or ""."""
         return urlsplit(self.public_url or "").path
 
-    def without_prefix(self, message: RawRequestMessage) -> RawRequestMessage:
-        """Return the request with the prefix removed from its path, if it has one."""
-        path = message.url.raw_path
+    def without_prefix(self, url: URL) -> URL:
+        """Return a request's URL with the prefix removed from its path, if it has one."""
+        path = url.raw_path
         if not self.prefix or not f"{path}/".startswith(f"{self.prefix}/"):
-            return message
+            return url
         path = path.removeprefix(self.prefix) or "/"
-        url = URL.build(path=path, query_string=message.url.raw_query_string, encoded=True)
-        return message._replace(url=url, path=url.raw_path_qs)
+        return URL.build(path=path, query_string=url.raw_query_string, encoded=True)
 
     def client_of(self, peer: str, forwarded_for: Sequence[str]) -> str:
         """Return the nearest address that is not a trusted proxy. The client can forge the entries before it."""

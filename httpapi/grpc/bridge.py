@@ -12,13 +12,13 @@ from typing import Any, cast
 from urllib.parse import unquote
 
 import grpc
-from aiohttp import EMPTY_PAYLOAD, HttpVersion11, StreamReader, web
+from aiohttp import EMPTY_PAYLOAD, StreamReader, web
 from aiohttp.abc import AbstractStreamWriter
-from aiohttp.http_parser import RawRequestMessage
 from aiohttp.typedefs import Handler
-from multidict import CIMultiDict, CIMultiDictProxy
+from multidict import CIMultiDict
 from yarl import URL
 
+from httpapi.aiohttp_adapter import routed_request
 from httpapi.formats.problem import TooSlow
 from httpapi.framework.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S
 
@@ -66,12 +66,9 @@ class Call(AbstractStreamWriter):
             payload = StreamReader(connection, BODY_BYTES_MAX, loop=loop)
             payload.feed_data(body)
             payload.feed_eof()
-        head = (self._route.method, self._path, HttpVersion11, CIMultiDictProxy(all_headers))
-        message = RawRequestMessage(*head, (), False, None, False, False, url)
-        request = web.Request(message, payload, connection, self, cast("Any", asyncio.current_task()), loop)
-        request._match_info = web.UrlMappingMatchInfo(dict(variables or {}), self._route)
-        request._match_info.add_app(self._app)
-        return request
+        match = web.UrlMappingMatchInfo(dict(variables or {}), self._route)
+        match.add_app(self._app)
+        return routed_request(match, url, all_headers, payload, self)
 
     async def receive(self) -> bytes | None:
         """Return the client's next message, or None after its last. Raises TooSlow."""

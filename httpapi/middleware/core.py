@@ -7,10 +7,10 @@ import logging
 from difflib import get_close_matches
 
 from aiohttp import web
-from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.typedefs import Handler, Middleware
-from aiohttp.web_exceptions import HTTPException
+from aiohttp.web import HTTPException
 
+from httpapi.aiohttp_adapter import HttpProcessingError
 from httpapi.formats.problem import (
     SAFE_METHODS,
     MethodNotAllowed,

@@ -7,7 +7,6 @@ import logging
 import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any, cast
 
 import pytest
 from aiohttp import web
@@ -75,7 +74,7 @@ async def test_few_frames_are_parsed_ahead_of_the_handler(connector: WorkerConne
         await (websocket := WorkerSocket()).prepare(request)
         for _ in range(5000):
             await websocket.receive()
-            parsed_ahead.append(len(cast("Any", websocket)._reader._buffer))
+            parsed_ahead.append(websocket.queued_messages)
         await websocket.send_bytes(b"done")
         return websocket
 
@@ -124,3 +123,14 @@ async def test_only_a_worker_token_connects_even_if_the_api_is_open(member: Memb
 
 async def test_learned_addresses_never_expose_the_token(connector: WorkerConnector) -> None:
     assert (connector.url_of("127.0.0.1:1"), connector.url_of("10.0.0.1:1")) == ("http://127.0.0.1:1", None)
+
+
+async def test_closing_a_channel_ends_only_its_own_connection(url: str, connector: WorkerConnector) -> None:
+    closed, other = await asyncio.gather(connector.connect(url), connector.connect(url))
+    hello = encode_frame(["hello", PROTOCOL_VERSION, "w1"])
+    closed.close()
+    with pytest.raises(ChannelClosed):
+        await closed.send(hello)
+    await other.send(hello)
+    assert b"welcome" in await other.receive()
+    other.close()

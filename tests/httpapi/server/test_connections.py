@@ -20,7 +20,7 @@ from httpapi.framework.time_slices import TimeSlices
 from httpapi.middleware import connections
 from httpapi.middleware.core import problems
 from httpapi.middleware.request_limits import BODY_MEMORY_BYTES, bounded
-from httpapi.server import ACCEPTS_MAX, HEAD_BYTES_MAX, PIPELINED_MAX, Listener, serving
+from httpapi.server import ACCEPTS_MAX, HEAD_BYTES_MAX, PIPELINED_MAX, Listener, ProblemHandler, serving
 from node.interface import shared_limit
 
 MIB = 1024 * 1024
@@ -191,3 +191,23 @@ async def test_reads_beyond_the_time_for_parsing_are_deferred_and_complete(monke
                 writer.write(request)
             assert [await status_of(stream) for stream in streams] == [200] * 8
     assert deferred.call_count >= 7
+
+
+@pytest.mark.parametrize("stays_paused", [False, True])
+async def test_a_connection_reads_only_if_neither_deferred_nor_paused_by_aiohttp(
+    stays_paused: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    own, peer = socket.socketpair()
+    handler = ProblemHandler(web.Server(Mock()), connections.Connections())
+    transport, _ = await asyncio.get_running_loop().connect_accepted_socket(lambda: handler, own)
+    with peer, closing(transport):
+        with monkeypatch.context() as patch:
+            patch.setattr(connections, "PARSING_S", 0)
+            handler.data_received(b"GET")
+        handler.transport.pause_reading()
+        if not stays_paused:
+            handler.transport.resume_reading()
+        assert not transport.is_reading()
+        await asyncio.sleep(0)
+        assert transport.is_reading() is not stays_paused
+    await asyncio.sleep(0)
