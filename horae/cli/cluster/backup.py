@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
@@ -18,6 +18,7 @@ from horae.cli.support.output import Json, fields, format_time, output_option, s
 from node.base.wording import plural
 
 if TYPE_CHECKING:
+    from horae_sdk import AsyncClient
     from node.service.backups.format import BackupHeader, ReadHistory
     from statemachine.model.history_files import HistoryFile
 
@@ -119,18 +120,27 @@ def _copy_history(header: BackupHeader, parent: Path, data_dir: Path | None, ser
         for part in FolderBackupStore(Path(data_dir or "", FOLDER_NAME)).read(file.path):
             yield part
 
+    async def download(client: AsyncClient) -> None:
+        def read(file: HistoryFile) -> AsyncIterator[bytes]:
+            streams.push_async_callback((parts := client.history_file(file.name)).aclose)
+            return parts
+
+        async with AsyncExitStack() as streams:
+            await copy_history(header.history, target, read)
+
     try:
         if data_dir is not None:
             asyncio.run(copy_history(header.history, target, read_local))
         elif header.history:
-            call(server, lambda client: copy_history(header.history, target, lambda one: client.history_file(one.name)))
+            call(server, download)
     except StoreError as error:
         raise CommandFailed(f"The backup was not written: {error}. Retry, or pass --no-history.") from None
 
 
-async def _download(parts: AsyncIterator[bytes], file: BinaryIO) -> None:
-    async for part in parts:
-        file.write(part)
+async def _download(parts: AsyncGenerator[bytes, None], file: BinaryIO) -> None:
+    async with aclosing(parts):
+        async for part in parts:
+            file.write(part)
 
 
 def _copy_stopped_node(data_dir: Path, file: BinaryIO) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import re
 import sys
+from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -169,25 +170,29 @@ class LogPrinter:
     async def _follow(self, run_id: str) -> None:
         skip = await self._bytes_before_tail(run_id)
         attempts: set[int | None] = set()
-        async for event in self.client.follow_log(
+        events = self.client.follow_log(
             run_id, attempt=self.attempt, from_attempt=self.from_attempt, resumes_max=self.resumes_max
-        ):
-            self.events += 1
-            if event.piece is not None:
-                if event.cut_bytes and not skip:
-                    self.note(f"[{event.cut_bytes} bytes truncated]")
-                self._write(event.piece.data[skip:])
-                skip = max(skip - len(event.piece.data), 0)
-                continue
-            if event.name == "attempt":
-                if event.data.get("attempt") in attempts:  # The stream has reconnected.
+        )
+        async with aclosing(events):  # A stream that is still open at exit prints a traceback.
+            async for event in events:
+                self.events += 1
+                if event.piece is not None:
+                    if event.cut_bytes and not skip:
+                        self.note(f"[{event.cut_bytes} bytes truncated]")
+                    self._write(event.piece.data[skip:])
+                    skip = max(skip - len(event.piece.data), 0)
                     continue
-                skip = 0 if attempts else skip
-                attempts.add(event.data.get("attempt"))
-            if event.name != "end" or self.shows_end:
-                self.note(_format_event(event.name, event.data))
-            if event.name == "end" and (incomplete := event.data.get("incomplete_attempts")):
-                raise CommandFailed(f"The log is incomplete: output of attempt {cell(incomplete)} is not available.")
+                if event.name == "attempt":
+                    if event.data.get("attempt") in attempts:  # The stream has reconnected.
+                        continue
+                    skip = 0 if attempts else skip
+                    attempts.add(event.data.get("attempt"))
+                if event.name != "end" or self.shows_end:
+                    self.note(_format_event(event.name, event.data))
+                if event.name == "end" and (incomplete := event.data.get("incomplete_attempts")):
+                    raise CommandFailed(
+                        f"The log is incomplete: output of attempt {cell(incomplete)} is not available."
+                    )
 
 
 def has_failed(run: Json) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import gc
 import json
 
 import pytest
@@ -149,3 +151,17 @@ def test_job_is_listed_as_finished_after_its_last_run(horae: Horae, server: Serv
     create(horae)
     for flags, names in (((), {"done", "beat"}), (("--finished",), {"done"}), (("--unfinished",), {"beat"})):
         assert {job["name"] for job in json.loads(horae("job", "list", *flags).stdout)["items"]} == names
+
+
+def test_follow_into_a_closed_pipe_logs_no_traceback(
+    horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    run_id = server.backend.finish(server.backend.fire(create(horae)["job_id"]), b"output\n")
+
+    def closed_pipe(*arguments: object, **options: object) -> None:
+        raise BrokenPipeError(errno.EPIPE, "Broken pipe")
+
+    monkeypatch.setattr("click.echo", closed_pipe)
+    horae("run", "logs", "-f", run_id, exit_code=1)
+    gc.collect()  # asyncio reports a stream that was left open when it frees the task that tried to close it.
+    assert [record.message for record in caplog.records if record.name == "asyncio"] == []
