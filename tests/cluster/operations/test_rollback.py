@@ -47,7 +47,7 @@ pytestmark = pytest.mark.long
 
 Build = Mapping[str, str]
 MEMBERS = ["n1", "n2", "n3"]
-FLAGS = ("--archive-after-s", str(ARCHIVE_AFTER_MS // 1000), "--archive-wait-s", "5")
+FLAGS = ("--archive-after-s", str(ARCHIVE_AFTER_MS // 1000), "--archive-wait-s", "5", "--raft-log-mib", "1")
 COMMANDS = {"HORAE_ALLOW_COMMANDS": "true"}
 """Only n1 runs commands, because the test wipes or kills the other members."""
 WRITE_EVERY_S = 0.5
@@ -74,6 +74,8 @@ async def test_rollback_and_second_upgrade_lose_nothing(
     token = await api.call("POST", "/v1/tokens", json={"name": "workers", "role": "worker"})
     (tmp_path / "token").write_text(token["token"])
     await operator.restart_worker(previous)
+    for number in range(100):  # These overflow the log, so that an empty member needs a snapshot.
+        await create(api, f"large-{number}", schedule=RARE_SCHEDULE, target={"type": "noop"}, args="x" * 15_000)
 
     async with load.running():
         await operator.wait_archived()
