@@ -673,3 +673,10 @@ def test_catch_up_waits_for_parked_node_runs(cluster: Cluster, monkeypatch: pyte
     assert cluster.apply(catch_up(2)).reply.codes == ("backlog",)
     cluster.finish("n1", parent=run_id_of("A", 0))
     assert cluster.apply(catch_up(2)).reply.codes == ("ok",)
+
+
+def test_worker_without_slots_gets_no_node_run(driver: Driver) -> None:
+    open_node(driver, slots=0)
+    driver.apply(worker_token(), open_worker("w1"), open_worker("w2", slots=0), put_job(all_nodes=True))
+    driver.apply(run_now("A", "1"))
+    assert driver.run(manual("A", "1")).fan_out.total == 1

@@ -80,7 +80,8 @@ def encode_at(version: int, value: Any) -> bytes:
         (Fancy(), Feature(6)),
     ],
 )
-def test_newest_feature(value: Any, feature: Feature) -> None:
+def test_newest_feature(value: Any, feature: Feature, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.model.cluster_version.VERSION_MAX", 7)
     assert newest_feature(value) == feature
 
 
