@@ -38,7 +38,15 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 def parse_addresses(text: str) -> tuple[str, ...]:
     """Return the base URLs in a list such as "http://a:8101,b:8101". Raises BadAddress."""
-    addresses = tuple(base_url(part.strip()) for part in text.split(",") if part.strip())
+    try:
+        addresses = tuple(base_url(part.strip()) for part in text.split(",") if part.strip())
+    except BadAddress:
+        if "@" not in text:
+            raise
+        # A password with a comma or a slash has no recognizable end, so no part of the text is safe to show.
+        raise BadAddress(
+            "A server address is not valid. Use http://[USER:PASSWORD@]HOST:PORT with a percent-encoded password."
+        ) from None
     if not addresses:
         raise BadAddress(f"No server address was given. Use a URL such as {DEFAULT_ADDRESS}")
     return addresses

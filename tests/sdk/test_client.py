@@ -253,6 +253,13 @@ def test_invalid_address_is_rejected(text: str) -> None:
         parse_addresses(text)
 
 
+@pytest.mark.parametrize("password", ["s3cret/x", "s3cret,x", "x@y:s3cret/z"])
+def test_invalid_address_does_not_show_its_password(password: str) -> None:
+    with pytest.raises(BadAddress, match="percent-encoded") as raised:
+        parse_addresses(f"http://user:{password}@a:8101")
+    assert "s3cret" not in str(raised.value)
+
+
 async def test_control_characters_in_headers_are_rejected_before_sending() -> None:
     with pytest.raises(BadHeader, match="token"):
         AsyncClient("http://127.0.0.1:1", token="hor_a\r")
