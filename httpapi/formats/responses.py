@@ -558,6 +558,12 @@ class TokenPageResponse(PageResponse[TokenResponse], frozen=True, kw_only=True):
     """A page of tokens."""
 
 
+class RevokedTokensResponse(ResponseBody, frozen=True, kw_only=True):
+    """The result of revoking an owner's tokens."""
+
+    revoked: Annotated[list[TokenResponse], doc("The revoked sessions and tokens.")]
+
+
 class CallerResponse(ResponseBody, frozen=True, kw_only=True):
     """The identity and permissions of the caller."""
 

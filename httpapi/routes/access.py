@@ -5,11 +5,18 @@ from __future__ import annotations
 from functools import partial
 from typing import Annotated, Literal
 
+import msgspec
 from aiohttp import web
 
 from httpapi.formats import render
 from httpapi.formats.operations import Response
-from httpapi.formats.responses import AuditPageResponse, CallerResponse, TokenCreatedResponse, TokenPageResponse
+from httpapi.formats.responses import (
+    AuditPageResponse,
+    CallerResponse,
+    RevokedTokensResponse,
+    TokenCreatedResponse,
+    TokenPageResponse,
+)
 from httpapi.framework import parameters, scopes
 from httpapi.framework.parameters import (
     IdempotencyKey,
@@ -26,12 +33,16 @@ from node.interface.access import AUDIT_VERBS, CALLER
 from node.service.audit import AuditFilter
 from node.service.scheduler import Scheduler
 from node.service.tokens import TokenRequest
+from statemachine.model.fields import doc
+from statemachine.model.limits import NAME_LENGTH_MAX
 
 route = Routes(tag="tokens")
 
 audit_route = Routes(tag="audit")
 
-OWNER = parameters.text("owner", "Filter by `owner`. The prefix `sso:` is optional.")
+OWNER = parameters.text(
+    "owner", "Filter by the owner's current or former name, or by the key that ends their token IDs."
+)
 CALLER_ID = parameters.text("caller", "Filter by the caller's name or ID.")
 VERB = parameters.choice(
     "verb", "Filter by action. `put_job` covers creating and updating a job.", Literal[AUDIT_VERBS]
@@ -95,6 +106,35 @@ async def revoke(api: Scheduler, token_id: str) -> web.Response:
         team = token.team
     await api.tokens.revoke(token_id, team=team)
     return web.Response(status=204)
+
+
+class RevokeOwnerBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to revoke all tokens of an owner."""
+
+    owner: Annotated[
+        str,
+        msgspec.Meta(min_length=1, max_length=NAME_LENGTH_MAX),
+        doc("The owner's current or former name, or the key that ends their token IDs."),
+    ]
+
+
+@route(
+    "POST",
+    "/v1/tokens:revoke",
+    role="admin",
+    scope=scopes.all_teams,
+    example={"owner": "alice@example.com"},
+    responses={200: Response("The revoked tokens.", RevokedTokensResponse)},
+    errors=(404, 409),
+)
+async def revoke_owner(api: Scheduler, body: RevokeOwnerBody) -> web.Response:
+    """Revoke all sessions and tokens of an owner.
+
+    The owner cannot create API tokens for the next five minutes. If several owners have used the name, the request
+    fails with 409 and lists their keys.
+    """
+    revoked, owners = await api.tokens.revoke_owner(body.owner), await api.tokens.owners()
+    return json_response({"revoked": [render.token(token, owners.name_of(token)) for token in revoked]})
 
 
 @route(

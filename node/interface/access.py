@@ -88,6 +88,7 @@ AuditAction = Literal[
     "remove_member",
     "forget_history",
     "test_notification",
+    "revoke_owner",
 ]
 """Audited operations that are not state machine commands."""
 AUDIT_VERBS: tuple[str, ...] = (

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Annotated, Unpack
 
@@ -23,10 +24,10 @@ from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule
 from node.interface.access import CALLER, CLUSTER_KEY, JWT_PREFIX, PERSON_PREFIX, Caller
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unauthorized
-from node.interface.paging import Page, PageOptions
+from node.interface.paging import Consistency, Page, PageOptions
 from node.service.core.base import BaseService, Dependencies
-from node.service.core.proposer import expect_ok
-from node.service.core.token_owners import TokenOwners
+from node.service.core.proposer import expect_ok, in_slices, later_part, read_after_commit
+from node.service.core.token_owners import BLOCKED_MINUTES, TokenOwners
 from statemachine.model.fields import doc, limit_errors
 from statemachine.model.limits import DAY_S, RUN_ON_MAX, TEAM_LENGTH_MAX, TIME_MS_MAX, TOKENS_MAX
 from statemachine.model.records import (
@@ -41,6 +42,7 @@ TOKEN_NAME_LENGTH_MAX = 100
 LOGIN_S = 12 * 3600
 """Lifetime of a login token, and thus the longest time for which a person keeps a role that the provider removed."""
 
+_OWNER_BLOCKED = f"An admin has revoked all of your tokens. You cannot create another for {BLOCKED_MINUTES} minutes."
 _CLUSTER_CALLER = Caller(caller_id=CLUSTER_KEY, name=CLUSTER_KEY, role="admin")
 
 
@@ -99,10 +101,12 @@ class Tokens(BaseService):
         return self._owners
 
     async def create(self, request: TokenRequest) -> TokenCreated:
-        """Create a token that belongs to the caller's owner, if any. Raise Conflict if the name is taken."""
+        """Create a token that belongs to the caller's owner, if any. Raise Invalid or Conflict."""
         caller = CALLER.get()
         owner_key = None if caller is None else (await self.owners()).key_of(caller.caller_id)
         now_ms = self._clock.wall_ms()
+        if owner_key and self._owners.is_blocked(owner_key, now_ms):
+            raise Conflict(_OWNER_BLOCKED)
         token_id = self._deps.new_id() + (f"-{owner_key}" if owner_key else "")
         text = new_token(token_id, self._deps.random_bytes(SECRET_BYTES))
         token = Token(
@@ -124,17 +128,20 @@ class Tokens(BaseService):
         if reply.code == "tokens_limit":
             raise Conflict(f"The team has used its share of the cluster's {TOKENS_MAX} tokens. Revoke some first.")
         expect_ok(reply)
-        if caller is not None and owner_key and await self._is_revoked(caller):
-            # The removal of the owner may have listed their tokens before this one existed.
-            await self._proposer.propose(RevokeToken(now_ms=now_ms, token_id=token_id))
-            raise Unauthorized("The token is invalid or has been revoked.")
+        if owner_key:  # A removal that started meanwhile may have listed the owner's tokens before this one existed.
+            await read_after_commit("The token was created", self._update_owners())
+            if self._owners.is_blocked(owner_key, now_ms):
+                await self._proposer.propose(RevokeToken(now_ms=now_ms, token_id=token_id))
+                raise Conflict(_OWNER_BLOCKED)
         return TokenCreated(token=token, text=text)
 
-    async def _is_revoked(self, caller: Caller) -> bool:
-        if caller.caller_id.startswith(JWT_PREFIX):
-            return False
-        with await self._reads.open() as (view, _):
-            return view.token(caller.login_id or caller.caller_id) is None
+    async def _update_owners(self, consistency: Consistency = "linearizable") -> None:
+        await self._owners.refresh(await self._reads.read_index(consistency))
+
+    async def _owned_by(self, owner: str, consistency: Consistency = "linearizable") -> dict[str, Sequence[Token]]:
+        await self._update_owners(consistency)
+        with self._reads.open_at(0) as (view, _):
+            return dict(self._owners.find(view.tokens(None), owner))
 
     async def create_login(self, person: Caller) -> TokenCreated:
         """Create the login token of a person whom the identity provider has authenticated. Raise Conflict."""
@@ -164,14 +171,14 @@ class Tokens(BaseService):
         self, *, team: str | None = None, owner: str | None = None, **page: Unpack[PageOptions]
     ) -> Page[Token]:
         """List tokens, including expired ones, oldest first. `owner` is a name such as `alice@example.com`."""
-        if owner is not None:
-            await self._owners.refresh(await self._reads.read_index(page.get("consistency", "linearizable")))
+        found = {} if owner is None else await self._owned_by(owner, page.get("consistency", "linearizable"))
+        owned = {token.token_id for tokens in found.values() for token in tokens}
 
         def items_after(view: ReadView, after: str | None) -> Iterator[Token]:
             return (
                 token
                 for token in view.tokens(after)
-                if team in (None, token.team) and (owner is None or self._owners.is_owned_by(token, owner))
+                if team in (None, token.team) and (owner is None or token.token_id in owned)
             )
 
         return await self._reads.page("tokens", items_after, lambda token: token.token_id, page)
@@ -185,6 +192,31 @@ class Tokens(BaseService):
         if reply.code == "unknown_token":
             raise NotFound.of("token with the ID", token_id)
         expect_ok(reply)
+
+    async def revoke_owner(self, owner: str) -> Sequence[Token]:
+        """Revoke and return all tokens of an owner, given by name or key.
+
+        Raise NotFound if there are none, and Conflict if the name is ambiguous or the caller belongs to that owner.
+        """
+        if not (found := await self._owned_by(owner)):
+            raise NotFound(f"No token belongs to {owner}. `horae token list` shows the owners.")
+        if len(found) > 1:
+            choices = ", ".join(f"{key} (now {self._owners.name_of(own[0])})" for key, own in found.items())
+            raise Conflict(f"Several accounts have used the name {owner}. Set owner to one of these keys: {choices}.")
+        [key] = found
+        if (caller := CALLER.get()) is not None and self._owners.key_of(caller.caller_id) == key:
+            raise Conflict(f"Your own token belongs to {owner}. Use another admin's, or `horae token bootstrap`.")
+
+        async def revoke(token: Token) -> None:
+            with suppress(NotFound):
+                await self.revoke(token.token_id)
+
+        # This entry blocks the owner on every node. They could otherwise create tokens faster than they lose them.
+        await self._proposer.audit("revoke_owner", key)
+        with later_part(is_later=True):
+            tokens = (await self._owned_by(key)).get(key, ())
+            await in_slices(revoke, tokens)
+        return tokens
 
     async def are_required(self) -> bool:
         """Return whether the cluster requires tokens. Raise Unavailable if this node has never caught up."""

@@ -2013,6 +2013,40 @@ class ResumePreviewResponse(TypedDict):
     """The jobs with the most runs to start."""
 
 
+class TokenResponse(TypedDict):
+    """An API token, without its secret."""
+
+    token_id: str
+    """Token ID: the middle part of the token."""
+    name: str
+    """Unique name that identifies the token's holder."""
+    role: Literal["admin", "editor", "operator", "viewer", "worker"]
+    """Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, redrives and
+    backfills. `editor` changes jobs, calendars and secrets. `admin` manages teams, tokens and the cluster. `worker`
+    is separate: it only lets `horae worker` join."""
+    team: str | None
+    """The only team that the token can access, or null for cluster-wide access."""
+    tags: dict[str, str]
+    """For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them."""
+    roles: dict[str, str]
+    """With single sign-on, the role in each team (`*` is all teams), which overrides `role` and `team`."""
+    person: str | None
+    """For a session, the person's caller ID in the audit log."""
+    owner: str | None
+    """The person or JWT subject who created the token, directly or through other tokens."""
+    created_at: str
+    """Creation time."""
+    expires_at: str | None
+    """Token expiry time, or null if it never expires."""
+
+
+class RevokedTokensResponse(TypedDict):
+    """The result of revoking an owner's tokens."""
+
+    revoked: list[TokenResponse]
+    """The revoked sessions and tokens."""
+
+
 class RunCancelledResponse(TypedDict):
     """A run that is cancelled or is being cancelled."""
 
@@ -2267,33 +2301,6 @@ class TokenCreatedResponse(TypedDict):
     """Token expiry time, or null if it never expires."""
     token: str
     """The value to send as `Authorization: Bearer`. It is shown only once."""
-
-
-class TokenResponse(TypedDict):
-    """An API token, without its secret."""
-
-    token_id: str
-    """Token ID: the middle part of the token."""
-    name: str
-    """Unique name that identifies the token's holder."""
-    role: Literal["admin", "editor", "operator", "viewer", "worker"]
-    """Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, redrives and
-    backfills. `editor` changes jobs, calendars and secrets. `admin` manages teams, tokens and the cluster. `worker`
-    is separate: it only lets `horae worker` join."""
-    team: str | None
-    """The only team that the token can access, or null for cluster-wide access."""
-    tags: dict[str, str]
-    """For a worker token: tags that its workers get. They then run only jobs whose `run_on` has all of them."""
-    roles: dict[str, str]
-    """With single sign-on, the role in each team (`*` is all teams), which overrides `role` and `team`."""
-    person: str | None
-    """For a session, the person's caller ID in the audit log."""
-    owner: str | None
-    """The person or JWT subject who created the token, directly or through other tokens."""
-    created_at: str
-    """Creation time."""
-    expires_at: str | None
-    """Token expiry time, or null if it never expires."""
 
 
 class TokenPageResponse(TypedDict):

@@ -23,6 +23,7 @@ _RULES = (
     (r"GET /(healthz|readyz|openapi\.json|docs)|\w+ /v1/login(:\w+)?", "public", True),
     ("POST /v1/logout", "viewer", True),
     (f"GET {CONNECT_PATH}", "worker", True),
+    ("POST /v1/tokens:revoke", "admin", False),
     (r"\w+ /v1/(tokens.*|audit|jobs/\w+:release)", "admin", True),
     (r"GET /v1/cluster/(snapshot|history/.*)", "admin", False),
     (r"GET /(metrics|v1/cluster/.*)", "viewer", False),

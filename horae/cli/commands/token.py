@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, client_options, for_each, if_found
+from horae.cli.support.api import call, client_options
 from horae.cli.support.connection import read_secret_file, server_option
 from horae.cli.support.options import FILE, Duration, parse_tags, setting
 from horae.cli.support.output import Json, cell, fields, sanitize, show, table
@@ -15,11 +15,7 @@ from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from node.base.clock import SystemClock, rfc3339
 from statemachine.model.records import ROLES
 
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
-
 LIFETIME_S_MAX = 100 * 365 * 86_400
-REVOKE_ROUNDS_MAX = 20
 
 
 @click.group()
@@ -105,36 +101,13 @@ def revoke(server: str, token_id: str | None, owner: str | None) -> None:
       horae token revoke --owner alice@example.com
     """
     if owner and token_id is None:
-        call(server, lambda client: _revoke_owned(client, owner))
+        for item in call(server, lambda client: client.revoke_owner(owner))["revoked"]:
+            click.echo(f"revoked token {item['token_id']} ({sanitize(item['name'])})", err=True)
     elif token_id and owner is None:
         call(server, lambda client: client.revoke_token(token_id))
         click.echo(f"revoked token {cell(token_id)}", err=True)
     else:
         raise click.UsageError("Specify exactly one of TOKEN_ID and --owner.")
-
-
-async def _revoke_owned(client: AsyncClient, owner: str) -> None:
-    """Revoke an owner's tokens until none is left, because they can create others meanwhile. Raises CommandFailed."""
-
-    async def revoke_one(item: Json) -> None:
-        await if_found(client.revoke_token(item["token_id"]))
-        click.echo(f"revoked token {item['token_id']} ({sanitize(item['name'])})", err=True)
-
-    caller = await client.whoami()
-    if (caller["role"], caller["team"]) != ("admin", None):
-        raise CommandFailed("--owner needs the role admin in all teams, because other callers cannot see every token.")
-    for number in range(REVOKE_ROUNDS_MAX):
-        owned = [item async for item in client.all_tokens(owner=owner)]
-        if not owned and number == 0:
-            raise CommandFailed(f"No token belongs to {sanitize(owner)}. `horae token list` shows the owners.")
-        if not owned:
-            return
-        if any(caller["caller_id"] in (item["token_id"], item["person"]) for item in owned):
-            raise CommandFailed(
-                f"Your own token belongs to {sanitize(owner)}. Use another admin's, or `horae token bootstrap`."
-            )
-        await for_each(owned, revoke_one)
-    raise CommandFailed(f"{sanitize(owner)} keeps creating tokens. Disable the account at the provider, and try again.")
 
 
 @token.command()

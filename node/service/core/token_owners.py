@@ -8,6 +8,7 @@ of the tokens that release 0.5.0 created, whose IDs have no key.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from itertools import islice
 
 from node.interface.access import JWT_PREFIX, PERSON_PREFIX
@@ -17,6 +18,8 @@ from statemachine.model.records import LOGIN_ID_PREFIX, AuditEntry, Token
 KEY_LENGTH = 13
 """The room that a ULID and a hyphen leave in a token ID."""
 ENTRIES_PER_TURN = 1_000
+BLOCKED_MINUTES = 5
+"""How long an owner cannot create API tokens once their removal starts. It must outlast the revocations."""
 _ULID_LENGTH = 26
 
 
@@ -27,6 +30,8 @@ class TokenOwners:
         self._reads = reads
         self._last_entry = 0
         self._names_by_key: dict[str, str] = {}
+        self._used_names: set[tuple[str, str]] = set()
+        self._blocked_until_ms: dict[str, int] = {}
         self._keys_by_old_id: dict[str, str] = {}
 
     async def refresh(self, index: int = 0) -> None:
@@ -38,6 +43,8 @@ class TokenOwners:
                 self._last_entry = entry.number
                 if entry.verb == "create_token" and entry.code == "ok":
                     self._add(entry)
+                elif entry.verb == "revoke_owner" and entry.code == "ok":
+                    self._blocked_until_ms[entry.about] = entry.at_ms + BLOCKED_MINUTES * 60_000
             if len(entries) < ENTRIES_PER_TURN:
                 return
             await asyncio.sleep(0)
@@ -45,6 +52,8 @@ class TokenOwners:
     def _add(self, entry: AuditEntry) -> None:
         if (key := self.key_of(entry.caller_id)) is None:
             return
+        if entry.caller_id.startswith((PERSON_PREFIX, JWT_PREFIX)):
+            self._used_names.add((key, entry.caller.lower()))
         if entry.caller_id.startswith(PERSON_PREFIX):
             self._names_by_key[key] = entry.caller
         elif entry.caller_id.startswith(JWT_PREFIX):  # A person's JWT has the same key, but may lack their address.
@@ -64,6 +73,21 @@ class TokenOwners:
         key = self.key_of(token.person or token.token_id)
         return key and self._names_by_key.get(key, key)
 
-    def is_owned_by(self, token: Token, owner: str) -> bool:
-        """Return whether `owner` is the name of the token's owner. The prefix `sso:` is optional."""
-        return self.name_of(token) in (owner, PERSON_PREFIX + owner)
+    def find(self, tokens: Iterable[Token], owner: str) -> dict[str, list[Token]]:
+        """Return, by owner key, the tokens of the owner with this key, or else of all who have ever had this name.
+
+        Some providers let people choose their address, so a new name must not hide an owner. Case is ignored, and the
+        prefixes `sso:` and `jwt:` are optional.
+        """
+        owned: dict[str, list[Token]] = {}
+        for token in tokens:
+            if key := self.key_of(token.person or token.token_id):
+                owned.setdefault(key, []).append(token)
+        if owner in owned:
+            return {owner: owned[owner]}
+        names = [prefix + owner.lower() for prefix in ("", PERSON_PREFIX, JWT_PREFIX)]
+        return {key: own for key, own in owned.items() if any((key, name) in self._used_names for name in names)}
+
+    def is_blocked(self, key: str, now_ms: int) -> bool:
+        """Return whether the removal of this owner started in the last BLOCKED_MINUTES."""
+        return now_ms < self._blocked_until_ms.get(key, 0)

@@ -714,6 +714,10 @@ class AsyncClient:
         """Revoke an API token."""
         await self._delete(path_of("tokens", token_id))
 
+    async def revoke_owner(self, owner: str) -> models.RevokedTokensResponse:
+        """Revoke all sessions and tokens of an owner. Raises NotFound, or Conflict if the name is ambiguous."""
+        return await self._json("POST", "/v1/tokens:revoke", body={"owner": owner}, repeatable=False)
+
     async def audit(
         self,
         *,

@@ -707,6 +707,10 @@ class Client:
         """Revoke an API token."""
         self._delete(path_of("tokens", token_id))
 
+    def revoke_owner(self, owner: str) -> models.RevokedTokensResponse:
+        """Revoke all sessions and tokens of an owner. Raises NotFound, or Conflict if the name is ambiguous."""
+        return self._json("POST", "/v1/tokens:revoke", body={"owner": owner}, repeatable=False)
+
     def audit(
         self,
         *,

@@ -150,6 +150,7 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("DELETE /v1/cluster/members", "node=n1", None, 403),
     ("GET /v1/cluster/snapshot", "", None, 403),
     ("GET /v1/cluster/history/{file_name}", "", None, 403),
+    ("POST /v1/tokens:revoke", "", {"owner": "alice"}, 403),
     ("POST /v1/cluster/history:forget", "", {}, 403),
     ("GET /metrics", "", None, 403),
     ("GET /healthz", "", None, 200),

@@ -15,11 +15,12 @@ from node.base.access_keys import token_digest
 from node.interface.access import CALLER, Caller
 from node.interface.errors import Conflict, Invalid, NotFound, Unauthorized
 from node.service import tokens
-from node.service.core.token_owners import TokenOwners
+from node.service.core.token_owners import BLOCKED_MINUTES, TokenOwners
 from node.service.tokens import TokenRequest
 from raftlog.base.interface import NOTES
 from statemachine.model.records import ANONYMOUS
 from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import AnyReply, Command, RevokeToken
 from tests.support.node.fixtures import CONFIG, WAIT_S, LiveNode, open_node
 from tests.support.statemachine.driver import open_session
 
@@ -153,10 +154,51 @@ async def test_owner_is_the_subject_whatever_its_name_or_credential(idle: LiveNo
     assert {without_audit_log.name_of(token) for token in owned} == {"a" * 13}
 
 
-async def test_request_that_outlasts_its_owners_removal_gets_no_token(idle: LiveNode) -> None:
-    alice = await sign_in(idle, "alice")
-    await idle.service.tokens.revoke(str(alice.login_id))
-    CALLER.set(alice)
-    with pytest.raises(Unauthorized):
-        await idle.service.tokens.create(TokenRequest(name="late", role="admin"))
-    assert not (await idle.service.tokens.list()).items
+@pytest.mark.parametrize("name", ["alice", "sso:Alice", "hidden", "a" * 13])
+async def test_new_name_does_not_hide_an_owner(idle: LiveNode, name: str) -> None:
+    await sign_in(idle, "ALICE")
+    await sign_in(idle, "hidden")
+    CALLER.set(await sign_in(idle, "a" * 13, "b"))
+    assert {token.name for token in await idle.service.tokens.revoke_owner(name)} == {"sso:ALICE", "sso:hidden"}
+
+
+async def test_owners_with_one_name_are_removed_by_key(idle: LiveNode) -> None:
+    CALLER.set(Caller.with_roles({"*": "admin"}, caller_id=f"jwt:{'a' * 24}", name="jwt:bob"))
+    await idle.service.tokens.create(TokenRequest(name="impostor", role="admin"))
+    CALLER.set(await sign_in(idle, "bob", "b"))
+    with pytest.raises(Conflict, match=r"a{13} .*b{13}"):
+        await idle.service.tokens.revoke_owner("bob")
+    await idle.service.tokens.revoke_owner("a" * 13)
+    assert [token.name for token in (await idle.service.tokens.list()).items] == ["sso:bob"]
+
+
+@pytest.mark.parametrize("is_in_flight", [False, True])
+async def test_owner_cannot_outrun_the_removal(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch, is_in_flight: bool
+) -> None:
+    """Alice's request commits after her tokens were listed, and before the first is revoked."""
+    service, alice = idle.service.tokens, await sign_in(idle, "alice")
+    propose, listed = service._proposer.propose, asyncio.Event()
+
+    async def create() -> None:
+        CALLER.set(alice)
+        if not is_in_flight:
+            await listed.wait()
+        with pytest.raises(Conflict, match="revoked all"):
+            await service.create(TokenRequest(name="late", role="admin"))
+
+    async def in_order(command: Command) -> AnyReply:
+        if CALLER.get() is alice:
+            await listed.wait()
+        elif isinstance(command, RevokeToken):
+            listed.set()
+            await creating
+        return await propose(command)
+
+    CALLER.set(await sign_in(idle, "bob", "b"))
+    monkeypatch.setattr(service._proposer, "propose", in_order)
+    creating = asyncio.create_task(create())
+    await asyncio.sleep(0)
+    await service.revoke_owner("alice")
+    assert [token.name for token in (await service.list()).items] == ["sso:bob"]
+    assert not (await service.owners()).is_blocked("a" * 13, service._clock.wall_ms() + BLOCKED_MINUTES * 60_000)

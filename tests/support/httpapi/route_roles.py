@@ -78,6 +78,7 @@ ROUTE_ROLES = {
     "GET /v1/audit": "admin",
     "GET /v1/tokens": "admin",
     "POST /v1/tokens": "admin",
+    "POST /v1/tokens:revoke": "admin",
     "DELETE /v1/tokens/{token_id}": "admin",
     "POST /v1/cluster:transfer": "admin",
     "POST /v1/cluster:drain": "admin",

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from horae_sdk import AsyncClient, Client
 from httpapi.middleware.authorization import Access
 from node.service.core import token_owners
 from node.service.core.token_owners import TokenOwners
@@ -61,22 +60,6 @@ def test_tokens_of_release_0_5_get_their_owner_from_the_audit_log(horae: Horae, 
     horae("token", "revoke", first.split("_")[1])
     assert ["-" in token.split("_")[1] for token in (second, create(horae, second, "third"))] == [False, True]
     horae("token", "revoke", "--owner", "sso:alice")
-    assert owners(horae) == [None]
-
-
-def test_token_created_during_the_removal_is_revoked_too(
-    horae: Horae, server: Server, alice: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    revoke = AsyncClient.revoke_token
-
-    async def create_first(client: AsyncClient, token_id: str) -> None:
-        if token_id in alice:
-            with Client(server.address, token=alice) as own:
-                own.create_token("late", role="admin")
-        await revoke(client, token_id)
-
-    monkeypatch.setattr(AsyncClient, "revoke_token", create_first)
-    assert "late" in horae("token", "revoke", "--owner", "alice").stderr
     assert owners(horae) == [None]
 
 
