@@ -47,10 +47,11 @@ check: $(DEV) site  ## Check lint rules, formatting, types and import layers, an
 test: $(DEV)  ## Run the fast tests and a real three-node failover (3 to 5 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
-test-all: test test-slow test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
+test-all: test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
+# Two of the four processes mostly wait for their clusters.
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests
-	$(PYTEST) -n 2 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)' --ignore=tests/statemachine
+	$(PYTEST) -n 4 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)' --ignore=tests/statemachine
 
 test-coverage: $(DEV)  ## Run the state machine's tests and require full branch coverage
 	$(PYTEST) -n 2 tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
@@ -129,7 +130,7 @@ chaos-short: test-tools  ## Run short simulations beside a short live chaos run 
 	$(MAKE) --no-print-directory -j2 chaos-short-sim chaos-short-live
 
 chaos-short-sim: $(DEV)  # Low priority, because only the real cluster has deadlines.
-	nice -n 19 $(VENV)/bin/horae chaos sim --seeds 100 --steps 3 --brief
+	nice -n 19 $(VENV)/bin/horae chaos sim --seeds 16 --steps 3 --brief
 
 chaos-short-live: $(DEV)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)

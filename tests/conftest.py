@@ -12,20 +12,15 @@ from collections.abc import Generator, Iterator
 import pytest
 from hypothesis import settings
 
+from horae.server.execution import GC_THRESHOLDS
 from node.base.isolation import error_counts
 from statemachine.recovery.rollback import Recovery, StepFailed
 from tests.support.docker_engine import running_engine
 from tests.support.paths import ROOT
 
 THREAD_EXIT_TIMEOUT_S = 20
-UNTIMED = [
-    ROOT / "tests/cluster" / path
-    for path in (
-        *("docs", "failures/test_corruption.py", "security/test_secrets.py"),
-        *("operations/test_backup.py", "operations/test_diagnose.py", "operations/test_disk_space.py"),
-    )
-]
-"""Real-cluster tests that make no assertion about timing, and so may run beside another cluster."""
+TIMED = [ROOT / "tests/cluster" / folder for folder in ("failures", "jobs", "security")]
+"""The folders with the tests that flood a cluster, and those that assert how soon a run starts."""
 
 # Fixed examples and no time limits. To search with new examples, pass --hypothesis-profile=default.
 settings.load_profile("ci")
@@ -45,15 +40,14 @@ def pytest_configure() -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark the tests that start real nodes, and assign tests to pytest-xdist groups.
 
-    Tests that measure a real cluster's timing share one worker, because two clusters on two cores delay each other.
+    Real clusters mostly wait, so their tests run in two groups. More would delay each other on two cores.
     Tests that need Docker share one worker, so that only one engine is started.
     """
     for item in items:
         folder = item.path.relative_to(ROOT / "tests").parts[0]
         if folder in ("browser", "cluster"):
             item.add_marker(pytest.mark.cluster)
-            is_untimed = any(item.path.is_relative_to(path) for path in UNTIMED)
-            item.add_marker(pytest.mark.xdist_group(item.path.stem if is_untimed else folder))
+            item.add_marker(pytest.mark.xdist_group("timed" if item.path.parent in TIMED else folder))
         elif folder == "kubernetes":
             item.add_marker(pytest.mark.kubernetes)
             if "HORAE_TEST_KUBERNETES" not in os.environ:  # never touch the cluster in a developer's own kubeconfig
@@ -75,6 +69,7 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
         gc.collect()
         gc.freeze()
+        gc.set_threshold(*GC_THRESHOLDS)  # as in a node
 
 
 @pytest.fixture(scope="session")

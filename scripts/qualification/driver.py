@@ -64,6 +64,7 @@ STEPS = {
     "soak": Step(is_live=True, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS),
     "test-kubernetes": Step(is_live=True, is_seeded=False, unaffected_by=SIMULATORS),
     "test-long-live": Step(is_live=True, short_form="SAMPLE=0.3"),
+    "test-newest-python-full": Step(is_live=True, is_seeded=False),
     "fuzz": Step(is_live=False, unaffected_by=NOT_SIMULATED),
     "chaos-sim": Step(is_live=False, unaffected_by=(*NOT_SIMULATED, "chaos/fuzz")),
     "test-long-sim": Step(is_live=False, short_form="SAMPLE=0.1", unaffected_by=ASSETS),
@@ -191,7 +192,7 @@ def qualify(steps: tuple[str, ...], nightly: bool) -> None:
             asyncio.run(qualification.run(steps))
         except TimeoutError:
             click.echo("The time limit has passed. Run the command again for the remaining steps.")
-    click.echo("\n".join(f"{name:20} {qualification.status(name)}" for name in STEPS))
+    click.echo("\n".join(f"{name:24} {qualification.status(name)}" for name in STEPS))
     if any(qualification.status(name) != "passed" for name in steps):
         raise SystemExit(1)
 

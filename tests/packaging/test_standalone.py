@@ -295,7 +295,9 @@ def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
     assert binary.horae("-c", send).count("Connection refused") == 2
     binary.horae("-c", "from executor.http.auth.aws import _awscrt; _awscrt().auth.AwsCredentials('a', 'b')")
     assert re.match(r"horae, version \d", binary.horae("--version"))
-    assert "passed: 2 of 2 seeds" in binary.horae("chaos", "sim", "--seeds", "2", "--steps", "0", "--jobs", "2")
+    assert "passed: 2 of 2 seeds" in binary.horae(
+        "chaos", "sim", "--seeds", "2", "--steps", "0", "--brief", "--jobs", "2"
+    )
 
 
 def test_supervisor_receives_readiness_and_watchdog_pings(binary: Binary) -> None:

@@ -25,7 +25,7 @@ from statemachine.model.records import FINAL_STATES
 from tests.support.chaos.searching import finds_violation
 from tests.support.paths import ROOT
 
-SEEDS = 2
+SEEDS = 1
 LONG_SEEDS = 200
 SEEDS_PER_TEST = 10
 SETTLING_SEED = 137

@@ -87,14 +87,15 @@ def functions_that_handle_the_job(root: Path, **fields: object) -> list[str]:
     return sorted(name for name in names if callable(resolve_name(name)))
 
 
-def test_a_bug_anywhere_in_apply_affects_only_its_job(tmp_path: Path) -> None:
+@pytest.mark.parametrize("stride", [5, pytest.param(1, marks=pytest.mark.long)])
+def test_a_bug_anywhere_in_apply_affects_only_its_job(tmp_path: Path, stride: int) -> None:
     policies = {
         name: policy
         for policy in ("queue_all", "allow")
         for name in functions_that_handle_the_job(tmp_path / policy, overlap_policy=policy)
     }
     assert len(policies) > 40
-    for name, policy in policies.items():
+    for name, policy in list(policies.items())[::stride]:
         with pytest.MonkeyPatch.context() as patch, two_jobs(tmp_path / name, overlap_policy=policy) as (cluster, job):
             plant_bug(patch, name, job)
             exercise(cluster, job)

@@ -22,9 +22,12 @@ from statemachine.store.tables import TABLE_NAMES, State
 from tests.support.statemachine.corruption import raw_table, read_snapshot
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, scratch_environment, tick
 
-pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning"),
+    pytest.mark.parametrize("cases", [50, pytest.param(200, marks=pytest.mark.long)]),
+]
 
-CASES = 200
 PAGE_BYTES = 4096
 REPORTED = (lmdb.Error, StateMissing, MemoryError)
 Rows = dict[str, dict[bytes, bytes]]
@@ -149,27 +152,27 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Original:
     return original
 
 
-def test_damage_to_a_key_value_or_checksum_is_always_reported(original: Original) -> None:
+def test_damage_to_a_key_value_or_checksum_is_always_reported(original: Original, cases: int) -> None:
     rng = random.Random(1)
-    for row in rng.sample([row for row in original.stored if original.data.count(row) == 1], CASES):
+    for row in rng.sample([row for row in original.stored if original.data.count(row) == 1], cases):
         offset = original.data.index(row) + rng.randrange(len(row))
         assert original.try_damage(offset, _mask(rng)) is Result.REPORTED, offset
 
 
-def test_damage_to_lmdb_structures_never_returns_wrong_data(original: Original) -> None:
+def test_damage_to_lmdb_structures_never_returns_wrong_data(original: Original, cases: int) -> None:
     """Half of the cases hit a page's header or row pointers, and the others any byte that is in use."""
     rng, results = random.Random(2), Counter[Result]()
     used = [offset for offset, byte in enumerate(original.data) if byte]
-    for _ in range(CASES):
+    for _ in range(cases):
         header = rng.randrange(0, len(original.data), PAGE_BYTES) + rng.randrange(8, 40)
         offset = rng.choice((header, rng.choice(used)))
         result = original.try_damage(offset, _mask(rng))
         assert result not in (Result.WRONG_DATA, Result.UNDETECTED, Result.TEST_ERROR), offset
         results[result] += 1
-    assert results[Result.REPORTED] > CASES // 3, results
+    assert results[Result.REPORTED] > cases // 3, results
 
 
-def test_deleted_and_inserted_rows_fail_verification_and_snapshots(original: Original) -> None:
+def test_deleted_and_inserted_rows_fail_verification_and_snapshots(original: Original, cases: int) -> None:
     def edit(environment: Any, *, name: str, key: bytes, insert: bool) -> None:
         state = State(environment)
         with environment.begin(write=True) as raw:
@@ -177,7 +180,7 @@ def test_deleted_and_inserted_rows_fail_verification_and_snapshots(original: Ori
             assert raw.put(key + b"+", raw.get(key, db=handle), db=handle) if insert else raw.delete(key, db=handle)
 
     rng = random.Random(3)
-    for number in range(CASES // 2):
+    for number in range(cases // 2):
         name, insert = rng.choice(list(original.rows)), number % 2 == 0
         key = rng.choice(list(original.rows[name]))
         result = original.try_damage(None, edit=partial(edit, name=name, key=key, insert=insert))
