@@ -10,6 +10,7 @@ INSTALL := $(PIP) install --constraint requirements.lock
 UV := $(VENV)/bin/uv --quiet --system-certs pip
 PYTEST := $(VENV)/bin/python -m pytest
 LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raftlog/cluster/test_performance.py)
+UPGRADE_TESTS := $(addprefix tests/cluster/operations/,test_rollback.py test_upgrade_from_previous_release.py)
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
@@ -60,16 +61,16 @@ test-coverage: $(DEV)  ## Run the state machine's tests and require full branch 
 test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 	$(PYTEST) -m 'dist and not long' tests/packaging
 
-test-long: test-long-live test-long-sim  ## Run the next two targets (several hours)
+test-long: test-long-live test-long-sim test-upgrade  ## Run the next three targets (several hours)
 
 test-long-live: test-tools wheel dist  ## Run the long tests that use real processes and real time
-	$(PYTEST_LONG) $(LIVE_TESTS)
+	$(PYTEST_LONG) $(LIVE_TESTS) $(addprefix --ignore=,$(UPGRADE_TESTS))
 
 test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos simulator
 	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS))
 
 test-upgrade: $(DEV)  ## Upgrade from the previous release under load, roll back and upgrade again (needs the Git history)
-	$(PYTEST_LONG) tests/cluster/operations/test_rollback.py tests/cluster/operations/test_upgrade_from_previous_release.py
+	$(PYTEST_LONG) $(UPGRADE_TESTS)
 
 .PHONY: test-newest-python test-newest-python-full
 PYTEST_NEWEST := PATH="$$PATH:$(abspath $(VENV))/bin" $(NEWEST)/bin/python -m pytest

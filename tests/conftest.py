@@ -12,7 +12,7 @@ from collections.abc import Generator, Iterator
 import pytest
 from hypothesis import settings
 
-from horae.server.execution import GC_THRESHOLDS
+from node.base.config import GC_THRESHOLDS
 from node.base.isolation import error_counts
 from statemachine.recovery.rollback import Recovery, StepFailed
 from tests.support.docker_engine import running_engine

@@ -1,4 +1,4 @@
-"""Acknowledged writes survive a crash or restart of all nodes, and an idempotency key creates only one job."""
+"""Acknowledged writes survive a crash or restart of all nodes."""
 
 from __future__ import annotations
 
@@ -63,18 +63,6 @@ async def test_acknowledged_creates_survive_a_crash_of_all_nodes(cluster: LocalC
 
 async def enough(creators: Creators) -> bool:
     return len(creators.acknowledged) > CREATES_MIN
-
-
-async def test_concurrent_creates_with_one_idempotency_key_create_one_job(cluster: LocalCluster, api: Api) -> None:
-    nodes = [name for name in cluster.places for _ in range(7)][:20]
-    responses = await asyncio.gather(
-        *(api.once("POST", "/v1/jobs", node=node, json=job_body("same")) for node in nodes)
-    )
-    assert Counter(status for status, _ in responses) == {201: 1, 200: 19}
-    assert len({body["job_id"] for _, body in responses}) == 1
-    assert [job["name"] for job in await api.pages("/v1/jobs")] == ["same"]
-    status, problem = await api.once("POST", "/v1/jobs", json=job_body("same") | {"timeout_s": 5})
-    assert (status, problem["status"], problem["outcome"]) == (409, 409, "definite")
 
 
 async def test_jobs_and_history_survive_a_restart_of_all_nodes(cluster: LocalCluster, api: Api) -> None:

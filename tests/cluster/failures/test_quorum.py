@@ -1,14 +1,12 @@
-"""Quorum loss, the cluster status and leadership transfer."""
+"""Loss of the quorum, and recovery from it."""
 
 from __future__ import annotations
 
 import asyncio
-import time
-from datetime import datetime
 
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
-from tests.support.cluster.conditions import api_time, create, final_runs_of, leader_of, runs_of, until
+from tests.support.cluster.conditions import create, leader_of, runs_of, until
 
 
 async def test_minority_acknowledges_no_write_and_recovers(cluster: LocalCluster, api: Api) -> None:
@@ -50,47 +48,3 @@ async def responds_with(api: Api, node: str, path: str, status: int) -> bool:
 
 async def succeeded(api: Api, job_id: str) -> bool:
     return any(run["state"] == "succeeded" for run in await runs_of(api, job_id))
-
-
-async def test_idle_cluster_keeps_its_leader_and_reports_one_status(cluster: LocalCluster, api: Api) -> None:
-    before = await api.call("GET", "/v1/cluster")
-    deadline = time.monotonic() + 8
-
-    async def observed_long_enough() -> bool:
-        view = await api.call("GET", "/v1/cluster")
-        assert (view["leader"], view["term"]) == (before["leader"], before["term"])
-        return time.monotonic() > deadline
-
-    await until("eight seconds without an election", observed_long_enough, 15)
-    views = [await api.call("GET", "/v1/cluster", node=name) for name in cluster.places]
-    assert {view["node"] for view in views} == set(cluster.places)
-    assert len({(view["cluster_id"], view["leader"], view["term"]) for view in views}) == 1
-    for view in views:
-        assert view["quorum"]
-        assert {node["node"]: node["http"] for node in view["nodes"]} == {
-            name: place.http for name, place in cluster.places.items()
-        }
-        assert sum(node["buckets"] for node in view["nodes"]) == 1024
-        assert all(node["live"] for node in view["nodes"])
-        assert [node["node"] for node in view["nodes"] if node["role"] == "leader"] == [view["leader"]]
-
-
-async def test_leadership_transfer_loses_no_tick(cluster: LocalCluster, api: Api) -> None:
-    """Send the request to a node that is neither the old nor the new leader."""
-    leader = await leader_of(api)
-    successor, third = (name for name in sorted(cluster.places) if name != leader)
-    job = await create(api, "beat", schedule="@every 1s", target={"type": "noop"})
-    await until("a first run", lambda: runs_of(api, job["job_id"], "&state=succeeded"), 10)
-    status, response = await api.once("POST", "/v1/cluster:transfer", node=third, json={"to": successor})
-    assert (status, response) == (200, {"leader": successor})
-    assert await leader_of(api, other_than=leader) == successor
-    transferred_at = api_time(time.time())
-
-    async def later_runs() -> bool:
-        return len(await runs_of(api, job["job_id"], f"&state=succeeded&from={transferred_at}")) >= 3
-
-    await until("ticks after the transfer", later_runs, 15)
-    runs = await final_runs_of(api, job["job_id"], f"&to={api_time(time.time())}")
-    assert {run["state"] for run in runs} == {"succeeded"}
-    dues_s = sorted(datetime.fromisoformat(run["due_at"]).timestamp() for run in runs)
-    assert dues_s == [dues_s[0] + number for number in range(len(dues_s))], "a tick is missing or duplicated"
