@@ -29,7 +29,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
-	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-short chaos-short-sim chaos-short-live mutants fuzz power-cut soak qualify nightly dist wheel release lock clean
+	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-short mutants fuzz power-cut soak qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -127,13 +127,7 @@ chaos-live: test-tools
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause
 
-chaos-short: test-tools  ## Run short simulations beside a short live chaos run (about 3 minutes)
-	$(MAKE) --no-print-directory -j2 chaos-short-sim chaos-short-live
-
-chaos-short-sim: $(DEV)  # Low priority, because only the real cluster has deadlines.
-	nice -n 19 $(VENV)/bin/horae chaos sim --seeds 16 --steps 3 --brief
-
-chaos-short-live: $(DEV)
+chaos-short: test-tools  ## Inject a few faults into a real cluster (about 2 minutes)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)
 
 mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (an hour or more)

@@ -65,6 +65,20 @@ def test_three_nodes_keep_every_guarantee(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_every_kind_of_fault_keeps_every_guarantee() -> None:
+    """Each seed draws from the kinds that no earlier seed has injected."""
+    remaining = FAULT_KINDS
+    for seed in range(len(FAULT_KINDS)):
+        campaign = Campaign(first_seed=seed, seeds=1, nodes=3, steps=6, brief=True, faults=remaining, keep_history=True)
+        verdict = run_seed(seed, campaign, SystemClock().monotonic)
+        assert verdict.violations == [], verdict.replay
+        injected = {one.description.split()[0] for one in verdict.history.faults if "skipped" not in one.description}
+        if not (remaining := tuple(kind for kind in remaining if kind not in injected)):
+            return
+    pytest.fail(f"no seed injected {remaining}")
+
+
+@pytest.mark.slow
 def test_writes_by_name_keep_every_guarantee() -> None:
     verdict = run_seed(0, Campaign(first_seed=0, seeds=1, nodes=3, steps=4, names=True), SystemClock().monotonic)
     assert verdict.violations == [], verdict.replay
