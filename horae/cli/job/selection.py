@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -15,12 +15,6 @@ from horae.cli.support.output import Json
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
-
-T = TypeVar("T")
-
-TOO_MANY_REQUESTS = 429
-RATE_LIMIT_WAIT_S = 1.0
-RATE_LIMIT_TRIES_MAX = 30
 
 
 class Selection(NamedTuple):
@@ -42,7 +36,7 @@ class Selection(NamedTuple):
 
         async def find(name: str) -> None:
             try:
-                found[name] = await within_rate_limit(lambda: find_job(client, name, self.team))
+                found[name] = await find_job(client, name, self.team)
             except CommandFailed as error:
                 if on_unknown is None:
                     raise
@@ -79,19 +73,3 @@ def selection_options(*, team_selects_all: bool = False) -> Callable[[Callable[.
         return with_selection
 
     return decorate
-
-
-async def within_rate_limit(request: Callable[[], Awaitable[T]]) -> T:
-    """Send a request, and repeat it while the node's rate limit rejects it."""
-    import asyncio
-
-    from horae_sdk import Refused
-
-    for _ in range(RATE_LIMIT_TRIES_MAX - 1):
-        try:
-            return await request()
-        except Refused as rejection:
-            if rejection.status != TOO_MANY_REQUESTS:
-                raise
-        await asyncio.sleep(RATE_LIMIT_WAIT_S)
-    return await request()

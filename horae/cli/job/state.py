@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.job.selection import Selection, selection_options, within_rate_limit
+from horae.cli.job.selection import Selection, selection_options
 from horae.cli.support.api import (
     UNAUTHORIZED,
     CommandFailed,
@@ -267,7 +267,7 @@ class BulkOperation:
 
         async def change(job: Json) -> None:
             try:
-                changed = await within_rate_limit(lambda: self.change(client, job))
+                changed = await self.change(client, job)
                 self._items.append(_item(job, self.result, effective=changed["effective"]))
             except Refused as rejection:
                 if isinstance(rejection, NoQuorum) or rejection.status == UNAUTHORIZED:

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from horae_sdk import AsyncClient, NoQuorum, Refused
+from httpapi.formats.problem import TooMany
+from node.interface.errors import Unavailable
 from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
 
@@ -75,15 +76,27 @@ def test_unknown_name_does_not_stop_the_others(horae: Horae, server: Server, job
 def test_rate_limit_is_waited_out_and_an_outage_is_reported(
     horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    errors: list[Exception] = [NoQuorum({"status": 503}), Refused({"status": 429})]
-    pause_job = AsyncClient.pause_job
+    errors = [Unavailable("No quorum."), *(TooMany("Slow down.", retry_after_s=1) for _ in range(20))]
 
-    async def unreliable(client: AsyncClient, job_id: str, **options: Any) -> Any:
+    async def unreliable(original: Any, *arguments: Any, **options: Any) -> Any:
         if errors:
             raise errors.pop()
-        return await pause_job(client, job_id, **options)
+        return await original(*arguments, **options)
 
-    monkeypatch.setattr(AsyncClient, "pause_job", unreliable)
-    monkeypatch.setattr("horae.cli.job.selection.RATE_LIMIT_WAIT_S", 0)
+    server.backend.intercept("jobs.pause", unreliable)
+    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_WAIT_S", 0)
     summary = json.loads(horae("job", "pause", "-l", "env=prod", exit_code=3).stdout)["summary"]
-    assert (summary["paused"], summary["not_confirmed"], paused(server)) == (1, 1, "a")
+    assert (summary["paused"], summary["not_confirmed"]) == (1, 1)
+    assert paused(server) in ("a", "b")
+
+
+def test_a_lasting_rate_limit_is_reported(
+    horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(*arguments: Any, **options: Any) -> Any:
+        raise TooMany("Slow down.", retry_after_s=1)
+
+    server.backend.intercept("jobs.pause", refuse)
+    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_WAIT_S", 0)
+    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_FOR_S", 0.01)
+    assert json.loads(horae("job", "pause", "-l", "env=prod", exit_code=1).stdout)["summary"]["failed"] == 2
