@@ -135,7 +135,7 @@ def has_no_node(ctx: ApplyContext, job: Job, run: Run | None = None) -> bool:
 # The policy
 
 
-def may_misfire(ctx: ApplyContext, run: Run) -> bool:
+def may_misfire(run: Run) -> bool:
     """Return whether the run is a tick that has never started. Retries, redrives and requested runs are not."""
     return is_tick(run) and not run.has_started
 
@@ -143,7 +143,7 @@ def may_misfire(ctx: ApplyContext, run: Run) -> bool:
 def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether an unclaimed run has waited for longer than its job's grace during an absence."""
     grace_ms = job.misfire_grace_s * 1000
-    if ctx.now_ms - run.due_ms <= grace_ms or not may_misfire(ctx, run) or run.waits_for_group:
+    if ctx.now_ms - run.due_ms <= grace_ms or not may_misfire(run) or run.waits_for_group:
         return False
     ready_ms = max(_release_ms(job, run) if run.turn is None else run.release_ms, run.created_ms)
     outages = [_Absence(one.since_ms, one.until_ms) for one in read_outages(ctx.transaction, ctx.tables)[-1:]]

@@ -10,7 +10,6 @@ from executor.base.masking import SecretValue
 from node.base.worker_protocol import Assigned, Update
 from node.worker.assignment import with_other_members
 from node.worker.target_secrets import SecretMissing
-from statemachine.model.cluster_version import VERSION_FIRST
 from statemachine.model.records import Backfill, ClusterPause, Job, Run, Scheduling, Session, Team
 
 _RUNNING, _PAUSED = Scheduling(), Scheduling(pause=ClusterPause(since_ms=0))
@@ -43,7 +42,6 @@ class Claims:
         self.incarnation = 0
         """The latest session for which all claims have arrived."""
         self._version = 0
-        self._cluster_version = VERSION_FIRST
         self._is_paused = False
         self._claims: dict[str, Assigned] = {}
         self._by_job: dict[str, dict[str, Assigned]] = {}
@@ -61,7 +59,7 @@ class Claims:
     def apply(self, update: Update) -> Sequence[str]:
         """Apply an update, and return the run IDs of the claims that have ended."""
         self._version += 1
-        self._is_paused, self._cluster_version = update.paused, update.cluster_version
+        self._is_paused = update.paused
         assigned = {claim.run.run_id: claim for claim in update.assigned}
         self._unconfirmed.difference_update(assigned)
         removed = [run_id for run_id in update.removed if run_id not in assigned]
@@ -106,9 +104,6 @@ class Claims:
     def applied_index(self) -> int:
         """Return the number of updates so far, which orders events and reads as a log index does."""
         return self._version
-
-    def cluster_version(self) -> int:
-        return self._cluster_version
 
     def claims_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
         return iter([(run.run_id, run.token) for run in self._runs(incarnation)])

@@ -190,6 +190,7 @@ class Update(Message, frozen=True, kw_only=True, tag="update"):
     """The worker's latest session, or 0."""
     live: bool
     cluster_version: int = VERSION_FIRST
+    """Workers of release 0.5.0 assume version 4 without it."""
 
 
 class Drain(Message, frozen=True, kw_only=True, tag="drain"):

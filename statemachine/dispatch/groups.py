@@ -97,7 +97,7 @@ def _offer(ctx: ApplyContext, group: Group, run: Run, start_ms: int) -> None:
     fields = waiting_fields(ctx, run)
     wait = group_wait(replace(group, paused=run.release_ms < group.resumed_ms), ctx.now_ms)
     if wait is not None and start_ms - max(run.release_ms, run.created_ms) >= LATE_THRESHOLD_MS:
-        fields["waits"] = with_wait(ctx, run, wait)
+        fields["waits"] = with_wait(run, wait)
     move_times(ctx, run, replace(run, release_ms=start_ms, turn=replace(run.turn, is_waiting=False), **fields))
 
 

@@ -64,7 +64,7 @@ def end_if_unavailable(ctx: ApplyContext, job: Job, run: Run) -> bool:
 
 def _runs_when_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether the misfire policy keeps the node run. Few may wait, as they count against the team's limit."""
-    if job.misfire_policy == "skip" or not may_misfire(ctx, run):
+    if job.misfire_policy == "skip" or not may_misfire(run):
         return False
     parked = islice(parked_ids(ctx, overlap_scope(run)), CATCH_UP_PARKED_MAX - 1, None)
     return run.state is RunState.QUEUED or not any(parked)

@@ -81,7 +81,7 @@ class _WaitRecorder:
             use = ctx.usage[run.team]
             self._found[requirements] = self._obstacles.of(run, ctx.team_record(run.team), use, own_node)
         wait = self._found[requirements]
-        if wait is not None and (waits := with_wait(ctx, run, wait)) != run.waits:
+        if wait is not None and (waits := with_wait(run, wait)) != run.waits:
             ctx.put_run(run := replace(run, waits=waits))
         return run
 
@@ -146,7 +146,7 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
     record_late_wait(ctx, run, late_ms)
 
 
-def queued_since_ms(ctx: ApplyContext, run: Run) -> int:
+def queued_since_ms(run: Run) -> int:
     """Return when a queued run began to wait. That is after its release if it catches up or is redelivered."""
     since_ms = max(run.ready_ms, run.created_ms)
     if is_tick(run) and not run.has_started:
@@ -156,7 +156,7 @@ def queued_since_ms(ctx: ApplyContext, run: Run) -> int:
 
 def _mark_job(ctx: ApplyContext, job: Job, run: Run) -> None:
     """Make the job late if the run has waited too long. A backfill is expected to queue."""
-    if ctx.now_ms - queued_since_ms(ctx, run) >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
+    if ctx.now_ms - queued_since_ms(run) >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
         resumed_ms = last_resume_ms(ctx.transaction, ctx.tables)
         if resumed_ms and 0 <= ctx.now_ms - resumed_ms < late_after_ms(ctx, job):
             return

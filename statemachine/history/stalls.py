@@ -86,7 +86,7 @@ class _Scan:
         ctx, run = self._ctx, self._ctx.run(run_id)
         if run is None or run.turn is None or is_backfill_id(run_id):
             return
-        if self._is_late(job, queued_since_ms(ctx, run)):
+        if self._is_late(job, queued_since_ms(run)):
             detail = f"the run is due, but waits for group {run.turn.group}"
             mark_late(ctx, job, JobError(run_id=run_id, at_ms=ctx.now_ms, reason=WAITING, detail=detail))
             notify = ctx.notify_of(job)
@@ -123,7 +123,7 @@ class _Scan:
             detail = f"node {run.node} should have reported the {missing} of this run by now"
             mark_late(ctx, job, JobError(run_id=run_id, at_ms=ctx.now_ms, reason=UNREPORTED, detail=detail))
         elif run.turn is not None and run.state is RunState.CLAIMED and not is_backfill_id(run_id):
-            since_ms = queued_since_ms(ctx, run)  # A group releases each claim anew.
+            since_ms = queued_since_ms(run)  # A group releases each claim anew.
             if self._is_late(job, since_ms):
                 detail = f"the run is due, but waits for group {run.turn.group} or for a slot"
                 mark_late(ctx, job, JobError(run_id=run_id, at_ms=ctx.now_ms, reason=WAITING, detail=detail))

@@ -241,7 +241,7 @@ def _with_current_claim(run: Run) -> tuple[AttemptClaim, ...]:
     return claims if is_known else (*claims, AttemptClaim(run.attempt, run.job_version, run.token))[-ATTEMPTS_KEPT_MAX:]
 
 
-def with_wait(ctx: ApplyContext, run: Run, wait: Wait) -> tuple[Wait, ...]:
+def with_wait(run: Run, wait: Wait) -> tuple[Wait, ...]:
     """Return the run's waits, with `wait` if it delays the first start and has a new cause."""
     is_new = not run.has_started and all(seen.cause != wait.cause for seen in run.waits)
     return (*run.waits, wait) if is_new else run.waits

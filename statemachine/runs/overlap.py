@@ -86,7 +86,7 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
     if job.all_nodes and run.kind is not RunKind.NODE:
         change(ctx, run, Transition.RELEASE, fan_out=FanOut())
         return
-    if job.misfire_policy != "skip" and may_misfire(ctx, run):
+    if job.misfire_policy != "skip" and may_misfire(run):
         run = _follow_missed_ticks(ctx, job, run)
     scope = overlap_scope(run)
     policy = run.overlap_policy or job.overlap_policy
@@ -299,7 +299,7 @@ def is_backlog_full(ctx: ApplyContext, scope: str) -> bool:
 
 def _park(ctx: ApplyContext, run: Run, blockers: _Blockers) -> None:
     wait = Wait(cause="overlap", at_ms=ctx.now_ms, about=blockers.cause or "")
-    change(ctx, run, Transition.PARK, parked=True, waits=with_wait(ctx, run, wait))
+    change(ctx, run, Transition.PARK, parked=True, waits=with_wait(run, wait))
     ctx.freed.add(overlap_scope(run))
 
 

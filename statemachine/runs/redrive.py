@@ -60,7 +60,7 @@ def _reopen(ctx: ApplyContext, parent: Run, fan_out: FanOut) -> None:
 
 def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
     """Restart a dead run under the job's current version, and apply the overlap policy."""
-    attempt = _next_attempt(ctx, run)
+    attempt = _next_attempt(run)
     scheduled = change(
         ctx,
         run,
@@ -87,7 +87,7 @@ def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
     apply_overlap_policy(ctx, scheduled)
 
 
-def _next_attempt(ctx: ApplyContext, run: Run) -> int:
+def _next_attempt(run: Run) -> int:
     """Return the number of a dead run's next attempt. The number of an attempt that never started is reused."""
     # A quarantine ends a claimed attempt without recording it, although its target may have been called.
     if run.reason == QUARANTINED and run.claimed_ms is not None:
