@@ -80,9 +80,7 @@ def claimed_runs(ctx: ApplyContext, prefix: bytes, run_ids: Sequence[str]) -> It
             ctx.transaction.delete(prefix + run_id.encode(), db=ctx.tables.claims)
             abort_run(ctx, run_id)
             continue
-        run = ctx.run(run_id)
-        assert run is not None, "a claim must have its run"
-        yield run
+        yield ctx.listed_run(run_id)
 
 
 class _Claimant(NamedTuple):

@@ -57,7 +57,7 @@ def count_expired(
     index, stamp = DeadList(transaction, tables), before_ms * 1000
     groups = index.group_keys(groups_prefix(job.team, job.job_id))
     slices = (item for group in groups for item in takewhile(lambda item: item.last < stamp, index.slices(group)))
-    return sum(1 for _ in islice(chain(slices, _dismissals(index, tables, job, stamp)), limit))
+    return sum(1 for _ in islice(chain(slices, _dismissals(transaction, tables, job, stamp)), limit))
 
 
 def delete_expired(ctx: ApplyContext, job: Job, before_ms: int) -> None:
@@ -66,13 +66,14 @@ def delete_expired(ctx: ApplyContext, job: Job, before_ms: int) -> None:
     index, budget = dead_list(ctx), DISMISS_COST_MAX
     for group in list(index.group_keys(groups_prefix(job.team, job.job_id))):
         budget -= len(remove_through(ctx, group, stamp - 1, budget))
-    keys = list(islice(_dismissals(index, ctx.tables, job, stamp), budget))
+    keys = list(islice(_dismissals(ctx.transaction, ctx.tables, job, stamp), budget))
     ctx.transaction.delete_all(keys, db=ctx.tables.dismissed_runs)
 
 
-def _dismissals(index: DeadList, tables: Tables, job: Job, before: int) -> Iterator[bytes]:
+def _dismissals(transaction: Transaction, tables: Tables, job: Job, before: int) -> Iterator[bytes]:
     """Yield the keys of the job's dismissals that are older than a stamp and than all of its slices."""
+    index = DeadList(transaction, tables)
     firsts = (next(index.slices(group)).first for group in index.group_keys(groups_prefix(job.team, job.job_id)))
     prefix = job.job_id.encode() + SEPARATOR
     end = prefix + U64.pack(max(min([before, *firsts]), 0))
-    return takewhile(lambda key: key < end, (key for key, _ in index.rows(tables.dismissed_runs, prefix)))
+    return takewhile(lambda key: key < end, (key for key, _ in transaction.rows(prefix, db=tables.dismissed_runs)))

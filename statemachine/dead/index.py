@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
 from struct import Struct
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from statemachine.dead.causes import dead_run_of, is_summary
 from statemachine.model.limits import TEAM_LENGTH_MAX
@@ -126,7 +126,7 @@ class DeadList:
     def count(self, team: str | None = None, job_id: str | None = None) -> int:
         """Return the number of listed runs."""
         if team is not None and job_id is not None:
-            rows = self.rows(self._tables.dead_groups, groups_prefix(team, job_id))
+            rows = self._transaction.rows(groups_prefix(team, job_id), db=self._tables.dead_groups)
             return sum(GROUP_ROW.unpack(value)[0] for _, value in rows)
         value = self._transaction.get(team_prefix(team or ""), db=self._tables.dead_list_counts)
         return 0 if value is None else int(U64.unpack(value)[0])
@@ -144,7 +144,8 @@ class DeadList:
 
     def slices(self, group: GroupKey, from_stamp: int = 0) -> Iterator[DeadSlice]:
         """Yield a group's slices that end at or after a stamp, oldest first."""
-        rows = self.rows(self._tables.dead_slices, group.slices_prefix, U64.pack(from_stamp))
+        prefix = group.slices_prefix
+        rows = self._transaction.rows(prefix, prefix + U64.pack(from_stamp), db=self._tables.dead_slices)
         return (decode_slice(value) for _, value in rows)
 
     def slice_before(self, group: GroupKey, stamp: int = 2**64 - 1) -> DeadSlice | None:
@@ -155,12 +156,13 @@ class DeadList:
 
     def group_keys(self, prefix: bytes, start: bytes = b"") -> Iterator[GroupKey]:
         """Yield the groups with a `groups_prefix`, in key order, from the key `prefix + start`."""
-        return (GroupKey.decode(key) for key, _ in self.rows(self._tables.dead_groups, prefix, start))
+        rows = self._transaction.rows(prefix, prefix + start, db=self._tables.dead_groups)
+        return (GroupKey.decode(key) for key, _ in rows)
 
     def groups(self, team: str | None, job_id: str | None, before: bytes | None) -> Iterator[DeadGroup]:
         """Yield the groups before a `position`, last failure first."""
         if team is not None and job_id is not None:
-            rows = self.rows(self._tables.dead_groups, groups_prefix(team, job_id))
+            rows = self._transaction.rows(groups_prefix(team, job_id), db=self._tables.dead_groups)
             positions = sorted(U64.pack(GROUP_ROW.unpack(value)[1]) + key for key, value in rows)
             yield from (self._group_at(item) for item in reversed(positions) if before is None or item < before)
             return
@@ -185,14 +187,6 @@ class DeadList:
         slices = islice((item for group in self.group_keys(prefix) for item in self.slices(group)), limit + 1)
         ranges = [(item.from_ms, item.until_ms) for item in slices]
         return ranges if len(ranges) <= limit else None
-
-    def rows(self, table: Any, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Yield the rows of a table that have a prefix, from the key `prefix + start`."""
-        cursor = self._transaction.cursor(db=table)
-        found = cursor.set_range(prefix + start) if prefix + start else cursor.first()
-        while found and cursor.key().startswith(prefix):
-            yield cursor.item()
-            found = cursor.next()
 
 
 def dead_run_ids(transaction: Transaction, tables: Tables, team: str | None, before_id: str) -> Iterator[str]:

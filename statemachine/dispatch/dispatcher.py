@@ -158,7 +158,7 @@ class _Dispatcher:
         job_ids = (job_id for job_id in sorted(ctx.redefined) if not ctx.is_quarantined(job_id))
         run_ids = chain.from_iterable(newest_run_ids(ctx, job_id, REDEFINED_ROWS_MAX) for job_id in job_ids)
         for run_id in ctx.each(list(islice(run_ids, DISPATCH_MAX // 2))):
-            run = self._load(run_id)
+            run = self._ctx.listed_run(run_id)
             if run.state is RunState.QUEUED and not run.parked and is_superseded(ctx, run):
                 if self._runs_left <= DISPATCH_MAX // 2:
                     continue
@@ -179,7 +179,7 @@ class _Dispatcher:
             run_id = split_waiting_key(key)[3]
             if ctx.is_quarantined(run_id):
                 return None
-            [run] = [self._load(subject) for subject in ctx.each([run_id])]
+            [run] = [ctx.listed_run(subject) for subject in ctx.each([run_id])]
             if run.kind is RunKind.NODE:
                 return self._capacities.setdefault(need, pinned_capacity(ctx, str(run.node), need[0] & KIND_MASK))
             [placement] = [ctx.topology.place(run.run_on) for _ in ctx.each([run_id])]
@@ -284,7 +284,7 @@ class _Dispatcher:
             abort_run(ctx, run_id)
             team.discarded += 1
             return True
-        run, node = self._load(run_id), None
+        run, node = self._ctx.listed_run(run_id), None
         if capacity is not None:
             ahead, owner = run.release_ms > self._now_ms, ctx.owner_of(run.job_id)
             if run.attempts or ctx.reachability.has_any or run_id in ctx.returned_by:
@@ -335,11 +335,6 @@ class _Dispatcher:
         team.heads = [head for head in team.heads if head.prefix != prefix]
         team.heads.append(self._head(key, prefix, need, self._capacity_for(key)))
         heapify(team.heads)
-
-    def _load(self, run_id: str) -> Run:
-        run = self._ctx.run(run_id)
-        assert run is not None, "a listed run must exist"
-        return run
 
 
 def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:

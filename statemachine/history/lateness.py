@@ -117,8 +117,7 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
         ctx.waiting.discard(key)
         abort_run(ctx, run_id)
         return
-    run = ctx.run(run_id)
-    assert run is not None, "a waiting run must exist"
+    run = ctx.listed_run(run_id)
     job = ctx.job(run.job_id)
     if job is None or is_superseded(ctx, run):
         supersede(ctx, run)

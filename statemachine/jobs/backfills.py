@@ -96,9 +96,7 @@ def cancel_backfill(ctx: ApplyContext, command: CancelBackfill) -> BackfillReply
         ctx.subject = backfill.job_id
         _end(ctx, backfill, "cancelled", command.reason)
         for run_id in outstanding(ctx, backfill.backfill_id, BACKFILL_OUTSTANDING_MAX):
-            run = ctx.run(run_id)
-            assert run is not None, "a listed run must exist"
-            stop(ctx, run, f"{CANCELLED}: its backfill was cancelled")
+            stop(ctx, ctx.listed_run(run_id), f"{CANCELLED}: its backfill was cancelled")
     return BackfillReply(backfill_id=backfill.backfill_id)
 
 

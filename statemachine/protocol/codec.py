@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
 from struct import Struct
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -54,8 +54,6 @@ from statemachine.protocol.commands import (
     Command,
     Reply,
 )
-
-T = TypeVar("T")
 
 _VERSION = bytes((FORMAT_VERSION,))
 _pack = msgspec.msgpack.Encoder().encode

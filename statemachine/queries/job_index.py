@@ -16,7 +16,6 @@ from statemachine.store.keys import (
     U64,
     bounded_team,
     due_key,
-    group_key,
     job_id_of,
     name_key,
     pair_prefix,
@@ -42,9 +41,6 @@ class JobIndex(JobFilters):
 
     def by_calendar(self, calendar: str, after_id: str | None = None) -> Iterator[str]:
         return self._ids(self._tables.calendar_jobs, calendar.encode() + SEPARATOR, after_id)
-
-    def by_group(self, team: str, name: str, after_id: str | None = None) -> Iterator[str]:
-        return self._ids(self._tables.group_jobs, group_key(team, name), after_id)
 
     def paused(self, after_id: str | None = None) -> Iterator[str]:
         return self._ids(self._tables.paused_jobs, b"", after_id)

@@ -126,7 +126,7 @@ def _follow_missed_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
     if job.misfire_policy == "catch_up":
         return replace(run, catch_up=True) if has_no_node(ctx, job, run) or is_missed(ctx, job, run) else run
     if job.overlap_policy == "skip" and (active_id := _blockers_of(ctx, overlap_scope(run)).active_id):
-        active = _existing(ctx, active_id)
+        active = ctx.listed_run(active_id)
         if is_unstarted(active) and is_missed(ctx, job, active):
             skip(ctx, active, SUPERSEDED)
     return run
@@ -250,7 +250,7 @@ def _blockers_of(ctx: ApplyContext, scope: str) -> _Blockers:
 def _take_back_early_release(ctx: ApplyContext, run: Run, blockers: _Blockers) -> bool:
     """Remove a tick that was released early from the blockers of `run`. Return whether a session still holds it."""
     key = next((key for key in reversed(blockers.active) if key.count(b"-") == 1), None)  # the latest scheduled run
-    if key is None or not take_back(ctx, early := _existing(ctx, _active_id(key)), other=run):
+    if key is None or not take_back(ctx, early := ctx.listed_run(_active_id(key)), other=run):
         return False
     blockers.active.remove(key)
     return early.node is not None
@@ -306,12 +306,12 @@ def _park(ctx: ApplyContext, run: Run, blockers: _Blockers) -> None:
 def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None:
     """Skip the parked runs, stop enough active runs to free a slot, and park the new run until they end."""
     for run_id in list(parked_ids(ctx, overlap_scope(run))):
-        ctx.charge_bulk(job.team, parked := _existing(ctx, run_id))
+        ctx.charge_bulk(job.team, parked := ctx.listed_run(run_id))
         skip(ctx, parked, f"{SkipReason.OVERLAP.value}: {run.run_id}")
     remaining = [run_id for run_id in map(_active_id, blockers.active) if not ctx.is_stopping(run_id)]
     surplus = len(remaining) + 1 - (concurrency_limit(job, "replace") or 1)
     for run_id in remaining[: max(surplus, 0)]:
-        ctx.charge_bulk(job.team, active := _existing(ctx, run_id))
+        ctx.charge_bulk(job.team, active := ctx.listed_run(run_id))
         stop(ctx, active, f"{REPLACED}: {run.run_id}")
     _park(ctx, run, blockers)
 
@@ -320,7 +320,7 @@ def _promote(ctx: ApplyContext, scope: str) -> None:
     """Queue a scope's parked runs in order while its limit allows, and supersede those of older versions."""
     blockers = None
     while (run_id := next(parked_ids(ctx, scope), None)) is not None:
-        run, job = _existing(ctx, run_id), ctx.job(_job_id_of(scope))
+        run, job = ctx.listed_run(run_id), ctx.job(_job_id_of(scope))
         if not ctx.has_bulk_budget(run.team):
             _postpone(ctx, scope)
             return
@@ -356,12 +356,6 @@ def _scan_prefix(ctx: ApplyContext, table: Any, prefix: bytes) -> Iterator[tuple
     return takewhile(end.__gt__, cursor if cursor.set_range(prefix) else ())
 
 
-def _existing(ctx: ApplyContext, run_id: str) -> Run:
-    run = ctx.run(run_id)
-    assert run is not None, "a listed run must exist"
-    return run
-
-
 def note_parked(ctx: ApplyContext, job: Job, run: Run) -> None:
     """Check the blocker of a parked run again, because the job's next tick may be far away or never come."""
     rows = _scan_prefix(ctx, ctx.tables.active_by_job, parked_prefix(overlap_scope(run)))
@@ -374,8 +368,7 @@ def note_blocked(ctx: ApplyContext, job: Job, run: Run, blocker_id: str | None) 
     """Make the job late if `run`, which was skipped or parked, is a tick and its blocker is overdue."""
     if blocker_id is None or not is_tick(run):
         return
-    blocker = ctx.run(blocker_id)
-    assert blocker is not None, "an active run must exist"
+    blocker = ctx.listed_run(blocker_id)
     if blocker.claimed_ms is None:
         # history/lateness.py reports any other waiting run, and a retry makes the job failing.
         waited_ms = ctx.now_ms - max(blocker.release_ms, blocker.created_ms)

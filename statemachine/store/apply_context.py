@@ -303,6 +303,12 @@ class ApplyContext:
             return None if value is None else decode_run(value)
         return run
 
+    def listed_run(self, run_id: str) -> Run:
+        """Return a run that an index refers to, and that must therefore exist."""
+        run = self.run(run_id)
+        assert run is not None, "a listed run must exist"
+        return run
+
     def is_stopping(self, run_id: str) -> bool:
         """Return whether a run is marked to be stopped. Decodes it at most once per apply."""
         if run_id not in self._stopping:

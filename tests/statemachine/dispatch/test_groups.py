@@ -281,7 +281,6 @@ def test_groups_are_bounded_listed_and_separate_by_team(driver: Driver, monkeypa
     with driver.read_view() as view:
         assert [(one.team, one.name) for one in view.groups(after=("t", "a"))] == [("t", "b"), ("u", "a")]
         assert [one.team for one in view.groups("u")] == ["u"]
-        assert list(view.job_index().by_group("t", "b")) == ["A"]
 
 
 @pytest.mark.slow
