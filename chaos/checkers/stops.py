@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from datetime import datetime
 from typing import NamedTuple
 
 from chaos.history.events import HealthReport, History, Operation, Violation
 from chaos.history.queries import acknowledged, is_recorded
 from chaos.history.tick_oracle import period_ms_of, ticks_of
+from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
 
 LATE_DEFAULT_S, LATE_MIN_S = 60.0, 10.0
@@ -89,10 +89,10 @@ class _Job:
     def _ticks_ms(self, create: Operation) -> Sequence[int]:
         history, definition = self._history, self._definition
         if definition.run_at is not None:
-            return [_unix_ms(definition.run_at)]
+            return [unix_ms(definition.run_at)]
         from_ms, until_ms = history.wall_ms(create.ended_s), history.wall_ms(history.end_s)
-        starts_at_ms = _unix_ms(definition.starts_at) if definition.starts_at else None
-        until_ms = min(until_ms, _unix_ms(definition.ends_at)) if definition.ends_at else until_ms
+        starts_at_ms = unix_ms(definition.starts_at) if definition.starts_at else None
+        until_ms = min(until_ms, unix_ms(definition.ends_at)) if definition.ends_at else until_ms
         tz, mode = definition.tz or "UTC", definition.interval_mode or "anchored"
         return sorted(ticks_of(self._expressions, tz, from_ms, until_ms, mode=mode, starts_at_ms=starts_at_ms))
 
@@ -136,7 +136,3 @@ class _Job:
         if any(since_s - attempt_s <= call_s <= at_s for call_s in self._calls_s):
             allowed_s += attempt_s
         return at_s - since_s > allowed_s + REPORT_COMMITS * report.slow_commit_s
-
-
-def _unix_ms(text: str) -> int:
-    return round(datetime.fromisoformat(text).timestamp() * 1000)

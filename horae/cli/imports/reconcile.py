@@ -262,7 +262,5 @@ def error_lines(rejected: Invalid | Refused) -> list[str]:
     if isinstance(rejected, Refused) and rejected.status == VERSION_CONFLICT:
         return ["the job was modified during the import; run the import again"]
     if isinstance(rejected, Refused) and rejected.problem.get("type") == UPGRADE_REQUIRED:
-        return [
-            rejected.detail if isinstance(rejected, Refused) else str(rejected)
-        ]  # Unlike the field error, it has the remedy.
+        return [rejected.detail]  # Unlike the field error, it has the remedy.
     return format_errors(rejected)
