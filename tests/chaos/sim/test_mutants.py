@@ -32,7 +32,7 @@ def test_stale_mutant_is_an_error(change: dict[str, str]) -> None:
 
 
 def test_make_chaos_runs_the_campaign_of_every_mutant() -> None:
-    recipe = (ROOT / "Makefile").read_text().partition("\nchaos-sim:")[2].partition("\n\n")[0]
+    recipe = (ROOT / "Makefile").read_text().partition("\nchaos-sim:")[2].partition("\nchaos-live:")[0]
     for campaign in {mutant.campaign for mutant in MUTANTS.values()} - {FUZZ}:
         assert f"chaos sim $(SEED_FLAG) --seeds {campaign.seeds}{campaign.options}\n" in recipe
 

@@ -44,7 +44,8 @@ async def test_runs_are_counted_and_keep_the_group_from_being_deleted(api: TestC
     group = await (await api.get(PATH)).json()
     assert (group["running"], group["waiting"]) == (0, 1)
     refused = await api.delete(PATH)
-    assert (refused.status, job_id in await refused.text()) == (409, True)
+    job = await (await api.get(f"/v1/jobs/{job_id}")).json()
+    assert (refused.status, f"{job['team']}/{job['name']}" in await refused.text()) == (409, True)
 
 
 async def test_changes_honour_if_match(api: TestClient) -> None:

@@ -140,7 +140,7 @@ async def test_job_needs_existing_calendars_and_blocks_their_deletion(idle: Live
         assert [error.path for error in rejected.value.errors] == ["exclude_calendars"]
     await idle.service.calendars.put("x", CalendarRequest(days=["2020-01-01"]))
     job_id = (await idle.service.jobs.create(body)).job_id
-    with pytest.raises(Conflict, match=job_id):
+    with pytest.raises(Conflict, match=f"default/{body.name} "):
         await idle.service.calendars.delete("x")
     with pytest.raises(Invalid):
         await idle.service.jobs.update(job_id, job_request(exclude_calendars=["z"]))
