@@ -50,9 +50,9 @@ test: $(DEV)  ## Run the fast tests and a real three-node failover (3 to 5 minut
 
 test-all: test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
-# Two of the four processes mostly wait for their clusters.
+# Two of the three processes mostly wait for their clusters.
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests
-	$(PYTEST) -n 4 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)' --ignore=tests/statemachine
+	$(PYTEST) -n 3 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)' --ignore=tests/statemachine
 
 test-coverage: $(DEV)  ## Run the state machine's tests and require full branch coverage
 	$(PYTEST) -n 2 tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \

@@ -93,7 +93,8 @@ def test_every_page_passes_layout_and_accessibility_checks(screen: Screen, sampl
             for (size, theme), checks in CHECKS.items():
                 with screen.emulate(size=size, theme=theme, motion="reduce"):
                     found = [(check, error) for check in checks for error in screen.check(check)]
-                    screen.screenshot(SCREENSHOTS / f"{name}-{size}-{theme}.png")
+                    if found or (size, theme) == ("desktop", "light"):
+                        screen.screenshot(SCREENSHOTS / f"{name}-{size}-{theme}.png")
                 violations += [f"{name} on a {size}, {theme}: {check}: {error}" for check, error in found]
     assert violations == []
 

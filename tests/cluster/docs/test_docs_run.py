@@ -81,7 +81,7 @@ def script_of(page: str, folder: Path) -> str:
     lines = ["set -euo pipefail", prepared(page, folder)]
     for block in blocks_of(ROOT / page):
         for name, team in product(CREATED.findall(block), ("default", "billing")):
-            lines.append(f"horae job delete {name} --team {team} 2>/dev/null || true")
+            lines.append(f'curl -o /dev/null -sS -X DELETE "$HORAE_URL/v1/jobs/{name}?team={team}"')
         lines.append(block)
     script = "\n".join(lines)
     for written, meant in (
