@@ -67,8 +67,8 @@ class HttpScheduler(NodeHttp):
     Records contain only the fields that the workload reads. Every method can raise NodeUnreachable or HoraeError.
     """
 
-    def __init__(self, session: aiohttp.ClientSession, url: str) -> None:
-        super().__init__(session, url)
+    def __init__(self, session: aiohttp.ClientSession, url: str, token: str | None = None) -> None:
+        super().__init__(session, url, token)
         self.jobs = _Jobs(self)
         self.cluster = _Cluster(self)
         self.teams = _Teams(self)
