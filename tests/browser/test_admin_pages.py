@@ -111,6 +111,7 @@ def test_token_is_shown_once_and_revoking_your_own_signs_you_out(guarded: Guarde
     assert (caller["name"], caller["role"], caller["team"]) == (HOSTILE, "viewer", "billing")
     assert caller["expires_at"] is not None
     screen.driver.set_permissions("clipboard-read", "granted")
+    screen.driver.set_permissions("clipboard-write", "granted")
     screen.find("dialog [autofocus]").click()
     screen.see("Copied.", "dialog")
     assert evaluate(screen, "navigator.clipboard.readText()") == value

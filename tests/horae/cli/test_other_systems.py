@@ -18,6 +18,7 @@ PROGRAM = """
 import asyncio, ctypes, os, select, shlex, signal, socket, sys, urllib.request, uuid, zoneinfo, click
 
 sys.platform = sys.argv[1]
+sys.modules["trio"] = None  # httpcore imports it if it is installed, as it is for Selenium, and it needs a real kqueue.
 missing = "O_PATH pipe2 sched_getaffinity fdatasync posix_fadvise epoll sigwaitinfo TCP_KEEPIDLE TCP_USER_TIMEOUT"
 if sys.platform != "darwin":
     missing += " fork getuid geteuid SIGKILL SIGHUP SIGCHLD SIGALRM SIGVTALRM SIGUSR1 SIGBUS"
