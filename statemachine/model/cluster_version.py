@@ -19,7 +19,7 @@ VERSION_FIRST = 5
 """The version of everything that has no `since`."""
 VERSION_MIN = 5
 """The oldest cluster version whose behaviour this build reproduces."""
-VERSION_MAX = 5
+VERSION_MAX = 6
 """The newest cluster version that this build supports. A new cluster starts at this version."""
 OLDER_REMEDY = "run release 0.5.0 first, without --hold-cluster-version, until every member reports cluster version 5"
 """The way to reach VERSION_MIN from an older version."""
