@@ -17,12 +17,10 @@ from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, names
 from bench.harness.stats import DELAY_P99, Round
 from bench.harness.targets import Target, at_most
+from bench.sustained import CREATES_PER_S, START_AFTER_S
 from node.base.clock import rfc3339
 from node.launcher.cluster import LocalCluster
 
-CREATES_PER_S = 250
-"""A low estimate of the creation rate, so that all jobs exist before their first tick."""
-START_AFTER_S = 8
 SAMPLE_EVERY_S = 2.0
 RECOVERY_TIMEOUT_S = 600
 EXPIRED, ELECTIONS, UNACCOUNTED = "sessions expired", "elections", "ticks neither run nor skipped"

@@ -14,7 +14,8 @@ from node.base.worker_protocol import Propose, Renew
 from node.session import lease
 from node.session.lease_client import BaseSessionClient, Notify, opened
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Proposer
+from raftlog.base.interface import DELAY_PER_SCALE_S, Lane, Proposer
+from raftlog.base.load import Load
 from statemachine.model.cluster_version import OLDER_REMEDY, VERSION_MAX, VERSION_MIN
 from statemachine.protocol.codec import decode_command, decode_reply
 from statemachine.protocol.commands import ERROR_CODES, Detach, Finish
@@ -33,6 +34,12 @@ class RemoteLog(Proposer):
 
     def __init__(self, link: Link) -> None:
         self._link = link
+        self._commit_s = 0.0
+
+    @property
+    def load(self) -> Load:
+        """The load as a worker sees it. Its commands also wait in the member's queue, which a lagging replica slows."""
+        return Load(self._commit_s, extra_delay_s=DELAY_PER_SCALE_S * (self._link.timeout_scale - 1))
 
     async def propose(
         self, command: bytes, *, lane: Lane = Lane.WORK, flow: str = "", timeout_s: float = 10.0
@@ -43,7 +50,10 @@ class RemoteLog(Proposer):
         self, commands: Sequence[bytes], *, lane: Lane = Lane.WORK, flow: str = "", timeout_s: float = 10.0
     ) -> Sequence[bytes | LogError]:
         messages = [Propose(request_id=self._link.next_id(), command=command) for command in commands]
+        now = asyncio.get_running_loop().time
+        sent_s = now()
         results = await self._link.request(messages, is_urgent=lane is Lane.URGENT, timeout_s=timeout_s)
+        self._commit_s = now() - sent_s
         for command, result in zip(commands, results, strict=True):
             if isinstance(result, bytes) and isinstance(report := decode_command(command), Finish | Detach):
                 self._link.output.on_reported(report.run_id)

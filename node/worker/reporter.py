@@ -2,48 +2,37 @@
 
 Retrying is safe because the state machine ignores duplicates. Any response, including a rejection, is final.
 
-Routine results are held back briefly, so that they share a log entry. Those of a burst are held until it has been sent,
-so that their cost on every replica is paid after the last start instead of delaying it.
+Routine results are held, so that they share a log entry, and so that the cost of a burst's results on every replica is
+paid after its last start.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import OrderedDict, deque
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
+from math import inf
 from operator import attrgetter
 
 import msgspec
 
-from node.base.proposals import BATCH_EVERY_MS
+from executor.base.fair_queue import FairQueue
+from node.base.proposals import BATCH_EVERY_MS, BATCH_GAP_MS, BATCH_OFFSET_MS, until_next_batch_s
 from node.worker.outcomes import Success
 from raftlog.base.errors import LogClosed, LogError
 from raftlog.base.interface import Lane, Proposer
-from statemachine.model.fair_share import within_share
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, ReportStall, Start, Withdraw
 
 RETRY_AFTER_S = 0.5
 RETRY_EVERY_S_MAX = 4.0
 """Limit to which the time between two sends of a report doubles. A full queue refuses at once, and retries add load."""
-REPORTS_IN_FLIGHT_MAX = 2_048
-"""Reports in flight. The rest wait here so that they cannot overflow the Raft proposal queue."""
-BULK_IN_FLIGHT_MAX = 512
-"""Results of bursts in flight. Every other command may have to wait for those of all nodes: about 0.25 s."""
-TURN_REPORTS_MAX = 256
-"""Reports that a team proposes in one turn."""
-URGENT_STARTS_MAX = 64
-"""Maximum start requests in the Raft log's urgent lane, for all teams. Few enough not to delay lease renewals."""
-RELEASE_EVERY_S = 0.05
-"""Minimum time between two releases of held results, unless RELEASE_AT_COUNT of them wait."""
-RELEASE_AT_COUNT = 128
-BURST_QUIET_S = 0.5
-"""Time without a further result after which a burst has been sent, unless many of its claims still wait."""
-LIMIT_STEP_MS = 250
-"""Held results whose time limits are this close are released together."""
-BULK_HOLD_MS = 10_000
-"""Results that may be held this long can also wait for each other. More urgent ones are proposed beside them."""
+BATCH_REPORTS = 256
+"""Reports that are proposed together. The load sets how many such batches are in flight."""
+HELD_IN_FLIGHT_MAX = 2 * BATCH_REPORTS
+"""Reports in flight up to which held results are added before their limit. Other commands wait for these."""
+_FLOW = "/reports"
+"""The flow of all reports in the log. Teams have taken turns by then, and none can have this name."""
 
 logger = logging.getLogger(__name__)
 
@@ -55,18 +44,20 @@ _Item = tuple[Report, bytes, OnResponse]
 class _Held(msgspec.Struct, gc=False):
     result: Success
     on_response: OnResponse
+    team: str
 
     def item(self) -> _Item:
         report = self.result.build()
         return report, encode_command(report), self.on_response
 
 
-class _Burst(msgspec.Struct):
-    """One team's held results that have the same time limit. Times are monotonic."""
+class _Group(msgspec.Struct):
+    """The held results of all teams whose limit is the same batch, at the monotonic time `until_s`."""
 
     until_s: float
-    last_s: float
-    results: list[_Held]
+    held: list[_Held] = []
+    released: list[_Held] = []
+    """The results that wait only for room in the log, last run id first."""
 
 
 _run_id = attrgetter("result.claim.run_id")
@@ -79,20 +70,22 @@ class Reporter:
         self._log = log
         self._timeout_s = timeout_s
         self._length = 0
-        self._held: dict[str, list[_Held]] = {}
-        self._bursts: dict[tuple[str, int], _Burst] = {}
-        self._released_s = float("-inf")
-        self._wanted_s = float("inf")
-        """The earliest time until which a result in `_held` may wait."""
-        self._waiting: OrderedDict[tuple[str, bool], deque[_Item | _Held]] = OrderedDict()
-        """Reports by team and by whether they are a burst's bulk, in order of turn. Others need not wait for that."""
-        self._in_flight = self._bulk_in_flight = 0
+        self._groups: dict[int, _Group] = {}
+        self._is_sending = False
+        self._released_s = -inf
+        self._batch_s = inf
+        """The time of the batch that the newly held results wait for."""
+        self._limit_s = inf
+        """The earliest limit of a group."""
+        self._waiting: dict[Lane, FairQueue[tuple[str, bool], _Item | _Held]] = {
+            lane: FairQueue() for lane in (Lane.URGENT, Lane.WORK)
+        }
+        """Reports by team and by whether they were held, so that a failure does not wait for its team's burst."""
+        self._in_flight = dict.fromkeys(self._waiting, 0)
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_scheduled = False
         self._flushes = 0
         """Calls of `wait_idle` in progress. They suspend the backoff, because the claims are about to be revoked."""
-        self._urgent_teams: list[str] = []
-        """The team of each start request in the urgent lane."""
         self._failing = False
         """True after a failure, until the next response. Limits logging to one line per outage: thousands of reports
         may be retrying, and logging each could fill a nearly full disk.
@@ -104,105 +97,113 @@ class Reporter:
 
     def report(self, report: Report, on_response: OnResponse, team: str = "") -> None:
         """Queue a report. The callback is called with the response."""
-        item = self._new_item(report, on_response)
-        self._queue_of(team).append(item)
+        self._push(Lane.WORK, team, report, on_response)
 
     def request_start(self, intent: Start, team: str, on_response: OnResponse) -> None:
-        """Propose a Start ahead of queued reports, or queue it if the team has used its share of the urgent lane."""
-        teams = self._urgent_teams
-        if not within_share(held=teams.count(team), used=len(teams), capacity=URGENT_STARTS_MAX):
-            self.report(intent, on_response, team)
-            return
-        task = self._propose([self._new_item(intent, on_response)], Lane.URGENT, team)
-        teams.append(team)
-        task.add_done_callback(lambda _: teams.remove(team))
+        """Queue a Start that an attempt waits for. It goes ahead of all reports."""
+        self._push(Lane.URGENT, team, intent, on_response)
 
-    def hold(self, result: Success, on_response: OnResponse, team: str, now_s: float, wait_s: float = 0.0) -> None:
-        """Like `report`, but keep the result until the next `release` or `wait_idle`.
+    def _push(self, lane: Lane, team: str, report: Report, on_response: OnResponse) -> None:
+        # Encode now, so that an error fails only this attempt.
+        self._waiting[lane].push((team, False), (report, encode_command(report), on_response))
+        self._length += 1
+        self._schedule()
 
-        The result waits for up to `wait_s` for others, but only if there was a release a short time ago.
+    def hold(self, result: Success, on_response: OnResponse, team: str, now_s: float, until_ms: int) -> None:
+        """Like `report`, but keep the result for `release`, at most until the wall time `until_ms`.
+
+        `now_s` is the monotonic time at which the attempt finished.
         """
-        is_busy = now_s < self._released_s + BATCH_EVERY_MS / 1000
-        self._wanted_s = min(self._wanted_s, now_s + wait_s if is_busy else now_s)
-        self._held.setdefault(team, []).append(_Held(result, on_response))
+        until_ms -= (until_ms - BATCH_OFFSET_MS) % BATCH_EVERY_MS
+        group = self._groups.get(until_ms)
+        if group is None:
+            group = self._groups[until_ms] = _Group(now_s + (until_ms - result.finished_ms) / 1000)
+            self._limit_s = min(self._limit_s, group.until_s)
+        if self._batch_s == inf:
+            is_alone = now_s >= self._released_s + BATCH_EVERY_MS / 1000
+            self._batch_s = now_s if is_alone else now_s + until_next_batch_s(result.finished_ms)
+        group.held.append(_Held(result, on_response, team))
         self._length += 1
 
-    def hold_in_burst(self, result: Success, on_response: OnResponse, team: str, now_s: float, until_ms: int) -> None:
-        """Like `hold`, but keep the result until its burst has been sent, or at most until the wall time `until_ms`."""
-        until_ms -= until_ms % LIMIT_STEP_MS
-        burst = self._bursts.get((team, until_ms))
-        if burst is None:
-            burst = self._bursts[team, until_ms] = _Burst(now_s + (until_ms - result.finished_ms) / 1000, now_s, [])
-        burst.last_s = now_s
-        burst.results.append(_Held(result, on_response))
-        self._length += 1
-
-    def _new_item(self, report: Report, on_response: OnResponse) -> _Item:
-        item = report, encode_command(report), on_response  # Encode now, so that an error fails only this attempt.
-        self._length += 1
-        return item
-
-    def release(self, now_s: float, in_burst: Container[str] = ()) -> None:
-        """Queue the held results whose time has come. The teams `in_burst` have many due claims yet to start."""
-        next_s = self.next_release_s()
-        if next_s is not None and (now_s >= next_s or sum(map(len, self._held.values())) >= RELEASE_AT_COUNT):
+    def release(self, now_s: float, is_sending: bool) -> None:
+        """Propose the held results whose batch has come; while the node `is_sending`, only those at their limit."""
+        if self._is_sending and not is_sending:
+            self._schedule()
+        self._is_sending = is_sending
+        if self._groups and (next_s := self.next_release_s()) is not None and now_s >= next_s:
             self._released_s = now_s
-            self._release(now_s, in_burst)
+            self._release(now_s)
 
     def next_release_s(self) -> float | None:
-        """Return the time at which `release` is next needed, or None if nothing is held."""
-        if self._bursts:
-            return self._released_s + RELEASE_EVERY_S
-        return max(self._released_s + RELEASE_EVERY_S, self._wanted_s) if self._held else None
+        """Return when `release` is next needed, unless `is_sending` changes first, or None if nothing is held."""
+        if not self._groups:
+            return None
+        next_s = self._limit_s if self._is_sending else min(self._limit_s, self._batch_s)
+        return max(next_s, self._released_s + BATCH_GAP_MS / 1000)
 
-    def _release(self, now_s: float, in_burst: Container[str]) -> None:
-        for team, results in self._held.items():
-            self._queue_of(team).extend(results)
-        self._held.clear()
-        self._wanted_s = float("inf")
-        for (team, until_ms), burst in list(self._bursts.items()):
-            if now_s >= burst.until_s or (team not in in_burst and now_s >= burst.last_s + BURST_QUIET_S):
-                del self._bursts[team, until_ms]
+    def _release(self, now_s: float) -> None:
+        for until_ms, group in list(self._groups.items()):
+            is_due = now_s >= group.until_s
+            if group.held and (is_due or not self._is_sending):
                 # In this order, the results of one log entry change neighbouring rows, and so few pages.
-                burst.results.sort(key=_run_id)
-                is_bulk = until_ms - burst.results[0].result.claim.release_ms >= BULK_HOLD_MS
-                self._queue_of(team, is_bulk=is_bulk).extend(burst.results)
+                group.released[:0] = sorted(group.held, key=_run_id, reverse=True)
+                group.held.clear()
+            if is_due:
+                for one in reversed(self._groups.pop(until_ms).released):
+                    self._waiting[Lane.WORK].push((one.team, True), one)
+        if not self._is_sending:
+            self._batch_s = inf
+        self._update_limit()
+        self._schedule()
 
-    def _queue_of(self, team: str, *, is_bulk: bool = False) -> deque[_Item | _Held]:
-        """Return the team's queue, which the caller must add to. It is proposed in the next event loop iteration."""
+    def _update_limit(self) -> None:
+        self._limit_s = min([group.until_s for group in self._groups.values()], default=inf)
+
+    def _schedule(self) -> None:
+        """Propose in the next iteration of the event loop, so that the reports of this one share a batch."""
         if not self._is_scheduled:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._propose_waiting)
-        return self._waiting.setdefault((team, is_bulk), deque())
 
     def _propose_waiting(self) -> None:
         self._is_scheduled = False
-        while self._in_flight < REPORTS_IN_FLIGHT_MAX and (turn := self._next_turn()) is not None:
-            (team, is_bulk), queue = turn, self._waiting.pop(turn)
-            count = min(len(queue), TURN_REPORTS_MAX, REPORTS_IN_FLIGHT_MAX - self._in_flight)
-            taken = [queue.popleft() for _ in range(count)]
-            self._propose([one.item() if isinstance(one, _Held) else one for one in taken], Lane.WORK, team, is_bulk)
-            if queue:
-                self._waiting[team, is_bulk] = queue
+        # One batch more than the log sends, so that a full one is ready when it has room.
+        limit = (self._log.load.batches() + 1) * BATCH_REPORTS
+        for lane, queue in self._waiting.items():
+            while queue and self._in_flight[lane] + min(len(queue), BATCH_REPORTS) <= limit:
+                self._propose(queue.take(BATCH_REPORTS), lane)
+        while (
+            not self._is_sending
+            and self._in_flight[Lane.WORK] < HELD_IN_FLIGHT_MAX
+            and (taken := self._take_released())
+        ):
+            self._propose(taken, Lane.WORK)
 
-    def _next_turn(self) -> tuple[str, bool] | None:
-        takes_bulk = self._bulk_in_flight < BULK_IN_FLIGHT_MAX
-        return next((turn for turn in self._waiting if takes_bulk or not turn[1]), None)
+    def _take_released(self) -> list[_Held]:
+        """Remove a batch of released results, earliest limit first."""
+        taken: list[_Held] = []
+        for until_ms, group in sorted(self._groups.items()):
+            if not (room := BATCH_REPORTS - len(taken)):
+                break
+            taken += reversed(group.released[-room:])
+            del group.released[-room:]
+            if not group.released and not group.held:
+                del self._groups[until_ms]
+        self._update_limit()
+        return taken
 
-    def _propose(self, items: Sequence[_Item], lane: Lane, team: str, is_bulk: bool = False) -> asyncio.Task[None]:
+    def _propose(self, taken: Sequence[_Item | _Held], lane: Lane) -> None:
         def on_done(task: asyncio.Task[None]) -> None:
             self._tasks.discard(task)
-            self._in_flight -= len(items)
-            self._bulk_in_flight -= is_bulk * len(items)
+            self._in_flight[lane] -= len(items)
             self._length -= len(items)
             self._propose_waiting()
 
-        self._in_flight += len(items)
-        self._bulk_in_flight += is_bulk * len(items)
-        task = asyncio.create_task(self._report(items, lane, team))
+        items = [one.item() if isinstance(one, _Held) else one for one in taken]
+        self._in_flight[lane] += len(items)
+        task = asyncio.create_task(self._report(items, lane))
         self._tasks.add(task)
         task.add_done_callback(on_done)
-        return task
 
     async def wait_idle(self, timeout_s: float) -> bool:
         """Wait until every report has a response. Return False on timeout."""
@@ -210,7 +211,7 @@ class Reporter:
         try:
             async with asyncio.timeout(timeout_s):
                 while self._length:
-                    self._release(float("inf"), ())
+                    self._release(inf)
                     self._propose_waiting()
                     await asyncio.wait(self._tasks)
         except TimeoutError:
@@ -221,19 +222,19 @@ class Reporter:
 
     def stop(self) -> None:
         """Abandon the outstanding reports. Their runs are requeued when the session ends."""
-        self._held.clear()
-        self._bursts.clear()
-        self._waiting.clear()
-        self._length = self._in_flight
+        self._groups.clear()
+        for queue in self._waiting.values():
+            queue.clear()
+        self._length = sum(self._in_flight.values())
         for task in self._tasks:
             task.cancel()
 
-    async def _report(self, items: Sequence[_Item], lane: Lane, team: str) -> None:
+    async def _report(self, items: Sequence[_Item], lane: Lane) -> None:
         now, every_s = asyncio.get_running_loop().time, RETRY_AFTER_S / 2
         while True:
             retry_s, every_s = now() + every_s, min(2 * every_s, RETRY_EVERY_S_MAX)
             commands = [command for _, command, _ in items]
-            results = await self._log.propose_many(commands, lane=lane, flow=team, timeout_s=self._timeout_s)
+            results = await self._log.propose_many(commands, lane=lane, flow=_FLOW, timeout_s=self._timeout_s)
             failed = []
             for (report, command, on_response), result in zip(items, results, strict=True):
                 if isinstance(result, bytes):

@@ -17,7 +17,6 @@ from executor.base.watchdog import Stall
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
-from node.base.proposals import until_next_batch_s
 from node.base.tasks import Wakeup
 from node.session.lease import (
     Ended,
@@ -282,7 +281,7 @@ class Worker:
         if self._in_burst:
             self._note_bursts()
         self._return_blocked(now_s, has_more)
-        self._reporter.release(self._clock.monotonic(), self._in_burst)
+        self._reporter.release(self._clock.monotonic(), bool(self._in_burst))
         self._prefetch()
         return 0.0 if has_more else self._sleep_s(now_s)
 
@@ -546,13 +545,9 @@ class Worker:
             if log.is_open:
                 log.close()  # It may be large.
             success, on_held = Success(claim, outcome.status, started_ms, finished_ms, log), self._on_held_response
-            if is_in_burst:
-                until_ms = claim.release_ms + _burst_hold_ms(attempt)
-                self._reporter.hold_in_burst(success, on_held, claim.team, self._clock.monotonic(), until_ms)
-            else:
-                # A user, a backfill or a queue may be waiting for a run that was not claimed ahead.
-                wait_s = 0.0 if attempt.arrived_due else until_next_batch_s(finished_ms)
-                self._reporter.hold(success, on_held, claim.team, self._clock.monotonic(), wait_s)
+            # A user, a backfill or a queue may be waiting for a run that was not claimed ahead.
+            until_ms = finished_ms if attempt.arrived_due else claim.release_ms + _burst_hold_ms(attempt)
+            self._reporter.hold(success, on_held, claim.team, self._clock.monotonic(), until_ms)
         else:
             report = report_of(
                 attempt,

@@ -8,11 +8,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from raftlog.base.interface import Damage
+from raftlog.base.load import BATCHES_MAX
 
 MIB = 1024 * 1024
 _SCALED = (
     *("timeout_scale", "election_min_s", "election_max_s", "leader_fallback_s", "startup_wait_s"),
-    *("connection_timeout_s", "retry_s", "work_target_s", "client_target_s", "snapshot_idle_s"),
+    *("connection_timeout_s", "retry_s", "snapshot_idle_s"),
 )
 
 
@@ -62,29 +63,18 @@ class RaftConfig:
     journal_cache_bytes: int = 16 * MIB
     """Size of the cache of recent entries, which lets the leader serve up-to-date followers without disk reads."""
 
-    proposals_in_flight_max: int = 6
-    """Maximum proposals in flight per lane: enough to fill the pipeline, few enough for batches to form."""
-    batch_bytes_max: int = 64 * 1024
+    proposals_in_flight_max: int = BATCHES_MAX
+    """Maximum proposals in flight per lane. The load may allow fewer."""
+    batch_bytes_max: int = 32 * 1024
     """Maximum size of a batch of several commands. An entry is applied without interruption, so a large one delays
     heartbeats and urgent proposals.
     """
     client_linger_s: float = 0.02
-    """Longest wait of client commands for the result of the previous batch, unless they fill `client_linger_bytes`.
+    """Longest wait of client commands for the result of the previous batch, unless they fill half a batch.
     An entry costs every node far more than a command, so concurrent requests should share one.
     """
     client_gather_s: float = 0.004
     """Further wait after that result while several clients are writing, so that their next requests can join."""
-    client_linger_bytes: int = 16 * 1024
-    lane_bytes_min: int = 64 * 1024
-    """Lower bound of a lane's window unless the log is congested. Three such windows take about 0.1 s to apply."""
-    lane_bytes_max: int = 384 * 1024
-    """Upper bound of a lane's flow control window."""
-    work_target_s: float = 0.5
-    """Target proposal latency of the work lane. Its window shrinks while the latency is higher."""
-    client_target_s: float = 0.2
-    """Target proposal latency of the client lane. It is lower, so that clients are throttled first. The two targets
-    bound the queueing delay of an urgent proposal.
-    """
     proposals_waiting_max: int = 20_000
     """Maximum commands queued in one lane."""
     waiting_bytes_max: int = 64 * MIB
@@ -163,8 +153,6 @@ class RaftConfig:
             (self.envelope_bytes_max < self.append_batch_bytes, "envelope_bytes_max < append_batch_bytes"),
             (self.append_batch_bytes < self.in_flight_bytes_max, "append_batch_bytes < in_flight_bytes_max"),
             (0 < self.batch_bytes_max <= self.envelope_bytes_max, "0 < batch_bytes_max <= envelope_bytes_max"),
-            (0 < self.lane_bytes_min <= self.lane_bytes_max, "0 < lane_bytes_min <= lane_bytes_max"),
-            (0 < self.client_target_s <= self.work_target_s, "0 < client_target_s <= work_target_s"),
             (
                 0 < 2 * self.appended_bytes_max <= self.journal_cache_bytes,
                 "0 < 2 x appended_bytes_max <= journal_cache_bytes",

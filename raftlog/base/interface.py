@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, Protocol
 from msgspec import Struct
 
 from raftlog.base.errors import LogError
+from raftlog.base.load import Load
 
 Transaction = Any
 """An open LMDB write transaction. Only the journal and the applier use its methods."""
@@ -208,6 +209,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     is_receiving_snapshot: bool = False
     """True while this node receives the state from the leader. `waiting_reason` then gives the progress."""
     proposals_pending: int = 0
+    apply_lag_s: float = 0.0
+    """Time since the leader announced the oldest committed entry that this node has not applied, or 0."""
     commit_seconds: float = 0.0
     """Duration of the last LMDB commit, including its syncs, or of the commit in progress once that is longer."""
     slow_disks: Mapping[str, float] = {}
@@ -267,6 +270,11 @@ StatusListener = Callable[[LogStatus], None]
 
 class Proposer(Protocol):
     """The part of a `Log` that commits commands."""
+
+    @property
+    def load(self) -> Load:
+        """The current load, which sets how much each producer of commands has in flight."""
+        return Load()
 
     async def propose(
         self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0

@@ -16,6 +16,7 @@ from raftlog.base import errors
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import DiskFull, LogClosed, LogError, LogOverloaded, NoQuorum, OutcomeUnknown
 from raftlog.base.interface import EventListener, Lane, Lease, LogStatus, Role, StatusListener
+from raftlog.base.load import Load
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, WireError, frame, pack
 from raftlog.ipc import protocol
 from raftlog.ipc.batcher import Batcher, PendingCommand
@@ -125,6 +126,10 @@ class LogClient(asyncio.Protocol):
         """The last status reported by the Raft process. Its indexes are at most one second old."""
         assert self._status is not None
         return self._status
+
+    @property
+    def load(self) -> Load:
+        return self._batcher.load
 
     async def propose(
         self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
@@ -323,7 +328,7 @@ class LogClient(asyncio.Protocol):
             self._schedule_pump()
 
     def _reply(self, seq: int, replies: list[bytes]) -> None:
-        members = self._batcher.resolve(seq, self._loop.time(), self.status.extra_delay_s)
+        members = self._batcher.resolve(seq, self._loop.time())
         for waiting, reply in zip(members, replies, strict=bool(members)):
             if not waiting.slot.done():
                 waiting.slot.set_result(reply)
@@ -399,6 +404,7 @@ class LogClient(asyncio.Protocol):
 
     def _on_status(self, content: dict[str, Any]) -> None:
         self._status, self._status_s = convert(content, LogStatus), self._loop.time()
+        self._batcher.load = Load(self.load.commit_s, self._status.apply_lag_s, self._status.extra_delay_s)
         for listener in self._status_listeners:
             listener(self._status)
 

@@ -36,8 +36,10 @@ from raftlog.base.errors import (
     MessageRejected,
 )
 from raftlog.base.interface import Applied, Applier, LogStatus, Proposal
+from raftlog.base.load import ApplyLag
 from raftlog.base.members import Members
 from raftlog.base.messages import (
+    AppendEntries,
     AppendResponse,
     Hello,
     LatencyReport,
@@ -170,6 +172,7 @@ class RaftNode:
         self._connections = ConnectionNumbers()
         self._deferred = DeferredMessages(4 * config.in_flight_bytes_max)
         self._latency = DiskLatency(identity.node, self._outbox, clock)
+        self._apply_lag = ApplyLag()
         self.leases = Leases(
             node=identity.node, applier=applier, outbox=self._outbox, connected=self._connections.peers, clock=clock
         )
@@ -284,6 +287,8 @@ class RaftNode:
                 return
             self._call_guard.has_input = had_input or not self._is_passive(peer, message)
             guards.check_message(message, self._config)
+            if type(message) is AppendEntries and peer == self._core.leader:
+                self._apply_lag.on_commit_index(message.leader_commit, self._clock())
             if self._commit_started_at is None:
                 self._handle_deferred()
             elif self._needs_disk(message):
@@ -676,6 +681,7 @@ class RaftNode:
             term=self._core.current_term,
             quorum=self._core.has_quorum(),
             disconnected=self._core.disconnected_members(),
+            apply_lag_s=self._apply_lag.seconds(status.applied_index, self._clock()),
             commit_seconds=max(self._core.last_commit_s, self._latency.waited_s),
             slow_disks=self._latency.slow_disks,
         )
@@ -696,6 +702,7 @@ class RaftNode:
             waiting_reason=self._founding.waiting_reason() or self._core.waiting_reason(),
             is_receiving_snapshot=self._core.is_receiving_snapshot(),
             proposals_pending=len(self._proposals),
+            apply_lag_s=self._apply_lag.seconds(self._core.last_applied, self._clock()),
             commit_seconds=self._core.last_commit_s,
             slow_disks=self._latency.slow_disks,
             timeout_scale=self._config.timeout_scale,

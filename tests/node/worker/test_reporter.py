@@ -13,6 +13,7 @@ from node.worker import reporter as module
 from node.worker.reporter import Report, Reporter
 from raftlog.base.errors import LogClosed, LogError, OutcomeUnknown
 from raftlog.base.interface import Lane, Proposer
+from raftlog.base.load import Load
 from statemachine.protocol.codec import decode_command, encode_reply
 from statemachine.protocol.commands import AnyReply, PlainReply, Start, Withdraw
 from tests.support.node.worker import settle
@@ -22,6 +23,8 @@ OK = encode_reply(PlainReply())
 
 class Log(Proposer):
     """A fake log that raises the given errors in turn and blocks proposals while `gate` is clear."""
+
+    load = Load()
 
     def __init__(self, *errors: LogError) -> None:
         self.errors: Iterator[LogError] = iter(errors)
@@ -83,9 +86,10 @@ async def test_report_is_abandoned_when_the_log_closes() -> None:
     assert responses == []
 
 
-async def test_reports_in_flight_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "REPORTS_IN_FLIGHT_MAX", 3)
+async def test_reports_in_flight_follow_the_load(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "BATCH_REPORTS", 1)
     log = Log()
+    log.load = Load(commit_s=0.1, apply_lag_s=0.2)
     log.gate.clear()
     one = reporter_of(log)
     for number in range(10):
@@ -109,59 +113,57 @@ async def test_stop_abandons_outstanding_reports() -> None:
     assert await one.wait_idle(5.0)
 
 
-def hold(reporter: Reporter, team: str, now_s: float, count: int = 1, until_s: float | None = None) -> None:
-    """Hold results that ended at `now_s`, with run ids in descending order. With `until_s`, they are a burst's."""
+def hold(reporter: Reporter, team: str, now_s: float, count: int = 1, until_s: float = 40.0) -> None:
+    """Hold results that ended at `now_s`, with run ids in descending order."""
     for number in reversed(range(count)):
-        claim = SimpleNamespace(run_id=f"{team}{number:03}", release_ms=10_000)
+        claim = SimpleNamespace(run_id=f"{team}{number:03}")
         result = SimpleNamespace(build=partial(report, claim.run_id), claim=claim, finished_ms=round(now_s * 1000))
-        if until_s is None:
-            reporter.hold(result, lambda *_: None, team, now_s)
-        else:
-            reporter.hold_in_burst(result, lambda *_: None, team, now_s, round(until_s * 1000))
+        reporter.hold(result, lambda *_: None, team, now_s, round(until_s * 1000))
 
 
-async def test_held_results_are_released_at_intervals_or_when_many_wait() -> None:
+async def test_a_result_waits_for_the_next_batch_unless_it_is_alone() -> None:
     log = Log()
     reporter = reporter_of(log)
-    for now_s, count, proposed in ((10.0, 1, 1), (10.01, 1, 1), (10.06, 1, 3), (10.07, 127, 3), (10.08, 1, 131)):
-        hold(reporter, "a", now_s, count)
-        reporter.release(now_s)
+    for now_s, proposed in ((10.0, 1), (10.05, 1), (10.12, 1), (10.13, 4), (10.3, 4), (10.38, 6), (11.0, 7)):
+        hold(reporter, "a", now_s)
+        reporter.release(now_s, False)
         await settle()
         assert len(log.proposed) == proposed
     assert reporter.next_release_s() is None
 
 
-async def test_a_result_waits_for_the_batch_only_on_a_busy_node() -> None:
+async def test_results_are_held_while_the_node_sends_but_not_past_their_limit() -> None:
     log = Log()
     reporter = reporter_of(log)
-    for now_s, wait_s, proposed in ((10.0, 0.2, 1), (10.1, 0.1, 1), (10.19, 0.1, 1), (10.21, 0.2, 4), (10.3, 0.0, 5)):
-        reporter.hold(SimpleNamespace(build=report), lambda *_: None, "a", now_s, wait_s)
-        reporter.release(now_s)
+    hold(reporter, "b", 10.0, 200, until_s=20.0)
+    hold(reporter, "a", 10.0, until_s=10.0)
+    hold(reporter, "c", 11.0, until_s=21.0)
+    for now_s, proposed, next_s in ((11.0, 1, 19.875), (19.8, 1, 19.875), (19.9, 201, 20.875)):
+        reporter.release(now_s, True)
         await settle()
-        assert len(log.proposed) == proposed
-
-
-async def test_a_burst_holds_only_its_own_teams_results_and_not_for_long() -> None:
-    log = Log()
-    reporter = reporter_of(log)
-    hold(reporter, "burst", 10.0, 200, until_s=20.0)
-    hold(reporter, "other", 10.0)
-    hold(reporter, "burst", 11.0, until_s=21.0)
-    for now_s, proposed in ((11.0, 1), (19.9, 1), (20.0, 201)):
-        reporter.release(now_s, {"burst"})
-        await settle()
-        assert (log.proposed[0], len(log.proposed)) == ("other000", proposed)
-    assert log.proposed[1:] == sorted(log.proposed[1:])
+        assert (len(log.proposed), reporter.next_release_s()) == (proposed, next_s)
+    assert log.proposed == sorted(log.proposed)
     assert await reporter.wait_idle(5.0)
     assert len(log.proposed) == 202
 
 
-async def test_a_report_does_not_wait_behind_released_results(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "REPORTS_IN_FLIGHT_MAX", 1)
+async def test_released_results_wait_again_when_sending_resumes() -> None:
+    log = Log()
+    log.gate.clear()
+    reporter = reporter_of(log)
+    hold(reporter, "a", 10.0, 600)
+    for is_sending, proposed in ((False, 512), (True, 512), (False, 600)):
+        reporter.release(11.0, is_sending)
+        await settle()
+        assert len(log.proposed) == proposed
+        log.gate.set()
+
+
+async def test_a_report_does_not_wait_behind_results_at_their_limit() -> None:
     log = Log()
     reporter = reporter_of(log)
-    hold(reporter, "a", 10.0, 5, until_s=40.0)
-    reporter.release(11.0)
+    hold(reporter, "a", 10.0, 5, until_s=11.0)
+    reporter.release(11.0, True)
     reporter.report(report("failure"), lambda *_: None, "a")
     assert await reporter.wait_idle(5.0)
     assert log.proposed.index("failure") == 1
@@ -172,11 +174,11 @@ async def test_few_results_of_a_burst_are_in_flight_and_other_reports_pass_them(
     log.gate.clear()
     reporter = reporter_of(log)
     hold(reporter, "a", 10.0, 999, until_s=40.0)
-    reporter.release(11.0)
+    reporter.release(11.0, False)
     await settle()
     reporter.report(report("failure"), lambda *_: None, "a")
     await settle()
-    assert log.proposed[module.BULK_IN_FLIGHT_MAX :] == ["failure"]
+    assert log.proposed[module.HELD_IN_FLIGHT_MAX :] == ["failure"]
     log.gate.set()
     assert await reporter.wait_idle(5.0)
     assert len(log.proposed) == 1000
@@ -197,8 +199,7 @@ async def test_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     assert len(caplog.records) == 2, "the next outage is logged again"
 
 
-async def test_a_start_request_bypasses_another_teams_backlog(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "REPORTS_IN_FLIGHT_MAX", 4)
+async def test_a_start_request_bypasses_another_teams_backlog() -> None:
     log = Log()
     reporter = reporter_of(log)
 
@@ -207,18 +208,16 @@ async def test_a_start_request_bypasses_another_teams_backlog(monkeypatch: pytes
             Start(now_ms=1, run_id=run_id, token=1, started_ms=1, intent=True), team, lambda *_: None
         )
 
+    reporter.report(report("result"), lambda *_: None, "other")
     for number in range(200):
         request(str(number), "flood")
     request("other", "other")
     assert await reporter.wait_idle(5)
-    assert log.proposed.index("other") <= module.URGENT_STARTS_MAX // 2
-    request("later", "flood")
-    assert await reporter.wait_idle(5)
-    assert [log.lanes[run_id] for run_id in ("199", "other", "later")] == [Lane.WORK, Lane.URGENT, Lane.URGENT]
+    assert (log.proposed[1], log.proposed[-1]) == ("other", "result")
+    assert [log.lanes[run_id] for run_id in ("199", "result")] == [Lane.URGENT, Lane.WORK]
 
 
-async def test_teams_take_turns_in_the_backlog(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "REPORTS_IN_FLIGHT_MAX", 1)
+async def test_teams_take_turns_in_the_backlog() -> None:
     log = Log()
     one = reporter_of(log)
     for run_id in ("a1", "a2", "a3", "a4", "b1"):

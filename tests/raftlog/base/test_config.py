@@ -28,8 +28,6 @@ def test_default_config_is_valid() -> None:
         ({"apply_slice_max_s": 0.1}, "apply_slice_max_s < heartbeat_s"),
         ({"apply_slice_s": 0.09}, "apply_slice_s <= apply_slice_max_s"),
         ({"batch_bytes_max": 512 * 1024}, "batch_bytes_max <= envelope_bytes_max"),
-        ({"lane_bytes_min": 1024 * 1024}, "lane_bytes_min <= lane_bytes_max"),
-        ({"client_target_s": 1.0}, "client_target_s <= work_target_s"),
         ({"client_waiting_bytes_max": 1024}, "command_bytes_max < client_waiting_bytes_max"),
         ({"appended_bytes_max": 0}, "appended_bytes_max <= journal_cache_bytes"),
         ({"tick_wait_max_s": 1.0}, "tick_wait_max_s <= election_min_s"),

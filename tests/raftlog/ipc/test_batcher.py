@@ -12,6 +12,7 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, invariant, precon
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import CommandTooLarge, LogOverloaded
 from raftlog.base.interface import Lane, Proposal
+from raftlog.base.load import BATCHES_MAX, Load
 from raftlog.ipc.batcher import Batch, Batcher, PendingCommand
 from raftlog.storage.envelope import encode
 
@@ -57,16 +58,6 @@ def test_every_batch_fits_in_an_envelope(sizes: list[int]) -> None:
         sent += map(len, batch.commands)
         batcher.resolve(batch.seq, 0.0)
     assert sent == sizes
-
-
-def test_batches_in_flight_are_limited() -> None:
-    config = replace(CONFIG, proposals_in_flight_max=2, envelope_commands_max=1)
-    batcher = batcher_with(b"1", b"2", b"3", config=config)
-    first = next_of(batcher)
-    next_of(batcher)
-    assert batcher.next_batch(0.0) is None
-    batcher.resolve(first.seq, 0.0)
-    assert next_of(batcher).commands == [b"3"]
 
 
 def test_acknowledged_stops_before_the_oldest_unresolved_batch() -> None:
@@ -129,7 +120,7 @@ def test_abandoning_a_resolved_command_cancels_nothing() -> None:
 
 
 def test_take_all_separates_queued_from_sent_commands() -> None:
-    config = replace(CONFIG, proposals_in_flight_max=1, envelope_commands_max=1)
+    config = replace(CONFIG, envelope_commands_max=1)
     batcher = batcher_with(b"1", b"2", config=config)
     next_of(batcher)
     unsent, sent = batcher.take_all()
@@ -156,37 +147,29 @@ def test_full_lane_does_not_block_other_lanes() -> None:
     batcher.add(b"4", None, Lane.URGENT)
 
 
-@pytest.mark.parametrize("lane", [Lane.WORK, Lane.CLIENT])
-def test_lane_window_follows_log_latency(lane: Lane) -> None:
-    batcher, now_s = (
-        Batcher(RaftConfig(proposals_waiting_max=100_000, client_waiting_bytes_max=CONFIG.waiting_bytes_max)),
-        0.0,
-    )
-
-    def in_flight(took_s: float, extra_delay_s: float = 0.0) -> int:
-        nonlocal now_s
-        for _ in range(1_500):
-            batcher.add(bytes(1024), None, lane)
-        batches = list(iter(lambda: batcher.next_batch(now_s), None))
-        now_s += took_s
-        for batch in batches:
-            batcher.resolve(batch.seq, now_s, extra_delay_s)
-        return sum(batch.size for batch in batches)
-
-    slow = [in_flight(2.0, extra_delay_s=1.5) for _ in range(20)]
-    assert slow == sorted(slow, reverse=True)
-    assert CONFIG.lane_bytes_min <= slow[-1] < 2 * CONFIG.lane_bytes_min
-    congested = [in_flight(2.0) for _ in range(6)]
-    assert congested[-1] < CONFIG.lane_bytes_min / 2
-    busy = [in_flight(0.8) for _ in range(6)]
-    assert CONFIG.lane_bytes_min <= busy[-1] < 2 * CONFIG.lane_bytes_min
-    fast = [in_flight(0.05) for _ in range(5)]
-    assert fast == sorted(fast) and fast[-1] > 2 * slow[-1]
+@pytest.mark.parametrize(
+    ("load", "expected"),
+    [
+        (Load(commit_s=0.01), [6, 6, 6]),
+        (Load(commit_s=0.3), [6, 2, 1]),
+        (Load(commit_s=5), [6, 1, 1]),
+        (Load(commit_s=0.01, apply_lag_s=5), [6, 1, 1]),
+        (Load(commit_s=2, extra_delay_s=3), [6, 6, 6]),
+    ],
+)
+def test_load_reduces_the_number_of_batches_but_not_their_size(load: Load, expected: list[int]) -> None:
+    batcher = batcher_with(b"first")
+    batcher.load = load._replace(commit_s=0)
+    batcher.resolve(next_of(batcher).seq, load.commit_s)
+    for lane in [*Lane] * 300:
+        batcher.add(bytes(1000), None, lane)
+    batches = list(iter(lambda: batcher.next_batch(load.commit_s), None))
+    assert [sum(batch.lane is lane for batch in batches) for lane in Lane] == expected
+    assert {len(batch.items) for batch in batches} == {32}
 
 
-def test_command_larger_than_the_window_is_sent_alone() -> None:
-    config = RaftConfig(lane_bytes_max=32 * 1024)
-    batcher = batcher_with(bytes(200 * 1024), b"1", config=config)
+def test_command_larger_than_all_allowed_batches_is_sent_alone() -> None:
+    batcher = batcher_with(bytes(200 * 1024), b"1")
     batch = next_of(batcher)
     assert len(batch.commands) == 1
     assert batcher.next_batch(0.0) is None
@@ -201,7 +184,7 @@ class BatcherMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.config = replace(CONFIG, proposals_in_flight_max=3, envelope_commands_max=2, proposals_waiting_max=5)
+        self.config = replace(CONFIG, envelope_commands_max=2, proposals_waiting_max=5)
         self.batcher = Batcher(self.config)
         self.added = 0
         self.sent: list[int] = []
@@ -248,7 +231,7 @@ class BatcherMachine(RuleBasedStateMachine):
     @invariant()
     def in_order_and_once(self) -> None:
         assert self.sent == sorted(set(self.sent))
-        assert len(self.in_flight) <= self.config.proposals_in_flight_max
+        assert len(self.in_flight) <= BATCHES_MAX
         assert len(self.batcher) == len(self.open)
 
 
@@ -275,7 +258,7 @@ def test_small_client_commands_wait_for_the_batch_in_flight() -> None:
     assert next_of(batcher).commands == [b"work"]
     assert (batcher.next_batch(0.0), batcher.next_batch_s()) == (None, config.client_linger_s)
     assert batcher.next_batch(config.client_linger_s) is not None, "a lost batch does not block the lane"
-    batcher.add(bytes(config.client_linger_bytes), None)
+    batcher.add(bytes(config.batch_bytes_max // 2), None)
     assert batcher.next_batch(config.client_linger_s) is not None
 
 
