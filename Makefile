@@ -15,7 +15,7 @@ PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/hor
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
 SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,restart,disk-full,clock,pause-worker,kill-gateway
-# SEED=N sets the first seed of chaos, fuzz, power-cut and soak, and selects the sample.
+# SEED=N sets the first seed of chaos, fuzz, power-cut, soak and bench-random, and selects the sample.
 SEED :=
 SEED_FLAG := $(if $(SEED),--seed $(SEED))
 # SAMPLE=0.1 runs a tenth of the mutants, or of each long test's cases.
@@ -29,7 +29,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
-	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-short mutants fuzz power-cut soak qualify nightly dist wheel release lock clean
+	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-short mutants fuzz power-cut soak bench-random qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -142,6 +142,9 @@ power-cut: $(DEV)  ## Cut the power of real nodes under load, which drops their 
 
 soak: test-tools  ## Check that a real cluster leaks nothing under a steady load with faults (SOAK_DURATION=90m)
 	$(VENV)/bin/python -m scripts.qualification.soak $(SEED_FLAG) --duration $(SOAK_DURATION)
+
+bench-random: $(RUNTIME)  ## Check delivery under 20 random workloads (about 12 minutes; needs an idle machine)
+	$(VENV)/bin/horae bench random $(SEED_FLAG) --runs 20
 
 qualify: $(DEV)  ## Run or resume the checks of a release, or only STEPS='fuzz soak' (at most two hours; needs root)
 	$(VENV)/bin/python -m scripts.qualification.driver $(STEPS)

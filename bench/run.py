@@ -76,7 +76,7 @@ async def run_benchmark(
                 for name, value in (await _run_round(benchmark, Path(root), clock, progress, bare_requests)).items():
                     figures.setdefault(name, []).append(round(value, 4))
     except Exception as failure:  # the remaining benchmarks must still run
-        error = _explain(failure)
+        error = explain(failure)
         progress(f"failed: {error}")
     return Result(
         description=benchmark.description,
@@ -99,7 +99,8 @@ async def _run_round(
         return {**await benchmark.measure(env), BARE: bare_per_s}
 
 
-def _explain(failure: BaseException) -> str:
+def explain(failure: BaseException) -> str:
+    """Return the reason for a failure, without a traceback."""
     while isinstance(failure, BaseExceptionGroup):
         failure = failure.exceptions[0]
     if isinstance(failure, TimeoutError):

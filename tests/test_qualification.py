@@ -201,7 +201,7 @@ def test_driver_recognizes_skipped_faults(
 @pytest.mark.parametrize("step", [name for name, step in STEPS.items() if step.is_seeded])
 def test_seed_reaches_every_command_of_a_step(step: str) -> None:
     recipe = subprocess.check_output(["make", "--dry-run", step, "SEED=77"], cwd=ROOT, text=True)
-    commands = re.findall(r"(?:horae chaos|qualification\.\w+|mutants\.run) .*", recipe)
+    commands = re.findall(r"(?:horae chaos|horae bench|qualification\.\w+|mutants\.run) .*", recipe)
     assert commands and all("--seed 77" in command for command in commands)
 
 

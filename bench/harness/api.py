@@ -107,12 +107,13 @@ class Api:
         return response.status, response.content.decode()
 
     async def gauge(self, name: str, *, node: str) -> float:
-        """Return the value of a metric that has no labels, or NaN if the node does not report it."""
+        """Return the value of a metric, summed over its labels, or NaN if the node does not report it."""
         try:
             _, text = await self.text("/metrics", node=node)
         except (aiohttp.ClientError, TimeoutError):
             return math.nan
-        return next((float(line.split()[1]) for line in text.splitlines() if line.startswith(f"{name} ")), math.nan)
+        values = [float(line.split()[-1]) for line in text.splitlines() if line.startswith((f"{name} ", f"{name}{{"))]
+        return sum(values) if values else math.nan
 
     async def call(
         self, method: str, path: str, *, node: str | None = None, json: Any = None, retry_for_s: float = RETRY_FOR_S

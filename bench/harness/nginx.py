@@ -7,7 +7,7 @@ import resource
 import shutil
 import subprocess
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
@@ -63,8 +63,7 @@ async def run_nginx(directory: Path, http_port: int, https_port: int) -> AsyncIt
     """Run nginx on loopback, with its files in the new `directory`. Raises BenchFailed if it does not start."""
     command = (find_nginx(), "-p", str(directory), "-c", "nginx.conf")
     _write_files(directory, http_port, https_port)
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # nginx, the nodes and the workers inherit it.
+    raise_file_limit()
     with (directory / "error.log").open("a") as errors:
         process = await asyncio.create_subprocess_exec(
             *command, stdin=subprocess.DEVNULL, stderr=errors, preexec_fn=death_signal()
@@ -78,23 +77,35 @@ async def run_nginx(directory: Path, http_port: int, https_port: int) -> AsyncIt
         await process.wait()
 
 
+def raise_file_limit() -> None:
+    """Allow as many open files as possible. nginx, the nodes and the workers inherit the limit."""
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+
+
 def _write_files(directory: Path, http: int, https: int) -> None:
     listen = " ".join(f"listen {host}:{https} ssl;" for host in HOSTS)
     flush_ms = round(FLUSH_EVERY_S * 1000)
     delays = "".join(f"location /{delay}ms/ {{ auth_delay {delay}ms; }}\n" for delay in DELAYS_MS)
+    config = CONFIG.format(http=http, https=https, listen_on_hosts=listen, log=ACCESS_LOG, flush_ms=flush_ms)
+    directory.mkdir(parents=True)
+    (directory / "nginx.conf").write_text(config)
+    (directory / "locations.conf").write_text(LOCATIONS + delays)
+    write_certificates(directory, HOSTS)
+
+
+def write_certificates(directory: Path, addresses: Sequence[str]) -> None:
+    """Write key.pem, its certificates localhost.pem and hosts.pem (for `addresses`), and TRUSTED, which has both."""
     key = ec.generate_private_key(ec.SECP256R1())
     localhost = _certificate(key, "localhost", [x509.DNSName("localhost")])
-    hosts = _certificate(key, "hosts", [x509.IPAddress(ip_address(host)) for host in HOSTS])
+    hosts = _certificate(key, "hosts", [x509.IPAddress(ip_address(host)) for host in addresses])
     unencrypted = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     files = {
-        "nginx.conf": CONFIG.format(http=http, https=https, listen_on_hosts=listen, log=ACCESS_LOG, flush_ms=flush_ms),
-        "locations.conf": LOCATIONS + delays,
         "key.pem": key.private_bytes(*unencrypted).decode(),
         "localhost.pem": localhost,
         "hosts.pem": hosts,
         TRUSTED: localhost + hosts,
     }
-    directory.mkdir(parents=True)
     for name, text in files.items():
         (directory / name).write_text(text)
 

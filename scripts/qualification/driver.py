@@ -62,6 +62,7 @@ STEPS = {
     "chaos-live": Step(is_live=True, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
     "power-cut": Step(is_live=True, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
     "soak": Step(is_live=True, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS),
+    "bench-random": Step(is_live=True, unaffected_by=ASSETS + SIMULATORS),
     "test-kubernetes": Step(is_live=True, is_seeded=False, unaffected_by=SIMULATORS),
     "test-long-live": Step(is_live=True, short_form="SAMPLE=0.3"),
     "test-newest-python-full": Step(is_live=True, is_seeded=False),
