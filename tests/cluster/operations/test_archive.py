@@ -11,7 +11,7 @@ from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, leader_of, runs_of, until
-from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
+from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, bucket_at, keys_in, s3_server
 
 STORE = f"s3://{BUCKET}/backups"
 FLAGS = ("--archive-after-s=30", "--archive-wait-s=1", f"--backup-store={STORE}", "--backup-interval-s=5")
@@ -20,7 +20,6 @@ FLAGS = ("--archive-after-s=30", "--archive-wait-s=1", f"--backup-store={STORE}"
 @pytest.mark.long
 @pytest.mark.parametrize("archive_store", ["", f"s3://{BUCKET}/archive"], ids=["disks", "s3"])
 async def test_archived_runs_survive_two_lost_members_and_a_restore(tmp_path: Path, archive_store: str) -> None:
-    objects = tmp_path / "s3" / BUCKET
     with s3_server(tmp_path / "s3") as endpoint:
         s3 = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
         s3["HORAE_BACKUP_STORE_ENDPOINT"] = endpoint
@@ -42,19 +41,19 @@ async def test_archived_runs_survive_two_lost_members_and_a_restore(tmp_path: Pa
 
             await until("the three other members have archived the runs", is_archived, 120)
             await check_history(old, job_id, history)
-            backups = set(objects.glob("backups/*.backup"))
+            backups = set(keys_in(endpoint, "backups", ".backup"))
 
-            async def new_backups() -> list[Path] | None:
-                found = sorted(set(objects.glob("backups/*.backup")) - backups)
+            async def new_backups() -> list[str] | None:
+                found = sorted(set(keys_in(endpoint, "backups", ".backup")) - backups)
                 return found if len(found) >= 2 else None  # The first may have started before the archiving.
 
             backup = (await until("two more scheduled backups", new_backups, 60))[-1]
 
-        shutil.rmtree(objects / "archive", ignore_errors=True)
+        bucket_at(endpoint).delete(keys_in(endpoint, "archive"))
         new = LocalCluster(tmp_path / "new", flags=FLAGS, environment=environment, start_timeout_s=90)
         for name, place in new.places.items():
             options = "" if name == "n1" else "--no-history"
-            restore = f"horae cluster restore {STORE}/{backup.name} --data-dir {place.data_dir} {options}"
+            restore = f"horae cluster restore s3://{BUCKET}/{backup} --data-dir {place.data_dir} {options}"
             await docs_shell.run(restore, tmp_path, "", **s3)
         shutil.copy(old.secret_file, new.secret_file)
         assert list(new.places["n1"].data_dir.glob("history/*/*.parquet"))

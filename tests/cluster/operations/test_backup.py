@@ -12,7 +12,7 @@ from node.launcher.cluster import LocalCluster
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, final_runs_of, runs_of, until
 from tests.support.cluster.replicas import digests_at_one_index
-from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
+from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, keys_in, s3_server
 from tests.support.paths import ROOT
 
 YEARLY: dict[str, Any] = {"schedule": "@every 365d", "target": {"type": "noop"}}
@@ -48,12 +48,12 @@ async def test_backup_runbook(tmp_path: Path) -> None:
 
             await shell(offline)
             assert '"jobs":2' in (await shell(verify)).replace(" ", "")
-            files = sorted((tmp_path / "s3" / store.removeprefix("s3://")).glob("horae-*.backup"))
+            files = keys_in(endpoint, store.removeprefix(f"s3://{BUCKET}"), ".backup")
             assert 2 <= len(files) <= 3, "a node may have been killed between writing and deleting"
             assert "is not empty" in await shell(f"! {restore}", BACKUP="horae.backup")
             for name, place in cluster.places.items():
                 shutil.rmtree(place.data_dir)
-                await shell(restore, name, BACKUP=f"{store}/{files[-1].name}")
+                await shell(restore, name, BACKUP=f"s3://{BUCKET}/{files[-1]}")
             cluster.start(*cluster.places)
             await cluster.wait_ready(*cluster.places)
 
@@ -64,7 +64,7 @@ async def test_backup_runbook(tmp_path: Path) -> None:
             await shell(resume)
             await until("ticks continue", lambda: has_more_runs(api, beat, ran), 30)
             assert new["cluster_id"] in await next_backup(api)
-            assert all(file.exists() for file in files), "the old cluster's backups are kept"
+            assert set(files) <= set(keys_in(endpoint, "")), "the old cluster's backups are kept"
             assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
 
 

@@ -27,7 +27,7 @@ from statemachine.model.history_files import HistoryFile
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve
 from tests.support.node.archive import DAY_MS, advance, archive_of, archive_runs, files_of, finish_runs
-from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
+from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, bucket_at, s3_server
 
 pytestmark = pytest.mark.slow
 
@@ -340,7 +340,9 @@ async def test_file_that_s3_has_lost_spreads_from_one_member(
         [file] = files_of(nodes[0])
         await archive_runs(*nodes)
         nodes[0].log.status_changes["cluster_id"] = "restored"
-        saved = (tmp_path / BUCKET / "history/original" / file.path).rename(tmp_path / "saved")
+        saved, key = tmp_path / "saved", f"history/original/{file.path}"
+        saved.write_bytes(bucket_at(endpoint).get(key).bytes())
+        bucket_at(endpoint).delete(key)
         replica = archive_of(nodes[2]).replica
         await replica.step()
         assert replica.status.files_missing == 1

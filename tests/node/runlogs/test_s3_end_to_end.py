@@ -17,7 +17,7 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget
 from tests.support.node.fixtures import LiveNode, open_node
-from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
+from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, keys_in, s3_server
 
 OUTPUT = b"rows: 3\n" * 20_000
 
@@ -39,7 +39,9 @@ async def archiving(tmp_path: Path, endpoint: str) -> AsyncIterator[LiveNode]:
         await task
 
 
-async def test_log_is_read_from_s3_after_the_local_copy_is_deleted(archiving: LiveNode, tmp_path: Path) -> None:
+async def test_log_is_read_from_s3_after_the_local_copy_is_deleted(
+    archiving: LiveNode, endpoint: str, tmp_path: Path
+) -> None:
     async def handle(request: web.Request) -> web.Response:
         return web.Response(body=OUTPUT)
 
@@ -60,8 +62,4 @@ async def test_log_is_read_from_s3_after_the_local_copy_is_deleted(archiving: Li
     assert b"".join(piece.data for piece in pieces) == OUTPUT[5:]
     text = archiving.service.cluster.metrics_text()[0].decode()
     assert re.search(r"^horae_run_log_uploads_waiting 0.0$", text, re.MULTILINE)
-    assert _files_in(tmp_path / "s3" / BUCKET / "prod") == [f"{run.run_id[:6]}/{run.run_id}.1.log.gz"]
-
-
-def _files_in(folder: Path) -> list[str]:
-    return [str(path.relative_to(folder)) for path in folder.rglob("*") if path.is_file()]
+    assert keys_in(endpoint, "") == [f"prod/{run.run_id[:6]}/{run.run_id}.1.log.gz"]

@@ -1,4 +1,4 @@
-"""Log stores for tests: an in-memory fake and a real S3 server (versitygw)."""
+"""Log stores for tests: an in-memory fake and a real S3 server (MinIO)."""
 
 from __future__ import annotations
 
@@ -13,12 +13,19 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
+from obstore.store import S3Store
 
 from node.base.s3 import StoreError
 from tests.support.programs import wait_until_listening
 
 BUCKET = "horae-logs"
 ACCESS_KEY, SECRET_KEY = "horae-tests", "a-secret-that-no-message-repeats"
+MINIO_SETTINGS = {
+    "MINIO_ROOT_USER": ACCESS_KEY,
+    "MINIO_ROOT_PASSWORD": SECRET_KEY,
+    "MINIO_BROWSER": "off",
+    "MINIO_UPDATE": "off",
+}
 
 
 @dataclass
@@ -52,23 +59,36 @@ class MemoryStore:
 @contextlib.contextmanager
 def s3_server(directory: Path) -> Iterator[str]:
     """Start an S3 server with an empty BUCKET and yield its URL. If it is not installed, skip the test (fail in CI)."""
-    program = shutil.which("versitygw", path=f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")
+    program = shutil.which("minio", path=f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")
     if program is None and "CI" in os.environ:
-        pytest.fail("versitygw is missing: `make test-tools` installs it")
+        pytest.fail("minio is missing: `make test-tools` installs it")
     if program is None:
-        pytest.skip("versitygw is not installed: `make test-tools`")
-    (directory / BUCKET).mkdir(parents=True)
+        pytest.skip("minio is not installed: `make test-tools`")
+    (directory / "drive" / BUCKET).mkdir(parents=True)
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     process = subprocess.Popen(
-        [program, "--port", f"127.0.0.1:{port}", "--quiet", "posix", str(directory)],
-        env={"ROOT_ACCESS_KEY": ACCESS_KEY, "ROOT_SECRET_KEY": SECRET_KEY},
+        [program, "server", "--address", f"127.0.0.1:{port}", "--certs-dir", directory / "certs", directory / "drive"],
+        env=MINIO_SETTINGS | {"HOME": str(directory)},
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
     )
     try:
         wait_until_listening(process, port)
-        yield f"http://127.0.0.1:{port}"
+        endpoint = f"http://127.0.0.1:{port}"
+        keys_in(endpoint, "")  # The client retries until the server has initialized.
+        yield endpoint
     finally:
         process.kill()
         process.wait()
+
+
+def bucket_at(endpoint: str) -> S3Store:
+    """Return a client for BUCKET that is independent of Horae's."""
+    keys = {"access_key_id": ACCESS_KEY, "secret_access_key": SECRET_KEY}
+    return S3Store(BUCKET, endpoint=endpoint, client_options={"allow_http": True}, **keys)
+
+
+def keys_in(endpoint: str, folder: str, suffix: str = "") -> list[str]:
+    """Return the sorted keys below a folder of BUCKET that end with `suffix`."""
+    return sorted(item["path"] for item in bucket_at(endpoint).list(folder).collect() if item["path"].endswith(suffix))
