@@ -8,8 +8,10 @@ NEWEST := $(VENV)/python$(NEWEST_PYTHON)
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
 INSTALL := $(PIP) install --constraint requirements.lock
 UV := $(VENV)/bin/uv --quiet --system-certs pip
+DEV_PACKAGES := --constraint requirements.lock --excludes scripts/excluded-packages.txt -e '.[dev]'
 PYTEST := $(VENV)/bin/python -m pytest
-LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raftlog/cluster/test_performance.py)
+LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging \
+	$(addprefix raftlog/cluster/,test_failover.py test_performance.py test_snapshot_transfer.py))
 UPGRADE_TESTS := $(addprefix tests/cluster/operations/,test_rollback.py test_upgrade_from_previous_release.py)
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
@@ -48,15 +50,17 @@ check: $(DEV) site  ## Check lint rules, formatting, types and import layers, an
 test: $(DEV)  ## Run the fast tests and a real three-node failover (3 to 5 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
-test-all: test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 40 minutes)
+test-all: test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
 # Two of the three processes mostly wait for their clusters.
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests
 	$(PYTEST) -n 3 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)' --ignore=tests/statemachine
 
-test-coverage: $(DEV)  ## Run the state machine's tests and require full branch coverage
-	$(PYTEST) -n 2 tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
+# Before Python 3.14, measuring branch coverage makes these tests several times slower.
+test-coverage: newest-python  ## Run the state machine's tests and require full branch coverage (needs micromamba)
+	$(PYTEST_NEWEST) -n 2 tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
 		--cov-report=term-missing:skip-covered
+	$(PYTEST) tests/statemachine/machine/test_recorded_log.py -k match_the_recording # both Pythons must store the same bytes
 
 test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 	$(PYTEST) -m 'dist and not long' tests/packaging
@@ -72,14 +76,16 @@ test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos
 test-upgrade: $(DEV)  ## Upgrade from the previous release under load, roll back and upgrade again (needs the Git history)
 	$(PYTEST_LONG) $(UPGRADE_TESTS)
 
-.PHONY: test-newest-python test-newest-python-full
+.PHONY: newest-python test-newest-python test-newest-python-full
 PYTEST_NEWEST := PATH="$$PATH:$(abspath $(VENV))/bin" $(NEWEST)/bin/python -m pytest
 NEWEST_TESTS := $(addprefix tests/,horae/test_working_directory.py horae/server/test_init_process.py \
 	horae/server/test_restart_in_place.py horae/cli/job/test_job.py executor/base executor/supervisor/test_listener.py \
 	sdk/test_client.py sdk/tasks/test_declarations.py test_reference_pages.py \
 	cluster/failures/test_failover.py::test_tick_delay_is_bounded_when_the_leader_dies_just_before_it)
 
-test-newest-python: $(NEWEST)/.installed  ## Test a failover, every helper process, the CLI and the SDK on the newest Python (needs micromamba)
+newest-python: $(NEWEST)/.installed
+
+test-newest-python: newest-python  ## Test a failover, every helper process, the CLI and the SDK on the newest Python (needs micromamba)
 	$(PYTEST_NEWEST) $(NEWEST_TESTS)
 
 test-newest-python-full: test-newest-python  ## Also run the tests of `make test` on the newest Python
@@ -191,7 +197,7 @@ $(RUNTIME): pyproject.toml requirements.lock | $(VENV)/bin/python
 # uv installs these packages in 20 seconds, and pip in two minutes. `make test-tools` compiles them to bytecode.
 $(DEV): pyproject.toml requirements.lock | $(VENV)/bin/python
 	$(INSTALL) uv
-	$(UV) install --python $(VENV) --constraint requirements.lock -e '.[dev]'
+	$(UV) install --python $(VENV) $(DEV_PACKAGES)
 	@touch $(RUNTIME) $@
 
 $(DIST): $(RUNTIME)
@@ -202,5 +208,5 @@ $(NEWEST)/bin/python: | $(DEV)
 	micromamba create --quiet --yes --prefix $(abspath $(NEWEST)) --override-channels --channel conda-forge python=$(NEWEST_PYTHON)
 
 $(NEWEST)/.installed: $(DEV) | $(NEWEST)/bin/python
-	$(UV) install --python $(NEWEST)/bin/python --constraint requirements.lock -e '.[dev]'
+	$(UV) install --python $(NEWEST)/bin/python $(DEV_PACKAGES)
 	@touch $@
