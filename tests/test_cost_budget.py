@@ -46,7 +46,7 @@ def test_costs_are_within_the_budget() -> None:
         pytest.skip(f"calls and pages were not compared, because the budget is for {recorded}")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_planted_regression_is_the_only_difference_under_another_hash_seed() -> None:
     before = bulk_create(calls_per_apply=0, hash_seed=1)
     applies = 3 * before.counts["log entries"]

@@ -6,6 +6,7 @@ import os
 import sys
 from pathlib import Path
 
+import pytest
 from selenium.webdriver import Chrome
 
 from tests.support import scenario
@@ -14,6 +15,7 @@ from tests.support.browser.screen import Screen
 from tests.support.browser.shell_session import ShellSession
 
 
+@pytest.mark.long
 def test_each_cause_is_one_click_or_two_commands_away(driver: Chrome, tmp_path: Path) -> None:
     with scenario.running(tmp_path) as node:
         # With the default threshold, the job that no node can run would be late only after a minute.

@@ -109,6 +109,7 @@ def axe_findings(screen: Screen, name: str, views: Views) -> list[str]:
 
 
 @pytest.mark.parametrize("views", VIEWS)
+@pytest.mark.long
 def test_axe_finds_nothing_on_any_page_or_dialog(screen: Screen, sample: Sample, views: Views) -> None:
     found = []
     for name, path in PAGES.items():

@@ -35,6 +35,7 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder / "venv/bin/python"
 
 
+@pytest.mark.long
 def test_report_reminder_and_long_task_that_outlives_its_node(python: Path, tmp_path: Path) -> None:
     port = free_port()
     folder = copy_example("fastapi", tmp_path, port)

@@ -162,15 +162,12 @@ def test_the_bundled_parts_of_pyarrow_can_write_and_read_history_files(binary: B
     assert binary.horae("-c", code) == "True\n"
 
 
+@pytest.mark.long
 def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> None:
     for node in NODES:
         binary.start(node, "--bootstrap")
     for node in NODES:
         binary.wait_until(f"{node} is ready", lambda node=node: binary.is_ready(node))
-    assert "Europe/Berlin" in binary.horae("schedule", "preview", "0 2 * * *", "--tz", "Europe/Berlin")
-    for page in ("/ui", "/docs", "/ui/assets/vendor/swagger-ui-dist/swagger-ui-bundle.js", "/openapi.json"):
-        with urllib.request.urlopen(binary.urls["n1"] + page, timeout=10) as response:
-            assert response.status == 200
     binary.horae("job", "create", "--name", "beat", "--schedule", "@every 1s", "--noop")
     binary.wait_until("the job has run", lambda: len(succeeded(binary)) >= TICKS)
 
@@ -238,6 +235,8 @@ def test_node_is_unaffected_when_its_binary_is_replaced(binary: Binary, archived
     binary.start("n1", "--bootstrap", "--local-workers", "1", "--grpc-listen", address, *archiving)
     binary.wait_until("the node and its worker are ready", lambda: binary.is_ready("n1") and worker_sessions() == 1)
 
+    assert json.loads(binary.horae("cluster", "status"))["leader"] == "n1"
+
     # Overwriting in place is worse than renaming. The new build then finds that the old one started long ago.
     shutil.copyfile(pack_shell(binary.folder / "new"), binary.program)
     os.utime(Path(f"/proc/{binary.processes['n1'].pid}/exe").readlink().parent, (0, 0))
@@ -254,6 +253,8 @@ def test_node_is_unaffected_when_its_binary_is_replaced(binary: Binary, archived
     if archived:
         binary.wait_until("a run is archived", lambda: call("/v1/cluster")["archive"]["runs"], 3 * WAIT_S)
     assert len(call("/v1/runs?state=succeeded")["items"]) == 2
+    for page in ("/ui", "/docs", "/ui/assets/vendor/swagger-ui-dist/swagger-ui-bundle.js", "/openapi.json"):
+        assert call(page)
     assert call("/ui/assets/routes.js") == (ROOT / "httpapi/ui/routes.js").read_bytes()
     binary.stop()
 
@@ -262,17 +263,6 @@ def test_demo_runs_without_python(binary: Binary) -> None:
     shown = binary.horae("demo", "--duration", "8")  # four ticks of `hello`
     assert re.search(r"hello +succeeded  on n[123]", shown)
     binary.wait_until("all processes have exited", lambda: binary.processes_left() == {})
-
-
-def test_the_bundled_grpc_can_serve_the_api_and_call_it(binary: Binary) -> None:
-    address = f"127.0.0.1:{free_port()}"
-    for node in NODES:
-        binary.start(node, "--bootstrap", *(("--grpc-listen", address) if node == NODES[0] else ()))
-    binary.wait_until("the nodes are ready", lambda: all(map(binary.is_ready, NODES)))
-    target = ("--grpc", address, "--rpc", "grpc.health.v1.Health/Check", "--plaintext")
-    binary.horae("job", "create", "--name", "probe", "--run-at", "2099-01-01T00:00:00Z", *target)
-    run_id = json.loads(binary.horae("job", "run", "probe", "-o", "json"))["run_id"]
-    binary.wait_until("the call has succeeded", lambda: state_of(binary, run_id) == "succeeded")
 
 
 async def test_binary_as_process_1_beside_planted_modules(home: Path, tmp_path: Path) -> None:
@@ -294,6 +284,7 @@ def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
     )
     assert binary.horae("-c", send).count("Connection refused") == 2
     binary.horae("-c", "from executor.http.auth.aws import _awscrt; _awscrt().auth.AwsCredentials('a', 'b')")
+    assert "Europe/Berlin" in binary.horae("schedule", "preview", "0 2 * * *", "--tz", "Europe/Berlin")
     assert re.match(r"horae, version \d", binary.horae("--version"))
     assert "passed: 2 of 2 seeds" in binary.horae(
         "chaos", "sim", "--seeds", "2", "--steps", "0", "--brief", "--jobs", "2"

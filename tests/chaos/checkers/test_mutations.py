@@ -18,9 +18,10 @@ from chaos.sim.campaign import Campaign, run_seed
 from node.base.clock import SystemClock
 from statemachine.model.records import FINAL_STATES, RunState
 from tests.support.chaos.mutations import MUTATIONS, Mutation, NothingToMutate, runs_of
+from tests.support.marks import long_cases
 
-PICKS = 3
-"""Number of random choices that each mutation is tried with."""
+pytestmark = pytest.mark.xdist_group("mutations")  # so that only one process simulates the history
+
 SEED, STEPS = 26, 8
 """A seed whose faults last long enough for a stopped job to be reported."""
 
@@ -60,10 +61,9 @@ def test_simulated_history_passes_and_exercises_the_guarantees(recorded: History
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("mutation", "guarantee"), MUTATIONS, ids=[mutation.__name__ for mutation, _ in MUTATIONS])
-def test_mutation_violates_its_guarantee(mutation: Mutation, guarantee: str) -> None:
-    for number in range(PICKS):
-        changed = mutate(mutation, number)
-        assert guarantee in {violation.guarantee for violation in find_violations(changed)}, number
+@pytest.mark.parametrize("pick", [0, *long_cases(1, 2)])
+def test_mutation_violates_its_guarantee(mutation: Mutation, guarantee: str, pick: int) -> None:
+    assert guarantee in {violation.guarantee for violation in find_violations(mutate(mutation, pick))}
 
 
 @pytest.mark.slow

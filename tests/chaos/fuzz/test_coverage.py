@@ -92,6 +92,12 @@ def features_used(model: Model) -> Iterator[str]:
             yield kind_of(model.workers[call.node])
 
 
+@pytest.mark.parametrize("seed", range(2))
+def test_seed_passes(seed: int) -> None:
+    assert run_scenario(generate(seed)) == [], f"horae chaos fuzz --seed {seed} --seeds 1"
+
+
+@pytest.mark.long
 def test_the_first_seeds_pass_and_use_every_feature() -> None:
     used: set[str] = set()
     for seed in range(FUZZ.seeds):

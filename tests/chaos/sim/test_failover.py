@@ -82,8 +82,8 @@ def assert_lease_safety(history: History, *, holds: bool) -> None:
     assert not violated if holds else "lease-safety" in violated
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 10))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(10))
 def test_claims_of_a_killed_leader_move_within_four_seconds(play: Play, seed: int) -> None:
     at_s = FAULT_AT_S + seed * 0.05
     history = play(crash, seed=seed, at_s=at_s)
@@ -92,7 +92,7 @@ def test_claims_of_a_killed_leader_move_within_four_seconds(play: Play, seed: in
     assert list(find_violations(history)) == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_stalled_leader_keeps_its_session(play: Play) -> None:
     assert session_ends_s(play(stall)) == []
 

@@ -9,7 +9,7 @@ from chaos.sim.campaign import Campaign, SeedVerdict, run_seed
 from node.base.clock import SystemClock
 from scripts.mutants.catalog import MUTANTS
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 SEED = 1
 
 

@@ -15,13 +15,14 @@ from node.interface.errors import OutcomeUnknown, Unavailable
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
 from statemachine.queries.read_view import ReadView
+from tests.support.marks import long_cases
 
 pytestmark = pytest.mark.slow
 
 TARGET = HttpTarget(url="http://sink.example/quick")
 
 
-@pytest.mark.parametrize("downtime_s", [10, 12, 40])
+@pytest.mark.parametrize("downtime_s", [12, *long_cases(10, 40)])
 @pytest.mark.parametrize("follower", ["down", "wiped"])
 def test_writes_do_not_hide_an_outage(tmp_path: Path, follower: str, downtime_s: int) -> None:
     """One follower is down. If the other is wiped, the leader stays in office but cannot commit."""

@@ -23,9 +23,9 @@ from node.base.config import ClusterSettings
 from scripts.mutants.catalog import MUTANTS
 from statemachine.model.records import FINAL_STATES
 from tests.support.chaos.searching import finds_violation
+from tests.support.marks import long_cases
 from tests.support.paths import ROOT
 
-SEEDS = 1
 LONG_SEEDS = 200
 SEEDS_PER_TEST = 10
 SETTLING_SEED = 137
@@ -56,12 +56,6 @@ def assert_seed_passes(seed: int, nodes: int) -> None:
             verdict = run(seed, nodes=nodes)
         assert verdict.violations == [], f"seed {seed} with faults from {LATE_FAULTS_FROM_S} s"
     assert_passes(verdict)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(SEEDS))
-def test_three_nodes_keep_every_guarantee(seed: int) -> None:
-    assert_passes(run(seed))
 
 
 @pytest.mark.slow
@@ -98,14 +92,14 @@ def test_five_nodes_keep_every_guarantee() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_PER_TEST))
+@pytest.mark.parametrize("first_seed", range(0, LONG_SEEDS, SEEDS_PER_TEST))
 def test_three_nodes_keep_every_guarantee_over_many_seeds(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         assert_seed_passes(seed, nodes=3)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_PER_TEST))
+@pytest.mark.parametrize("first_seed", range(0, LONG_SEEDS, SEEDS_PER_TEST))
 def test_five_nodes_keep_every_guarantee_over_many_seeds(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         assert_seed_passes(seed, nodes=5)
@@ -150,30 +144,30 @@ def simulated(seed: int, root: Path, *, steps: int) -> History:
 
 
 @pytest.mark.slow
-def test_seed_gives_the_same_trace_in_every_process() -> None:
+@pytest.mark.parametrize("brief", [True, *long_cases(False)])
+def test_seed_gives_the_same_trace_in_every_process(brief: bool) -> None:
     """The trace does not depend on PYTHONHASHSEED, and the CLI reproduces it."""
-    result = {_trace(2, salt) for salt in ("1", "2")}
-    assert len(result) == 1
-    assert result == {run(2, steps=4).trace[:16]}
-    assert result != {run(2, steps=5).trace[:16]}
+    campaign = Campaign(first_seed=2, seeds=1, nodes=3, steps=4, brief=brief)
+    same, other = (run_seed(2, replace(campaign, steps=steps), SystemClock().monotonic) for steps in (4, 5))
+    assert _trace(same.replay) == same.trace[:16] != other.trace[:16]
 
 
-def _trace(seed: int, salt: str) -> str:
-    command = [sys.executable, "-m", "horae", "chaos", "sim", "--seed", str(seed), "--steps", "4"]
-    environment = os.environ | {"PYTHONHASHSEED": salt}
+def _trace(replay: str) -> str:
+    command = [sys.executable, "-m", *replay.split()]
+    environment = os.environ | {"PYTHONHASHSEED": "random"}
     result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)
     [line] = [line for line in result.stdout.splitlines() if line.startswith("seed ")]
     return line.rpartition(" ")[2]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_acknowledgements_sent_before_the_commit_are_caught() -> None:
     """Nodes are killed while entries that they acknowledged are not yet on disk."""
     with MUTANTS["ack-before-fsync"].planted():
         assert finds_violation("no-errors", 29, steps=10, faults=("kill-chain",))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_starts_after_lease_expiry_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """With the lease guard disabled, a node resumes from a pause and starts runs from its expired session."""
     monkeypatch.setattr(ClusterSettings, "fence_s", 1e6)

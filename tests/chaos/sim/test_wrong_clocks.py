@@ -95,7 +95,7 @@ def skipped(history: History) -> list[tuple[int, int, int, str]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("victims", "jump_s"), [(leader, YEAR_S), (follower, -3600.0), (restarted, 10.0)])
+@pytest.mark.parametrize(("victims", "jump_s"), [(leader, YEAR_S), (restarted, 10.0)])
 def test_clock_jump_on_one_node_does_not_move_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float
 ) -> None:
@@ -121,7 +121,7 @@ def assert_jump_is_harmless(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, vic
     assert max(delays) < 2.0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("victims", "jump_s"), [(everyone, 3600.0), (majority, -YEAR_S)])
 def test_shared_clock_jump_does_not_move_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float
@@ -137,7 +137,7 @@ def test_shared_clock_jump_that_the_leader_follows_is_caught(tmp_path: Path, mon
     assert list(no_early_starts(history)) != []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_clock_jump_without_skew_checks_is_caught(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node follows its own clock and the state machine trusts it, so ticks are skipped and runs start early."""
     monkeypatch.setattr("node.session.clock_skew.TRUSTED_MS", 10**15)

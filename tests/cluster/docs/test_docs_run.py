@@ -7,10 +7,13 @@ import shutil
 from itertools import product
 from pathlib import Path
 
+import pytest
+
 from node.launcher.cluster import LocalCluster
 from tests.support.alerts import mail_server
 from tests.support.cluster.docs_shell import BLOCKS, run
 from tests.support.cluster.sink import Sink
+from tests.support.marks import long_cases
 from tests.support.paths import ROOT
 
 COMMANDS = re.compile(r"^ *(horae|curl) ", re.MULTILINE)
@@ -100,14 +103,15 @@ def script_of(page: str, folder: Path) -> str:
     return script
 
 
-async def test_documented_commands_run(tmp_path: Path) -> None:
+@pytest.mark.parametrize("pages", [["README.md"], *long_cases(TESTED_PAGES)], ids=["readme", "all"])
+async def test_documented_commands_run(tmp_path: Path, pages: list[str]) -> None:
     """All pages share one node, so each must work on a cluster that already has jobs."""
     async with (
         mail_server() as mail,
         LocalCluster(tmp_path / "cluster", size=1, flags=["--allow-commands", "--smtp-url", mail.url]) as cluster,
     ):
         [url] = cluster.urls.values()
-        for page in TESTED_PAGES:
+        for page in pages:
             if page == "docs/reference/http-targets.md":
                 continue
             folder = tmp_path / Path(page).stem
@@ -115,7 +119,8 @@ async def test_documented_commands_run(tmp_path: Path) -> None:
             shutil.copy(tmp_path / "cluster" / "secret", folder / "secret")
             output = await run(script_of(page, folder), folder, url)
             assert "urn:horae:error" not in output, page
-        assert ["ops@example.com"] in mail.recipients
+        if pages is TESTED_PAGES:
+            assert ["ops@example.com"] in mail.recipients
 
 
 async def test_documented_async_completion_completes_the_attempt(tmp_path: Path) -> None:

@@ -25,6 +25,7 @@ def npm(folder: Path, script: str, server: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 async def test_generated_client_compiles_and_manages_a_job(tmp_path: Path) -> None:
     if not (EXAMPLE / "node_modules").exists():
         pytest.skip("the example's packages are not installed (make test-tools)")

@@ -102,6 +102,7 @@ async def test_corruption_runbook(cluster: LocalCluster, api: Api, sink: Sink, t
     assert "Traceback" not in cluster.places["n3"].log.read_text()
 
 
+@pytest.mark.long
 async def test_older_directory_and_live_truncation_are_rebuilt(tmp_path: Path) -> None:
     """Put an old directory back. Then truncate the file under the running node, which has a command running."""
     async with LocalCluster(tmp_path, flags=["--allow-commands"]) as cluster, Api(cluster.urls) as api:

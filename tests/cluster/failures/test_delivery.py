@@ -7,6 +7,8 @@ import time
 from collections import Counter
 from typing import Any
 
+import pytest
+
 from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import (
@@ -69,6 +71,7 @@ async def test_no_tick_is_lost_and_at_most_once_never_repeats(cluster: LocalClus
     assert causes and causes <= {("lost", victim, "session_expired"), ("lost", victim, "lease_expired")}
 
 
+@pytest.mark.long
 async def test_changes_apply_to_redeliveries_waiting_behind_a_quota(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

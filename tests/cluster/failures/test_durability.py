@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 
 import aiohttp
+import pytest
 
 from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
@@ -65,6 +66,7 @@ async def enough(creators: Creators) -> bool:
     return len(creators.acknowledged) > CREATES_MIN
 
 
+@pytest.mark.long
 async def test_jobs_and_history_survive_a_restart_of_all_nodes(cluster: LocalCluster, api: Api) -> None:
     ticking = await create(api, "ticking", schedule="@every 1s", target={"type": "noop"})
     leap_day = await create(api, "leap-day", schedule="0 2 29 2 *", tz="Europe/Berlin", target={"type": "noop"})

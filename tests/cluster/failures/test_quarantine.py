@@ -32,6 +32,7 @@ fire.set_next_due = broken
 """
 
 
+@pytest.mark.long
 async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sink: Sink) -> None:
     bug = tmp_path / "sitecustomize.py"
     bug.write_text(SITECUSTOMIZE)

@@ -28,6 +28,7 @@ async def cluster(tmp_path: Path, docker_socket: str) -> AsyncIterator[LocalClus
         yield started
 
 
+@pytest.mark.long
 async def test_killed_nodes_run_is_redelivered_after_its_container_is_killed(
     cluster: LocalCluster, api: Api, docker_socket: str
 ) -> None:

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+import pytest
+
 from bench.harness.api import Api, Json, spread
 from bench.harness.stats import unix_s
 from node.launcher.cluster import LocalCluster
@@ -36,6 +38,7 @@ async def hang(request: RecordedRequest) -> int:
     return 200
 
 
+@pytest.mark.long
 async def test_timeouts_and_start_deadlines_are_enforced_after_a_node_is_killed(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

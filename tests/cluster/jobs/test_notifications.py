@@ -48,6 +48,7 @@ async def fail(request: RecordedRequest) -> int:
     return 500
 
 
+@pytest.mark.long
 async def test_notification_is_resent_when_the_leader_dies_while_sending_it(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

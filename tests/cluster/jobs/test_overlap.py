@@ -6,6 +6,8 @@ import asyncio
 from functools import partial
 from itertools import pairwise
 
+import pytest
+
 from bench.harness.api import Api, Json, spread
 from bench.harness.stats import unix_s
 from node.launcher.cluster import LocalCluster
@@ -28,6 +30,7 @@ class Gate:
         return 200
 
 
+@pytest.mark.long
 async def test_runs_of_a_job_never_overlap_when_the_leader_is_killed(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 
 from node.launcher.cluster import LocalCluster
 from node.launcher.ports import PortBlock
@@ -97,6 +98,7 @@ async def test_sample_prometheus_config_scrapes_with_a_viewer_token(tmp_path: Pa
     ports.release()
 
 
+@pytest.mark.long
 async def test_diagnose_runbook(tmp_path: Path) -> None:
     doctor, status, logs = shell_blocks("docs/runbooks/diagnose.md")
     authority = Authority(tmp_path)

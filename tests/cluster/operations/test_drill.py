@@ -42,6 +42,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
         await cluster.close()
 
 
+@pytest.mark.long
 async def test_drill_loses_no_tick_and_starts_the_long_job_once(
     cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path
 ) -> None:

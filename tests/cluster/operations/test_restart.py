@@ -101,6 +101,7 @@ async def test_command_survives_restarts_and_a_quorum_loss(cluster: LocalCluster
     assert "dead" in await docs_shell.run(f"set -e\n{QUORUM}", tmp_path, url)
 
 
+@pytest.mark.long
 async def test_drain_deadline_stops_a_command_gracefully(cluster: LocalCluster, api: Api, tmp_path: Path) -> None:
     url = cluster.urls["n1"]
     await docs_shell.run(f"set -e\n{CREATE}", tmp_path, url)

@@ -48,6 +48,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
         yield started
 
 
+@pytest.mark.long
 async def test_upgrade_runbook(cluster: LocalCluster, api: Api, tmp_path: Path) -> None:
     page = (ROOT / "docs/runbooks/upgrade.md").read_text()
     blocks = [text for kind, text in docs_shell.BLOCKS.findall(page) if kind == "sh"]

@@ -34,6 +34,7 @@ def test_dev_keeps_its_jobs_over_a_restart(dev: Dev, tmp_path: Path) -> None:
         assert again.stop() == 0
 
 
+@pytest.mark.long
 def test_apply_round_trips_on_a_real_node(dev: Dev, tmp_path: Path) -> None:
     file = tmp_path / "jobs.yaml"
     file.write_text(
@@ -53,6 +54,7 @@ def test_apply_round_trips_on_a_real_node(dev: Dev, tmp_path: Path) -> None:
     assert counts == {"created": 1, "updated": 1, "pruned": 1}
 
 
+@pytest.mark.long
 def test_backfill_wait_completes_on_a_real_node(dev: Dev) -> None:
     dev.horae("job", "create", "--name", "beat", "--schedule", "@every 1m", "--noop")
     times = ("--from", "2026-11-29T00:00:00Z", "--to", "2026-11-29T01:00:00Z")

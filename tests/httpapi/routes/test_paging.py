@@ -16,6 +16,7 @@ from node.policy.resources import CalendarRequest, GroupRequest, TeamRequest
 from node.service.secrets import SecretRequest
 from statemachine.protocol.codec import encode_command
 from tests.support.httpapi.backend import NOW_MS, TICK_MS, Backend
+from tests.support.marks import long_cases
 from tests.support.statemachine.workers import open_worker, worker_token
 
 Json = dict[str, Any]
@@ -297,7 +298,7 @@ async def test_pages_concatenate_to_the_whole_list(backend: Backend, api: TestCl
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bounds", BOUNDS)
-@pytest.mark.parametrize("archived", ["all", "some"])
+@pytest.mark.parametrize("archived", ["some", *long_cases("all")])
 @pytest.mark.parametrize("path", [path for path in CASES if is_run_list(path)])
 async def test_pages_of_archived_runs_concatenate_to_the_whole_list(
     backend: Backend, api: TestClient, path: str, archived: str, bounds: str

@@ -21,6 +21,7 @@ from statemachine.model.records import FINAL_STATES, Job, RunState
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
+from tests.support.marks import long_cases
 from tests.support.node.jobs import job_request
 from tests.support.node.memory_cluster import EPOCH_MS, NAMES, MemoryCluster
 
@@ -107,7 +108,7 @@ def go_ahead_and_return(cluster: Cluster, ahead_s: int) -> None:
 # A wrong time
 
 
-@pytest.mark.parametrize("ahead_s", [90, HOUR_S, YEAR_S])
+@pytest.mark.parametrize("ahead_s", [HOUR_S, *long_cases(90, YEAR_S)])
 def test_frequent_jobs_resume_within_seconds_after_a_wrong_time(cluster: Cluster, ahead_s: int) -> None:
     variants: list[dict[str, Any]] = [
         {},

@@ -15,6 +15,7 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import PutGroup
+from tests.support.marks import long_cases
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 
 pytestmark = pytest.mark.slow
@@ -77,7 +78,7 @@ def test_run_does_not_lose_its_place_to_a_lower_priority(cluster: MemoryCluster)
     assert urgent in [attempt.job_id for attempt in cluster.attempts[3:6]]
 
 
-@pytest.mark.parametrize("others", [0, 2, 4])
+@pytest.mark.parametrize("others", [2, *long_cases(0, 4)])
 @pytest.mark.parametrize("group", ["lock", "rate"])
 def test_group_run_on_full_nodes_is_late_until_it_starts(cluster: MemoryCluster, group: str, others: int) -> None:
     create(cluster, 3, due_s=10, takes_ms=90_000)

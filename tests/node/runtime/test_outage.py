@@ -12,11 +12,12 @@ import pytest
 from node.service.tokens import TokenRequest
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
+from tests.support.marks import long_cases
 from tests.support.node.memory_cluster import EPOCH_MS, Attempt, MemoryCluster
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.parametrize("downtime_s", [3, 7, 11, 17, 30]),
+    pytest.mark.parametrize("downtime_s", [3, 11, *long_cases(7, 17, 30)]),
     pytest.mark.parametrize("host", ["n2", "w1"]),
 ]
 

@@ -137,6 +137,7 @@ async def test_leadership_transfer_is_faster_than_an_election(cluster: LogCluste
     await settled(cluster, load)
 
 
+@pytest.mark.long
 async def test_killing_a_follower_does_not_interrupt_writes(cluster: LogCluster) -> None:
     load = Load(cluster)
     await load.wait_for_writes()
@@ -150,6 +151,7 @@ async def test_killing_a_follower_does_not_interrupt_writes(cluster: LogCluster)
     await settled(cluster, load)
 
 
+@pytest.mark.long
 async def test_killing_all_nodes_loses_no_acknowledged_write(cluster: LogCluster) -> None:
     load = Load(cluster)
     await load.wait_for_writes(500)

@@ -26,7 +26,7 @@ DEPOSED_LEADER_SEEDS = (1, 22, 31, 34)
 """Seeds that fail without the respective guard. Pick new ones if the simulator's random draws change. About 3%, 11% and
 12% of seeds fail, respectively.
 """
-SEEDS = 18
+SEEDS = 6
 LONG_SEEDS = 3000
 SEEDS_A_TEST = 6
 

@@ -124,6 +124,7 @@ async def stalled_transfer(cluster: LogCluster) -> tuple[str, str]:
     return leader, follower
 
 
+@pytest.mark.long
 async def test_snapshot_transfer_resumes_after_the_follower_is_killed(cluster: LogCluster) -> None:
     leader, follower = await stalled_transfer(cluster)
     await cluster.kill(follower)
@@ -141,6 +142,7 @@ async def test_snapshot_transfer_resumes_after_the_follower_is_killed(cluster: L
     assert cluster.ledger_of(follower) == cluster.ledger_of(leader)
 
 
+@pytest.mark.long
 async def test_follower_catches_up_when_the_leader_dies_during_a_snapshot_transfer(cluster: LogCluster) -> None:
     leader, follower = await stalled_transfer(cluster)
     await cluster.kill(leader)

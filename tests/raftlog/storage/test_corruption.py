@@ -26,6 +26,7 @@ from raftlog.storage.disk import AHEAD_BYTES, LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
 from raftlog.transport.auth import keyring_id_of
+from tests.support.marks import long_cases
 from tests.support.ports import free_port
 from tests.support.raftlog import ledger
 from tests.support.raftlog.small_disk import SmallDisk
@@ -168,7 +169,7 @@ async def test_corrupt_data_file_is_reported_in_one_line(
 
 @pytest.mark.cluster
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [0, 1, *long_cases(*range(2, 8))])
 async def test_corrupt_pages_cause_no_traceback_or_hang(
     data: Path, seed: int, capfd: pytest.CaptureFixture[str]
 ) -> None:

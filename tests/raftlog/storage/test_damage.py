@@ -17,6 +17,7 @@ from raftlog.base.errors import LogCorrupted, LogFatalError
 from raftlog.storage import damage
 from raftlog.storage.corruption import damage_behind_system_error, damage_reason
 from raftlog.storage.disk import LmdbDisk
+from tests.support.marks import long_cases
 from tests.support.paths import ROOT
 
 CRASH = """
@@ -31,9 +32,7 @@ on_database_crash(pathlib.Path(sys.argv[1]), lambda reason: print(reason, flush=
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "first_seed", [0, 100, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(200, 3000, 100))]
-)
+@pytest.mark.parametrize("first_seed", [0, *long_cases(*range(100, 3000, 100))])
 def test_random_damage_is_harmless_or_detected(tmp_path: Path, first_seed: int) -> None:
     command = [sys.executable, "-m", "tests.support.raftlog.damage_campaign", str(tmp_path), str(first_seed), "100"]
     outcomes = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)

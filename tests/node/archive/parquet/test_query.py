@@ -15,6 +15,7 @@ from node.archive.selection import END, FIRST, Selection, bound_at
 from statemachine.history.retention import ended_ms
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.records import Run, RunState
+from tests.support.marks import long_cases
 from tests.support.node.history import finished_run, write_history_file
 
 DEAD, SKIPPED, SUCCEEDED = RunState.DEAD, RunState.SKIPPED, RunState.SUCCEEDED
@@ -69,7 +70,7 @@ def is_selected(run: Run, selection: Selection) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *long_cases(1, 2)])
 def test_paging_returns_each_selected_run_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     monkeypatch.setattr(parquet, "GROUP_ROWS", 16)
     rng, archive = random.Random(seed), Archive(tmp_path)
