@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, get_args
 
-from bench.page import performance_files
 from horae.cli.apply.schema import manifest_schema
 from horae.server.audit_stream import NODE_LOG, AuditStream
 from httpapi.openapi import described_routes, document
@@ -21,6 +20,7 @@ from node.runlogs.store import RunLogStats
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from node.telemetry.metrics import Metrics
 from raftlog.base.interface import LogStatus, Role
+from scripts.generate.performance_page import performance_files
 from statemachine.model.targets import Target
 from statemachine.reader import StateReader
 from tests.support.httpapi.backend import open_backend

@@ -6,9 +6,9 @@ from xml.etree import ElementTree
 
 from bench.harness.receiver import DUPLICATED, MISSING
 from bench.harness.stats import DELAY_MAX
-from bench.page import BEGIN, END, callbacks_chart, cpu_chart, fill_page, targets_chart
 from bench.report import NOT_MEASURED
 from bench.results import Result, Results
+from scripts.generate.performance_page import BEGIN, END, callbacks_chart, cpu_chart, fill_page, targets_chart
 
 
 def failover(*, missing: float) -> Results:

@@ -2,8 +2,8 @@
 
 import os
 
-from httpapi.grpc.methods import proto_text
 from httpapi.grpc.schema import PROTO_FILE, Field, Message, declarations, numbered
+from scripts.generate.proto import proto_text
 
 
 def test_proto_file_is_current() -> None:

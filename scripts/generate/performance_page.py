@@ -15,7 +15,7 @@ from bench.report import NOT_MEASURED, format_limits, format_number, format_valu
 from bench.results import BARE, Results, judge, load_results, median_of
 from bench.sustained import ARCHIVED, RATE
 
-RESULTS = Path(__file__).with_name("results.json")
+RESULTS = Path(__file__).parents[2] / "bench/results.json"
 BEGIN, END = "<!-- Generated from bench/results.json by `make docs`. -->\n", "<!-- End of the generated part. -->\n"
 CALLBACK_BENCHMARKS = ("realistic", "realistic-hosts", "burst", "burst-100k")
 WIDTH, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 820, 380, 240, 24
