@@ -5,8 +5,7 @@ from __future__ import annotations
 import gc
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from chaos.history.events import History, Metadata, Violation
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.faults import KINDS
 from chaos.sim.plan import CALM_S, Plan
+from node.base.config import GC_THRESHOLDS
 
 MEMORY_DISK = Path("/dev/shm")
 FAULT_KINDS = tuple(KINDS)
@@ -23,8 +23,6 @@ STEPS = 12
 """Default number of faults per seed."""
 CRASH_GUARANTEE = "no-errors"
 """The guarantee reported as violated when the simulation itself crashes."""
-GC_THRESHOLD = 50_000
-"""Allocations between young-generation garbage collections while a seed runs."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -107,9 +105,9 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
     plan = replace(plan, workload="names", calm_s=CALM_S) if campaign.names else plan
     root = Path(tempfile.mkdtemp(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None))
     cluster = SimulatedCluster(seed, plan.brief() if campaign.brief else plan, root)
+    gc.set_threshold(*GC_THRESHOLDS)  # Most objects survive as history, and scanning them costs 5% of the run time.
     try:
-        with _infrequent_gc():
-            history = cluster.run()
+        history = cluster.run()
     finally:
         cluster.close()
         shutil.rmtree(root, ignore_errors=True)
@@ -137,17 +135,6 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
         replay=about.command,
         history=replace(history, metadata=about) if campaign.keep_history else None,
     )
-
-
-@contextmanager
-def _infrequent_gc() -> Iterator[None]:
-    """Collect garbage less often. Most objects survive as history, and scanning them costs 5% of the run time."""
-    usual = gc.get_threshold()
-    gc.set_threshold(GC_THRESHOLD, *usual[1:])
-    try:
-        yield
-    finally:
-        gc.set_threshold(*usual)
 
 
 def failed_seed(seed: int, campaign: Campaign, message: str) -> SeedVerdict:

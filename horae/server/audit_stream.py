@@ -21,11 +21,12 @@ from itertools import islice
 from pathlib import Path
 
 import msgspec
-from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from httpapi.formats import render
 from node.base.config import ConfigError
+from node.runlogs.truncated import replace_file
 from statemachine.model.records import AuditEntry
 from statemachine.reader import StateReader
 
@@ -79,8 +80,6 @@ class AuditStream:
         self._problem: str | None = None
         self._current_s = monotonic()
         self._missed = 0
-        self._registry = CollectorRegistry()
-        self._registry.register(self)
 
     async def run(self) -> None:
         """Write new entries until cancelled."""
@@ -157,9 +156,7 @@ class AuditStream:
             self._write_to_node_log()
         else:
             self._write_to_file()
-        temporary = self._position_file.with_suffix(".new")
-        temporary.write_text(f"{self._cluster} {self._number}\n")
-        temporary.replace(self._position_file)
+        replace_file(self._position_file, f"{self._cluster} {self._number}\n".encode())
 
     def _write_to_file(self) -> None:
         """Append to the file. Opening it each time follows any kind of rotation without a signal."""
@@ -194,10 +191,10 @@ class AuditStream:
 
     def metrics_text(self) -> bytes:
         """Return the metrics in Prometheus text format."""
-        return generate_latest(self._registry)
+        return generate_latest(self)
 
     def collect(self) -> Iterable[Metric]:
-        """Yield the metrics. The registry calls this at each scrape."""
+        """Yield the metrics. `generate_latest` calls this at each scrape."""
         text = "With --audit-log, the time since this node had last written all of its audit entries."
         yield GaugeMetricFamily("horae_audit_stream_lag_seconds", text, value=self._monotonic() - self._current_s)
         text = "With --audit-log, the audit entries that were removed before this node wrote them."

@@ -38,10 +38,6 @@ class Notifier:
         is_watched = address is not None and watched_pid == str(pid) and timeout_us.isascii() and timeout_us.isdigit()
         return cls(address, watchdog_s=int(timeout_us) / 1e6 if is_watched and int(timeout_us) > 0 else None)
 
-    @property
-    def is_enabled(self) -> bool:
-        return self._address is not None
-
     def notify(self, *states: str) -> None:
         """Send states without blocking. Errors are only logged: a missing supervisor must not stop the node."""
         if self._address is None:
@@ -64,7 +60,7 @@ class Notifier:
 
         `ready` returns the reason why the node is not ready, or None.
         """
-        if not self.is_enabled:
+        if self._address is None:
             return
         last = status_of(ready())
         self.notify("READY=1", f"MAINPID={os.getpid()}", last)

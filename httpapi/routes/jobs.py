@@ -75,7 +75,7 @@ from node.interface.responses import LabelListResponse
 from node.interface.shared_limit import SharedLimit
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
-from statemachine.model.health import HEALTHS, Health
+from statemachine.model.health import HEALTHS
 from statemachine.model.job_spec import SOURCE_LENGTH_MAX, JobRequest, OverlapPolicy
 from statemachine.model.limits import INT_MAX, NAME_LENGTH_MAX
 from statemachine.model.records import Job
@@ -232,15 +232,9 @@ async def list_jobs(
     api: Scheduler,
     team: TeamFilter,
     text: Annotated[str | None, SEARCH],
-    name: Annotated[str | None, NAME],
-    prefix: Annotated[str | None, PREFIX],
+    names: Annotated[dict[str, Any], NAME, PREFIX],
     labels: parameters.LabelFilter,
-    state: Annotated[JobState | None, STATE],
-    health: Annotated[tuple[Health, ...], HEALTH],
-    finished: Annotated[bool | None, FINISHED],
-    target: Annotated[TargetType | None, TARGET],
-    source: Annotated[str | None, SOURCE],
-    calendar: Annotated[str | None, CALENDAR],
+    filters: Annotated[dict[str, Any], STATE, HEALTH, FINISHED, TARGET, SOURCE, CALENDAR],
     sort: Annotated[JobSort | None, SORT],
     page: Paging,
 ) -> web.Response:
@@ -249,18 +243,7 @@ async def list_jobs(
     Jobs are listed in creation order unless `sort` is set, and must match all filters. Each page scans at most 10,000
     jobs, so a short page can still have a `next_cursor`.
     """
-    where = JobFilter(
-        name=name,
-        prefix=prefix,
-        text=text,
-        labels=labels,
-        state=state,
-        health=health,
-        finished=finished,
-        target=target,
-        source=source,
-        calendar=calendar,
-    )
+    where = JobFilter(text=text, labels=labels, **names, **filters)
     found = await scopes.list_by_team(
         lambda team, **at: api.jobs.list(where=dataclasses.replace(where, team=team), sort=sort, **at), team, page
     )

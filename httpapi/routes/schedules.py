@@ -109,8 +109,7 @@ async def preview(
     api: Scheduler,
     schedule: Annotated[list[str], SCHEDULE],
     tz: Annotated[str, ZONE],
-    starts_at: Annotated[str | None, STARTS_AT],
-    interval_mode: Annotated[IntervalMode | None, INTERVAL_MODE],
+    anchor: Annotated[dict[str, Any], STARTS_AT, INTERVAL_MODE],
     from_ms: Annotated[int | None, FROM],
     count: Annotated[int, COUNT],
     job_id: Annotated[str | None, JOB_ID],
@@ -118,15 +117,7 @@ async def preview(
     """Preview a schedule."""
     if job_id is not None:
         await scopes.check_job(api, job_id)
-    result = await api.jobs.preview(
-        schedule=schedule,
-        tz=tz,
-        starts_at=starts_at,
-        interval_mode=interval_mode,
-        from_ms=from_ms,
-        count=count,
-        job_id=job_id,
-    )
+    result = await api.jobs.preview(schedule=schedule, tz=tz, from_ms=from_ms, count=count, job_id=job_id, **anchor)
     if not schedule and job_id is not None:
         job = (await api.jobs.get(job_id))[0].job
         scopes.check_owner(job.team, "job", job_id)

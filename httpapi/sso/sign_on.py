@@ -8,7 +8,7 @@ from typing import Literal
 
 import msgspec
 from aiohttp import web
-from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client import generate_latest
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from httpapi.formats.problem import SAFE_METHODS, Forbidden
@@ -46,12 +46,10 @@ class SignOn:
 
     def metrics_text(self) -> bytes:
         """Return the metrics in Prometheus text format."""
-        registry = CollectorRegistry()
-        registry.register(self)
-        return generate_latest(registry) if self.providers else b""
+        return generate_latest(self) if self.providers else b""
 
     def collect(self) -> Iterable[Metric]:
-        """Yield the metrics. The registry calls this."""
+        """Yield the metrics. `generate_latest` calls this."""
         text = "With --sso-config, 1 if this node's last check of the identity provider succeeded."
         metric = GaugeMetricFamily("horae_sso_provider_up", text, labels=["issuer"])
         for provider in self.providers:

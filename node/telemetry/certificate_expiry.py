@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from cryptography import x509
-from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client import generate_latest
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from statemachine.model.limits import DAY_S
@@ -62,8 +62,6 @@ class CertificateExpiry:
         self._wall_ms = wall_ms
         self._used: dict[str, CertificateFile] = {}
         self._warned_s: dict[str, float] = {}
-        self._registry = CollectorRegistry()
-        self._registry.register(self)
 
     def use(self, file: CertificateFile) -> None:
         """Track `file`, replacing the previous file of the same setting."""
@@ -85,10 +83,10 @@ class CertificateExpiry:
 
     def metrics_text(self) -> bytes:
         """Return the metrics in Prometheus text format."""
-        return generate_latest(self._registry)
+        return generate_latest(self)
 
     def collect(self) -> Iterable[Metric]:
-        """Yield the metrics. The registry calls this at each scrape."""
+        """Yield the metrics. `generate_latest` calls this at each scrape."""
         text = "Unix time at which the first certificate in this setting's file expires."
         metric = GaugeMetricFamily("horae_certificate_expiry_timestamp_seconds", text, labels=["setting"])
         for setting, expires_s in self.expiry_times_s().items():

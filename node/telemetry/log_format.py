@@ -14,21 +14,9 @@ TEXT_FORMAT = "%(asctime)s %(levelname)-7s %(node)s %(name)s: %(message)s"
 def set_up_logging(*, node: str, level: str, log_format: str) -> None:
     """Configure the root logger of this process; `log_format` is 'text' or 'json'."""
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(_JsonFormatter() if log_format == "json" else logging.Formatter(TEXT_FORMAT))
-    handler.addFilter(_NodeName(node))
+    text = logging.Formatter(TEXT_FORMAT, defaults={"node": node})
+    handler.setFormatter(_JsonFormatter(node) if log_format == "json" else text)
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
-
-
-class _NodeName(logging.Filter):
-    """Filter that adds the node id to every record, because several nodes may share one output."""
-
-    def __init__(self, node: str) -> None:
-        super().__init__()
-        self._node = node
-
-    def filter(self, record: logging.LogRecord) -> bool:
-        record.node = self._node
-        return True
 
 
 _STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "node", "taskName"}
@@ -36,11 +24,15 @@ _STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asc
 
 
 class _JsonFormatter(logging.Formatter):
+    def __init__(self, node: str) -> None:
+        super().__init__()
+        self._node = node
+
     def format(self, record: logging.LogRecord) -> str:
         line = {
             "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
             "level": record.levelname.lower(),
-            "node": getattr(record, "node", ""),
+            "node": self._node,
             "logger": record.name,
             "message": record.getMessage(),
         }

@@ -14,7 +14,7 @@ from statemachine.model.records import DeadRun, Record, Run, RunState
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, SEPARATOR, U64, job_id_of, team_prefix
-from statemachine.store.tables import DEAD_LIST_KEY, Tables
+from statemachine.store.tables import DEAD_LIST_KEY, TableReader, Tables
 
 GROUP_ROW = Struct(">QQ")
 """A value of `dead_groups`: the number of runs, and the last stamp of the last slice."""
@@ -112,12 +112,8 @@ def dismissal_key(run: DeadRun) -> bytes:
     return job_id_of(run.run_id).encode() + SEPARATOR + U64.pack(run.stamp) + run.run_id.encode()
 
 
-class DeadList:
+class DeadList(TableReader):
     """The dead list in one transaction. A team of None stands for all teams, and a job requires its team."""
-
-    def __init__(self, transaction: Transaction, tables: Tables) -> None:
-        self._transaction = transaction
-        self._tables = tables
 
     def status(self) -> DeadListStatus:
         value = self._transaction.get(DEAD_LIST_KEY, db=self._tables.meta)

@@ -12,7 +12,6 @@ from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_job
 from statemachine.store.apply_context import read_counters
-from statemachine.store.checksums import Transaction
 from statemachine.store.job_health import INDEXED_HEALTHS, read_health_counts
 from statemachine.store.keys import (
     LABEL_DIGEST_BYTES,
@@ -23,7 +22,7 @@ from statemachine.store.keys import (
     label_prefix,
     team_prefix,
 )
-from statemachine.store.tables import Tables
+from statemachine.store.tables import TableReader
 from statemachine.store.usage import read_use
 
 Labels = Sequence[tuple[str, str | None]]
@@ -33,12 +32,8 @@ MERGED_VALUES_MAX = 256
 """A filter for any value of a label uses the index if the label has at most this many values."""
 
 
-class JobFilters:
+class JobFilters(TableReader):
     """Queries on the indexes by health and label. A `team` of None means all teams."""
-
-    def __init__(self, transaction: Transaction, tables: Tables) -> None:
-        self._transaction = transaction
-        self._tables = tables
 
     def health_counts(self, team: str | None = None) -> dict[Health, int]:
         """Return the number of jobs with each health."""

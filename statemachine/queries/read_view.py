@@ -156,7 +156,7 @@ from statemachine.store.schedule_cursor import (
     upcoming_ms,
 )
 from statemachine.store.sessions import decode_worker, read_pools, read_worker
-from statemachine.store.tables import Tables, read_applied_index
+from statemachine.store.tables import TableReader, read_applied_index
 from statemachine.store.usage import TeamUse, read_use
 from statemachine.store.version_history import read_version
 
@@ -199,12 +199,8 @@ class RunsPage(NamedTuple):
     next_key: str | None
 
 
-class ReadView:
+class ReadView(TableReader):
     """A consistent view of the state, valid until its transaction ends. Malformed ids are treated as not found."""
-
-    def __init__(self, transaction: Transaction, tables: Tables) -> None:
-        self._transaction = transaction
-        self._tables = tables
 
     def applied_index(self) -> int:
         return read_applied_index(self._transaction, self._tables)

@@ -8,10 +8,9 @@ from __future__ import annotations
 from statemachine.history.alerts import due_alerts
 from statemachine.model.limits import LATE_ROWS_MAX, ROLLUP_MAX
 from statemachine.model.records import Session
-from statemachine.store.checksums import Transaction
 from statemachine.store.keys import LANE_END, PINNED_START, node_digest, split_waiting_key
 from statemachine.store.rollup_queue import backlog_of, oldest_ms
-from statemachine.store.tables import POSTPONED_KEY, Tables
+from statemachine.store.tables import POSTPONED_KEY, TableReader
 
 STUCK_AFTER_MS = 60_000
 """Wait after which a queued run needs only the maintenance of an idle cluster."""
@@ -20,12 +19,8 @@ ROLLUP_WAIT_MS = 1_000
 """More results than ROLLUP_AT_ONCE_MAX wait this long for a full batch, whose jobs share pages of `job_stats`."""
 
 
-class Renewals:
+class Renewals(TableReader):
     """Queries about session renewals, valid as long as their read view."""
-
-    def __init__(self, transaction: Transaction, tables: Tables) -> None:
-        self._transaction = transaction
-        self._tables = tables
 
     def check(self, session: Session | None, incarnation: int, renewal: int, *, to_renew: bool) -> bool:
         """Return whether this version of the session accepts heartbeats if `to_renew`, or else will never again."""

@@ -25,7 +25,7 @@ from statemachine.store.keys import (
     split_waiting_key,
 )
 from statemachine.store.schedule_cursor import rows_before
-from statemachine.store.tables import Tables
+from statemachine.store.tables import TableReader, Tables
 
 _TABLES_OF = {
     RunState.SCHEDULED: ("timers",),
@@ -44,12 +44,8 @@ def run_ids_before(transaction: Transaction, tables: Tables, job_id: str, end: b
     return merge(*((row_run_id(job_id, key) for key, _ in of_kind) for of_kind in rows), reverse=True)
 
 
-class RunIndex:
+class RunIndex(TableReader):
     """Sources of run ids. A `before_id` has the form of a run id."""
-
-    def __init__(self, transaction: Transaction, tables: Tables) -> None:
-        self._transaction = transaction
-        self._tables = tables
 
     def rows(self, prefix: str, before_id: str) -> Iterator[tuple[bytes, bytes]]:
         """Yield the id and the encoded record of every run under a prefix and before `before_id`, newest first."""

@@ -14,7 +14,6 @@ from statemachine.protocol.codec import decode_run, decoder_of
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.run_index import RUN_ID_IN
 from statemachine.runs.max_runs import runs_used
-from statemachine.store.checksums import Transaction
 from statemachine.store.expired_ticks import Span, read_expired
 from statemachine.store.job_health import read_error
 from statemachine.store.keys import (
@@ -28,7 +27,7 @@ from statemachine.store.keys import (
     unpack_row,
 )
 from statemachine.store.schedule_cursor import first_unrecorded, rows_before
-from statemachine.store.tables import TICK_CHECK_KEY, Tables
+from statemachine.store.tables import TICK_CHECK_KEY, TableReader
 from statemachine.store.version_history import read_history
 
 ScannedTable = Literal[
@@ -48,12 +47,8 @@ class TickRecord(NamedTuple):
     run: Run | None
 
 
-class TickIndex:
+class TickIndex(TableReader):
     """The stored next ticks and the records around them."""
-
-    def __init__(self, transaction: Transaction, tables: Tables) -> None:
-        self._transaction = transaction
-        self._tables = tables
 
     def last_check(self) -> TickCheck | None:
         """Return the conditions under which all jobs were last checked, or None if they never were."""

@@ -272,3 +272,11 @@ def pages_of(transaction: Transaction, table: Table) -> int:
 def read_applied_index(transaction: Transaction, tables: Tables) -> int:
     """Return the index of the last applied entry, or 0 for an empty store."""
     return transaction.number(APPLIED_KEY, tables.meta)
+
+
+class TableReader:
+    """A base class for queries that are valid until their transaction ends."""
+
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables

@@ -31,9 +31,7 @@ from horae.cli.support.watch import show_or_watch, watch_option
 @page_options()
 @watch_option
 @client_options
-def audit(
-    server: str, output: str | None, limit: int, cursor: str | None, every: bool, watch: bool, **filters: str | None
-) -> None:
+def audit(server: str, output: str | None, watch: bool, **query: Any) -> None:
     """Show the audit log, newest entries first.
 
     Requires the admin role. A team-scoped token sees only that team's entries.
@@ -44,7 +42,7 @@ def audit(
       horae audit --team billing --verb delete_job --from 2026-11-30T00:00:00Z
       horae audit --watch
     """
-    work = page_fetcher(lambda client, **at: client.audit(**at, **filters), limit=limit, cursor=cursor, every=every)
+    work = page_fetcher(lambda client, **at: client.audit(**at), **query)
     show_or_watch(server, work, output, _table, watch=watch)
 
 

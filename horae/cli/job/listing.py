@@ -62,16 +62,7 @@ def _parse_healths(context: click.Context, parameter: click.Parameter, texts: Se
 @watch_option
 @server_option
 @wide_output_option
-def list_jobs(
-    server: str,
-    output: str | None,
-    limit: int,
-    cursor: str | None,
-    every: bool,
-    watch: bool,
-    selector: tuple[str, ...],
-    **filters: Any,
-) -> None:
+def list_jobs(server: str, output: str | None, watch: bool, selector: tuple[str, ...], **query: Any) -> None:
     """List jobs with their health and last error.
 
     -o wide adds each job's target and ID, and the schedule if the terminal is too narrow for it.
@@ -83,9 +74,7 @@ def list_jobs(
       horae job list --sort next_run_at --watch
       horae job list --team billing --label tier=gold -o json | jq -r '.items[].name'
     """
-    work = page_fetcher(
-        lambda client, **at: client.jobs(**at, label=selector, **filters), limit=limit, cursor=cursor, every=every
-    )
+    work = page_fetcher(lambda client, **at: client.jobs(**at), label=selector, **query)
     show_or_watch(server, work, output, lambda page: _table(page, wide=output == "wide"), watch=watch)
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from horae.cli.support.contexts import toml_scalar
+from horae.cli.support.contexts import read_toml, toml_scalar
 from horae.cli.support.options import FILE, Duration, setting
 from horae.cli.support.output import Command
 
@@ -33,18 +33,7 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
     """
     if path is None:
         return None
-    import tomllib
-
-    try:
-        values = tomllib.loads(path.read_text())
-    except (OSError, UnicodeDecodeError) as error:
-        raise click.UsageError(
-            f"--config {path}: cannot read file: {getattr(error, 'strerror', None) or error}"
-        ) from None
-    except tomllib.TOMLDecodeError as error:
-        raise click.UsageError(f"--config {path}: invalid TOML: {error}") from None
-    except (ValueError, RecursionError):  # Python's own limits, which tomllib does not translate
-        raise click.UsageError(f"--config {path}: invalid TOML: a value is too long or too deeply nested") from None
+    values = read_toml(path, f"--config {path}")
     options = {option.name: option for option in settings_of(context.command, hidden=True)}
     found = {}
     for name, value in values.items():

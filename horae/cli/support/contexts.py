@@ -58,22 +58,7 @@ def contexts_path() -> Path:
 
 def read_contexts(path: Path) -> Contexts:
     """Read the contexts file; a missing file counts as empty. Raises UsageError if it is invalid."""
-    import tomllib
-
-    try:
-        text = path.read_text()
-    except FileNotFoundError:
-        return Contexts()
-    except (OSError, UnicodeDecodeError) as error:
-        raise click.UsageError(f"{path}: cannot read file: {error}") from None
-    try:
-        values = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise click.UsageError(f"{path}: invalid TOML: {error}") from None
-    return _contexts(path, values)
-
-
-def _contexts(path: Path, values: Mapping[str, Any]) -> Contexts:
+    values = read_toml(path, str(path), missing_ok=True)
     _reject_unknown_keys(path, values, KEYS, "")
     current, tables = values.get("current"), values.get("contexts", {})
     if not isinstance(tables, dict) or not all(isinstance(table, dict) for table in tables.values()):
@@ -129,3 +114,19 @@ def write_contexts(path: Path, contexts: Contexts) -> None:
 def toml_scalar(value: object) -> str:
     """Encode a string, path, number or boolean as TOML. JSON syntax is valid TOML, except that DEL must be escaped."""
     return json.dumps(value, default=str).replace("\x7f", "\\u007f")
+
+
+def read_toml(path: Path, where: str, *, missing_ok: bool = False) -> dict[str, Any]:
+    """Read a TOML file. Raises UsageError with a message that starts with `where`."""
+    import tomllib
+
+    try:
+        return tomllib.loads(path.read_text())
+    except (OSError, UnicodeDecodeError) as error:
+        if missing_ok and isinstance(error, FileNotFoundError):
+            return {}
+        raise click.UsageError(f"{where}: cannot read file: {getattr(error, 'strerror', None) or error}") from None
+    except tomllib.TOMLDecodeError as error:
+        raise click.UsageError(f"{where}: invalid TOML: {error}") from None
+    except (ValueError, RecursionError):  # Python's own limits, which tomllib does not translate
+        raise click.UsageError(f"{where}: invalid TOML: a value is too long or too deeply nested") from None

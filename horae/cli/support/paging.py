@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -28,11 +28,11 @@ def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callabl
 
 
 def page_fetcher(
-    page_at: Callable[..., Awaitable[Json]], *, limit: int, cursor: str | None, every: bool
+    page_at: Callable[..., Awaitable[Json]], *, limit: int, cursor: str | None, every: bool, **filters: Any
 ) -> Callable[[AsyncClient], Awaitable[Json]]:
     """Return a function that fetches the first page with items or, with `every`, all pages merged into one.
 
-    `page_at(client, limit=..., cursor=...)` must fetch a single page.
+    `page_at(client, limit=..., cursor=..., **filters)` must fetch a single page.
     """
 
     async def work(client: AsyncClient) -> Json:
@@ -40,7 +40,7 @@ def page_fetcher(
         after, searched = None if every else cursor, 0
         with status_line() as show_progress:
             while True:
-                page = await page_at(client, limit=LIMIT_MAX if every else limit, cursor=after)
+                page = await page_at(client, limit=LIMIT_MAX if every else limit, cursor=after, **filters)
                 items += page["items"]
                 if page["next_cursor"] in (None, after) or (items and not every):
                     return {**page, "items": items}

@@ -10,6 +10,7 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -107,20 +108,13 @@ def sim(
     seed: int,
     seeds: int,
     nodes: str,
-    steps: int,
-    brief: bool,
-    hostile: bool,
-    leases: bool,
-    names: bool,
-    groups: bool,
-    faults: tuple[str, ...],
-    only: tuple[int, ...] | None,
     jobs: int | None,
     stop_after: int | None,
     shrink: bool,
     page: Path | None,
     record: Path | None,
     verbose: bool,
+    **options: Any,
 ) -> None:
     """Inject faults into deterministically simulated clusters.
 
@@ -136,25 +130,12 @@ def sim(
     keep = page is not None or record is not None
     if keep and seeds > 1:
         raise click.UsageError("--report and --history require a single seed")
-    if hostile + leases + names + groups > 1:
+    commit = commit_of_build() if keep else ""
+    campaign = Campaign(first_seed=seed, seeds=seeds, nodes=int(nodes), commit=commit, keep_history=keep, **options)
+    if campaign.hostile + campaign.leases + campaign.names + campaign.groups > 1:
         raise click.UsageError("--hostile, --leases, --names and --groups are different workloads; choose one")
     if not verbose:
         _silence_nodes(click.get_current_context())
-    campaign = Campaign(
-        first_seed=seed,
-        seeds=seeds,
-        nodes=int(nodes),
-        steps=steps,
-        brief=brief,
-        hostile=hostile,
-        leases=leases,
-        names=names,
-        groups=groups,
-        faults=faults,
-        only=only,
-        commit=commit_of_build() if keep else "",
-        keep_history=keep,
-    )
     workers = 1 if verbose else min(jobs or os.cpu_count() or 1, seeds)
     clock = SystemClock()
     report = _Report(seeds=seeds, started_s=clock.monotonic())

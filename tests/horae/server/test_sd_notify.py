@@ -46,7 +46,6 @@ def test_abstract_socket_address_is_supported() -> None:
 def test_missing_supervisor_is_not_an_error(caplog: pytest.LogCaptureFixture, tmp_path: Path) -> None:
     nobody = Notifier.from_environment({}, pid=1)
     nobody.notify("READY=1")
-    assert not nobody.is_enabled
     with caplog.at_level(logging.WARNING):
         Notifier(str(tmp_path / "gone")).notify("READY=1")
     assert str(tmp_path / "gone") in caplog.text

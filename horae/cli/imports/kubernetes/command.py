@@ -36,14 +36,7 @@ def k8s() -> None:
 @click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
 @import_options
 def import_manifests(
-    options: ImportOptions,
-    files: tuple[str, ...],
-    tz: str | None,
-    team: str | None,
-    namespace: str | None,
-    target: str,
-    lossy: bool,
-    recursive: bool,
+    options: ImportOptions, files: tuple[str, ...], lossy: bool, recursive: bool, **given: Any
 ) -> None:
     """Create a job for each CronJob in Kubernetes manifests.
 
@@ -61,10 +54,10 @@ def import_manifests(
     from horae.cli.imports.importer import read_input, run_cluster_import
     from horae.cli.imports.kubernetes.cronjob import Settings, convert_cronjob
 
-    if lossy and target != "container":
+    settings = Settings(cluster=options.cluster, is_lossy=lossy, **given)
+    if lossy and settings.target != "container":
         raise click.UsageError("--lossy needs --target container. A kubernetes target keeps every field.")
     documents = read_input(files, options, is_recursive=recursive, is_kubernetes=True)
-    settings = Settings(tz=tz, team=team, namespace=namespace, cluster=options.cluster, target=target, is_lossy=lossy)
     imported = []
     for document in documents:
         job = convert_cronjob(document, settings)
