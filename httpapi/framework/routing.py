@@ -23,15 +23,17 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Annotated, Any, Literal, TypeVar, get_type_hints
 
 from aiohttp import web
 
 from httpapi.formats.decode import build
-from httpapi.formats.operations import Operation, Parameter
+from httpapi.formats.operations import Operation, Parameter, Response
 from httpapi.framework import job_requests
 from httpapi.framework.parsing import path_id, path_name, read_json
 from httpapi.framework.query import Query
+from httpapi.framework.respond import READ_HEADERS
 from httpapi.framework.scopes import Scope, caller_team
 from node.interface.jobs import JobName
 from node.service.scheduler import Scheduler
@@ -75,6 +77,11 @@ class Routes(list[web.RouteDef]):
             return handler
 
         return register
+
+    def read(self, path: str, response: Response, **options: Any) -> Callable[[Handler], Handler]:
+        """Register a GET handler that reads the replicated state. Its `response` has status 200 and READ_HEADERS."""
+        response = replace(response, headers=(*response.headers, *READ_HEADERS))
+        return self("GET", path, responses={200: response}, **options)
 
 
 class Endpoint:

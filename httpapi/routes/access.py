@@ -24,7 +24,6 @@ from httpapi.framework.parameters import (
     TeamFilter,
 )
 from httpapi.framework.respond import (
-    READ_HEADERS,
     json_response,
     page_response,
 )
@@ -52,13 +51,7 @@ FROM = parameters.instant("from", "Only entries at or after this time (RFC 3339 
 TO = parameters.range_end("Only entries before this time (RFC 3339 with an offset).")
 
 
-@route(
-    "GET",
-    "/v1/tokens",
-    role="admin",
-    scope=scopes.in_handler,
-    responses={200: Response("A page of tokens.", TokenPageResponse, headers=READ_HEADERS)},
-)
+@route.read("/v1/tokens", Response("A page of tokens.", TokenPageResponse), role="admin", scope=scopes.in_handler)
 async def list_tokens(
     api: Scheduler, team: TeamFilter, owner: Annotated[str | None, OWNER], page: Paging
 ) -> web.Response:
@@ -151,12 +144,8 @@ async def whoami(api: Scheduler) -> web.Response:
     return json_response(render.caller(caller))
 
 
-@audit_route(
-    "GET",
-    "/v1/audit",
-    role="admin",
-    scope=scopes.in_handler,
-    responses={200: Response("A page of audit entries.", AuditPageResponse, headers=READ_HEADERS)},
+@audit_route.read(
+    "/v1/audit", Response("A page of audit entries.", AuditPageResponse), role="admin", scope=scopes.in_handler
 )
 async def list_entries(
     api: Scheduler,

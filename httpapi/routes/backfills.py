@@ -18,7 +18,6 @@ from httpapi.framework.parameters import (
 from httpapi.framework.parsing import checked_reason
 from httpapi.framework.query import parse_instant_ms
 from httpapi.framework.respond import (
-    READ_HEADERS,
     json_response,
     page_response,
 )
@@ -76,12 +75,11 @@ async def start(api: Scheduler, job_id: str, body: BackfillBody, key: Idempotenc
     return json_response(render.backfill(backfill), status=201)
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/jobs/{job_id}/backfills",
+    Response("A page of backfills.", BackfillPageResponse),
     role="viewer",
     scope=scopes.job,
-    responses={200: Response("A page of backfills.", BackfillPageResponse, headers=READ_HEADERS)},
 )
 async def list_backfills(api: Scheduler, job_id: str, page: Paging) -> web.Response:
     """List a job's backfills, oldest first."""

@@ -32,7 +32,6 @@ from httpapi.framework.parameters import (
 from httpapi.framework.parsing import IDENTIFIER_LENGTH_MAX
 from httpapi.framework.respond import (
     APPLIED_INDEX_HEADER,
-    READ_HEADERS,
     json_response,
     page_response,
     stream_bytes,
@@ -108,12 +107,8 @@ async def cluster(api: Scheduler, consistency: ReadConsistency) -> web.Response:
     return json_response(visible_status(view), headers={APPLIED_INDEX_HEADER: str(view.applied_index)})
 
 
-@route(
-    "GET",
-    "/v1/cluster/workers",
-    role="viewer",
-    scope=scopes.all_teams,
-    responses={200: Response("A page of workers.", WorkerPageResponse, headers=READ_HEADERS)},
+@route.read(
+    "/v1/cluster/workers", Response("A page of workers.", WorkerPageResponse), role="viewer", scope=scopes.all_teams
 )
 async def list_workers(api: Scheduler, prefix: Annotated[str | None, PREFIX], page: Paging) -> web.Response:
     """List workers by node ID.

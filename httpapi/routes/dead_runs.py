@@ -13,7 +13,7 @@ from httpapi.formats.operations import Response
 from httpapi.formats.responses import DeadRunGroupPageResponse, RunPageResponse, RunResponse
 from httpapi.framework import parameters, scopes
 from httpapi.framework.parameters import IdempotencyKey, JobIdFilter, Paging, TeamFilter
-from httpapi.framework.respond import READ_HEADERS, json_response, read_headers, run_page_response, run_response
+from httpapi.framework.respond import json_response, read_headers, run_page_response, run_response
 from httpapi.framework.routing import Routes
 from node.base.names import identifier_error
 from node.interface.dead_runs import DeadFilter
@@ -51,12 +51,11 @@ class DismissBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     as_of: Annotated[int | None, doc(_AS_OF)] = None
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/dead-run-groups",
+    Response("A page of groups.", DeadRunGroupPageResponse),
     role="viewer",
     scope=scopes.in_handler,
-    responses={200: Response("A page of groups.", DeadRunGroupPageResponse, headers=READ_HEADERS)},
     errors=(404,),
 )
 async def list_groups(api: Scheduler, team: TeamFilter, job_id: JobIdFilter, page: Paging) -> web.Response:
@@ -70,12 +69,11 @@ async def list_groups(api: Scheduler, team: TeamFilter, job_id: JobIdFilter, pag
     return json_response(render.dead_run_groups(groups), headers=read_headers(groups.page.read))
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/dead-runs",
+    Response("A page of runs.", RunPageResponse),
     role="viewer",
     scope=scopes.in_handler,
-    responses={200: Response("A page of runs.", RunPageResponse, headers=READ_HEADERS)},
     errors=(404, 422),
 )
 async def list_dead(

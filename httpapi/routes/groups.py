@@ -12,7 +12,7 @@ from httpapi.formats.operations import Response
 from httpapi.formats.responses import GroupPageResponse
 from httpapi.framework import parameters, scopes
 from httpapi.framework.parameters import IfMatch, Paging, ReadConsistency, TeamFilter
-from httpapi.framework.respond import READ_HEADERS, etag, json_response, page_response, read_headers
+from httpapi.framework.respond import etag, json_response, page_response, read_headers
 from httpapi.framework.routing import Routes
 from node.interface.responses import GroupResponse
 from node.policy.resources import GroupRequest
@@ -25,24 +25,17 @@ Owner = Annotated[str | None, TEAM]
 CHANGED = {200: Response("The group.", GroupResponse, headers=("ETag",))}
 
 
-@route(
-    "GET",
-    "/v1/groups",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("A page of groups.", GroupPageResponse, headers=READ_HEADERS)},
-)
+@route.read("/v1/groups", Response("A page of groups.", GroupPageResponse), role="viewer", scope=scopes.in_handler)
 async def list_groups(api: Scheduler, team: TeamFilter, page: Paging) -> web.Response:
     """List concurrency groups by team and name."""
     return page_response(await scopes.list_by_team(api.groups.list, team, page), msgspec.to_builtins)
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/groups/{group}",
+    Response("The group.", GroupResponse, headers=("ETag",)),
     role="viewer",
     scope=scopes.in_handler,
-    responses={200: Response("The group.", GroupResponse, headers=("ETag", *READ_HEADERS))},
 )
 async def show(api: Scheduler, group: str, team: Owner, consistency: ReadConsistency) -> web.Response:
     """Get a concurrency group."""

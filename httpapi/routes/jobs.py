@@ -48,7 +48,6 @@ from httpapi.framework.parsing import (
 )
 from httpapi.framework.proxy import public_path
 from httpapi.framework.respond import (
-    READ_HEADERS,
     etag,
     json_response,
     page_response,
@@ -221,13 +220,7 @@ async def validate(api: Scheduler, request: web.Request, job_id: Annotated[str |
         return json_response(render.job_validated(await dry_run.validate_job(body, job_id=job_id)))
 
 
-@route(
-    "GET",
-    "/v1/jobs",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("A page of jobs.", JobPageResponse, headers=READ_HEADERS)},
-)
+@route.read("/v1/jobs", Response("A page of jobs.", JobPageResponse), role="viewer", scope=scopes.in_handler)
 async def list_jobs(
     api: Scheduler,
     team: TeamFilter,
@@ -251,25 +244,15 @@ async def list_jobs(
     return page_response(found, render.job, **progress)
 
 
-@route(
-    "GET",
-    "/v1/labels",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("The labels in use.", LabelListResponse, headers=READ_HEADERS)},
-)
+@route.read("/v1/labels", Response("The labels in use.", LabelListResponse), role="viewer", scope=scopes.in_handler)
 async def list_labels(api: Scheduler, team: TeamFilter, consistency: ReadConsistency) -> web.Response:
     """List the labels of jobs, for suggestions in a filter."""
     found, read = await api.jobs.labels(team=scopes.team_filter(team), consistency=consistency)
     return json_response(found, headers=read_headers(read))
 
 
-@route(
-    "GET",
-    "/v1/jobs/{job_id}",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("The job.", JobResponse, headers=("ETag", *READ_HEADERS))},
+@route.read(
+    "/v1/jobs/{job_id}", Response("The job.", JobResponse, headers=("ETag",)), role="viewer", scope=scopes.in_handler
 )
 async def show(api: Scheduler, job_id: JobRef, consistency: ReadConsistency) -> web.Response:
     """Get a job."""
@@ -278,12 +261,11 @@ async def show(api: Scheduler, job_id: JobRef, consistency: ReadConsistency) -> 
     return json_response(render.job(view), headers=read_headers(read) | etag(view.job.version))
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/jobs/{job_id}/explain",
+    Response("The explanation.", ExplanationResponse),
     role="viewer",
     scope=scopes.in_handler,
-    responses={200: Response("The explanation.", ExplanationResponse, headers=READ_HEADERS)},
 )
 async def explain(
     api: Scheduler,
@@ -304,12 +286,11 @@ async def explain(
     return json_response(render.explanation(found), headers=read_headers(read))
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/jobs/{job_id}/versions",
+    Response("A page of versions.", JobVersionPageResponse),
     role="viewer",
     scope=scopes.in_handler,
-    responses={200: Response("A page of versions.", JobVersionPageResponse, headers=READ_HEADERS)},
 )
 async def list_versions(api: Scheduler, job_id: str, page: Paging) -> web.Response:
     """List a job's versions.
@@ -320,12 +301,11 @@ async def list_versions(api: Scheduler, job_id: str, page: Paging) -> web.Respon
     return page_response(await api.jobs.versions(job_id, **page), render.job_version)
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/jobs/{job_id}/diff",
+    Response("The differences.", JobDiffResponse),
     role="viewer",
     scope=scopes.in_handler,
-    responses={200: Response("The differences.", JobDiffResponse, headers=READ_HEADERS)},
     errors=(409,),
 )
 async def diff(

@@ -13,7 +13,7 @@ from httpapi.formats.render import Json
 from httpapi.formats.responses import ClusterResponse, JobResponse, RunResponse
 from httpapi.framework import parameters, scopes
 from httpapi.framework.parameters import JobIdFilter, ReadConsistency, TeamFilter
-from httpapi.framework.respond import READ_HEADERS, json_response, read_headers
+from httpapi.framework.respond import json_response, read_headers
 from httpapi.framework.routing import Routes
 from httpapi.framework.scopes import visible_status
 from node.base.clock import rfc3339
@@ -114,13 +114,7 @@ def _peak(start_ms: int, runs: Sequence[int]) -> Json | None:
     return {"at": rfc3339(start_ms + runs.index(most) * FORECAST_STEP_MS), "runs": most} if most else None
 
 
-@route(
-    "GET",
-    "/v1/overview",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("The overview.", OverviewResponse, headers=READ_HEADERS)},
-)
+@route.read("/v1/overview", Response("The overview.", OverviewResponse), role="viewer", scope=scopes.in_handler)
 async def overview(
     api: Scheduler, team: TeamFilter, period: Annotated[Period, PERIOD], consistency: ReadConsistency
 ) -> web.Response:
@@ -159,13 +153,7 @@ async def overview(
     return json_response(body, headers=read_headers(view.read))
 
 
-@route(
-    "GET",
-    "/v1/forecast",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("The forecast.", ForecastResponse, headers=READ_HEADERS)},
-)
+@route.read("/v1/forecast", Response("The forecast.", ForecastResponse), role="viewer", scope=scopes.in_handler)
 async def forecast(api: Scheduler, team: TeamFilter, consistency: ReadConsistency) -> web.Response:
     """Forecast the runs per minute and the load peaks of the next 24 hours.
 
@@ -177,12 +165,11 @@ async def forecast(api: Scheduler, team: TeamFilter, consistency: ReadConsistenc
     return json_response(render_forecast(found, team), headers=read_headers(read))
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/verification",
+    Response("One part of the result.", VerificationResponse),
     role="viewer",
     scope=scopes.in_handler,
-    responses={200: Response("One part of the result.", VerificationResponse, headers=READ_HEADERS)},
     errors=(404,),
 )
 async def verify_ticks(

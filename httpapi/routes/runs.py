@@ -28,7 +28,6 @@ from httpapi.framework.parameters import (
 )
 from httpapi.framework.parsing import checked_reason, on_one_line
 from httpapi.framework.respond import (
-    READ_HEADERS,
     json_response,
     read_headers,
     run_page_response,
@@ -48,7 +47,7 @@ route = Routes(tag="runs")
 FROM = parameters.instant("from", "Only runs due at or after this time (RFC 3339 with an offset).")
 TO = parameters.range_end("Only runs due before this time (RFC 3339 with an offset).")
 NODE = parameters.text("node", "Filter by the node of any attempt.")
-RUN_PAGE = {200: Response("A page of runs.", RunPageResponse, headers=READ_HEADERS)}
+RUN_PAGE = Response("A page of runs.", RunPageResponse)
 
 
 class CancelBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -86,7 +85,7 @@ class HeartbeatBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     ] = None
 
 
-@route("GET", "/v1/jobs/{job_id}/runs", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE)
+@route.read("/v1/jobs/{job_id}/runs", RUN_PAGE, role="viewer", scope=scopes.in_handler)
 async def list_runs(
     api: Scheduler,
     job_id: str,
@@ -104,13 +103,7 @@ async def list_runs(
     return run_page_response(api, await api.runs.list(job_id, states=states, from_ms=from_ms, to_ms=to_ms, **page))
 
 
-@route(
-    "GET",
-    "/v1/runs/{run_id}",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("The run.", RunResponse, headers=READ_HEADERS)},
-)
+@route.read("/v1/runs/{run_id}", Response("The run.", RunResponse), role="viewer", scope=scopes.in_handler)
 async def show(api: Scheduler, run_id: str, consistency: ReadConsistency) -> web.Response:
     """Get a run."""
     run, read = await api.runs.get(run_id, consistency=consistency)
@@ -118,12 +111,8 @@ async def show(api: Scheduler, run_id: str, consistency: ReadConsistency) -> web
     return run_response(api, run, headers=read_headers(read))
 
 
-@route(
-    "GET",
-    "/v1/runs/{run_id}/request",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("The request.", RunRequestResponse, headers=READ_HEADERS)},
+@route.read(
+    "/v1/runs/{run_id}/request", Response("The request.", RunRequestResponse), role="viewer", scope=scopes.in_handler
 )
 async def show_request(
     api: Scheduler, run_id: str, attempt: Annotated[int | None, parameters.ATTEMPT], consistency: ReadConsistency
@@ -138,7 +127,7 @@ async def show_request(
     return json_response(await api.runs.request(run, attempt), headers=read_headers(read))
 
 
-@route("GET", "/v1/runs/{run_id}/nodes", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE)
+@route.read("/v1/runs/{run_id}/nodes", RUN_PAGE, role="viewer", scope=scopes.in_handler)
 async def list_nodes(api: Scheduler, run_id: str, page: Paging) -> web.Response:
     """List the node runs of a run.
 
@@ -149,7 +138,7 @@ async def list_nodes(api: Scheduler, run_id: str, page: Paging) -> web.Response:
     return run_page_response(api, await api.runs.list_nodes(run, **page))
 
 
-@route("GET", "/v1/runs", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE, errors=(404,))
+@route.read("/v1/runs", RUN_PAGE, role="viewer", scope=scopes.in_handler, errors=(404,))
 async def search(
     api: Scheduler,
     states: StateFilter,

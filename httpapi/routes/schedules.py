@@ -23,7 +23,6 @@ from httpapi.framework.parameters import (
 )
 from httpapi.framework.query import Query
 from httpapi.framework.respond import (
-    READ_HEADERS,
     etag,
     json_response,
     page_response,
@@ -125,13 +124,12 @@ async def preview(
     return json_response(render.preview(result, schedule=schedule, tz=tz))
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/upcoming",
+    Response("A page of upcoming runs.", UpcomingPageResponse),
     role="viewer",
     scope=scopes.in_handler,
     tag="runs",
-    responses={200: Response("A page of upcoming runs.", UpcomingPageResponse, headers=READ_HEADERS)},
     errors=(422,),
 )
 async def upcoming(
@@ -153,24 +151,19 @@ async def upcoming(
     )
 
 
-@calendar_route(
-    "GET",
-    "/v1/calendars",
-    role="viewer",
-    scope=scopes.shared,
-    responses={200: Response("A page of calendars.", CalendarPageResponse, headers=READ_HEADERS)},
+@calendar_route.read(
+    "/v1/calendars", Response("A page of calendars.", CalendarPageResponse), role="viewer", scope=scopes.shared
 )
 async def list_calendars(api: Scheduler, page: Paging) -> web.Response:
     """List calendars by name."""
     return page_response(await api.calendars.list(**page), render.calendar)
 
 
-@calendar_route(
-    "GET",
+@calendar_route.read(
     "/v1/calendars/{calendar}",
+    Response("The calendar.", CalendarResponse, headers=("ETag",)),
     role="viewer",
     scope=scopes.shared,
-    responses={200: Response("The calendar.", CalendarResponse, headers=("ETag", *READ_HEADERS))},
 )
 async def show(api: Scheduler, calendar: str, consistency: ReadConsistency) -> web.Response:
     """Get a calendar."""

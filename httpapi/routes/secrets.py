@@ -18,7 +18,6 @@ from httpapi.framework.parameters import (
     TeamFilter,
 )
 from httpapi.framework.respond import (
-    READ_HEADERS,
     etag,
     json_response,
     page_response,
@@ -35,13 +34,7 @@ TEAM = replace(parameters.TEAM, description="The team that owns the secret. Defa
 Owner = Annotated[str | None, TEAM]
 
 
-@route(
-    "GET",
-    "/v1/secrets",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("A page of secrets.", SecretPageResponse, headers=READ_HEADERS)},
-)
+@route.read("/v1/secrets", Response("A page of secrets.", SecretPageResponse), role="viewer", scope=scopes.in_handler)
 async def list_secrets(api: Scheduler, team: TeamFilter, page: Paging) -> web.Response:
     """List secrets by team and name.
 
@@ -50,12 +43,11 @@ async def list_secrets(api: Scheduler, team: TeamFilter, page: Paging) -> web.Re
     return page_response(await scopes.list_by_team(api.secrets.list, team, page), msgspec.to_builtins)
 
 
-@route(
-    "GET",
+@route.read(
     "/v1/secrets/{secret}",
+    Response("The secret's metadata.", SecretResponse, headers=("ETag",)),
     role="viewer",
     scope=scopes.in_handler,
-    responses={200: Response("The secret's metadata.", SecretResponse, headers=("ETag", *READ_HEADERS))},
 )
 async def show(api: Scheduler, secret: str, team: Owner, consistency: ReadConsistency) -> web.Response:
     """Get a secret's metadata.

@@ -16,7 +16,6 @@ from httpapi.framework.parameters import (
     ReadConsistency,
 )
 from httpapi.framework.respond import (
-    READ_HEADERS,
     etag,
     json_response,
     page_response,
@@ -31,13 +30,7 @@ from node.service.scheduler import Scheduler
 route = Routes(tag="teams")
 
 
-@route(
-    "GET",
-    "/v1/teams",
-    role="viewer",
-    scope=scopes.in_handler,
-    responses={200: Response("A page of teams.", TeamPageResponse, headers=READ_HEADERS)},
-)
+@route.read("/v1/teams", Response("A page of teams.", TeamPageResponse), role="viewer", scope=scopes.in_handler)
 async def list_teams(api: Scheduler, page: Paging) -> web.Response:
     """List teams by name.
 
@@ -57,12 +50,8 @@ async def list_teams(api: Scheduler, page: Paging) -> web.Response:
     return page_response(await scopes.list_by_team(fetch, None, page), render.team)
 
 
-@route(
-    "GET",
-    "/v1/teams/{team}",
-    role="viewer",
-    scope=scopes.team,
-    responses={200: Response("The team.", TeamResponse, headers=("ETag", *READ_HEADERS))},
+@route.read(
+    "/v1/teams/{team}", Response("The team.", TeamResponse, headers=("ETag",)), role="viewer", scope=scopes.team
 )
 async def show(api: Scheduler, team: str, consistency: ReadConsistency) -> web.Response:
     """Get a team."""
