@@ -15,6 +15,7 @@ from typing import TypeVar
 from weakref import WeakKeyDictionary
 
 from executor.base import watchdog
+from executor.base.fair_queue import FairQueue
 
 CPU_SHARE = 0.25
 BUDGET_S = 0.01
@@ -111,13 +112,12 @@ class _Budget:
     """The CPU time budget for target output on one event loop, and the streams that wait for it."""
 
     def __init__(self) -> None:
-        self._waiting: dict[str, deque[PacedStream]] = {}
-        """Waiting streams by team. The first team is served next."""
+        self._waiting: FairQueue[str, PacedStream] = FairQueue()
         self._spent_s = 0.0
         self._refilled_s = time.monotonic()
 
     def submit(self, stream: PacedStream) -> None:
-        self._waiting.setdefault(stream.team, deque()).append(stream)
+        self._waiting.push(stream.team, stream)
         if self._spent_s < BUDGET_S:
             self._dispatch()
 
@@ -131,18 +131,15 @@ class _Budget:
 
     def _dispatch(self) -> None:
         while self._waiting and self._spent_s < BUDGET_S:
-            team = next(iter(self._waiting))
-            streams = self._waiting.pop(team)
+            team, stream = self._waiting.peek()
             if pause_s := watchdog.pause_s(team):
-                asyncio.get_running_loop().call_later(pause_s, self._resubmit, streams)
+                asyncio.get_running_loop().call_later(pause_s, self._resubmit, self._waiting.pop_flow(team))
                 continue
-            self._run(streams[0])
-            if streams[0].pending:
-                streams.rotate(-1)
+            self._run(self._waiting.pop())
+            if stream.pending:
+                self._waiting.push(team, stream)
             else:
-                streams.popleft().on_drained()
-            if streams:
-                self._waiting[team] = streams
+                stream.on_drained()
         if self._spent_s >= BUDGET_S:
             delay_s = self._refilled_s + self._spent_s / CPU_SHARE - time.monotonic()
             asyncio.get_running_loop().call_later(max(delay_s, QUANTUM_S), self._refill)

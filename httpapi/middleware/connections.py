@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import resource
-from collections import deque
 from collections.abc import Callable
 
 from aiohttp import web
 
+from executor.base.fair_queue import FairQueue
 from node.interface.shared_limit import UNAUTHENTICATED, Tenant
 
 CONNECTIONS_MAX = 4_096
@@ -28,8 +28,7 @@ class Connections:
         self._capacity = min(CONNECTIONS_MAX, descriptors // 2)
         self._tenants: dict[asyncio.Transport, Tenant] = {}
         self._by_tenant: dict[Tenant, dict[asyncio.Transport, None]] = {}
-        self._deferred: dict[Tenant, deque[Callable[[], None]]] = {}
-        """The first tenant is served next."""
+        self._deferred: FairQueue[Tenant, Callable[[], None]] = FairQueue()
         self._parsing_s = 0.0
         self._is_scheduled = False
 
@@ -71,7 +70,7 @@ class Connections:
 
     def defer(self, transport: asyncio.Transport, callback: Callable[[], None]) -> None:
         """Call `callback` in a later iteration, when it `may_parse`. Tenants take turns."""
-        self._deferred.setdefault(self._tenants.get(transport, UNAUTHENTICATED), deque()).append(callback)
+        self._deferred.push(self._tenants.get(transport, UNAUTHENTICATED), callback)
         self._schedule()
 
     def _schedule(self) -> None:
@@ -83,10 +82,7 @@ class Connections:
         self._is_scheduled, self._parsing_s = False, 0.0
         while self._deferred and self.may_parse:
             self._schedule()
-            callbacks = self._deferred.pop(tenant := next(iter(self._deferred)))
-            callback = callbacks.popleft()
-            if callbacks:
-                self._deferred[tenant] = callbacks
+            callback = self._deferred.pop()
             callback()
 
     def _insert(self, transport: asyncio.Transport, tenant: Tenant) -> None:

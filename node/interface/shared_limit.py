@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from typing import NamedTuple
 
+from executor.base.fair_queue import FairQueue
 from node.interface.errors import Overloaded
 from statemachine.model.fair_share import within_share
 
@@ -53,7 +53,7 @@ class SharedLimit:
         self._capacity = capacity
         self._used = 0
         self._held: dict[Tenant, int] = {}
-        self._waiters: dict[Tenant, deque[tuple[asyncio.Future[None], int]]] = {}
+        self._waiters: FairQueue[Tenant, tuple[asyncio.Future[None], int]] = FairQueue()
 
     def hold(self, units: int = 1) -> Hold:
         """Take `units` for the current tenant. Raises Overloaded if its share is used up."""
@@ -83,7 +83,7 @@ class SharedLimit:
 
     async def _wait(self, tenant: Tenant, units: int) -> None:
         granted = asyncio.get_running_loop().create_future()
-        self._waiters.setdefault(tenant, deque()).append((granted, units))
+        self._waiters.push(tenant, (granted, units))
         try:
             async with asyncio.timeout(QUEUE_TIMEOUT_S):
                 await granted
@@ -96,15 +96,17 @@ class SharedLimit:
 
     def _release(self, tenant: Tenant, units: int) -> None:
         self._add(tenant, -units)
-        for waiting, queue in list(self._waiters.items()):
-            while queue and self._has_capacity(waiting):
-                granted, wanted = queue.popleft()
-                if not granted.cancelled():
-                    self._add(waiting, wanted)
-                    granted.set_result(None)
-                    self._waiters[waiting] = self._waiters.pop(waiting)  # round-robin when the limit is full
-            if not queue:
-                del self._waiters[waiting]
+        skipped = 0
+        while skipped < len(self._waiters.flows):
+            waiting, _ = self._waiters.peek()
+            if not self._has_capacity(waiting):
+                self._waiters.charge(waiting, float("inf"))
+                skipped += 1
+                continue
+            (granted, wanted), skipped = self._waiters.pop(), 0
+            if not granted.cancelled():
+                self._add(waiting, wanted)
+                granted.set_result(None)
 
     def _has_capacity(self, tenant: Tenant) -> bool:
         held = self._held.get(tenant, 0)

@@ -6,10 +6,10 @@ The times are in the replicated state and each resume is a compare-and-set, so a
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import islice, takewhile
 
+from executor.base.fair_queue import FairQueue
 from node.base.clock import Clock
 from node.base.isolation import contain
 from node.policy.resume_point import read_before, resume_point
@@ -55,17 +55,14 @@ class PauseEnds:
 
     def _in_turns(self) -> Iterator[tuple[int, str]]:
         """Yield (end, job id) for the pauses that have run out, from each team in turn."""
-        queues: OrderedDict[str, deque[tuple[int, str]]] = OrderedDict()
+        queue: FairQueue[str, tuple[int, str]] = FairQueue()
         after = (0, "")
         while True:
             for until_ms, job_id, team in self._ended_after(after):
-                queues.setdefault(team, deque()).append(after := (until_ms, job_id))
-            if not queues:
+                queue.push(team, after := (until_ms, job_id))
+            if not queue:
                 return
-            team, queue = queues.popitem(last=False)
-            yield queue.popleft()
-            if queue:
-                queues[team] = queue
+            yield queue.pop()
 
     def _ended_after(self, after: tuple[int, str]) -> Sequence[tuple[int, str, str]]:
         now_ms = self._clock.wall_ms()

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from executor.base.fair_queue import FairQueue
 from node.base.s3 import S3Store
 from node.runlogs.local import FOLDER_DIGITS, SUFFIX, LogFolder
 from node.runlogs.truncated import TruncatedLog, decode_log
@@ -49,9 +49,8 @@ class LogStore:
         self._store = store
         self._folder = folder
         self._queue_length_max = queue_length_max
-        self._queues: dict[str, deque[str]] = {}
-        """Non-empty queues by team, in order of turn. The logs of a previous process have no team."""
-        self._queued = 0
+        self._queue: FairQueue[str, str] = FairQueue()
+        """Names by team. The logs of a previous process have no team."""
         self._pending: set[str] = set()
         """Names of queued and uploading logs. Prevents a duplicate if the start-up scan finds a log being added."""
         self._changed = asyncio.Event()
@@ -111,39 +110,32 @@ class LogStore:
         if name in self._pending:
             return
         self._pending.add(name)
-        self._queues.setdefault(team, deque()).append(name)
-        self._queued += 1
-        if self._queued > self._queue_length_max:
+        self._queue.push(team, name)
+        if len(self._queue) > self._queue_length_max:
             self._dropped += 1
-            oldest = self._pop(max(self._queues, key=lambda one: len(self._queues[one])))
+            largest, names = max(self._queue.flows.items(), key=lambda flow: len(flow[1]))
+            self._queue.discard(largest, oldest := names[0])
             self._pending.remove(oldest)
             self._folder.dequeue_upload(oldest)
         self._idle.clear()
         self._changed.set()
 
-    def _pop(self, team: str) -> str:
-        """Take a team's oldest log, and move the team to the end of the order."""
-        queue = self._queues.pop(team)
-        if len(queue) > 1:
-            self._queues[team] = queue
-        self._queued -= 1
-        return queue.popleft()
-
     async def _upload_loop(self) -> None:
         retry_after_s = RETRY_AFTER_S
         while True:
-            while not self._queues:
+            while not self._queue:
                 self._changed.clear()
                 await self._changed.wait()
-            name = self._pop(team := next(iter(self._queues)))
+            team, _ = self._queue.peek()
+            name = self._queue.pop()
             if await self._upload(name):
                 self._pending.remove(name)
                 retry_after_s = RETRY_AFTER_S
                 if not self._pending:
                     self._idle.set()
             else:
-                self._queues.setdefault(team, deque()).appendleft(name)
-                self._queued += 1
+                self._queue.push(team, name)
+                self._queue.flows[team].rotate()  # It is still the oldest.
                 await asyncio.sleep(retry_after_s)
                 retry_after_s = min(retry_after_s * 2, RETRY_AFTER_MAX_S)
 

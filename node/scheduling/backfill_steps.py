@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
-from itertools import zip_longest
 
 from executor.base import watchdog
+from executor.base.fair_queue import FairQueue
 from node.base.isolation import contain
 from node.policy.misfire import next_allowed
 from node.policy.plans import Plan, PlanCache
@@ -79,8 +79,10 @@ class BackfillSteps:
         by_team: dict[str, list[Backfill]] = {}
         for backfill in sorted(backfills, key=lambda candidate: self._turns[candidate.backfill_id]):
             by_team.setdefault(backfill.team, []).append(backfill)
-        queues = sorted(by_team.values(), key=lambda queue: self._turns[queue[-1].backfill_id])
-        return [backfill for row in zip_longest(*queues) for backfill in row if backfill is not None]
+        queue: FairQueue[str, Backfill] = FairQueue()
+        for team in sorted(by_team, key=lambda team: self._turns[by_team[team][-1].backfill_id]):
+            queue.extend(team, by_team[team])
+        return queue.take(len(queue))
 
     def _maybe_step(
         self, now_ms: int, view: ReadView, backfill: Backfill, owned: Mapping[int, int]
