@@ -47,7 +47,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "history": HistoryGrowth(),
     "history-pages": HistoryPages(),
     "overload": Overload(),
-    "overload-slow-target": Overload(rate=3_000, hold_s=4.8),  # Needs 14,400 slots; one team gets 5,376.
+    "overload-slow-target": Overload(rate=3_000, seconds=120, hold_s=4.8),  # Needs 14,400 slots; a team gets 5,376.
     "workers": Workers(),
     "latency": Latency(),
     "fairness": Fairness(),

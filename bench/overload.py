@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
@@ -16,14 +16,16 @@ from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, names
 from bench.harness.stats import DELAY_P99, Round
-from bench.harness.targets import Target, at_most
+from bench.harness.targets import Target, at_least, at_most
 from bench.sustained import CREATES_PER_S, START_AFTER_S
 from node.base.clock import rfc3339
 from node.launcher.cluster import LocalCluster
 
-SAMPLE_EVERY_S = 2.0
+SAMPLE_EVERY_S = 5.0
+WINDOW_S = 60
 RECOVERY_TIMEOUT_S = 600
 EXPIRED, ELECTIONS, UNACCOUNTED = "sessions expired", "elections", "ticks neither run nor skipped"
+KEPT, RECOVERY = "last minute / best minute", "recovery (s)"
 OTHER_DELAY = f"other team: {DELAY_P99}"
 PEAKS = {
     "most runs outstanding": "horae_runs_outstanding",
@@ -37,12 +39,14 @@ class Overload:
     """`rate` jobs that run every second for `seconds` seconds, and one such job of another team."""
 
     rate: int = 12_000
-    seconds: int = 120
+    seconds: int = 300
     hold_s: float = 0.0
     """Response time of the target. With 0 the CPU limits the cluster, and otherwise its slots do."""
     grace_s: float = 60.0
     """The `misfire_grace_s` of the jobs."""
     targets: ClassVar[Mapping[str, Target]] = {
+        KEPT: at_least(0.8),
+        RECOVERY: at_most(120),
         EXPIRED: at_most(0),
         ELECTIONS: at_most(0),
         UNACCOUNTED: at_most(0),
@@ -65,12 +69,14 @@ class Overload:
                 "misfire_grace_s": self.grace_s,
             }
             target = env.receiver.target(delay_s=self.hold_s)
-            await create_jobs(api, names("load", self.rate), target=target, **schedule)
+            load = await create_jobs(api, names("load", self.rate), target=target, **schedule)
             other = await create_jobs(api, ["other"], team="other", target=env.receiver.target(), **schedule)
             if env.clock.wall_ms() >= first_s * 1000:
                 raise BenchFailed(f"creating {self.rate:,} jobs took longer than estimated")
             env.progress(f"offering {self.rate:,} callbacks/s for {self.seconds} s")
             figures = await self._watch(env, cluster, api, ticks_s)
+        arrivals_s = (arrived_s for _, arrived_s in (await env.receiver.deliveries(load, ticks_s)).times_s)
+        figures = {**throughput_figures(arrivals_s, ticks_s, self.rate), **figures}
         return {**figures, OTHER_DELAY: (await env.receiver.deliveries(other, ticks_s)).figures()[DELAY_P99]}
 
     async def _watch(self, env: Environment, cluster: LocalCluster, api: Api, ticks_s: range) -> Round:
@@ -90,13 +96,22 @@ class Overload:
             "runs per s": done_in_time / len(ticks_s),
             "ticks skipped": last["horae_ticks_skipped_total"],
             UNACCOUNTED: abs((self.rate + 1) * len(ticks_s) - ticks_run - last["horae_ticks_skipped_total"]),
-            "recovery (s)": now_s - ticks_s.stop,
+            RECOVERY: now_s - ticks_s.stop,
             # horae_lease_expired_total omits the sessions that a node replaces before the leader expires them.
             EXPIRED: last["horae_member_sessions_ended"],
             ELECTIONS: last["horae_raft_term"] - first["horae_raft_term"],
             "most memory of a node (MiB)": memory_mib,
             **{figure: max(sample[name] for sample in samples) for figure, name in PEAKS.items()},
         }
+
+
+def throughput_figures(arrivals_s: Iterable[float], ticks_s: range, offered_per_s: int) -> Round:
+    """Compare the callbacks in the last minute of the load with those in its best minute. Times are Unix seconds."""
+    counts, window_s = Counter(map(int, arrivals_s)), min(WINDOW_S, len(ticks_s))
+    each_s = [counts[second] for second in ticks_s]
+    totals = [sum(each_s[start : start + window_s]) for start in range(len(each_s) - window_s + 1)]
+    best = max(*totals, 1)
+    return {KEPT: totals[-1] / best, "offered / best minute": offered_per_s * window_s / best}
 
 
 def _is_idle(sample: Counter[str]) -> bool:
