@@ -226,8 +226,6 @@ class NodeConfig:
     """
     propose_timeout_s: float = 5.0
     """Time for which one of the node's own proposals is retried under the same id."""
-    fires_in_flight_max: int = 3
-    """Fire commands in flight. The rest of a backlog stays in the tick queue, where teams take turns."""
     releases_in_flight_max: int = 1_024
     """Release commands in flight."""
     shutdown_timeout_s: float = SHUTDOWN_TIMEOUT_S_DEFAULT

@@ -78,7 +78,7 @@ class TickLoop:
             self._wakeup.wake()
 
     def _is_urgent(self, event: TickerEvent) -> bool:
-        until_ms = self._clock.wall_ms() + URGENT_MS + self._ticker.extra_delay_s * 1000
+        until_ms = self._clock.wall_ms() + URGENT_MS + self._ticker.load.extra_delay_s * 1000
         match event:
             case DueAdded():
                 return event.at_ms < until_ms
@@ -98,7 +98,7 @@ class TickLoop:
         with self._reader.read_view() as view:
             self._read_owned(view)
             self._ticker.scheduling = view.scheduling()
-            self._ticker.extra_delay_s = self._log.status.extra_delay_s
+            self._ticker.load = self._log.load
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned)

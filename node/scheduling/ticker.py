@@ -2,6 +2,7 @@
 
 Each step continues reading the `due` index up to the look-ahead, so its cost depends on the ticks that are due and not
 on the number of jobs. A burst beyond the look-ahead is read separately, in large parts, whenever the queue runs low.
+A tick that was deferred or rejected, or follows an overdue one, is looked up by its key, without a new scan.
 
 Each Fire item is a compare-and-set on the job's next tick. Two tickers that both believe they own a job therefore
 cannot create duplicate runs, and a tick with an unknown result can simply be read again.
@@ -11,12 +12,12 @@ from __future__ import annotations
 
 import heapq
 import logging
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from executor.base import watchdog
+from executor.base.fair_queue import FairQueue
 from node.base.config import COVER_MS, NodeConfig
 from node.base.isolation import contain
 from node.base.proposals import BATCH_EVERY_MS
@@ -25,6 +26,7 @@ from node.policy.excluded_days import ExcludedDays
 from node.policy.misfire import Account, account_ticks, is_only_backlogged, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
 from node.scheduling.look_ahead import LookAhead
+from raftlog.base.load import Load
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.limits import OUTAGE_MIN_MS
 from statemachine.model.records import BUCKETS, Interruption, Scheduling, SkipReason
@@ -33,29 +35,26 @@ from statemachine.queries.read_view import DuePlace, DueTick, ReadView, TimerDue
 from statemachine.store.keys import parse_run_id
 
 SETTLE_MS = 2_000
-"""Time for which a fired tick is ignored, because the local replica may still show it as due."""
+"""Time, beyond its known lag, for which the local replica may still show a fired tick or a released timer."""
 RETRY_MS = 250
 """Delay before a rejected or failed proposal is read again."""
-STEP_FIRES_MAX = 2
 STEP_S = 0.02
-"""A step ends after STEP_FIRES_MAX commands or this much computation, whichever comes first."""
+"""Computation after which a step ends."""
 FIRE_RECORDS_MAX = 256
-"""Maximum runs and skips in one Fire command. A renewal may wait for all Fires in flight: 0.15 s of CPU in total."""
-SLOW_FIRE_MS = 500
-"""After a Fire that took longer, only one is in flight, so that a saturated log still commits renewals in time."""
+"""Maximum runs and skips in one Fire command."""
+FIRES_MAX = 3
+"""Full Fires in flight, unless the load allows fewer. A renewal may wait for those of all nodes: 0.15 s of CPU."""
 RUN_COST_S = 0.000_05
 """Seconds of computation that use up as much of a team's turn as creating one run."""
 SCAN_ROWS_MAX = 4_096
 """Rows of the `due` index that one step reads."""
-BURST_QUEUED_MIN = STEP_FIRES_MAX * FIRE_RECORDS_MAX + 1
 BURST_QUEUED_MAX = 40_000
-"""A burst is read from when the queue is shorter than the first of these until it reaches the second."""
+"""A burst is read from when the queue runs low until it has this many ticks."""
 REREAD_ROWS_PER_MS = 25
 REREAD_DELAY_MAX_MS = 2_000
 """A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
-RESCAN_QUEUED_PER_MS = 2
-RESCAN_DELAY_MAX_MS = 8_000
-"""Queued ticks postpone the periodic rescan, which would mostly read them again. Rejected ticks are not delayed."""
+RECHECK_EACH_MS = 2
+"""Time per waiting tick between two checks of a backlog, so that their cost per second does not grow with its size."""
 BYPASS_EVERY_MS = 500
 BYPASS_TEAM_MAX = 256
 """Timers per team that one bypass scan releases ahead of another team's backlog."""
@@ -80,7 +79,8 @@ TURN_COST = 64
 
 logger = logging.getLogger(__name__)
 
-Key = TypeVar("Key")
+TickKey = tuple[str, int, int]
+"""The job id, job version and due time of a tick."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -136,9 +136,10 @@ class _TickQueue:
     """
 
     def __init__(self) -> None:
-        self._heaps: OrderedDict[str, list[tuple[int, str, DueTick]]] = OrderedDict()
+        self._turns: FairQueue[str, list[tuple[int, str, DueTick]]] = FairQueue(TURN_COST)
+        """The heap of each team, once for every tick in it."""
         self._queued: set[DueTick] = set()
-        self._turn_cost = 0.0
+        self.charge = self._turns.charge
 
     def __len__(self) -> int:
         return len(self._queued)
@@ -147,31 +148,22 @@ class _TickQueue:
         """Queue a tick, ignoring duplicates. If the team's queue is full, drop the tick unless it is the earliest."""
         if tick in self._queued:
             return
-        heap = self._heaps.setdefault(tick.team, [])
-        if len(heap) >= TEAM_TICKS_MAX:
-            if tick.due_ms >= heap[0][0]:
-                return
+        turns = self._turns.flows.get(tick.team)
+        heap = turns[0] if turns else []
+        if len(heap) < TEAM_TICKS_MAX:
+            self._turns.push(tick.team, heap)
+        elif tick.due_ms < heap[0][0]:
             self._queued.remove(heap.pop()[2])
+        else:
+            return
         heapq.heappush(heap, (tick.due_ms, tick.job_id, tick))
         self._queued.add(tick)
 
     def pop(self) -> DueTick:
-        """Remove the next tick of the team whose turn it is. The queue must not be empty."""
-        team, heap = next(iter(self._heaps.items()))
-        tick = heapq.heappop(heap)[2]
+        """Remove the next tick of the team whose turn it is. The caller must `charge` its cost."""
+        tick = heapq.heappop(self._turns.pop(0))[2]
         self._queued.remove(tick)
-        if not heap:
-            del self._heaps[team]
-            self._turn_cost = 0.0
         return tick
-
-    def charge(self, team: str, cost: float) -> None:
-        """Add the cost of the tick just popped to the team's turn, and end the turn once it reaches TURN_COST."""
-        if team in self._heaps:
-            self._turn_cost += cost
-            if self._turn_cost >= TURN_COST:
-                self._heaps.move_to_end(team)
-                self._turn_cost = 0.0
 
 
 class Ticker:
@@ -191,8 +183,8 @@ class Ticker:
         self._queue = _TickQueue()
         self.scheduling = Scheduling()
         """The cluster-wide pause state, which the caller sets before each step."""
-        self.extra_delay_s = 0.0
-        """The time that slow disks and links may add to a command, which the caller sets before each step."""
+        self.load = Load()
+        """The load, which the caller sets before each step."""
         self._rewind_ms: int | None = None
         self._next_reread_ms = 0
         self._rows_read = 0
@@ -202,7 +194,6 @@ class Ticker:
         self._node = config.node
         self._plans = plans
         self._look_ahead = LookAhead(config.cluster)
-        self._fires_max = self._fires_allowed = config.fires_in_flight_max
         self._releases_max = config.releases_in_flight_max
         self._rescan_every_ms = round(config.rescan_every_s * 1000)
         self._read_to: DuePlace | None = None
@@ -214,14 +205,21 @@ class Ticker:
         """The start of the current sample of the rate. Sampling lasts from when ticks queue until all are fired."""
         self._interruptions: Sequence[Interruption] | None = None
         """The cluster's outages and pauses, read at most once per step."""
-        self._next_rescan_ms = 0
+        self._rescanned_ms = self._next_cleanup_ms = 0
+        self._scan_rows = 0
+        """The most rows that a scan has read since the last rescan began."""
         self._last_ms = 0
         self._past_ms = 0
         """The time against which misfires are detected: the earlier of this node's clock and the cluster clock, so that
         one wrong clock cannot cause a misfire.
         """
-        self._fires_in_flight = 0
-        self._pending: dict[tuple[str, int, int], int | None] = {}
+        self._records_in_flight = 0
+        self._pending: set[TickKey] = set()
+        """The ticks that scans ignore: those in flight, in `_unapplied` and in `_postponed`."""
+        self._unapplied: list[tuple[int, list[FireItem]]] = []
+        """The accepted items of each Fire that the local replica has yet to show, and the time of its result."""
+        self._postponed: list[tuple[int, TickKey]] = []
+        """A heap of the ticks to look up again, by the time for that."""
         self._releasing: dict[tuple[str, int], int | None] = {}
         self._rejected: set[tuple[str, int]] = set()
         """The entries of `_releasing` whose last Release was rejected or failed."""
@@ -249,16 +247,20 @@ class Ticker:
             return TickerStep(fires=(), releases=(), wake_ms=None, more=False)
         self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)
         self._maybe_rescan(now_ms)
+        if now_ms >= self._next_cleanup_ms:
+            self._forget_settled_releases(now_ms)
         firing = owned if self.scheduling.pause is None else {}
         fires = self._fires(now_ms, view, firing)
         added_ms = {event.at_ms for event in events if isinstance(event, DueAdded)}
         releases, wake_ms = self._releases(now_ms, view, owned, added_ms)
         more = bool(firing) and (
-            not self._read_all
-            or self._is_reading_burst
-            or (bool(self._queue) and self._fires_in_flight < self._fires_allowed)
+            not self._read_all or self._is_reading_burst or (bool(self._queue) and self._may_fire())
         )
         return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._bypass_at is not None)
+
+    def _may_fire(self) -> bool:
+        """Count records instead of commands, because a node that is short of CPU time fills less of a Fire per step."""
+        return self._records_in_flight < min(self.load.batches(), FIRES_MAX) * FIRE_RECORDS_MAX
 
     def _measure_rate(self, now_ms: int, events: Sequence[TickerEvent], buckets: int) -> None:
         """Measure the cluster's rate from this node's share. A Fire without a response indicates an outage instead."""
@@ -275,7 +277,7 @@ class Ticker:
                 self._on_fired(now_ms, event)
             case ReleaseResult():
                 key = (event.run_id, event.token)
-                self._releasing[key] = now_ms + (SETTLE_MS if event.resolved else RETRY_MS)
+                self._releasing[key] = now_ms + (self._settle_ms() if event.resolved else RETRY_MS)
                 self._rejected = self._rejected - {key} if event.resolved else self._rejected | {key}
             case DueAdded():
                 self._read_from(event.at_ms)
@@ -283,22 +285,49 @@ class Ticker:
                 self._read_to = None
 
     def _on_fired(self, now_ms: int, event: FireResult) -> None:
-        self._fires_in_flight -= 1
-        is_slow = now_ms - event.fire.now_ms > SLOW_FIRE_MS + self.extra_delay_s * 1000
-        self._fires_allowed = 1 if is_slow else min(self._fires_allowed + 1, self._fires_max)
+        self._records_in_flight -= _records(event.fire)
         self._catching_up -= {item.job_id for item in event.fire.items}
         codes = event.codes if event.codes is not None else ("no_answer",) * len(event.fire.items)
+        accepted = []
         for item, code in zip(event.fire.items, codes, strict=True):
-            self._pending[item.job_id, item.version, item.expected_ms] = now_ms + _settle_ms(item, code)
-            if code == "ok" and item.next_ms is not None:
-                self._read_from(item.next_ms)
-            elif code != "ok":
-                self._next_rescan_ms = min(self._next_rescan_ms, now_ms + RETRY_MS)
+            if code == "ok":
+                accepted.append(item)
+                continue
+            self._postpone((item.job_id, item.version, item.expected_ms), now_ms + _retry_ms(item, code))
+            if code in ("no_answer", "not_due"):  # It may have been fired, and only a scan finds the next tick.
+                self._read_from(item.next_ms or item.expected_ms)
+        if accepted:
+            self._unapplied.append((now_ms, accepted))
+
+    def _settle_ms(self) -> int:
+        return SETTLE_MS + round(self.load.apply_lag_s * 1000)
+
+    def _postpone(self, key: TickKey, until_ms: int) -> None:
+        heapq.heappush(self._postponed, (until_ms, key))
+
+    def _revisit(self, now_ms: int, view: ReadView) -> None:
+        """Queue the postponed ticks whose time has come, and the successors of fired ticks that the scan has passed."""
+        wanted: list[tuple[str, int]] = []
+        while self._postponed and self._postponed[0][0] <= now_ms and len(wanted) < SCAN_ROWS_MAX:
+            job_id, _, due_ms = key = heapq.heappop(self._postponed)[1]
+            self._pending.discard(key)
+            wanted.append((job_id, due_ms))
+        passed_ms = -1 if self._read_to is None else self._read_to[0]
+        fires, self._unapplied = self._unapplied, []
+        for at_ms, items in fires:
+            if abs(now_ms - at_ms) < self._settle_ms() and view.due_tick(items[0].job_id, items[0].expected_ms):
+                self._unapplied.append((at_ms, items))
+            else:
+                self._pending -= {(item.job_id, item.version, item.expected_ms) for item in items}
+                wanted += [(item.job_id, item.next_ms) for item in items if item.next_ms and item.next_ms <= passed_ms]
+        for job_id, due_ms in wanted:
+            if (tick := view.due_tick(job_id, due_ms)) is not None:
+                self._queue.add(tick)
 
     def _on_clock_set_back(self) -> None:
         """Drop all stored wake-up times. Waiting for them would stall jobs for as long as the clock jumped."""
-        self._next_rescan_ms = self._next_reread_ms = self._next_bypass_ms = 0
-        self._pending = {key: None for key, until in self._pending.items() if until is None}
+        self._rescanned_ms = self._next_cleanup_ms = self._next_reread_ms = self._next_bypass_ms = 0
+        self._postponed = sorted((0, key) for _, key in self._postponed)
         self._releasing = {key: None for key, until in self._releasing.items() if until is None}
         self._look_ahead.reset()
 
@@ -314,33 +343,36 @@ class Ticker:
         if self._read_to is not None and self._rewind_ms is not None:
             self._read_to = (self._rewind_ms, 0, "")  # before the first tick at that time
         self._rewind_ms = None
-        if now_ms < self._next_rescan_ms:
-            return
-        delay_ms = min(len(self._queue) // RESCAN_QUEUED_PER_MS, RESCAN_DELAY_MAX_MS)
-        self._next_rescan_ms = now_ms + max(self._rescan_every_ms, delay_ms)
-        self._read_to = None
-        self._pending = _unsettled(self._pending, now_ms)
-        self._releasing = _unsettled(self._releasing, now_ms)
+        # The rescan only makes up for lost events and full queues. In a backlog, it mostly reads known ticks.
+        known = min(len(self._queue) + len(self._pending), self._scan_rows)
+        if now_ms >= self._rescanned_ms + max(self._rescan_every_ms, known * RECHECK_EACH_MS):
+            self._rescanned_ms, self._read_to, self._scan_rows = now_ms, None, 0
+
+    def _forget_settled_releases(self, now_ms: int) -> None:
+        self._next_cleanup_ms = now_ms + self._rescan_every_ms
+        self._releasing = {key: until for key, until in self._releasing.items() if until is None or until > now_ms}
         self._rejected &= self._releasing.keys()
 
     def _fires(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> list[Fire]:
-        self._look_ahead.advance(now_ms, view, owned, self.extra_delay_s)
+        self._look_ahead.advance(now_ms, view, owned, self.load.extra_delay_s)
         if not owned:
             self._timed_from_ms = None
             return []
         horizon_ms = self._look_ahead.horizon_ms
+        if self._pending:
+            self._revisit(now_ms, view)
         self._scan(now_ms, horizon_ms, view, owned)
         self._scan_bursts(view, owned)
         self._has_backlog = bool(self._queue) and view.outstanding_runs() >= BACKLOG_RUNS
         fires: list[Fire] = []
         deadline_s = self._monotonic() + STEP_S
-        for _ in range(min(self._fires_allowed - self._fires_in_flight, STEP_FIRES_MAX)):
+        while self._queue and self._may_fire():
             items = self._next_items(now_ms, horizon_ms, view, owned, deadline_s)
             if not items:
                 break
             fires.append(Fire(now_ms=now_ms, node=self._node, items=tuple(items)))
-        self._fires_in_flight += len(fires)
-        if not self._fires_in_flight:
+            self._records_in_flight += _records(fires[-1])
+        if not self._records_in_flight:
             self._timed_from_ms = None
         elif self._queue and self._timed_from_ms is None:
             self._timed_from_ms = now_ms
@@ -356,13 +388,13 @@ class Ticker:
         if self._read_all and self._rows_read:
             if now_ms >= self._next_reread_ms:
                 self._next_reread_ms = now_ms + min(self._rows_read // REREAD_ROWS_PER_MS, REREAD_DELAY_MAX_MS)
-            self._rows_read = 0
+            self._scan_rows, self._rows_read = max(self._scan_rows, self._rows_read), 0
 
     def _scan_bursts(self, view: ReadView, owned: Mapping[int, int]) -> None:
         """Queue this node's ticks from the next rows of the earliest open burst that has unread ones."""
         bursts, was_reading, self._is_reading_burst = self._look_ahead.bursts, self._is_reading_burst, False
         cursors = self._burst_cursors = {at_ms: one for at_ms, one in self._burst_cursors.items() if at_ms in bursts}
-        is_low = len(self._queue) < BURST_QUEUED_MIN
+        is_low = len(self._queue) <= FIRES_MAX * FIRE_RECORDS_MAX
         for second_ms, probed_ms in bursts.items():
             place, read_for_ms = cursors.get(second_ms, (None, None))
             if place is None and read_for_ms is not None and (read_for_ms == probed_ms or not is_low):
@@ -415,15 +447,15 @@ class Ticker:
     ) -> FireItem | None:
         """Return the tick's item. After an error, or while its team is paused, the tick is tried again later."""
         key = tick.job_id, tick.version, tick.due_ms
+        self._pending.add(key)
         if pause_s := watchdog.pause_s(tick.team):
-            self._pending[key] = now_ms + round(pause_s * 1000)
+            self._postpone(key, now_ms + round(pause_s * 1000))
             return None
-        self._pending[key] = None
         try:
             return watchdog.call(tick.team, tick.job_id, self._item, now_ms, horizon_ms, view, tick, epoch, memo)
         except Exception as error:
             contain("schedule", f"job {tick.job_id}", error)
-            self._pending[key] = now_ms + ERROR_DELAY_MS
+            self._postpone(key, now_ms + ERROR_DELAY_MS)
             return None
 
     def _item(
@@ -431,12 +463,14 @@ class Ticker:
     ) -> FireItem | None:
         plan = self._plans.plan(view, tick.job_id, tick.version)
         if plan is None:
-            del self._pending[tick.job_id, tick.version, tick.due_ms]  # a newer version may have the same next tick
+            # A newer version may have the same next tick.
+            self._pending.remove((tick.job_id, tick.version, tick.due_ms))
             return None
         if max(tick.due_ms, plan.job.updated_ms) <= self.scheduling.skip_until_ms:
             account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
         elif self._must_defer(view, plan):
-            self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + BACKLOG_MS
+            delay_ms = min(BACKLOG_MS + len(self._postponed) * RECHECK_EACH_MS, WAITED_MS)
+            self._postpone((tick.job_id, tick.version, tick.due_ms), now_ms + delay_ms)
             self._on_deferred()
             return None
         elif self._is_late_from_backlog(view, plan, tick.due_ms):
@@ -587,16 +621,14 @@ def _job_of(run_id: str) -> str:
     return run_id if key is None else key.job_id
 
 
-def _settle_ms(item: FireItem, code: str) -> int:
-    if code == "ok":
-        return SETTLE_MS
+def _records(fire: Fire) -> int:
+    return sum([len(item.runs + item.skips) for item in fire.items])
+
+
+def _retry_ms(item: FireItem, code: str) -> int:
     if code == "backlog":
         return BACKLOG_MS
     if code == "malformed":
         logger.error("tick of job %s at %d was rejected as malformed", item.job_id, item.expected_ms)
         return ERROR_DELAY_MS
     return RETRY_MS
-
-
-def _unsettled(entries: Mapping[Key, int | None], now_ms: int) -> dict[Key, int | None]:
-    return {key: until for key, until in entries.items() if until is None or until > now_ms}

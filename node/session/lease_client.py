@@ -22,8 +22,10 @@ from node.session.lease import Open, Opened, Renew, Renewed, SessionEvent
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Lease, Log, Proposer
+from raftlog.base.load import BATCHES_MAX
 from statemachine.cluster.integrity import REPORTS_PER_CHECKPOINT
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
+from statemachine.model.limits import ROLLUP_MAX
 from statemachine.model.records import DISCONNECTED, Session
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.commands import AnyReply, Command, ExpireSession, OpenSession, RenewSession, SessionReply
@@ -246,10 +248,17 @@ class SessionClient(BaseSessionClient):
             session is None
             or not renewals.check(session, command.incarnation, command.renewal, to_renew=True)
             or any(getattr(session, name) != getattr(command, name) for name in _REPORTED)
-            or self._is_report_due(command, session, view)
-            or renewals.has_maintenance(command.now_ms)
             or any(view.claims_of(command.node, DISCONNECTED))
+            or (
+                not self._defers_maintenance(view)
+                and (self._is_report_due(command, session, view) or renewals.has_maintenance(command.now_ms))
+            )
         )
+
+    def _defers_maintenance(self, view: ReadView) -> bool:
+        """Return whether the load calls for fewer steps. The scans for late jobs have a fixed cost per step."""
+        wait_s = (BATCHES_MAX - self.log.load.batches()) * self.config.cluster.member_renew_every_s
+        return self.clock.monotonic() < self._logged_s + wait_s and view.rollup_backlog() < 2 * ROLLUP_MAX
 
     def _is_report_due(self, command: RenewSession, session: Session, view: ReadView) -> bool:
         """Return whether to log a renewal for the digest that it reports, or the maintenance that it runs."""

@@ -80,7 +80,7 @@ class Reporter:
         self._waiting: dict[Lane, FairQueue[tuple[str, bool], _Item | _Held]] = {
             lane: FairQueue() for lane in (Lane.URGENT, Lane.WORK)
         }
-        """Reports by team and by whether they were held, so that a failure does not wait for its team's burst."""
+        """Reports by team and by whether they were held, so that others do not wait for their team's burst."""
         self._in_flight = dict.fromkeys(self._waiting, 0)
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_scheduled = False
@@ -150,7 +150,7 @@ class Reporter:
                 group.held.clear()
             if is_due:
                 for one in reversed(self._groups.pop(until_ms).released):
-                    self._waiting[Lane.WORK].push((one.team, True), one)
+                    self._waiting[Lane.WORK].push((one.team, one.result.finished_ms < until_ms), one)
         if not self._is_sending:
             self._batch_s = inf
         self._update_limit()

@@ -7,6 +7,7 @@ scans find every stop, whatever its cause. They only report it: repair/ interven
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import cached_property
 from itertools import islice, takewhile
 
 from msgspec.structs import replace
@@ -21,7 +22,7 @@ from statemachine.runs.lifecycle import RUN_ID_AT
 from statemachine.runs.overlap import note_parked, parked_keys_of_job
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import last_resume_ms, read_outages
-from statemachine.store.job_health import late_after_ms, mark_late, read_error
+from statemachine.store.job_health import HealthChange, index_health, late_after_ms, mark_late, read_error, store_late
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
     U64,
@@ -45,6 +46,8 @@ def scan_stalls(ctx: ApplyContext) -> None:
     overdue = U64.pack(max(ctx.now_ms - STALL_MIN_MS, 0))
     scan.rows("due", overdue, LATE_ROWS_MAX, scan.check_tick)
     scan.rows("timers", overdue, LATE_ROWS_MAX, scan.check_timer)
+    if scan.changes:
+        index_health(ctx, scan.changes)
     scan.rows("parked", _NO_END, STALL_ROWS_MAX, scan.check_parked)
     scan.rows("claims", _NO_END, STALL_ROWS_MAX, scan.check_claim)
     if ctx.groups.has_any:
@@ -56,6 +59,8 @@ class _Scan:
 
     def __init__(self, ctx: ApplyContext) -> None:
         self._ctx = ctx
+        self.changes: list[HealthChange] = []
+        """The jobs that unfired ticks and timers have made late. They are indexed together."""
 
     def rows(self, table: str, end: bytes, limit: int, check: Callable[[Job, str, bytes], None]) -> None:
         """Check the next `limit` rows before the key `end`, and store where to continue."""
@@ -67,8 +72,7 @@ class _Scan:
             rows = ctx.transaction.rows(b"", start or b"", db=getattr(ctx.tables, table))
         keys = list(islice(takewhile(end.__gt__, (key for key, _ in rows)), limit + 1))
         run_id_at = RUN_ID_AT.get(table, _tick_id)
-        for key in ctx.each(keys[:limit], run_id_at):
-            run_id = run_id_at(key)
+        for run_id, key in zip(ctx.each(map(run_id_at, keys[:limit])), keys, strict=False):
             if not ctx.is_quarantined(run_id) and (job := ctx.job(job_id_of(run_id))) is not None:
                 check(job, run_id, key)
         if len(keys) > limit:
@@ -96,7 +100,7 @@ class _Scan:
 
     def check_tick(self, job: Job, run_id: str, key: bytes) -> None:
         # Catch-up waits for the job's parked runs, and an update or a resume may go back to an old tick.
-        if not any(parked_keys_of_job(self._ctx, job.job_id)):
+        if not (self._has_parked and any(parked_keys_of_job(self._ctx, job.job_id))):
             self._check_unfired(job, run_id, max(split_due_key(key)[0], job.updated_ms))
 
     def check_timer(self, job: Job, run_id: str, key: bytes) -> None:
@@ -132,20 +136,30 @@ class _Scan:
         ctx = self._ctx
         if self._is_late(job, since_ms):
             known = read_error(ctx.transaction, ctx.tables.late_jobs, job.job_id)
-            cause = JobError(run_id=run_id, at_ms=ctx.now_ms, reason=UNFIRED, detail=LOST_TICK_DETAILS[UNFIRED])
-            mark_late(ctx, job, known or cause)
+            cause = known or JobError(
+                run_id=run_id, at_ms=ctx.now_ms, reason=UNFIRED, detail=LOST_TICK_DETAILS[UNFIRED]
+            )
+            self.changes += store_late(ctx, job, known, cause)
 
     def _is_late(self, job: Job, since_ms: int) -> bool:
         """Return whether the job has waited too long. After a pause or an outage, the nodes get that time again."""
         ctx = self._ctx
         limit_ms = ctx.now_ms - max(late_after_ms(ctx, job), STALL_MIN_MS)
-        if since_ms > limit_ms:
-            return False
+        return since_ms <= limit_ms and self._recovered_ms <= limit_ms
+
+    @cached_property
+    def _has_parked(self) -> bool:
+        return bool(self._ctx.transaction.count(self._ctx.tables.parked))
+
+    @cached_property
+    def _recovered_ms(self) -> int:
+        """The end of the last pause or outage, or 0."""
+        ctx = self._ctx
         # A cluster whose work is stuck is idle, which can look like a short outage.
         outages = [(item.since_ms, item.until_ms or 0) for item in read_outages(ctx.transaction, ctx.tables)]
         outages_ms = [until_ms for from_ms, until_ms in outages if until_ms - from_ms > CLOCK_SKEW_MAX_MS]
         ends_ms = [last_resume_ms(ctx.transaction, ctx.tables), *outages_ms]
-        return not any(limit_ms < end_ms <= ctx.now_ms for end_ms in ends_ms)
+        return max((end_ms for end_ms in ends_ms if end_ms <= ctx.now_ms), default=0)
 
 
 def _tick_id(key: bytes) -> str:

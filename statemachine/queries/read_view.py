@@ -123,6 +123,7 @@ from statemachine.store.keys import (
     UNMATCHED_START,
     archive_key,
     bounded_team,
+    bucket_of,
     due_key,
     group_key,
     job_backfill_key,
@@ -378,6 +379,12 @@ class ReadView(TableReader):
         for place, value in self._until(self._tables.due, horizon_ms, limit, after):
             entry = decode(value)
             yield DueTick._make((*place, entry.version, entry.team))
+
+    def due_tick(self, job_id: str, due_ms: int) -> DueTick | None:
+        """Return the job's next tick if it is at `due_ms`, or else None."""
+        bucket = bucket_of(job_id)
+        entry = self._transaction.read(due_key(due_ms, bucket, job_id), self._tables.due, decode_due)
+        return None if entry is None else DueTick(due_ms, bucket, job_id, entry.version, entry.team)
 
     def due_counts(self, from_ms: int, until_ms: int, owned: Collection[int]) -> tuple[dict[int, int], int]:
         """Estimate the ticks in each second that has any, keyed by its start, in order. Also return the rows read.

@@ -60,14 +60,22 @@ def late_after_ms(ctx: ApplyContext, job: Job) -> float:
 
 def mark_late(ctx: ApplyContext, job: Job, cause: JobError) -> None:
     """Make a job late until the run in `cause` moves on. The newest such run is kept, because it moves on last."""
+    known = read_error(ctx.transaction, ctx.tables.late_jobs, job.job_id)
+    if changes := store_late(ctx, job, known, cause):
+        index_health(ctx, changes)
+
+
+def store_late(ctx: ApplyContext, job: Job, known: JobError | None, cause: JobError) -> list[HealthChange]:
+    """Like `mark_late`, given the job's row in `late_jobs`. The caller must pass the result to `index_health`."""
     transaction, tables = ctx.transaction, ctx.tables
-    known = read_error(transaction, tables.late_jobs, job.job_id)
     if known is not None and is_watched(ctx, job) and not read_stats(transaction, tables, job.job_id).told_failing:
         request_alert_check(ctx, job)  # The job may have been late before it had notification settings.
     if known is None or (known.reason in LOST_TICK_DETAILS and known != cause) or known.run_id < cause.run_id:
-        before = read_health(transaction, tables, job)
         transaction.put(job.job_id.encode(), encode(cause), db=tables.late_jobs)
-        index_health(ctx, [(job, before, read_health(transaction, tables, job))])
+    if known is not None:
+        return []
+    stats = read_stats(transaction, tables, job.job_id)
+    return [(job, health_of(job, stats, is_late=False), health_of(job, stats, is_late=True))]
 
 
 def clear_late(ctx: ApplyContext, job: Job) -> None:

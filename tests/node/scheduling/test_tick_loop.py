@@ -13,13 +13,13 @@ from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import RETRY_MS, SETTLE_MS
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Lane
+from raftlog.base.load import Load
 from statemachine.model.records import Scheduling
 from statemachine.protocol.codec import decode_command, encode_reply
 from statemachine.protocol.commands import PlainReply, Release
 from statemachine.queries.read_view import TimerDue
 from tests.support.node.fixtures import CONFIG
 from tests.support.node.ticker import BEGIN_MS, State, ticker
-from tests.support.raftlog.sample_status import STATUS
 
 
 class NoBackfills:
@@ -73,7 +73,7 @@ class ManualClock:
 class ScriptedLog:
     """A fake log that returns or raises the next of `responses` for each proposal."""
 
-    status = STATUS
+    load = Load()
 
     def __init__(self, *responses: PlainReply | NoQuorum) -> None:
         self.responses = list(responses)

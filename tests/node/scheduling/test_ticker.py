@@ -16,14 +16,18 @@ from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.policy.plans import Plan, PlanCache, make_plan
 from node.scheduling.backfill_steps import STEPS_IN_FLIGHT_MAX, BackfillSteps
 from node.scheduling.ticker import (
+    BACKLOG_RUNS,
+    FIRES_MAX,
     RETRY_MS,
     SETTLE_MS,
     BucketsReassigned,
     DueAdded,
     FireResult,
     ReleaseResult,
+    Ticker,
     TickerStep,
 )
+from raftlog.base.load import Load
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import Backfill, Job
 from statemachine.model.targets import NoopTarget
@@ -88,15 +92,56 @@ def test_tick_in_flight_is_not_proposed_twice(state: State) -> None:
     assert items_of(one.step(BEGIN_MS + 60_001, state, OWNED, apply_fires(state, step))) == [("a", next_ms)]
 
 
-def test_fewer_fires_are_in_flight_while_the_log_is_slow() -> None:
-    state, one = State(), ticker()
-    for number in range(1500):
-        state.add(job_of(f"job{number}", "0 * * * *"), BEGIN_MS)
-    step = one.step(BEGIN_MS, state, OWNED)
-    assert len(step.fires) == 2
-    step = one.step(BEGIN_MS + 600, state, OWNED, apply_fires(state, step))
-    assert (len(step.fires), step.more) == (1, False)
-    assert len(one.step(BEGIN_MS + 610, state, OWNED, apply_fires(state, step)).fires) == 2
+def backlog_of(jobs: int, expression: str, due_ms: int) -> State:
+    state = State()
+    for number in range(jobs):
+        state.add(job_of(f"job{number}", expression), due_ms)
+    return state
+
+
+@pytest.mark.parametrize(("load", "fires"), [(Load(), 3), (Load(commit_s=0.6), 1), (Load(apply_lag_s=0.6), 1)])
+def test_fewer_fires_are_in_flight_under_load(load: Load, fires: int) -> None:
+    one = ticker()
+    one.load = load
+    step = one.step(BEGIN_MS, backlog_of(800, "0 * * * *", BEGIN_MS), OWNED)
+    assert (len(step.fires), step.more) == (fires, False)
+
+
+def fire_for(one: Ticker, state: State, duration_ms: int) -> int:
+    """Step four times a second, apply the Fires, and return the number of their items."""
+    results: list[FireResult] = []
+    items = 0
+    for passed_ms in range(0, duration_ms, 250):
+        step = one.step(BEGIN_MS + passed_ms, state, OWNED, results)
+        results, items = apply_fires(state, step), items + len(items_of(step))
+    return items
+
+
+def test_a_backlog_is_not_read_again_while_it_is_fired() -> None:
+    state = backlog_of(2_000, "@every 1s", BEGIN_MS - 59_000)
+    state.add(replace(job_of("other", "@every 1s"), team="blue"), BEGIN_MS + AHEAD_MS)
+    assert fire_for(ticker(), state, 1_000) > 40
+    assert state.reads < 2_200
+
+
+def test_deferred_ticks_are_checked_at_a_bounded_rate() -> None:
+    state, one = backlog_of(3_000, "@every 1s", BEGIN_MS), ticker()
+    vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda *_: True)
+    assert fire_for(one, state, 5_000) == 0
+    assert state.reads < 3_000 + 5 * 500
+    del state.is_tick_waiting
+    assert one.step(BEGIN_MS + 5_000, state, OWNED).fires
+
+
+def test_a_lagging_replica_repeats_no_fire_and_continues_when_it_has_caught_up() -> None:
+    state, one = backlog_of(1, "@every 1s", BEGIN_MS), ticker()
+    state.add(job_of("of another node", "@every 1h"), BEGIN_MS + 10_000, bucket=1)
+    [fire] = one.step(BEGIN_MS, state, OWNED).fires
+    one.step(BEGIN_MS, state, OWNED, [FireResult(fire=fire, codes=("ok",))])
+    one.load = Load(apply_lag_s=5)
+    assert not one.step(BEGIN_MS + 6_000, state, OWNED).fires
+    state.apply(fire)
+    assert items_of(one.step(BEGIN_MS + 6_001, state, OWNED)) == [("job0", fire.items[0].next_ms)]
 
 
 def test_frequent_jobs_are_fired_in_different_seconds() -> None:
@@ -186,7 +231,7 @@ def test_burst_is_split_into_bounded_commands() -> None:
         assert all(len(fire.items) <= FIRE_ITEMS_MAX for fire in step.fires)
         fires += step.fires
         step = one.step(BEGIN_MS, state, OWNED)
-    assert len(fires) == 8 and not step.more
+    assert len(fires) == FIRES_MAX and not step.more
     assert one.step(BEGIN_MS, state, OWNED, [FireResult(fire=fires[0], codes=state.apply(fires[0]))]).fires
 
 
@@ -281,9 +326,10 @@ def test_a_burst_is_fired_in_order_of_job_id_and_yields_to_earlier_ticks() -> No
     state, one, owned = State(), ticker(), {0: 1, 1: 1}
     for number in range(3000):
         state.add(job_of(f"j{number:04}", "@every 1h"), BEGIN_MS + 10_000, bucket=number % 2)
-    assert items_of(one.step(BEGIN_MS, state, owned))[:3] == [(f"j000{n}", BEGIN_MS + 10_000) for n in range(3)]
+    step = one.step(BEGIN_MS, state, owned)
+    assert items_of(step)[:3] == [(f"j000{n}", BEGIN_MS + 10_000) for n in range(3)]
     state.add(job_of("ordinary", "@every 1h"), BEGIN_MS + 5_000)
-    assert items_of(one.step(BEGIN_MS, state, owned))[0] == ("ordinary", BEGIN_MS + 5_000)
+    assert items_of(one.step(BEGIN_MS, state, owned, apply_fires(state, step)))[0] == ("ordinary", BEGIN_MS + 5_000)
 
 
 class Outages(RuleBasedStateMachine):
@@ -359,7 +405,8 @@ def test_a_backlog_of_one_team_does_not_delay_another_team() -> None:
         state.add(job_of(f"j{number}", "@every 1s"), BEGIN_MS - 50_000)
     state.add(replace(job_of("other", "@every 1s"), team="blue"), BEGIN_MS)
     one = ticker()
-    first, second = one.step(BEGIN_MS, state, OWNED), one.step(BEGIN_MS, state, OWNED, [DueAdded(at_ms=0)])
+    first = one.step(BEGIN_MS, state, OWNED)
+    second = one.step(BEGIN_MS, state, OWNED, [DueAdded(at_ms=0), *apply_fires(state, first)[:1]])
     assert ("other", BEGIN_MS) in items_of(second)
     assert all(len(encode_command(fire)) < 64 * 1024 for fire in first.fires), "the log rejects oversized commands"
 

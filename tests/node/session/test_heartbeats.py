@@ -12,10 +12,12 @@ import pytest
 
 from chaos.fuzz.cluster import MemoryNode
 from node.session.heartbeats import STALLED_TTLS
+from raftlog.base.load import Load
 from statemachine.model.records import Session
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import RenewSession, SuspectSession
 from statemachine.queries.read_view import ReadView
+from statemachine.queries.renewals import Renewals
 from tests.support.node.memory_cluster import MemoryCluster
 
 ENTRIES_PER_MINUTE_MAX = 10
@@ -85,3 +87,19 @@ def test_all_members_report_a_checkpoint_that_one_busy_member_starts(cluster: Me
     cluster.run(1)
     checks = cluster.read(ReadView.replica_checks)
     assert checks["n1"].report.index == checks["n3"].report.index > index
+
+
+def test_maintenance_runs_less_often_under_load_unless_results_pile_up(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def entries() -> int:
+        index = cluster.index
+        cluster.run(3)
+        return cluster.index - index
+
+    monkeypatch.setattr(Renewals, "has_maintenance", lambda *_: True)
+    assert entries() >= 15
+    monkeypatch.setattr(MemoryNode, "load", Load(apply_lag_s=1))
+    assert 3 <= entries() <= 6
+    monkeypatch.setattr(ReadView, "rollup_backlog", lambda _: 10_000)
+    assert entries() >= 15

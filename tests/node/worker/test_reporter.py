@@ -163,10 +163,11 @@ async def test_a_report_does_not_wait_behind_results_at_their_limit() -> None:
     log = Log()
     reporter = reporter_of(log)
     hold(reporter, "a", 10.0, 5, until_s=11.0)
-    reporter.release(11.0, True)
+    hold(reporter, "a", 11.2, until_s=11.2)
+    reporter.release(11.2, True)
     reporter.report(report("failure"), lambda *_: None, "a")
     assert await reporter.wait_idle(5.0)
-    assert log.proposed.index("failure") == 1
+    assert log.proposed[:4] == ["a000", "a000", "a001", "failure"]
 
 
 async def test_few_results_of_a_burst_are_in_flight_and_other_reports_pass_them() -> None:

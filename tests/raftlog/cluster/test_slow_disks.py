@@ -162,3 +162,14 @@ def test_no_acknowledged_write_is_lost_with_slow_disks_and_other_faults(tmp_path
             simulator.run()
         finally:
             simulator.close()
+
+
+def test_only_a_slow_follower_reports_apply_lag(cluster: Simulator) -> None:
+    leader = start_load(cluster)
+    slow = next(name for name in cluster.members if name != leader)
+    slow_down(cluster, 3.0, slow)
+    wait(cluster, 2.8)
+    assert {name for name, status in statuses(cluster).items() if status.apply_lag_s > 1} == {slow}
+    slow_down(cluster, 0.0, slow)
+    wait(cluster, 2.0)
+    assert statuses(cluster)[slow].apply_lag_s < 0.1

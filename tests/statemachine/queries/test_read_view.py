@@ -214,6 +214,7 @@ def test_due_ticks_are_paged_in_time_order(driver: Driver) -> None:
         assert list(view.due_until(2000, limit=2)) == found[:2]
         assert list(view.due_until(2000, after=found[0][:3])) == found[1:]
         assert list(view.due_until(999)) == []
+        assert [view.due_tick("C", 2000), view.due_tick("C", 1000)] == [found[2], None]
         assert len(list(view.due_until(2**47))) == 4
 
 

@@ -82,6 +82,11 @@ class State:
         self.reads += len(ticks[:limit])
         return ticks[:limit]
 
+    def due_tick(self, job_id: str, due_ms: int) -> DueTick | None:
+        self.reads += 1
+        tick = self.due.get(job_id)
+        return tick if tick is not None and tick.due_ms == due_ms else None
+
     def timers_until(self, horizon_ms: int, after: DuePlace | None = None) -> list[TimerDue]:
         return sorted(timer for timer in self.timers if timer.at_ms <= horizon_ms and timer[:3] > (after or ()))
 
@@ -110,5 +115,5 @@ class State:
 
 
 def ticker(monotonic: Callable[[], float] = lambda: 0.0) -> Ticker:
-    config = NodeConfig(node="n1", http="", raft="", fires_in_flight_max=8, releases_in_flight_max=16)
+    config = NodeConfig(node="n1", http="", raft="", releases_in_flight_max=16)
     return Ticker(config, PlanCache(), monotonic=monotonic)
