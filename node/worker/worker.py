@@ -17,6 +17,7 @@ from executor.base.watchdog import Stall
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
+from node.base.proposals import BATCH_EVERY_MS
 from node.base.tasks import Wakeup
 from node.session.lease import (
     Ended,
@@ -545,8 +546,9 @@ class Worker:
             if log.is_open:
                 log.close()  # It may be large.
             success, on_held = Success(claim, outcome.status, started_ms, finished_ms, log), self._on_held_response
+            limit_ms = max(claim.release_ms + _burst_hold_ms(attempt), finished_ms + BATCH_EVERY_MS)
             # A user, a backfill or a queue may be waiting for a run that was not claimed ahead.
-            until_ms = finished_ms if attempt.arrived_due else claim.release_ms + _burst_hold_ms(attempt)
+            until_ms = finished_ms if attempt.arrived_due else limit_ms
             self._reporter.hold(success, on_held, claim.team, self._clock.monotonic(), until_ms)
         else:
             report = report_of(

@@ -46,7 +46,7 @@ class Role(StrEnum):
 class Lane(IntEnum):
     """The priority class of a command.
 
-    Lanes are served in this order, and each has its own flow control window. Commands are ordered only within a lane.
+    Lanes are served in this order, and each has its own limit in flight. Commands are ordered only within a lane.
     """
 
     URGENT = 0
