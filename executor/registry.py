@@ -23,7 +23,7 @@ from executor.base.status_codes import EXIT_CODES, GRPC_CODES, HTTP_STATUSES, Co
 from executor.grpc import library as grpc_library
 from executor.grpc.executor import CALLS_MAX, GrpcExecutor
 from executor.grpc.validation import check_grpc
-from executor.http.egress import EgressRules
+from executor.http.egress import EgressRules, is_block_reason
 from executor.http.executor import CONNECTIONS_MAX, HttpExecutor
 from executor.http.validation import check_http, without_plain_path
 from executor.kubernetes.validation import check_kubernetes
@@ -167,6 +167,18 @@ def has_no_retry_code(target: Mapping[str, Any], outcome: Outcome) -> bool:
     """Return whether an attempt failed with a status of its target that is in the valid target's `no_retry_codes`."""
     is_answer = outcome.kind is OutcomeKind.FAILED and not (outcome.is_unsent or outcome.is_status_foreign)
     return is_answer and outcome.status in _no_retry_codes(target)
+
+
+_UNAVAILABLE_STATUSES = {"http": (429, 502, 503), "grpc": (8, 14)}  # RESOURCE_EXHAUSTED and UNAVAILABLE
+
+
+def is_unavailable(target: Mapping[str, Any], outcome: Outcome) -> bool:
+    """Return whether a call failed in a way that waiting may cure: it was not sent, or it was refused for now."""
+    statuses, detail = _UNAVAILABLE_STATUSES.get(target["type"], ()), outcome.detail or ""
+    if outcome.is_unsent:
+        return bool(statuses) and not is_block_reason(detail)
+    # gRPC also reports an oversized message as RESOURCE_EXHAUSTED, possibly after the server has done the work.
+    return outcome.kind is OutcomeKind.FAILED and outcome.status in statuses and "larger than max" not in detail
 
 
 def _as_expanded(target: Mapping[str, Any]) -> Mapping[str, Any]:

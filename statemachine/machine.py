@@ -34,6 +34,7 @@ from statemachine.dedupe import (
     store_result,
     stored_result,
 )
+from statemachine.dispatch.destinations import finish_unavailable
 from statemachine.dispatch.dispatcher import dispatch
 from statemachine.dispatch.fan_out import fan_out
 from statemachine.dispatch.groups import wake_groups
@@ -117,6 +118,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Finish: finish,
     c.FinishFinal: finish_final,
     c.FinishUnsent: finish_unsent,
+    c.FinishUnavailable: finish_unavailable,
     c.Withdraw: withdraw,
     c.Abandon: abandon,
     c.Detach: detach,

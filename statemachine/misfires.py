@@ -8,7 +8,7 @@ matching member or worker pool took runs. Waiting for a slot, a quota, a group o
 from __future__ import annotations
 
 from collections.abc import Iterator, Set
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, LAST_HEARD_MAX_MS, LATER_TICKS_SCAN_MAX, TIME_MS_MAX
@@ -143,7 +143,7 @@ def may_misfire(run: Run) -> bool:
 def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether an unclaimed run has waited for longer than its job's grace during an absence."""
     grace_ms = job.misfire_grace_s * 1000
-    if ctx.now_ms - run.due_ms <= grace_ms or not may_misfire(run) or run.waits_for_group:
+    if ctx.now_ms - run.due_ms <= grace_ms or not may_misfire(run) or run.waits_for_group or run.destination_wait:
         return False
     ready_ms = max(_release_ms(job, run) if run.turn is None else run.release_ms, run.created_ms)
     outages = [_Absence(one.since_ms, one.until_ms) for one in read_outages(ctx.transaction, ctx.tables)[-1:]]
@@ -165,6 +165,26 @@ def misfire_reason(ctx: ApplyContext, job: Job, run: Run) -> str | None:
     if job.misfire_window_s is not None and ctx.now_ms - _release_ms(job, run) > job.misfire_window_s * 1000:
         return TOO_OLD
     return SUPERSEDED if job.misfire_policy == "run_once" and _is_next_tick_missed(ctx, job, run) else None
+
+
+def is_outdated(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether the misfire policy skips a run that waits for its destination. The newest tick keeps waiting."""
+    late_ms, grace_ms = ctx.now_ms - _release_ms(job, run), round(job.misfire_grace_s * 1000)
+    if late_ms <= grace_ms or run.retries or not is_tick(run):
+        return False
+    if job.misfire_window_s is not None and late_ms > job.misfire_window_s * 1000:
+        return True
+    until_ms = ctx.now_ms - (grace_ms if job.misfire_policy == "run_once" else 0)
+    return job.misfire_policy != "catch_up" and _has_later_tick(ctx, run, until_ms)
+
+
+def _has_later_tick(ctx: ApplyContext, run: Run, until_ms: int) -> bool:
+    """Return whether one of the last few ticks up to `until_ms` follows the run, and has run or still may."""
+    prefix, end = row_prefix(run.job_id, scheduled=True), tick_row_key(run.job_id, until_ms + 1)
+    keys = (key for key, _ in ctx.transaction.rows_before(prefix, end, db=ctx.tables.job_runs))
+    later = islice(takewhile(tick_row_key(run.job_id, run.due_ms).__lt__, keys), LATER_TICKS_SCAN_MAX)
+    runs = filter(None, (ctx.run(row_run_id(run.job_id, key)) for key in later))
+    return any(one.state not in (RunState.SKIPPED, RunState.CANCELLED) for one in runs)
 
 
 def _release_ms(job: Job, run: Run) -> int:

@@ -25,6 +25,7 @@ from statemachine.protocol.codec import (
 )
 from statemachine.queries.read_view import ReadView
 from statemachine.runs.groups import queue_rows
+from statemachine.store.destinations import destination_key, destination_rows
 from statemachine.store.keys import (
     LANE_SLOW,
     U64,
@@ -83,6 +84,24 @@ def check(driver: Driver) -> None:
     check_node_runs(driver, runs)
     check_deadlines(driver, runs)
     check_groups(driver, runs)
+    check_destinations(driver, runs)
+
+
+def check_destinations(driver: Driver, runs: dict[str, Run]) -> None:
+    """Check the destinations' counts, rows and timers against a recount, and that a waiting run holds nothing."""
+    with driver.read_view() as view:
+        known = {destination_key(one.team, one.name): one for one in view.destinations()}
+    counts = Counter(destination_key(run.team, wait.name) for run in runs.values() if (wait := run.destination_wait))
+    assert counts == Counter({key: one.waiting for key, one in known.items()})
+    waiting = [run for run in runs.values() if run.waits_for_destination]
+    assert all(run.state is RunState.QUEUED and not (run.turn or run.parked) for run in waiting)
+    assert {row for run in waiting for row in destination_rows(run)} == {
+        (name, *row) for name in ("destination_queue", "destination_queue_by_job") for row in driver.table(name).items()
+    }
+    timers = {key for key in driver.table("destination_timers") if U64.unpack_from(key)[0]}
+    assert timers == {U64.pack(one.wake_ms) + key for key, one in known.items()}
+    teams = {key[:-1].decode(): U64.unpack(value)[0] for key, value in driver.table("destination_counts").items()}
+    assert teams == Counter(one.team for one in known.values())
 
 
 def check_groups(driver: Driver, runs: dict[str, Run]) -> None:
@@ -138,7 +157,7 @@ def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     timers = {split_due_key(key)[2]: value for key, value in driver.table("timers").items()}
     claims = {key.split(b"\0", 1)[1][8:].decode(): value for key, value in driver.table("claims").items()}
     assert len(timers) == len(driver.table("timers")) and len(claims) == len(driver.table("claims"))
-    queued = {run_id for run_id, run in runs.items() if run.state is RunState.QUEUED}
+    queued = {run_id for run_id, run in runs.items() if run.state is RunState.QUEUED and not run.waits_for_destination}
     parked = {run_id for run_id in queued if runs[run_id].parked}
     assert waiting == {run_id for run_id in queued - parked if not runs[run_id].waits_for_group}
     assert set(driver.table("parked")) == {
@@ -198,7 +217,7 @@ def check_counters(driver: Driver, runs: dict[str, Run]) -> None:
         assert session.held_ahead == claims[ahead] <= session.ahead + leased[ahead]
     with driver.read_view() as view:
         depth, counters = view.queue_depth(), view.counters()
-    queued = [run for run in runs.values() if run.state is RunState.QUEUED]
+    queued = [run for run in runs.values() if run.state is RunState.QUEUED and not run.waits_for_destination]
     waiting = Counter(run.priority for run in queued if not (run.parked or run.fan_out or run.waits_for_group))
     assert depth == [waiting[priority] for priority in range(10)]
     states = Counter(run.state for run in runs.values() if not run.repeats_node_runs)
@@ -402,6 +421,10 @@ def check_deadlines(driver: Driver, runs: dict[str, Run]) -> None:
     for run_id, run in runs.items():
         begun = run.state not in (RunState.SCHEDULED, RunState.QUEUED) or run.has_started
         at_ms = run.end_by_ms if begun or run.start_by_ms is None else run.start_by_ms
+        if (wait := run.destination_wait) is not None and run.waits_for_destination:
+            at_ms = min(
+                filter(None, (wait.since_ms + 86_400_000, run.end_by_ms, 0 if run.retries else run.start_by_ms))
+            )
         if at_ms is not None and run.state not in FINAL_STATES:
             expected.add((at_ms, bucket_of(run.job_id), run_id))
     assert {split_due_key(key) for key in driver.table("deadlines")} == expected

@@ -126,7 +126,10 @@ class TickScan:
                 _Cursor("runs", b"%012x" % max(left_ms, 0), end=b"%012x" % now_ms),
                 _Cursor("jobs", encode_ulid(now_ms + MISDATED_AFTER_MS, 0).encode()),
                 _Cursor("timers", U64.pack(now_ms)),
-                *(_Cursor(table) for table in ("claims", "waiting", "parked", "group_queue_by_job")),
+                *(
+                    _Cursor(table)
+                    for table in ("claims", "waiting", "parked", "group_queue_by_job", "destination_queue_by_job")
+                ),
             ]
 
     def _check(self, now_ms: int, view: ReadView, *, rules_agree: bool) -> tuple[RescheduleItem, ...]:

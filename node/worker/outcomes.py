@@ -8,14 +8,14 @@ from functools import partial
 import msgspec
 
 from executor.base.interface import Outcome, OutcomeKind
-from executor.registry import has_no_retry_code
+from executor.registry import has_no_retry_code, is_unavailable
 from node.base.isolation import contain
 from node.policy.retry import backoff_s, retry_at_ms
 from node.worker.assignment import ClaimedAttempt
 from node.worker.buffered_log import BufferedLog
-from statemachine.model.limits import DETAIL_LENGTH_MAX
+from statemachine.model.limits import DETAIL_LENGTH_MAX, RETRY_AFTER_MAX_S
 from statemachine.model.records import AttemptOutcome
-from statemachine.protocol.commands import Detach, Finish, FinishFinal, FinishUnsent
+from statemachine.protocol.commands import Detach, Finish, FinishFinal, FinishUnavailable, FinishUnsent
 from statemachine.protocol.events import RunClaimed
 
 INTERNAL_ERROR = Outcome(kind=OutcomeKind.FAILED, detail="internal error; see the node's log")
@@ -113,6 +113,9 @@ def _failure_report(attempt: ClaimedAttempt, outcome: Outcome) -> Callable[..., 
         return partial(FinishFinal, by="code")
     if outcome.refuses_retry:
         return partial(FinishFinal, by="header")
+    if is_unavailable(attempt.definition.target, outcome):
+        retry_after_ms = round(min(max(outcome.retry_after_s or 0, 0), RETRY_AFTER_MAX_S) * 1000)
+        return partial(FinishUnavailable, is_unsent=outcome.is_unsent, retry_after_ms=retry_after_ms)
     return FinishUnsent if outcome.is_unsent else Finish
 
 

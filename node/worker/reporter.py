@@ -22,7 +22,16 @@ from node.worker.outcomes import Success
 from raftlog.base.errors import LogClosed, LogError
 from raftlog.base.interface import Lane, Proposer
 from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import Abandon, AnyReply, Detach, Finish, ReportStall, Start, Withdraw
+from statemachine.protocol.commands import (
+    Abandon,
+    AnyReply,
+    Detach,
+    Finish,
+    FinishUnavailable,
+    ReportStall,
+    Start,
+    Withdraw,
+)
 
 RETRY_AFTER_S = 0.5
 RETRY_EVERY_S_MAX = 4.0
@@ -239,7 +248,11 @@ class Reporter:
             for (report, command, on_response), result in zip(items, results, strict=True):
                 if isinstance(result, bytes):
                     self._failing = False
-                    on_response(report, decode_reply(result))
+                    reply = decode_reply(result)
+                    if reply.code == "upgrade_required" and isinstance(report, FinishUnavailable):
+                        self.report(report.as_version_5(), on_response)
+                    else:
+                        on_response(report, reply)
                 elif not isinstance(result, LogClosed):
                     self._warn_once(report, result)
                     failed.append((report, command, on_response))

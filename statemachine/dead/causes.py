@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from statemachine.model.records import NOT_RETRYABLE, SAMPLE_LENGTH_MAX, DeadRun, Run
+from statemachine.model.records import NOT_RETRYABLE, SAMPLE_LENGTH_MAX, UNAVAILABLE, DeadRun, Run
 
 OTHER = "other error"
 
@@ -58,7 +58,7 @@ def cause_of(run: Run) -> str:
         return "failed on nodes"
     if cause := _BY_REASON.get(str(run.reason).partition(":")[0]):
         return cause
-    error = error_of(run)
+    error = error_of(run).removeprefix(f"{UNAVAILABLE}: ")
     return next((match.expand(cause) for pattern, cause in _BY_DETAIL if (match := pattern.match(error))), OTHER)
 
 

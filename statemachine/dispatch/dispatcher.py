@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from statemachine.dispatch import groups
+from statemachine.dispatch import destinations, groups
 from statemachine.dispatch.capacity import Capacity, CapacityWithWorkers, pinned_capacity, takes_claims
 from statemachine.dispatch.queue_scan import QueueScan
 from statemachine.dispatch.reroute import choose_reachable, note_claim
@@ -56,6 +56,9 @@ _DUE, _AHEAD, _STALE = range(3)
 
 def dispatch(ctx: ApplyContext) -> None:
     """Dispatch waiting runs. At most DISPATCH_MAX runs are claimed, skipped or moved; the next apply continues."""
+    if ctx.destinations.has_any:
+        destinations.revisit_changed_jobs(ctx)
+        destinations.release_runs(ctx)
     if ctx.groups.has_any:
         groups.revisit_changed_jobs(ctx)
     if not (ctx.waiting or ctx.groups.has_any) or ctx.scheduling.pause is not None:
@@ -298,7 +301,11 @@ class _Dispatcher:
         if run.args or run.attempts or run.run_on:  # Only these can make it large.
             self._runs_left -= (extra := ctx.extra_weight(run))
             team.discarded += extra
-        if skip_if_obsolete(ctx, run) or (run.kind is _NODE and end_if_unmatched(ctx, run)):
+        if (
+            skip_if_obsolete(ctx, run)
+            or (run.kind is _NODE and end_if_unmatched(ctx, run))
+            or (ctx.destinations.has_any and destinations.hold_back(ctx, run))
+        ):
             pass
         elif may_move and (lane := waiting_fields(ctx, run)["lane"]) != run.lane:
             self._move(team, run, lane)

@@ -6,6 +6,7 @@ can take blocks no other. The limits rest only on `admits` and `take_turn`, whic
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Any
 
@@ -169,16 +170,21 @@ def rejoin(ctx: ApplyContext, run: Run) -> None:
 
 def revisit_changed_jobs(ctx: ApplyContext) -> None:
     """Supersede or move the waiting runs of changed jobs, because a paused or slow group may never reach them."""
-    transaction, tables = ctx.transaction, ctx.tables
-    timers = list(islice(transaction.rows(CHANGED_JOBS, db=tables.group_timers), GROUP_VISITS_MAX))
+    for row in outdated_rows(ctx, ctx.tables.group_timers, ctx.tables.group_queue_by_job):
+        _current_run(ctx, RUN_ID_AT["group_queue_by_job"](row), ctx.tables.group_queue_by_job, row)
+
+
+def outdated_rows(ctx: ApplyContext, timer_table: Any, by_job: Any) -> Iterator[bytes]:
+    """Yield some keys of `by_job` for old versions of the jobs under CHANGED_JOBS. The caller must remove each."""
+    transaction = ctx.transaction
+    timers = list(islice(transaction.rows(CHANGED_JOBS, db=timer_table), GROUP_VISITS_MAX))
     for job_id in ctx.each([key[U64.size :].decode() for key, _ in timers]):
         job, share = None if ctx.is_quarantined(job_id) else ctx.job(job_id), GROUP_RUNS_MAX // len(timers)
         if job is not None and job.quarantine is not None:
             continue  # `is_quarantined` may know it only from the next apply on.
         end = LANE_END if job is None else archive_key(job_id, job.version)
-        rows = (key for key, _ in transaction.rows(parked_prefix(job_id), db=tables.group_queue_by_job))
+        rows = (key for key, _ in transaction.rows(parked_prefix(job_id), db=by_job))
         outdated = list(islice(takewhile(end.__gt__, rows), share))
-        for row in outdated:
-            _current_run(ctx, RUN_ID_AT["group_queue_by_job"](row), tables.group_queue_by_job, row)
+        yield from outdated
         if len(outdated) < share:
-            transaction.delete(CHANGED_JOBS + job_id.encode(), db=tables.group_timers)
+            transaction.delete(CHANGED_JOBS + job_id.encode(), db=timer_table)

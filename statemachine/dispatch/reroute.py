@@ -1,19 +1,19 @@
 """Move a run away from a node that cannot reach its target, and keep later runs away from that node.
 
 An attempt that sent nothing is safe to repeat under any delivery mode, so another node gets the run at once and no
-retry is used. The last node's failure is an ordinary one. See "Unreachable targets" in DESIGN.md.
+retry is used. See "Unreachable targets" in DESIGN.md.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Set
+from collections.abc import Callable, Collection, Set
 
 from msgspec.structs import replace
 
 from statemachine.model.limits import REROUTE_WAIT_MS, REROUTES_MAX
 from statemachine.model.records import AttemptOutcome, Run, RunKind
 from statemachine.model.transitions import Transition
-from statemachine.protocol.commands import FinishUnsent, PlainReply, Reply
+from statemachine.protocol.commands import Finish, FinishUnsent, PlainReply, Reply
 from statemachine.runs.attempts import OK, attempt_of, clamp_time, current_job, finish, held_run
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.lifecycle import requeue, with_attempt
@@ -30,18 +30,24 @@ def finish_unsent(ctx: ApplyContext, command: FinishUnsent) -> Reply:
     run = held_run(ctx, command, Transition.LOSE)
     if isinstance(run, Reply):
         return run
-    if not _may_reroute(ctx, run):
+    if not may_reroute(ctx, run):
         return finish(ctx, command)
+    reroute(ctx, run, command)
+    return OK
+
+
+def reroute(ctx: ApplyContext, run: Run, command: Finish) -> None:
+    """Record an attempt that sent nothing, and queue the run for another node."""
     attempt = attempt_of(
         run, command, clamp_time(ctx, run, command.started_ms), clamp_time(ctx, run, command.finished_ms)
     )
     tried = replace(run, attempts=with_attempt(run, replace(attempt, outcome=AttemptOutcome.UNREACHABLE)))
     ctx.count("attempts_retried")
     requeue(ctx, tried, Transition.LOSE, redelivered=True, attempt=run.attempt + 1, attempts_max=run.attempts_max + 1)
-    return OK
 
 
-def _may_reroute(ctx: ApplyContext, run: Run) -> bool:
+def may_reroute(ctx: ApplyContext, run: Run, failed: Collection[str] = ()) -> bool:
+    """Return whether another node should try the run. The nodes `failed` could not connect for other runs."""
     if (
         run.kind is RunKind.NODE
         or run.stop is not None
@@ -52,7 +58,7 @@ def _may_reroute(ctx: ApplyContext, run: Run) -> bool:
     if missed_start_deadline_at(ctx, run, ctx.now_ms):  # A skip would hide the error, and forgo the retries.
         return False
     tried = [attempt.node for attempt in run.unreachable_attempts]
-    return len(tried) < REROUTES_MAX and _has_other_node(ctx, run, {str(run.node), *tried})
+    return max(len(tried), len(failed)) < REROUTES_MAX and _has_other_node(ctx, run, {str(run.node), *tried, *failed})
 
 
 def _has_other_node(ctx: ApplyContext, run: Run, nodes: Set[str]) -> bool:

@@ -16,8 +16,17 @@ from statemachine.history.notifications import has_room
 from statemachine.history.rollup import queue_event
 from statemachine.model.health import WAITING, follows_health, health_of
 from statemachine.model.job_spec import Notify
-from statemachine.model.limits import ALERT_CHECKS_MAX, ALERT_RETRY_MS, SETTLE_FACTOR
-from statemachine.model.records import FINAL_STATES, Incident, Job, JobError, JobStats, RollupEntry, RunState
+from statemachine.model.limits import ALERT_CHECKS_MAX, ALERT_RETRY_MS, ATTEMPTS_KEPT_MAX, SETTLE_FACTOR
+from statemachine.model.records import (
+    FINAL_STATES,
+    UNAVAILABLE,
+    Incident,
+    Job,
+    JobError,
+    JobStats,
+    RollupEntry,
+    RunState,
+)
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.runs.misdated import is_future
 from statemachine.store.apply_context import ApplyContext, read_scheduling
@@ -93,6 +102,11 @@ def _check_job(ctx: ApplyContext, job_id: str) -> None:
             after = _check_recovery(ctx, job, notify, stats, before)
         elif live_job is not None:
             after = _check_stop(ctx, job, notify, stats, before)
+    elif live_job is not None and notify is not None and "dead" in notify.on:
+        # A run that waits for its destination dies only after a day, and a tick that a newer one replaces never does.
+        stats = _read_stats(ctx, job_id)
+        if not stats.told_failing and _is_waiting(stats, read_error(transaction, tables.last_failures, job_id)):
+            after = _check_stop(ctx, live_job, notify, stats, before)
     if after == _NO_INCIDENT or (live_job is None and after.check_ms is None):
         transaction.delete(key, db=tables.incidents)
         return
@@ -130,6 +144,8 @@ def _cause_of_stop(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats)
     failure = read_error(ctx.transaction, ctx.tables.last_failures, job.job_id)
     if failure is not None and job.paused_ms is not None:
         return replace(failure, reason="paused", detail=job.pause_reason), 0
+    if _is_waiting(stats, failure) and stats.failed_attempts >= notify.threshold:
+        return failure, 0 if late is not None else min(_retries_ms(job), _settle_ms(notify))
     if late is not None:
         return _with_obstacle(ctx, late), 0
     if stats.consecutive_failures >= notify.threshold:
@@ -137,6 +153,18 @@ def _cause_of_stop(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats)
     if stats.consecutive_failures or stats.failed_attempts < notify.threshold:
         return None, 0
     return failure, _settle_ms(notify)  # A run is being retried.
+
+
+def _is_waiting(stats: JobStats, failure: JobError | None) -> bool:
+    return stats.failed_attempts > 0 and failure is not None and failure.reason == UNAVAILABLE
+
+
+def _retries_ms(job: Job) -> int:
+    """Return how long a run's retries last. `pow` is avoided, because its rounding differs between platforms."""
+    total_s, delay_s = 0.0, job.backoff_base_s
+    for _ in range(min(job.max_retries, ATTEMPTS_KEPT_MAX)):
+        total_s, delay_s = total_s + min(delay_s, job.backoff_max_s), delay_s * job.backoff_multiplier
+    return round(total_s * 1000)
 
 
 def _with_obstacle(ctx: ApplyContext, late: JobError) -> JobError:

@@ -19,7 +19,17 @@ from statemachine.jobs.post_run import run_post_run_actions
 from statemachine.model.health import health_of, is_failure, job_error_of, lateness_after
 from statemachine.model.job_spec import Notify, NotifyEvent
 from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX, STALL_MIN_MS
-from statemachine.model.records import Attempt, Job, JobError, JobStats, Notification, RollupEntry, Run, RunState
+from statemachine.model.records import (
+    UNAVAILABLE,
+    Attempt,
+    Job,
+    JobError,
+    JobStats,
+    Notification,
+    RollupEntry,
+    Run,
+    RunState,
+)
 from statemachine.protocol.codec import decode_stats, encode
 from statemachine.runs.misdated import is_future
 from statemachine.store.apply_context import NO_TIME, ApplyContext
@@ -118,7 +128,7 @@ def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry:
         if key is not None and entry.at_ms <= U64.unpack_from(key)[0]:
             ctx.transaction.delete(key, db=ctx.tables.alert_timers)
     is_success = entry.kind == "ended" and entry.state is RunState.SUCCEEDED
-    if watched and is_success == stats.told_failing and entry.kind != "start_delay":
+    if (watched or entry.reason == UNAVAILABLE) and is_success == stats.told_failing and entry.kind != "start_delay":
         request_alert_check(ctx, job)  # The entry may contradict the last notification, without a change of health.
     return replace(stats, told_failing=False) if is_success and not watched else stats
 

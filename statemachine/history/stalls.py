@@ -1,7 +1,8 @@
 """Make a job late if its work is stuck outside the ready queue, which lateness.py scans.
 
 A tick or an unfinished run is always in `due`, `timers`, `parked`, `group_queue`, `claims` or that queue, so the two
-scans find every stop, whatever its cause. They only report it: repair/ intervenes, much later.
+scans find every stop, whatever its cause. They only report it: repair/ intervenes, much later. A run in
+`destination_queue` has already made its job failing.
 """
 
 from __future__ import annotations
@@ -120,7 +121,7 @@ class _Scan:
             archived = archive_key(job.job_id, run.job_version)
             definition = ctx.transaction.read(archived, ctx.tables.job_archive, decode_job) or job
             since_ms, missing = since_ms + round((definition.timeout_s + definition.kill_grace_s) * 1000), "result"
-        elif run.token > 1 and not run.has_started and not is_backfill_id(run_id):
+        elif run.token > 1 and not (run.has_started or run.destination_wait or is_backfill_id(run_id)):
             # A new claim does not restart the wait, or a run that moves between failing or full nodes is never late.
             since_ms = max(run.release_ms, run.created_ms)
         if self._is_late(job, since_ms):

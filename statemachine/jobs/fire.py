@@ -34,6 +34,7 @@ from statemachine.runs.misdated import is_unused_tick
 from statemachine.runs.overlap import apply_overlap_policy, parked_keys_of_job
 from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.destinations import ticks_prefix
 from statemachine.store.job_health import watch_overdue
 from statemachine.store.keys import SEPARATOR, bucket_of, due_key, pack_row, run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import is_archived_tick, set_next_due
@@ -94,10 +95,12 @@ def _is_ahead_of(ctx: ApplyContext, item: FireItem) -> bool:
 
 
 def _must_catch_up(ctx: ApplyContext, job: Job | None, item: FireItem) -> bool:
-    """Return whether the item's ticks were missed, or will be because no node can run them, and must run in order."""
+    """Return whether the ticks were missed, or will be for lack of a node or destination, and must run in order."""
     if any(map(_is_catch_up, item.runs)):
         return True
-    return job is not None and job.misfire_policy == "catch_up" and not job.all_nodes and has_no_node(ctx, job)
+    if job is None or job.misfire_policy != "catch_up" or job.all_nodes:
+        return False
+    return has_no_node(ctx, job) or ctx.destinations.has_ticks(ticks_prefix(job.job_id, job.version))
 
 
 def _is_backlogged(ctx: ApplyContext, job_id: str) -> bool:

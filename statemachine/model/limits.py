@@ -209,6 +209,19 @@ UNREACHABLE_KEPT_MS = 900_000
 UNREACHABLE_MAX = 256
 """Pairs of a node and a target that it cannot reach, per team. The oldest are forgotten."""
 UNREACHABLE_TEXT_MAX = 160
+DESTINATION_WAIT_MS = 86_400_000
+"""Time for which a run waits for an unavailable destination (dispatch/destinations.py)."""
+DESTINATION_PROBES = 2
+DESTINATION_PROBE_MS_MIN, DESTINATION_PROBE_MS_MAX = 1_000, 15_000
+"""Runs in a round of probes, and the time between two rounds."""
+DESTINATION_ROUNDS_PER_S = 20
+"""Rounds of probes for all of a team's long outages together."""
+DESTINATION_FAILURES_TO_HOLD, DESTINATION_FAILURES_KEPT = 5, 16
+"""Runs wait without being tried once 5 of the last 16 jobs that failed in a row had the same route."""
+DESTINATION_PASSED_OVER_MAX = 3
+"""The `Run.passed_over` from which a refusal uses a retry."""
+DESTINATION_IDLE_MS = 60_000
+"""Time for which a failure is remembered if no run waits."""
 SLOW_SHARE = 4
 """The slow targets of one team hold at most a quarter of the cluster's slots (at least one slot)."""
 HEADROOM_DIVISOR, HEADROOM_MIN, HEADROOM_MAX = 8, 4, 1024

@@ -12,7 +12,7 @@ from typing import Annotated, Literal, NamedTuple, get_args
 
 import msgspec
 
-from statemachine.model.cluster_version import OMIT_DEFAULT
+from statemachine.model.cluster_version import OMIT_DEFAULT, since
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
 from statemachine.model.limits import CAUSE_LENGTH_MAX, RUN_ID_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX, WORD_LENGTH_MAX
@@ -51,7 +51,7 @@ class AttemptOutcome(StrEnum):
     TIMED_OUT = "timed_out"
     LOST = "lost"
     CANCELLED = "cancelled"
-    UNREACHABLE = "unreachable"  # Nothing was sent, and the run moved to another node (dispatch/reroute.py).
+    UNREACHABLE = "unreachable"  # Nothing was sent, and the run moved to another node or waits for its destination.
 
 
 class SkipReason(StrEnum):
@@ -66,6 +66,10 @@ class SkipReason(StrEnum):
 SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
 GROUP_FULL = "overlap: the group's queue is full"
 """The reason of a tick that was skipped because of GROUP_WAITING_MAX."""
+DESTINATION_MISFIRE = "misfire: its destination was unavailable"
+"""The reason of a tick that the misfire policy skipped while it waited for its destination."""
+UNAVAILABLE = "unavailable"
+"""The reason of a job's failure while a run waits for its destination, and of a run that died waiting."""
 NOT_RETRYABLE = "not_retryable"
 """The reason of a dead run whose target refused a retry."""
 
@@ -296,6 +300,24 @@ class GroupTurn(Record, frozen=True, kw_only=True):
     """Claims that were withdrawn because `until_ms` had passed."""
 
 
+@since(6)
+class DestinationWait(Record, frozen=True, kw_only=True):
+    """A run's wait for an unavailable destination (dispatch/destinations.py)."""
+
+    name: str
+    since_ms: int
+    compared_ms: int
+    """The time from which the destination's answers to other calls count towards `Run.passed_over`."""
+    next_ms: int = 0
+    """The earliest time of the next attempt."""
+    released_ms: int | None = None
+    """The time at which the run left the destination's queue to be tried. None while it is in that queue."""
+    joined_ms: int = 0
+    attempt: int = 1
+    """The time at which the run last joined that queue, and the number of its first attempt since."""
+    failures: int = 0
+
+
 class FanOut(Record, frozen=True, kw_only=True):
     """The progress of a parent: a run of an `all_nodes` job, which has one node run per node instead of attempts."""
 
@@ -341,16 +363,17 @@ WaitCause = Literal[
     "group_paused",
     "group_concurrency",
     "group_rate",
+    "destination_unavailable",
 ]
 
 
 class Wait(Record, frozen=True, kw_only=True):
     """An obstacle that kept a due run from starting, as it was seen at `at_ms` (dispatch/obstacles.py)."""
 
-    cause: WaitCause
+    cause: Annotated[WaitCause, since(6, "destination_unavailable")]
     at_ms: int
     about: str = ""
-    """The id of the blocking run, the required tags, the group, or the nodes concerned."""
+    """The id of the blocking run, the required tags, the group, the destination, or the nodes concerned."""
     target_type: str = ""
     limit: int = 0
     used: int = 0
@@ -475,6 +498,15 @@ class Run(Record, frozen=True, kw_only=True):
     """Set in a run of a concurrency group, from when it is queued and not parked until its attempt ends."""
     earlier_claims: Annotated[tuple[AttemptClaim, ...] | None, OMIT_DEFAULT] = None
     """The claims of the attempts before the current one, from which their requests can be rebuilt."""
+    destination_wait: Annotated[DestinationWait | None, since(6)] = None
+    """Set from when the run first waits for its destination until an attempt has a result."""
+    passed_over: Annotated[int, since(6)] = 0
+    """Refusals in a row between which the destination served other calls, but none that it had refused."""
+
+    @property
+    def waits_for_destination(self) -> bool:
+        """Return whether the run is in the queue of an unavailable destination."""
+        return self.destination_wait is not None and self.destination_wait.released_ms is None
 
     @property
     def waits_for_group(self) -> bool:
@@ -507,8 +539,9 @@ class Run(Record, frozen=True, kw_only=True):
 
     @property
     def unreachable_attempts(self) -> list[Attempt]:
-        """Return the attempts that sent nothing since the last one that used a retry, newest first."""
-        recent = (attempt for attempt in reversed(self.attempts) if attempt.outcome is not AttemptOutcome.LOST)
+        """Return the attempts that sent nothing since the run last used a retry or waited, newest first."""
+        first = 0 if self.destination_wait is None else self.destination_wait.attempt
+        recent = (one for one in reversed(self.attempts) if one.outcome != "lost" and one.attempt >= first)
         return list(takewhile(lambda attempt: attempt.outcome is AttemptOutcome.UNREACHABLE, recent))
 
     @property
@@ -672,6 +705,44 @@ class Unreachable(Record, frozen=True, kw_only=True):
     """The times of the first and the last failure."""
     probe_ms: int
     """The time from which the node may get one run for the target again."""
+
+
+class FailedCall(NamedTuple):
+    """A job's last call to a destination: the digest of its route, and the end of its Retry-After."""
+
+    job_id: str
+    route: bytes
+    retry_ms: int
+
+
+@since(6)
+class Destination(Record, frozen=True, kw_only=True):
+    """A host that has recently been unavailable for one team (dispatch/destinations.py)."""
+
+    team: str
+    name: str
+    """Such as "host example.com:8443"."""
+    error: str = ""
+    waiting: int = 0
+    """The runs that have a `destination_wait` for it, including those that are being tried."""
+    failures: tuple[FailedCall, ...] = ()
+    """The latest failures since its last answer, one per job. Empty while it answers."""
+    nodes: tuple[str, ...] = ()
+    """The nodes that have recently failed to connect."""
+    since_ms: int = 0
+    failed_ms: int = 0
+    """The times of the first and the last failure in a row."""
+    success_ms: int = 0
+    """The latest start of a call that succeeded."""
+    progress_ms: int = 0
+    """The last time that it answered a run that it had failed before."""
+    probe_ms: int
+    """The earliest time of the next round of releases."""
+    clean_rounds: int = 0
+    """Full rounds since the last failure. Each is four times as large as the one before."""
+    wake_ms: int = 0
+    """The time of its row in `destination_timers`."""
+    updated_ms: int = 0
 
 
 class AuditEntry(Record, frozen=True, kw_only=True):

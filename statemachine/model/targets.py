@@ -139,6 +139,10 @@ class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
         """Return the name under which this target's timeouts are counted, such as its host, or None to count none."""
         return None
 
+    def route(self) -> tuple[object, str] | None:
+        """Return the settings that connecting depends on, and what is called. None if runs never wait for it."""
+        return None
+
 
 class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
     """An HTTP request."""
@@ -186,6 +190,10 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
 
     def destination(self) -> str:
         return f"host {host_of(self.url)}"
+
+    def route(self) -> tuple[object, str]:
+        connection = self.url.partition("://")[0], self.verify_tls, self.tls, self.oauth2 and self.oauth2.token_url
+        return connection, self.url.partition("?")[0]
 
     def __repr__(self) -> str:
         """Omit the headers, body, secret, credentials and query, which may all be confidential."""
@@ -380,6 +388,9 @@ class GrpcTarget(BaseTarget, frozen=True, kw_only=True, tag="grpc"):
 
     def destination(self) -> str:
         return f"host {self.address.lower()}"
+
+    def route(self) -> tuple[object, str]:
+        return (self.plaintext, self.tls), self.rpc
 
     def __repr__(self) -> str:
         """Omit the request and metadata, which may be confidential."""

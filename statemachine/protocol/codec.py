@@ -64,7 +64,7 @@ APPLYING_VERSION = ContextVar("applying_version", default=VERSION_MAX)
 """The cluster version of the entry being applied. Newer fields are not encoded, so all builds store the same bytes."""
 
 
-_RUN_START = _VERSION + b"\xdc" + (len(Run.__struct_fields__) - 6).to_bytes(2)
+_RUN_START = _VERSION + b"\xdc" + (len(Run.__struct_fields__) - 8).to_bytes(2)
 """The format version and a MessagePack `array 16` header."""
 
 
@@ -85,11 +85,17 @@ def encode_all(values: Iterable[Any]) -> list[bytes]:
 
 
 def encode_run(run: Run) -> bytes:
-    """Return `encode(run)`, several times faster: if no field depends on the version, the last six are omitted."""
+    """Return `encode(run)`, several times faster: if no field depends on the version, the last eight are omitted."""
     is_special = run.lease or run.fan_out or run.attempt_lease or run.waits or run.death or run.turn
-    if is_special or run.earlier_claims or run.previous_success_ms is not None:
+    if (
+        is_special
+        or run.earlier_claims
+        or run.destination_wait
+        or run.passed_over
+        or run.previous_success_ms is not None
+    ):
         return encode(run)
-    return _RUN_START + _pack(run)[3:-6]
+    return _RUN_START + _pack(run)[3:-8]
 
 
 def decoder_of(kind: Any) -> Callable[[bytes], Any]:

@@ -11,7 +11,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from statemachine.model.cluster_version import OMIT_DEFAULT
+from statemachine.model.cluster_version import OMIT_DEFAULT, since
 from statemachine.model.groups import GroupSpec
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
@@ -42,6 +42,7 @@ from statemachine.model.limits import (
     REPAIR_ITEMS_MAX,
     REPAIR_KEY_BYTES_MAX,
     RESCHEDULE_ITEMS_MAX,
+    RETRY_AFTER_MAX_S,
     RUN_ID_LENGTH_MAX,
     SECRET_NAME_LENGTH_MAX,
     SLOTS_MAX,
@@ -569,6 +570,19 @@ class Finish(Command, frozen=True, kw_only=True, tag="finish"):
 
 class FinishUnsent(Finish, frozen=True, kw_only=True, tag="finish_unsent"):
     """Report an attempt that failed or timed out before anything was sent. Another node may try without a retry."""
+
+
+@since(6)
+class FinishUnavailable(Finish, frozen=True, kw_only=True, tag="finish_unavailable"):
+    """Report a call that could not be sent, or that its destination refused for now. The run may wait for it."""
+
+    is_unsent: bool
+    retry_after_ms: Annotated[int, Meta(ge=0, le=int(RETRY_AFTER_MAX_S * 1000))] = 0
+
+    def as_version_5(self) -> Finish:
+        """Return the report for a cluster that cannot let runs wait yet."""
+        kind = FinishUnsent if self.is_unsent else Finish
+        return kind(**{name: getattr(self, name) for name in Finish.__struct_fields__})
 
 
 class FinishFinal(Finish, frozen=True, kw_only=True, tag="finish_final"):
@@ -1132,6 +1146,7 @@ AnyCommand = (
     | Start
     | Finish
     | FinishUnsent
+    | FinishUnavailable
     | FinishFinal
     | Withdraw
     | Abandon

@@ -53,6 +53,7 @@ from statemachine.model.records import (
     Calendar,
     CompletedJob,
     Counters,
+    Destination,
     DigestReport,
     IdempotencyEntry,
     Interruption,
@@ -110,6 +111,7 @@ from statemachine.store.apply_context import (
     read_timekeeping,
 )
 from statemachine.store.checksums import Transaction
+from statemachine.store.destinations import decode_destination, destination_key
 from statemachine.store.groups import count_due, decode_group
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
 from statemachine.store.job_health import read_error, read_health, read_stats
@@ -420,7 +422,9 @@ class ReadView(TableReader):
         """Return whether the run of the job's last tick up to `until_ms` is unstarted and waits only for a node."""
         run = self.last_tick_run(job_id, until_ms)
         return (
-            run is not None and run.state in _UNSTARTED and not (run.parked or run.waits_for_group or run.has_started)
+            run is not None
+            and run.state in _UNSTARTED
+            and not (run.parked or run.waits_for_group or run.destination_wait or run.has_started)
         )
 
     def timers_until(
@@ -643,6 +647,15 @@ class ReadView(TableReader):
     def clock_gaps(self) -> Gaps:
         """Return the periods that the cluster clock skipped. Use `age_cutoff_ms` with them to delete by age."""
         return read_gaps(self._transaction, self._tables)
+
+    def destination(self, team: str, name: str) -> Destination | None:
+        """Return the record of a team's destination, or None unless it has failed recently."""
+        return self._transaction.read(destination_key(team, name), self._tables.destinations, decode_destination)
+
+    def destinations(self, team: str | None = None) -> Iterator[Destination]:
+        """Yield the destinations that have failed recently, of one team or of all. Some may have no waiting runs."""
+        prefix = b"" if team is None else team_prefix(bounded_team(team))
+        return (decode_destination(value) for _, value in self._transaction.rows(prefix, db=self._tables.destinations))
 
     def unreachable(self, team: str, now_ms: int) -> list[Unreachable]:
         """Return the team's targets that a live node cannot reach although another can, latest failure first."""

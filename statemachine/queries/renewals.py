@@ -8,7 +8,8 @@ from __future__ import annotations
 from statemachine.history.alerts import due_alerts
 from statemachine.model.limits import LATE_ROWS_MAX, ROLLUP_MAX
 from statemachine.model.records import Session
-from statemachine.store.keys import LANE_END, PINNED_START, node_digest, split_waiting_key
+from statemachine.store.apply_context import read_scheduling
+from statemachine.store.keys import LANE_END, PINNED_START, U64, node_digest, split_waiting_key
 from statemachine.store.rollup_queue import backlog_of, oldest_ms
 from statemachine.store.tables import POSTPONED_KEY, TableReader
 
@@ -33,13 +34,18 @@ class Renewals(TableReader):
     def has_maintenance(self, now_ms: int) -> bool:
         """Return whether there is work for a member's logged renewal: results, alerts or a queue to dispatch."""
         transaction, tables = self._transaction, self._tables
-        if self._is_rollup_due(now_ms) or transaction.count(tables.fan_outs):
+        if self._is_rollup_due(now_ms) or transaction.count(tables.fan_outs) or self._is_probe_due(now_ms):
             return True
         if next(due_alerts(transaction, tables, now_ms), None) or transaction.has_prefix(POSTPONED_KEY, db=tables.meta):
             return True
         return transaction.count(tables.waiting) > LATE_ROWS_MAX or any(
             now_ms - split_waiting_key(key)[2] < STUCK_AFTER_MS for key, _ in transaction.cursor(db=tables.waiting)
         )
+
+    def _is_probe_due(self, now_ms: int) -> bool:
+        cursor = self._transaction.cursor(db=self._tables.destination_timers)
+        is_due = cursor.first() and cursor.key() < U64.pack(now_ms + 1)
+        return is_due and read_scheduling(self._transaction, self._tables).pause is None
 
     def _is_rollup_due(self, now_ms: int) -> bool:
         backlog = backlog_of(self._transaction, self._tables)

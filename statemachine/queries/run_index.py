@@ -29,7 +29,7 @@ from statemachine.store.tables import TableReader, Tables
 
 _TABLES_OF = {
     RunState.SCHEDULED: ("timers",),
-    RunState.QUEUED: ("waiting", "parked", "group_queue_by_job", "fan_outs"),
+    RunState.QUEUED: ("waiting", "parked", "group_queue_by_job", "destination_queue_by_job", "fan_outs"),
     RunState.CLAIMED: ("claims",),
     RunState.RUNNING: ("claims", "timers", "fan_outs"),
     RunState.RETRYING: ("timers",),
@@ -79,7 +79,15 @@ class RunIndex(TableReader):
         kinds = {TIMER_KINDS.get(state) for state in states}
         # A parent that only waits for its node runs is in no table. It is found through them.
         needs_parents = "fan_outs" in names and has_unfinished_node_runs(self._transaction, self._tables)
-        for name in ("claims", "timers", "waiting", "parked", "group_queue_by_job", "fan_outs"):
+        for name in (
+            "claims",
+            "timers",
+            "waiting",
+            "parked",
+            "group_queue_by_job",
+            "destination_queue_by_job",
+            "fan_outs",
+        ):
             if name in names or needs_parents:
                 for key, value in self._transaction.cursor(db=getattr(self._tables, name)):
                     run_id = RUN_ID_IN[name](key)

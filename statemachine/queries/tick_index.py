@@ -31,7 +31,16 @@ from statemachine.store.tables import TICK_CHECK_KEY, TableReader
 from statemachine.store.version_history import read_history
 
 ScannedTable = Literal[
-    "jobs", "late_jobs", "due", "runs", "timers", "claims", "waiting", "parked", "group_queue_by_job"
+    "jobs",
+    "late_jobs",
+    "due",
+    "runs",
+    "timers",
+    "claims",
+    "waiting",
+    "parked",
+    "group_queue_by_job",
+    "destination_queue_by_job",
 ]
 LATE_JOBS_READ_MAX = 10_000
 _ID_IN = RUN_ID_IN | {"due": lambda key: split_due_key(key)[2]}

@@ -44,6 +44,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
         stop=None,
         parked=False,
         turn=None,
+        destination_wait=None,
     )
     with best_effort():
         dead = list_run(ctx, dead)
@@ -62,6 +63,8 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
 def _remove_index_rows(ctx: ApplyContext, run: Run) -> None:
     if run.turn is not None:
         index_turn(ctx, run, -1)
+    if run.destination_wait is not None:
+        ctx.destinations.index(run, -1)
     for table, key, _ in rows_of(run):
         if table == "waiting":
             ctx.waiting.discard(key)

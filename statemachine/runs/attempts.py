@@ -45,6 +45,7 @@ from statemachine.protocol.commands import (
     Detach,
     Finish,
     FinishFinal,
+    FinishUnavailable,
     FinishUnsent,
     Heartbeat,
     LeaseReply,
@@ -61,7 +62,9 @@ from statemachine.runs.lifecycle import allows, change, move_claim, next_token, 
 from statemachine.runs.losses import LossCause, lose_attempt
 from statemachine.runs.supersede import definition_at, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.destinations import destination_key
 from statemachine.store.keys import KIND_MASK
+from statemachine.store.ready_queue import target_name
 from statemachine.store.schedule_cursor import notify_bucket_owner
 
 OK = PlainReply()
@@ -119,6 +122,8 @@ def finish(ctx: ApplyContext, command: Finish, refusal: str | None = None) -> Re
         _score_target(ctx, run, command.outcome, finished_ms - started_ms)
         if (run.attempts or ctx.reachability.has_any) and _has_response(command):
             _note_reached(ctx, run, started_ms)
+        if ctx.destinations.has_any and _has_response(command) and not isinstance(command, FinishUnavailable):
+            _note_answer(ctx, run, started_ms if command.outcome is AttemptOutcome.SUCCEEDED else None)
     end_attempt(
         ctx,
         run,
@@ -145,9 +150,13 @@ def clamp_time(ctx: ApplyContext, run: Run, reported_ms: int) -> int:
 
 
 def _has_response(command: Finish) -> bool:
-    return not isinstance(command, FinishUnsent) and (
-        command.status is not None or command.outcome is AttemptOutcome.SUCCEEDED
-    )
+    is_unsent = command.is_unsent if isinstance(command, FinishUnavailable) else isinstance(command, FinishUnsent)
+    return not is_unsent and (command.status is not None or command.outcome is AttemptOutcome.SUCCEEDED)
+
+
+def _note_answer(ctx: ApplyContext, run: Run, success_ms: int | None) -> None:
+    if (job := current_job(ctx, run)) is not None:
+        ctx.destinations.note_answer(destination_key(run.team, target_name(job)), run, success_ms, ctx.now_ms)
 
 
 def _note_reached(ctx: ApplyContext, run: Run, started_ms: int) -> None:
@@ -308,7 +317,8 @@ def detach(ctx: ApplyContext, command: Detach) -> Reply:
     if run.stop is not None:
         end_stopped(ctx, run, in_progress=True, finished_ms=ctx.now_ms, **fields)
     elif run.lease is None:
-        _note_reached(ctx, run, clamp_time(ctx, run, command.started_ms))
+        _note_reached(ctx, run, started_ms := clamp_time(ctx, run, command.started_ms))
+        _note_answer(ctx, run, started_ms)
         ends_ms = min(ctx.now_ms + command.left_ms, TIME_MS_MAX)
         lease = Lease(
             until_ms=min(ctx.now_ms + command.heartbeat_ms, ends_ms),

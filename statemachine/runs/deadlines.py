@@ -13,6 +13,7 @@ from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, Run, RunKind, SkipReason
 from statemachine.protocol.commands import Deadline, PlainReply, Reply
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
+from statemachine.runs.destinations import give_up
 from statemachine.runs.lifecycle import deadline_ms, is_unstarted, skip
 from statemachine.store.apply_context import ApplyContext
 
@@ -31,8 +32,10 @@ def deadline(ctx: ApplyContext, command: Deadline) -> Reply:
 
 
 def enforce(ctx: ApplyContext, run: Run) -> None:
-    """Skip a run that missed its start deadline, or stop one that exceeded its run timeout."""
-    if missed_start_deadline(ctx, run):
+    """End a run that has waited too long for its destination, missed its start deadline or exceeded its run timeout."""
+    if run.waits_for_destination:
+        give_up(ctx, run)
+    elif missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
     else:
         stop(ctx, run, RUN_TIMEOUT)

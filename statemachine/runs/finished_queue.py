@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from statemachine.model.health import WAITING
 from statemachine.model.limits import LATE_THRESHOLD_MS
-from statemachine.model.records import FINAL_STATES, Job, RollupEntry, RollupKind, Run, RunKind, RunState
+from statemachine.model.records import FINAL_STATES, UNAVAILABLE, Job, RollupEntry, RollupKind, Run, RunKind, RunState
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.schedule_cursor import request_completion_check
 
@@ -48,6 +48,13 @@ def record_late_wait(ctx: ApplyContext, run: Run, late_ms: int) -> None:
     _record(ctx, replace(run, reason=WAITING), "waiting", late_ms=late_ms)
 
 
+def record_unavailable(ctx: ApplyContext, run: Run, error: str | None) -> None:
+    """Queue a failure for a run that now waits for its destination, so that its job is failing."""
+    entry = RollupEntry(run_id=run.run_id, kind="retried", state=RunState.RETRYING, at_ms=ctx.now_ms)
+    detail = f"node {run.node}: {error}" if run.kind is _NODE else error
+    ctx.add_rollup_entry(replace(entry, reason=UNAVAILABLE, detail=detail, attempt=run.attempt))
+
+
 def maybe_request_completion_check(ctx: ApplyContext, job: Job) -> None:
     """Queue the auto-delete check for a job that a change left with no future ticks."""
     if job.after_completion == "delete" and job.first_due_ms is None:
@@ -82,8 +89,8 @@ def _record(ctx: ApplyContext, run: Run, kind: RollupKind, late_ms: int | None =
 def _late_ms(before: Run, run: Run) -> int | None:
     """Return the start delay when a run's first attempt leaves `claimed`, unless it was already reported.
 
-    Retries are never late, because they wait for their backoff.
+    Retries are never late, because they wait for their backoff. Nor are runs that have waited for their destination.
     """
     if before.late_noted or before.state is not _CLAIMED or before.has_started or run.started_ms is None:
         return None
-    return run.started_ms - run.release_ms
+    return None if before.destination_wait else run.started_ms - run.release_ms

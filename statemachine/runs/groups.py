@@ -18,7 +18,7 @@ def with_turn(ctx: ApplyContext, run: Run) -> Run:
     if run.state is RunState.CLAIMED or run.state is RunState.RUNNING:
         return run
     job = ctx.job(run.job_id) if run.state is RunState.QUEUED and not (run.parked or run.fan_out) else None
-    if job is None or job.group is None:
+    if job is None or job.group is None or run.waits_for_destination:
         return run if turn is None else replace(run, turn=None, release_ms=run.ready_ms if job else run.release_ms)
     release_ms, misses = run.ready_ms, 0 if turn is None else turn.misses
     if misses > GROUP_MISSES_MAX and job.version == run.job_version:  # It must not use up every start time.

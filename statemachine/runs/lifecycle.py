@@ -1,7 +1,8 @@
 """Create runs and apply their state transitions, keeping the indexes and counts consistent.
 
-An unfinished run is in exactly one of `waiting`, `parked`, `group_queue`, `claims` and `timers`. Every transition goes
-through `change`, which moves the run between them. A parent of node runs is in `fan_outs` instead, while it has work.
+An unfinished run is in exactly one of `waiting`, `parked`, `group_queue`, `destination_queue`, `claims` and `timers`.
+Every transition goes through `change`, which moves the run between them. A parent of node runs is in `fan_outs`
+instead, while it has work.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import msgspec
 
 from statemachine.dead.changes import list_run, unlist_run
 from statemachine.dead.redrives import note_redrive
-from statemachine.model.limits import ATTEMPTS_KEPT_MAX
+from statemachine.model.limits import ATTEMPTS_KEPT_MAX, DESTINATION_WAIT_MS
 from statemachine.model.records import (
     FINAL_STATES,
     Attempt,
@@ -33,8 +34,10 @@ from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.max_runs import refund
 from statemachine.runs.node_runs import count_node_run, index_parent, pending_key
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.destinations import destination_rows
 from statemachine.store.keys import (
     SEPARATOR,
+    TAGS_BYTES,
     U64,
     bucket_of,
     dead_key,
@@ -120,6 +123,8 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         fields["earlier_claims"] = _with_current_claim(run)
     fields["state"] = state
     new = msgspec.structs.replace(run, **fields)
+    if run.destination_wait is not None and state is not _QUEUED and not is_held(new):
+        new = msgspec.structs.replace(new, destination_wait=None)
     if run.turn is not None or (state is _QUEUED and ctx.groups.has_any):
         new = with_turn(ctx, new)
     if new.budget_id is not None and state in FINAL_STATES and not new.has_executed:
@@ -132,7 +137,8 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
     if state is not _RUNNING or not (is_held(new) and is_held(run)):
         _leave(ctx, run)
         _enter(ctx, new)
-    if (run.start_by_ms, run.end_by_ms, new.start_by_ms, new.end_by_ms) != _NO_DEADLINES:
+    has_wait = run.destination_wait or new.destination_wait
+    if has_wait or (run.start_by_ms, run.end_by_ms, new.start_by_ms, new.end_by_ms) != _NO_DEADLINES:
         _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
     if state is not _CLAIMED:
         record_change(ctx, run, new)
@@ -147,7 +153,8 @@ def requeue(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Non
     if is_released_early(ctx, run):
         reschedule(ctx, run, **fields)
     else:
-        change(ctx, run, move, end_by_ms=run.end_by_ms if run.has_started else None, **UNCLAIMED, **fields)
+        end_by_ms = run.end_by_ms if run.has_started or run.destination_wait else None
+        change(ctx, run, move, end_by_ms=end_by_ms, **UNCLAIMED, **fields)
 
 
 def is_released_early(ctx: ApplyContext, run: Run) -> bool:
@@ -271,6 +278,9 @@ def timer_ms(run: Run) -> int:
 
 def deadline_ms(run: Run) -> int | None:
     """Return the run's next deadline: its start deadline while it is unstarted, else its run timeout."""
+    if (wait := run.destination_wait) is not None and wait.released_ms is None:
+        start_by_ms = None if run.retries else run.start_by_ms
+        return min(filter(None, (wait.since_ms + DESTINATION_WAIT_MS, start_by_ms, run.end_by_ms)))
     if run.start_by_ms is not None and is_unstarted(run):
         return run.start_by_ms
     return None if run.end_by_ms is None or run.state in FINAL_STATES else run.end_by_ms
@@ -319,6 +329,10 @@ def _enter(ctx: ApplyContext, run: Run) -> None:
         index_turn(ctx, run, 1)
     if run.kind is _BACKFILL:
         _list_outstanding(ctx, run)
+    if run.destination_wait is not None:
+        ctx.destinations.index(run, 1)
+        if run.waits_for_destination:
+            return
     if run.fan_out is not None and state not in FINAL_STATES:
         index_parent(ctx, run, present=True)
     elif state is _QUEUED:
@@ -348,6 +362,10 @@ def _list_outstanding(ctx: ApplyContext, run: Run) -> None:
 
 def _leave(ctx: ApplyContext, run: Run) -> None:
     state = run.state
+    if run.destination_wait is not None:
+        ctx.destinations.index(run, -1)
+        if run.waits_for_destination:
+            return
     if run.turn is not None:
         index_turn(ctx, run, -1)
         if run.turn.is_waiting:
@@ -461,6 +479,8 @@ def _state_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
         yield "timers", timer_key(run), timer_value(run)
     elif run.waits_for_group:
         yield from queue_rows(run)
+    elif run.waits_for_destination:
+        yield from destination_rows(run)
     elif run.parked:
         yield "parked", parked_key(overlap_scope(run), run.release_ms, run.run_id), catch_up_value(run)
     else:
@@ -487,6 +507,7 @@ RUN_ID_AT: dict[str, Callable[[bytes], str]] = {
     "claims": _after_number,
     "parked": _after_number,
     "group_queue_by_job": lambda key: key.partition(SEPARATOR)[2][U64.size + 1 :].decode(),
+    "destination_queue_by_job": lambda key: key.partition(SEPARATOR)[2][U64.size + TAGS_BYTES :].decode(),
     "active_by_job": _after_name,
     "backfill_runs": _after_name,
 }

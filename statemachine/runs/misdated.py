@@ -28,12 +28,15 @@ def is_future(stamp_ms: int | None, now_ms: int) -> bool:
 
 
 def last_stamp_ms(run: Run) -> int:
-    return max(run.created_ms, run.claimed_ms or 0, run.started_ms or 0, run.finished_ms or 0)
+    waited_ms = 0 if run.destination_wait is None else run.destination_wait.joined_ms
+    return max(run.created_ms, run.claimed_ms or 0, run.started_ms or 0, run.finished_ms or 0, waited_ms)
 
 
 def is_unused_tick(run: Run) -> bool:
     """Return whether the record is a skip or an unstarted run of a tick, which may therefore still run."""
-    is_untouched = not (run.attempts or run.retries) and (run.fan_out is None or not run.fan_out.total)
+    is_untouched = not (run.attempts or run.retries or run.destination_wait) and (
+        run.fan_out is None or not run.fan_out.total
+    )
     return run.kind is RunKind.SCHEDULED and run.state in _UNSTARTED and is_untouched
 
 
@@ -86,4 +89,7 @@ def _timers(run: Run, now_ms: int) -> dict[str, Any]:
     if (lease := run.lease) is not None:
         ends_ms = back(lease.ends_ms)
         fields["lease"] = replace(lease, until_ms=min(now_ms + lease.heartbeat_ms, ends_ms), ends_ms=ends_ms)
+    if (wait := run.destination_wait) is not None:
+        times = {"since_ms": min(wait.since_ms, now_ms), "joined_ms": now_ms, "compared_ms": now_ms, "next_ms": 0}
+        fields["destination_wait"] = replace(wait, **times)
     return fields | {"release_ms": min(run.release_ms, now_ms)}

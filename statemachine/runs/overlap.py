@@ -21,6 +21,7 @@ from statemachine.model.health import REPLACED, WAITING, WAITING_DETAIL
 from statemachine.model.job_spec import OverlapPolicy, concurrency_limit
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX, POSTPONED_SCOPES_MAX
 from statemachine.model.records import (
+    DESTINATION_MISFIRE,
     FINAL_STATES,
     GROUP_FULL,
     FanOut,
@@ -37,6 +38,7 @@ from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
+from statemachine.runs.destinations import skip_outdated_ticks
 from statemachine.runs.early_release import take_back
 from statemachine.runs.groups import has_earlier_run, is_queue_full
 from statemachine.runs.lifecycle import (
@@ -88,6 +90,8 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
         return
     if job.misfire_policy != "skip" and may_misfire(run):
         run = _follow_missed_ticks(ctx, job, run)
+    if ctx.destinations.has_any and may_misfire(run):
+        run = _follow_waiting_ticks(ctx, job, run)
     scope = overlap_scope(run)
     policy = run.overlap_policy or job.overlap_policy
     if not has_concurrency_limit(job):
@@ -129,6 +133,22 @@ def _follow_missed_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
         active = ctx.listed_run(active_id)
         if is_unstarted(active) and is_missed(ctx, job, active):
             skip(ctx, active, SUPERSEDED)
+    return run
+
+
+def _follow_waiting_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
+    """Keep the overlap policy from dropping a due tick for an older one that waits for its destination. Return it."""
+    skip_outdated_ticks(ctx, job, run)
+    blockers = _blockers_of(ctx, overlap_scope(run))
+    active = None if blockers.active_id is None else ctx.listed_run(blockers.active_id)
+    if active is None or active.destination_wait is None:
+        return run
+    if job.misfire_policy == "catch_up":
+        # Fire stops an ordinary job long before its backlog is full, but not an `all_nodes` job.
+        return run if is_backlog_full(ctx, overlap_scope(run)) else replace(run, catch_up=True)
+    is_dropped = job.overlap_policy == "skip" and not _may_start(run, concurrency_limit(job, "skip"), blockers)
+    if is_dropped and active.waits_for_destination and is_tick(active) and not active.retries:
+        skip(ctx, active, DESTINATION_MISFIRE)
     return run
 
 

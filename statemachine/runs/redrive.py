@@ -73,6 +73,7 @@ def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
         **attempt_policy(job, attempt),
         retries=run.retries + 1,
         losses=0,
+        passed_over=0,
         release_ms=max(ready_ms(ctx, run), ctx.now_ms),
         finished_ms=None,
         retry_at_ms=None,

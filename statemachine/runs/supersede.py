@@ -17,6 +17,7 @@ from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, 
 from statemachine.model.transitions import Transition
 from statemachine.protocol.codec import decode_job
 from statemachine.runs.deadlines import start_by_ms
+from statemachine.runs.destinations import outlasts_change, release_waiting
 from statemachine.runs.groups import is_queue_full, with_turn
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import allows, attempt_policy, change, deactivate, is_held, move_times, requeue, skip
@@ -88,6 +89,9 @@ def supersede(ctx: ApplyContext, run: Run) -> None:
     A re-armed run waits in `timers`, because this may be called during dispatch.
     """
     job = ctx.job(run.job_id)
+    if job is not None and run.destination_wait is not None and outlasts_change(job, run):
+        release_waiting(ctx, run, job)
+        return
     if job is not None and _keeps_its_place(ctx, job, run):
         moved = msgspec.structs.replace(run, job_version=job.version)
         if run.parked:
@@ -161,7 +165,8 @@ def _is_still_needed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     version = run.job_version if value is None else unpack_row(value)[0]
     if version == job.version:
         return True
-    if job.paused_ms is not None or not (run.redelivered or _is_ready_and_wanted(ctx, job, run)):
+    is_redelivery = run.redelivered and run.destination_wait is None
+    if job.paused_ms is not None or not (is_redelivery or _is_ready_and_wanted(ctx, job, run)):
         return False
     # The tick was due before the change, so the new definition does not fire it again.
     # A run that kept its place may have been promoted since its row's version was replaced.

@@ -44,6 +44,7 @@ from statemachine.protocol.codec import (
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import RunsChanged, change_of
 from statemachine.store.checksums import Transaction
+from statemachine.store.destinations import Destinations
 from statemachine.store.groups import Groups
 from statemachine.store.interruptions import note_clock_step
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
@@ -105,7 +106,7 @@ class ApplyContext:
         self.waiting = WaitingQueue(transaction, tables)
         self.usage = Usage(transaction, tables)
         self.targets = Targets(transaction, tables)
-        self.reachability = Reachability(transaction, tables)
+        self.reachability, self.destinations = Reachability(transaction, tables), Destinations(transaction, tables)
         self.groups = Groups(transaction, tables)
         self.workers = Workers(transaction, tables)
         self._teams: dict[str, Team | None] = {}
@@ -284,6 +285,8 @@ class ApplyContext:
             self.redefined.add(job.job_id)
         if self.groups.has_any:
             self.groups.note_job_change(job.job_id)
+        if self.destinations.has_any:
+            self.destinations.note_job_change(job.job_id)
         self._jobs[job.job_id] = job
 
     def add_job(self, job: Job) -> None:
@@ -294,6 +297,8 @@ class ApplyContext:
         self.transaction.delete(job_id.encode(), db=self.tables.jobs)
         if self.groups.has_any:
             self.groups.note_job_change(job_id)
+        if self.destinations.has_any:
+            self.destinations.note_job_change(job_id)
         self._jobs[job_id] = None
 
     def run(self, run_id: str) -> Run | None:
@@ -496,6 +501,8 @@ class ApplyContext:
         self.usage.flush()
         self.targets.flush()
         self.reachability.flush()
+        if self.destinations.changed:
+            self.destinations.flush(self.now_ms)
         if self.groups.changed:
             self.groups.flush(self.now_ms)
         self._flush_counters()

@@ -243,6 +243,7 @@ _PARSERS = {
     "reschedule": _reschedule,
     "finish": _finish,
     "finish_final": _finish,
+    "finish_unavailable": _finish,
     "finish_unsent": _finish,
     "start": _start,
     "expire_leases": _expire_leases,

@@ -1,0 +1,151 @@
+"""The records, queues and timers of unavailable destinations. dispatch/destinations.py decides which runs wait."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from msgspec.structs import replace
+
+from statemachine.model.limits import DESTINATION_IDLE_MS, DESTINATION_PROBE_MS_MIN, MISDATED_AFTER_MS
+from statemachine.model.records import Destination, Run, RunKind
+from statemachine.protocol.codec import decoder_of, encode
+from statemachine.store.checksums import Transaction
+from statemachine.store.groups import CHANGED_JOBS
+from statemachine.store.keys import (
+    TAGS_BYTES,
+    U64,
+    archive_key,
+    is_tick,
+    node_digest,
+    pair_prefix,
+    parked_prefix,
+    team_prefix,
+)
+from statemachine.store.tables import Tables
+from statemachine.store.usage import add_to_count
+
+IN_ORDER, BY_TIME = b"o", b"t"
+"""The two orders of a destination's queue: as for dispatch, and by the time from which a run may be tried."""
+
+decode_destination: Callable[[bytes], Destination] = decoder_of(Destination)
+
+
+def destination_key(team: str, name: str) -> bytes:
+    """Return a key of `destinations`, which is also the destination's prefix in `destination_queue`."""
+    return team_prefix(team) + pair_prefix(name)
+
+
+def ticks_prefix(job_id: str, version: int, node: str | None = None) -> bytes:
+    """Return the prefix in `destination_queue_by_job` of a job's ticks, or of their node runs on one node."""
+    return archive_key(job_id, version) + node_digest(node or "")
+
+
+def prefix_by_job(run: Run) -> bytes:
+    """Return the run's prefix in `destination_queue_by_job`. Runs that cannot misfire are apart from the ticks."""
+    if run.retries or not is_tick(run):
+        return archive_key(run.job_id, run.job_version) + bytes(TAGS_BYTES)
+    return ticks_prefix(run.job_id, run.job_version, run.node if run.kind is RunKind.NODE else None)
+
+
+def destination_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
+    """Yield the (table, key, value) of the rows of a run that waits for its destination."""
+    wait, run_id = run.destination_wait, run.run_id.encode()
+    assert wait is not None
+    key, value = destination_key(run.team, wait.name), U64.pack(wait.next_ms) + run_id
+    yield "destination_queue", key + IN_ORDER + bytes((9 - run.priority,)) + U64.pack(run.release_ms) + run_id, value
+    yield "destination_queue", key + BY_TIME + value, value
+    yield "destination_queue_by_job", prefix_by_job(run) + run_id, b""
+
+
+class Destinations:
+    """One apply's view of the destinations that have failed recently. Each is identified by its `destination_key`."""
+
+    def __init__(self, transaction: Transaction, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
+        self.has_any = transaction.count(tables.destinations) > 0
+        self.changed: dict[bytes, Destination] = {}
+        self.answers: dict[bytes, int] = {}
+        """The number of calls that each destination has answered in this apply."""
+
+    def get(self, key: bytes) -> Destination | None:
+        return self.changed.get(key) or self._transaction.load(key, self._tables.destinations, decode_destination)
+
+    def __getitem__(self, key: bytes) -> Destination:
+        destination = self.get(key)
+        assert destination is not None, "a destination must outlive its timer and its waiting runs"
+        return destination
+
+    def ensure(self, team: str, name: str, now_ms: int) -> bytes:
+        """Create the destination's record unless it has one, and return its key."""
+        if self.get(key := destination_key(team, name)) is None:
+            self.changed[key] = Destination(team=team, name=name, probe_ms=now_ms + DESTINATION_PROBE_MS_MIN)
+            self.has_any = True
+            add_to_count(self._transaction, self._tables.destination_counts, team, 1)
+        return key
+
+    def update(self, key: bytes, **fields: Any) -> None:
+        self.changed[key] = replace(self[key], **fields)
+
+    def index(self, run: Run, change: int) -> None:
+        """Add a run to its destination's count and, unless it was released, to the queue (+1), or remove it (-1)."""
+        assert run.destination_wait is not None
+        key = destination_key(run.team, run.destination_wait.name)
+        self.update(key, waiting=self[key].waiting + change)
+        for table, row, value in destination_rows(run) if run.waits_for_destination else ():
+            if change > 0:
+                self._transaction.put(row, value, db=getattr(self._tables, table))
+            else:
+                self._transaction.delete(row, db=getattr(self._tables, table))
+
+    def note_answer(self, key: bytes, run: Run, success_ms: int | None, now_ms: int) -> None:
+        """Note that the destination has answered the run's call. `success_ms` is its start, if it succeeded."""
+        if (known := self.get(key)) is None:
+            return
+        had_failed = run.destination_wait is not None and run.destination_wait.failures > 0
+        self.answers[key] = self.answers.get(key, 0) + 1
+        self.changed[key] = replace(
+            known,
+            failures=(),
+            nodes=(),
+            probe_ms=min(known.probe_ms, now_ms + DESTINATION_PROBE_MS_MIN),
+            success_ms=max(known.success_ms, success_ms or 0),
+            progress_ms=now_ms if had_failed else known.progress_ms,
+        )
+
+    def note_job_change(self, job_id: str) -> None:
+        """Have the dispatcher revisit the job's waiting runs."""
+        if self._transaction.has_prefix(parked_prefix(job_id), db=self._tables.destination_queue_by_job):
+            self._transaction.put(CHANGED_JOBS + job_id.encode(), b"", db=self._tables.destination_timers)
+
+    def has_ticks(self, prefix: bytes) -> bool:
+        """Return whether a run with this `ticks_prefix` waits."""
+        return self._transaction.has_prefix(prefix, db=self._tables.destination_queue_by_job)
+
+    def queue(self, key: bytes, order: bytes) -> Iterator[tuple[int, str, bytes]]:
+        """Yield the (`next_ms`, run id, row key) of a destination's waiting runs."""
+        for row, value in self._transaction.rows(key + order, db=self._tables.destination_queue):
+            yield U64.unpack_from(value)[0], value[U64.size :].decode(), row
+
+    def flush(self, now_ms: int) -> None:
+        """Write the changed destinations and their timers, and delete those that are idle."""
+        transaction, tables = self._transaction, self._tables
+        for key, known in sorted(self.changed.items()):
+            transaction.delete(U64.pack(known.wake_ms) + key, db=tables.destination_timers)
+            if not known.waiting and abs(now_ms - known.failed_ms) >= DESTINATION_IDLE_MS:
+                transaction.delete(key, db=tables.destinations)
+                add_to_count(transaction, tables.destination_counts, known.team, -1)
+                continue
+            current = _without_future_times(known, now_ms)
+            first = next(self.queue(key, BY_TIME), None)
+            wake_ms = now_ms + DESTINATION_IDLE_MS if first is None else max(first[0], current.probe_ms)
+            transaction.put(U64.pack(wake_ms) + key, b"", db=tables.destination_timers)
+            transaction.put(key, encode(replace(current, wake_ms=wake_ms, updated_ms=now_ms)), db=tables.destinations)
+
+
+def _without_future_times(known: Destination, now_ms: int) -> Destination:
+    """Forget what was recorded before the cluster clock was set back."""
+    if known.updated_ms <= now_ms + MISDATED_AFTER_MS:
+        return known
+    return replace(known, failures=(), since_ms=now_ms, failed_ms=now_ms, probe_ms=now_ms, success_ms=0, progress_ms=0)

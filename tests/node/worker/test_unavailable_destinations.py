@@ -1,0 +1,144 @@
+"""Whole nodes, in virtual time, against a destination that is down, sheds load or is partly broken."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.fuzz import invariants
+from chaos.fuzz.cluster import MemoryCluster
+from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.http.egress import EgressRules
+from executor.registry import is_unavailable
+from statemachine.model.records import Run
+from statemachine.model.targets import HttpTarget
+from statemachine.protocol.codec import decode_run, encode_command
+from tests.support.node.memory_cluster import EPOCH_MS
+from tests.support.statemachine.driver import put_job, set_version
+
+OK = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
+DOWN = Outcome.failure("cannot connect to api.test:80: Connection refused", is_unsent=True)
+
+
+def refusal(status: int, **fields: Any) -> Outcome:
+    return Outcome(kind=OutcomeKind.FAILED, status=status, detail=f"HTTP {status}", **fields)
+
+
+class Site:
+    """The executor of every node. A call that succeeds takes 200 ms, and one that fails takes no time."""
+
+    def __init__(self, root: Path) -> None:
+        self.cluster = MemoryCluster(root, lambda _: {"http": self}, epoch_ms=EPOCH_MS)
+        self.answer: Callable[[Assignment], Outcome] = lambda _: OK
+        self.calls: Counter[str] = Counter()
+        self.delivered: list[tuple[float, str]] = []
+
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        self.calls[assignment.job_id] += 1
+        if (outcome := self.answer(assignment)) is OK:
+            self.delivered.append((self.cluster.now_s, assignment.job_id))
+            await asyncio.sleep(0.2)
+        return outcome
+
+    async def close(self) -> None:
+        """Do nothing."""
+
+    def create(self, count: int, path: str = "a", **fields: Any) -> None:
+        """Create jobs without retries that are due in two seconds. They are one-offs unless they have `expressions`."""
+        self.cluster.run(max(3 - self.cluster.now_s, 0))
+        now_ms = self.cluster.now_ms
+        due_ms = now_ms // 1000 * 1000 + 2000
+        usual = {"target": HttpTarget(url=f"http://api.test/{path}"), "max_retries": 0, "first_due_ms": due_ms}
+        usual |= {"created_ms": now_ms, "updated_ms": now_ms, "run_at_ms": None if "expressions" in fields else due_ms}
+        for number in range(count):
+            command = put_job(f"{path}{number}", now_ms=now_ms, **usual | fields)
+            self.cluster.apply(self.cluster.serving[0], encode_command(command))
+
+    def runs(self, path: str = "a") -> list[Run]:
+        invariants.check(self.cluster)
+        return [run for run in map(decode_run, self.cluster.table("runs").values()) if run.job_id.startswith(path)]
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    with closing((created := Site(tmp_path)).cluster):
+        yield created
+
+
+@pytest.mark.parametrize(
+    ("failure", "down_s"), [(DOWN, 110), (refusal(502), 110), pytest.param(DOWN, 3600, marks=pytest.mark.long)]
+)
+def test_one_offs_arrive_within_30_s_of_the_end_of_an_outage(site: Site, failure: Outcome, down_s: int) -> None:
+    site.answer = lambda _: failure
+    site.create(50)
+    site.cluster.run(20)
+    first_calls = site.calls.total()
+    site.cluster.crash("n1", 10)
+    site.cluster.run(down_s - 20)
+    assert site.calls.total() - first_calls <= down_s / 4
+    site.answer = lambda _: OK
+    site.cluster.run(30)
+    assert len(site.delivered) == len({job_id for _, job_id in site.delivered}) == 50
+
+
+@pytest.mark.parametrize(
+    ("failure", "limit", "window_s"),
+    [(refusal(429), 10, 1), (refusal(429, retry_after_s=5), 30, 5), (refusal(503), 2, 0.2)],
+)
+def test_excess_of_a_burst_is_delivered(site: Site, failure: Outcome, limit: int, window_s: float) -> None:
+    def answer(_: Assignment) -> Outcome:
+        return OK if sum(site.cluster.now_s - at_s < window_s for at_s, _ in site.delivered) < limit else failure
+
+    site.answer = answer
+    site.create(120)
+    site.cluster.run(1.5 * 120 / limit * window_s + 2)
+    assert len(site.delivered) == 120
+    assert site.calls.total() < 4 * 120
+
+
+def test_broken_path_uses_its_retries_and_delays_no_other(site: Site) -> None:
+    site.answer = lambda assignment: refusal(503) if assignment.job_id.startswith("a") else OK
+    site.create(1, "b", expressions=("@every 1s",))
+    site.create(8, max_retries=1, backoff_base_s=1)
+    site.cluster.run(25)
+    assert [(run.state, run.retries) for run in site.runs()] == [("dead", 1)] * 8
+    assert max(run.started_ms - run.due_ms for run in site.runs("b") if run.started_ms) < 100
+
+
+def test_recurring_jobs_only_probe_and_keep_their_recent_ticks(site: Site) -> None:
+    site.answer = lambda _: refusal(503)
+    site.create(8, expressions=("@every 4s",), misfire_grace_s=1)
+    site.cluster.run(20)
+    site.calls.clear()
+    site.cluster.run(30)
+    assert site.calls.total() <= 12
+    assert sum(run.waits_for_destination for run in site.runs()) == 8
+
+
+@pytest.mark.parametrize("failure", [DOWN, refusal(503)])
+def test_failures_use_retries_at_cluster_version_5(site: Site, failure: Outcome) -> None:
+    site.cluster.settings["hold_cluster_version"] = True
+    set_version(site.cluster.machine, 5)
+    site.answer = lambda _: failure
+    site.create(1)
+    site.cluster.run(4)
+    assert [(run.state, run.attempt) for run in site.runs()] == [("dead", 3 if failure.is_unsent else 1)]
+
+
+@pytest.mark.parametrize("address", ["169.254.0.1", "100.100.100.200", "127.0.0.1", "10.0.0.1"])
+def test_blocked_address_is_not_waited_for(address: str) -> None:
+    reason = EgressRules(allow_loopback=False, deny=(ip_network("10.0.0.0/8"),)).block_reason(address)
+    assert not is_unavailable({"type": "http"}, Outcome.failure(f"cannot connect to x: {reason}", is_unsent=True))
+
+
+@pytest.mark.parametrize(("kind", "statuses"), [("http", [429, 502, 503]), ("grpc", [8, 14]), ("container", [])])
+def test_failures_that_are_waited_for(kind: str, statuses: list[int]) -> None:
+    assert [status for status in range(600) if is_unavailable({"type": kind}, refusal(status))] == statuses
+    assert is_unavailable({"type": kind}, DOWN) == bool(statuses)

@@ -1,0 +1,335 @@
+"""Runs that wait for an unavailable destination. tests/node/worker has whole outages and rate limits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from chaos.fuzz import invariants
+from statemachine.dead.causes import cause_of
+from statemachine.model.groups import GroupSpec
+from statemachine.model.job_spec import Notify
+from statemachine.model.records import DESTINATION_MISFIRE, AttemptOutcome, Run
+from statemachine.model.targets import GrpcTarget, HttpTarget, NoopTarget
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_notification, decode_run
+from statemachine.runs.misdated import is_misdated, redate
+from statemachine.store.destinations import destination_rows
+from statemachine.store.keys import run_id_of
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+from tests.support.statemachine.timeline import Timeline
+
+API, OTHER_PATH = HttpTarget(url="http://api.test/a"), HttpTarget(url="http://api.test/b")
+CORRECTED = HttpTarget(url="http://other.test/a")
+REFUSED = "cannot connect to api.test:80: Connection refused"
+DAY_S = 86_400
+
+
+class Outage(Timeline):
+    def add(self, *job_ids: str, ahead_ms: int = 0, **fields: Any) -> list[str]:
+        """Create jobs without retries, fire one tick of each, and return the run ids."""
+        due_ms = self.now_ms + ahead_ms
+        fields = {"target": API, "max_retries": 0, "first_due_ms": due_ms, "now_ms": self.now_ms} | fields
+        ticks = (tick(due_ms, job_id=job_id) for job_id in job_ids)
+        self.driver.apply(*(put_job(job_id, **fields) for job_id in job_ids), fire(*ticks, now_ms=self.now_ms))
+        return [run_id_of(job_id, due_ms) for job_id in job_ids]
+
+    def edit(self, job_id: str = "A", **fields: Any) -> None:
+        usual = {"target": CORRECTED, "version": 2, "first_due_ms": None, "now_ms": self.now_ms}
+        assert self.driver.put(job_id, **usual | fields).code == "ok"
+
+    def runs(self) -> list[Run]:
+        return list(map(decode_run, self.driver.table("runs").values()))
+
+    def claimed(self) -> list[str]:
+        return [run.run_id for run in self.runs() if run.state == "claimed"]
+
+    def fail(self, status: int | None = None, **fields: Any) -> list[str]:
+        """Report every claim as unsent or, with a status, as refused. Return the codes of the replies."""
+        usual = dict.fromkeys(("now_ms", "started_ms", "finished_ms"), self.now_ms)
+        usual |= {"outcome": AttemptOutcome.FAILED, "status": status, "is_unsent": status is None, "detail": REFUSED}
+        held = [run for run in self.runs() if run.state == "claimed"]
+        reports = [c.FinishUnavailable(**{"run_id": run.run_id, "token": run.token} | usual | fields) for run in held]
+        return [reply.code for reply in self.driver.apply(*reports).replies]
+
+    def stay_down(self, seconds: int) -> None:
+        for _ in range(seconds // 2):
+            self.wait(2)
+            self.fail()
+
+    def skip_time(self, seconds: int) -> None:
+        """Let time pass in one step. A lone node's clock is believed after a few renewals."""
+        self.now_ms += seconds * 1000
+        for _ in range(30):
+            self.wait(0)
+
+    def recover(self) -> list[str]:
+        """Let every call succeed, and return the runs in the order of their calls."""
+        self.wait(16)
+        order = []
+        while claimed := self.claimed():
+            order.append(claimed[0])
+            self.finish(claimed[0])
+        return order
+
+    def events(self) -> list[tuple[str, str | None]]:
+        return [(one.event, one.detail) for one in map(decode_notification, self.driver.table("outbox").values())]
+
+
+@pytest.fixture
+def outage(driver: Driver) -> Iterator[Outage]:
+    driver.open(slots=100)
+    driver.own_all()
+    yield Outage(driver)
+    invariants.check(driver)
+    with driver.read_view() as view:
+        assert not view.counters().commands_failed and not view.find_stuck("runs", None, rows_max=99, keys_max=1).keys
+
+
+@pytest.mark.parametrize(
+    ("status", "fields", "state"),
+    [
+        (None, {"delivery": "at_most_once"}, "succeeded"),
+        (503, {"delivery": "at_most_once"}, "dead"),
+        (503, {}, "succeeded"),
+        (14, {"target": GrpcTarget(address="api.test:1", rpc="a.B/C")}, "succeeded"),
+        (None, {"target": NoopTarget()}, "dead"),
+    ],
+)
+def test_which_runs_wait(outage: Outage, status: int | None, fields: dict[str, Any], state: str) -> None:
+    outage.add("A", **fields)
+    assert (outage.fail(token=9), outage.fail(outcome=AttemptOutcome.SUCCEEDED)) == (["fenced"], ["malformed"])
+    outage.fail(status)
+    assert outage.health() == "failing" and not outage.claimed()
+    outage.recover()
+    assert [(run.state, run.retries) for run in outage.runs()] == [(state, 0)]
+    outage.wait(62)
+    assert not outage.driver.table("destinations")
+
+
+def test_probes_are_few_and_rotate(outage: Outage) -> None:
+    runs, probed = outage.add(*"ABCDEF"), set()
+    outage.fail()
+    for _ in range(20):
+        outage.wait(2)
+        assert len(outage.claimed()) <= 2
+        probed.update(outage.claimed())
+        outage.fail()
+    assert probed == set(runs)
+    with outage.driver.read_view() as view:
+        assert (view.destination("t", "host api.test").waiting, list(view.destinations("u"))) == (6, [])
+        assert [view.renewals().has_maintenance(outage.now_ms + ms) for ms in (0, 15_000)] == [False, True]
+
+
+def test_rounds_grow_while_long_calls_have_no_result(outage: Outage) -> None:
+    outage.add(*map(str, range(40)))
+    outage.fail()
+    outage.wait(8)
+    assert len(outage.claimed()) == 40
+
+
+def test_work_of_an_apply_is_bounded(outage: Outage, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.store.apply_context.BULK_RUNS_MAX", 3)
+    outage.add(*map(str, range(20)))
+    outage.fail()
+    outage.wait(4)
+    assert len(outage.claimed()) == 2 + 3
+
+
+def test_only_runs_of_the_failing_route_and_team_are_held_back(outage: Outage) -> None:
+    outage.add(*"ABCDE")
+    outage.fail(503)
+    [held], [ahead] = outage.add("F"), outage.add("G", ahead_ms=5000)
+    others = outage.add("H", target=OTHER_PATH) + outage.add("I", team="u")
+    assert outage.claimed() == others
+    assert outage.driver.run(held).waits_for_destination and outage.driver.run(ahead).state == "scheduled"
+    outage.send(c.Withdraw, run_id=others[0], token=1)
+    assert outage.driver.run(others[0]).waits_for_destination
+    outage.finish(others[1])
+    outage.send(c.RunNow, job_id="A", nonce="x")
+    assert len(outage.claimed()) == 1
+
+
+def test_withdrawn_probe_waits_again(outage: Outage) -> None:
+    first, *_ = outage.add(*"ABCDE")
+    outage.fail(503)
+    outage.wait(2)
+    outage.send(c.Withdraw, run_id=first, token=2)
+    assert outage.driver.run(first).waits_for_destination
+
+
+def test_retry_after_also_holds_runs_that_were_not_tried(outage: Outage) -> None:
+    outage.add(*"ABCDE")
+    outage.fail(429, retry_after_ms=20_000)
+    outage.add("F")
+    outage.wait(18)
+    assert not outage.claimed()
+    assert len(outage.recover()) == 6
+
+
+@pytest.mark.parametrize(("is_shedding", "state"), [(False, "dead"), (True, "queued")])
+def test_refusals_use_retries_only_if_no_refused_run_gets_through(
+    outage: Outage, is_shedding: bool, state: str
+) -> None:
+    [run_id] = outage.add("A")
+    outage.fail(503)
+    for job_id in "BCD":
+        outage.wait(2)
+        [other] = outage.add(job_id)
+        if is_shedding:
+            outage.fail(503)
+            outage.wait(16)
+        outage.finish(other)
+        outage.fail(503)
+    assert outage.driver.run(run_id).state == state
+
+
+def test_runs_are_not_rerouted_to_nodes_that_have_just_failed(outage: Outage) -> None:
+    outage.driver.open("n2")
+    outage.add("A")
+    assert outage.fail() and outage.fail() and not outage.fail()
+    outage.add("B")
+    assert outage.fail() and not outage.fail()
+    assert len(outage.recover()) == 2 and not outage.driver.table("unreachable")
+
+
+@pytest.mark.parametrize(("fields", "limit_s"), [({"start_deadline_s": 9}, 9), ({"run_timeout_s": 9}, 9), ({}, DAY_S)])
+@pytest.mark.parametrize("is_probing", [False, True])
+def test_run_dies_at_its_deadline(outage: Outage, fields: dict[str, Any], limit_s: int, is_probing: bool) -> None:
+    [run_id] = outage.add("A", **fields)
+    outage.fail()
+    outage.skip_time(limit_s - 2)
+    assert outage.claimed()
+    if not is_probing:
+        outage.fail(retry_after_ms=60_000)
+    outage.wait(2)
+    if not outage.fail():
+        outage.send(c.Deadline, run_id=run_id, at_ms=NOW_MS + limit_s * 1000)
+    run = outage.driver.run(run_id)
+    assert (run.state, run.reason, cause_of(run)) == ("dead", f"unavailable: {REFUSED}", "connection refused")
+    outage.send(c.Redrive, run_id=run_id)
+    outage.fail()
+    outage.wait(2)
+    assert outage.driver.run(run_id).destination_wait.since_ms == NOW_MS + limit_s * 1000
+
+
+@pytest.mark.parametrize(
+    ("fields", "delivered"),
+    [
+        ({}, [3]),
+        ({"overlap_policy": "skip", "misfire_grace_s": 600}, [3]),
+        ({"overlap_policy": "queue_all"}, [3]),
+        ({"misfire_grace_s": 50}, [2, 3]),
+        ({"misfire_policy": "run_once"}, [3]),
+        ({"misfire_policy": "run_once", "misfire_window_s": 1}, []),
+        ({"misfire_policy": "catch_up", "overlap_policy": "skip"}, [0, 1, 2, 3]),
+    ],
+)
+def test_older_ticks_follow_the_misfire_policy(outage: Outage, fields: dict[str, Any], delivered: list[int]) -> None:
+    outage.create(target=API, **{"misfire_grace_s": 1} | fields)
+    ticks = []
+    for number in range(4):
+        outage.stay_down(30 if number else 0)
+        ticks.append(outage.tick())
+        outage.fail()
+    assert outage.recover() == [ticks[number] for number in delivered]
+    assert {run.reason for run in outage.runs()} <= {None, DESTINATION_MISFIRE}
+
+
+def test_waiting_frees_a_lock_and_keeps_the_order_of_its_group(outage: Outage) -> None:
+    outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
+    runs = outage.add(*"ABCDEFGH", group="lock")
+    for _ in range(12):
+        outage.wait(2)
+        while outage.fail():
+            pass
+    assert all(run.waits_for_destination for run in outage.runs())
+    assert outage.recover() == runs
+
+
+def test_node_runs_wait_for_their_own_node(outage: Outage) -> None:
+    outage.driver.open("n2")
+    outage.create(target=API, all_nodes=True, max_retries=0)
+    parent = outage.tick()
+    assert len(outage.fail()) == 2 and outage.health() == "failing"
+    assert len(outage.recover()) == 2 and outage.driver.run(parent).state == "succeeded"
+
+
+@pytest.mark.parametrize("stage", ["waiting", "retry", "sending", "claimed"])
+def test_corrected_address_is_called_at_once(outage: Outage, stage: str) -> None:
+    [run_id] = outage.add("A", max_retries=1)
+    if stage == "retry":
+        outage.finish(run_id, AttemptOutcome.FAILED)
+        outage.send(c.Release, run_id=run_id, token=1)
+    outage.fail()
+    outage.wait(2 if stage in ("sending", "claimed") else 0)
+    outage.edit(priority=9)
+    if stage == "sending":
+        outage.fail()
+    elif stage == "claimed":
+        outage.send(c.Withdraw, run_id=run_id, token=2, reason="superseded")
+    assert [(run.state, run.job_version) for run in outage.runs()] == [("claimed", 2)]
+    outage.fail()
+    assert outage.driver.run(run_id).destination_wait.name == "host other.test"
+
+
+def test_operations_that_end_a_waiting_run(outage: Outage) -> None:
+    runs = outage.add(*"ABCDE")
+    outage.fail()
+    outage.send(c.CancelRun, run_id=runs[0])
+    outage.send(c.DeleteJob, job_id="B")
+    outage.send(c.PauseJob, job_id="C")
+    outage.edit("D", run_at_ms=NOW_MS + 99_000, first_due_ms=NOW_MS + 99_000)
+    outage.send(c.ReportStall, run_id=runs[4], reason="x")
+    outage.wait(0)
+    assert [run.reason for run in outage.runs()] == ["cancelled", "superseded", "paused", "superseded", "quarantined"]
+
+
+def test_unsent_run_of_a_deleted_job_is_skipped(outage: Outage) -> None:
+    outage.add("A")
+    outage.send(c.DeleteJob, job_id="A")
+    outage.fail()
+    assert [run.reason for run in outage.runs()] == ["superseded"]
+
+
+def test_paused_cluster_does_not_probe(outage: Outage) -> None:
+    outage.add("A")
+    outage.fail()
+    outage.send(c.PauseCluster)
+    outage.wait(4)
+    assert outage.runs()[0].waits_for_destination
+
+
+@pytest.mark.parametrize("events", [{}, {"on": ("dead", "recovered", "skipped")}])
+def test_alert_is_sent_when_the_retries_would_have_run_out(outage: Outage, events: dict[str, Any]) -> None:
+    outage.add("A", max_retries=2, backoff_base_s=4, notify=Notify(url="http://alerts.test/", **events))
+    outage.fail()
+    outage.stay_down(10)
+    assert outage.events() == []
+    outage.stay_down(4)
+    assert outage.events() == [("unhealthy", REFUSED)]
+    outage.recover()
+    outage.wait(2)
+    assert [event for event, _ in outage.events()] == ["unhealthy", "recovered"]
+
+
+def test_orphaned_rows_are_removed(outage: Outage) -> None:
+    first, second = outage.add("A", "B")
+    outage.fail()
+    rows = list(destination_rows(outage.driver.run(first)))
+    outage.send(c.CancelRun, run_id=first)
+    outage.in_apply(lambda ctx: [ctx.transaction.put(*row, db=getattr(ctx.tables, name)) for name, *row in rows])
+    outage.edit()
+    assert outage.recover() == [second]
+
+
+def test_wait_continues_after_the_clock_is_set_back(outage: Outage) -> None:
+    [run_id] = outage.add("A")
+    outage.skip_time(600)
+    outage.fail()
+    outage.skip_time(-600)
+    assert is_misdated(outage.driver.run(run_id), outage.now_ms)
+    outage.in_apply(lambda ctx: redate(ctx, ctx.listed_run(run_id)))
+    assert outage.recover() == [run_id]
