@@ -27,12 +27,14 @@ from chaos.history.events import (
 )
 from chaos.history.queries import is_recorded, latest_state, requested_definitions, requested_retries
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import RunState
+from statemachine.model.records import Run, RunState
 
 LOSSES_MAX = 10
 """The documented number of lost attempts after which a run ends dead."""
 NODES_TRIED_MAX = 5
 """The documented number of nodes that try to reach a target before the attempt counts as failed."""
+WAITED_S = 86_400
+"""The documented time for which a run waits for its destination."""
 LEAVING_S = 15.0
 """Time before the end of a session during which its node may be draining."""
 CLOCK_SKEW_S = 15.0
@@ -67,6 +69,11 @@ class _Claim:
         return isinstance(self.report, Finished) and self.report.is_unsent
 
     @property
+    def may_wait(self) -> bool:
+        """True if the destination was unavailable, and the run did not back off for a retry."""
+        return isinstance(self.report, Finished) and self.report.may_wait and not self.is_retried
+
+    @property
     def is_lost(self) -> bool:
         """True if no result was accepted for this claim, even if the claim is still held."""
         return self.report is None or (isinstance(self.report, Finished) and self.report.outcome == "lost")
@@ -88,9 +95,9 @@ class _Cycle:
 def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
     """Check that a run is dead only after 1 + `max_retries` calls failed or timed out at the target.
 
-    An attempt that sent nothing counts only if no other node could have tried.
+    An attempt that sent nothing counts only if no other node could have tried, and its run could not wait.
     A run may die earlier if it lost ten attempts, lost an `at_most_once` attempt whose start was committed, exceeded
-    the job's `run_timeout_s`, or if its target refused a retry.
+    the job's `run_timeout_s`, waited for its destination until a deadline, or if its target refused a retry.
     """
     last_cycles = {cycle.run_id: cycle for cycle in _cycles(history)}
     requested = requested_definitions(history)
@@ -100,11 +107,13 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
             continue
         if run.reason == "run_timeout" and any(definition.run_timeout_s for definition in definitions):
             continue
+        if _died_waiting(run, definitions):
+            continue
         cycle = last_cycles.get(run.run_id) or _Cycle(run_id=run.run_id, definitions=definitions)
         budget = 1 + min(map(requested_retries, definitions))
         timeout_s = min(definition.timeout_s for definition in definitions)
         failures = sum(not claim.is_lost and _has_failed(history, claim, timeout_s) for claim in cycle.claims)
-        failures += sum(other is None for _, other in _unsent_claims(history, cycle))
+        failures += sum(other is None and not _had_to_wait(claim) for claim, other in _unsent_claims(history, cycle))
         if failures < budget and not _may_end_lost(cycle) and not any(claim.is_refused for claim in cycle.claims):
             calls = sum(claim.call is not None for claim in cycle.claims)
             message = (
@@ -112,6 +121,17 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
                 f"its target was called {calls} times"
             )
             yield Violation("at-least-once", message)
+
+
+def _had_to_wait(claim: _Claim) -> bool:
+    return isinstance(claim.report, Finished) and claim.report.may_wait
+
+
+def _died_waiting(run: Run, definitions: Sequence[JobRequest]) -> bool:
+    """Return whether a run gave up on its destination, and not before a deadline of its job."""
+    limits_s = [limit_s for one in definitions for limit_s in (one.start_deadline_s, one.run_timeout_s) if limit_s]
+    waited_s = ((run.finished_ms or 0) - run.due_ms) / 1000
+    return str(run.reason).startswith("unavailable") and waited_s >= min(limits_s, default=WAITED_S)
 
 
 def unsent_attempts_move_on(history: History) -> Iterator[Violation]:
@@ -124,7 +144,13 @@ def unsent_attempts_move_on(history: History) -> Iterator[Violation]:
             is_fatal = run is not None and run.state is RunState.DEAD and run.token == claim.claimed.token
             if claim.call is not None:
                 yield Violation("at-least-once", f"{where}, but the target received its call")
-            elif is_fatal and other is not None and run is not None and run.reason != "run_timeout":
+            elif (
+                is_fatal
+                and other is not None
+                and run is not None
+                and run.reason != "run_timeout"
+                and not _died_waiting(run, cycle.definitions)
+            ):
                 yield Violation("at-least-once", f"{where}, and the run died although {other} could have run it")
 
 
@@ -169,11 +195,15 @@ def _able_nodes(history: History, cycle: _Cycle, claim: _Claim) -> Iterator[str]
 
 
 def retries_stay_within_budget(history: History) -> Iterator[Violation]:
-    """Check that a target is called at most 1 + `max_retries` times for a run, not counting lost attempts."""
+    """Check that a target is called at most 1 + `max_retries` times for a run, not counting lost attempts.
+
+    Nor does the refusal of an unavailable destination count, unless the job is `at_most_once`.
+    """
     for cycle in _cycles(history):
         budget = 1 + max(map(requested_retries, cycle.definitions))
         called = [claim for claim in cycle.claims if claim.call is not None]
-        if sum(not claim.is_lost for claim in called[:-1]) >= budget:
+        counted = (claim for claim in called[:-1] if cycle.at_most_once or not claim.may_wait)
+        if sum(not claim.is_lost for claim in counted) >= budget:
             message = f"run {cycle.run_id} was delivered again after the {budget} attempts that its job allows"
             yield Violation("at-least-once", message)
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import groupby, pairwise
 
 from chaos.checkers.stops import REPORT_COMMITS
-from chaos.history.events import FinalState, History, Notification, Violation
+from chaos.history.events import FinalState, Finished, History, Notification, Violation
 from chaos.history.queries import latest_state, runs_of
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Job, Run, RunKind, RunState, SkipReason
@@ -94,7 +94,8 @@ def _events_of(notify: Notify, run: Run) -> Iterator[tuple[str, int | None, int]
         yield "skipped", None, ended_ms
     retried = run.attempts[:-1] if run.state in FINAL_STATES else run.attempts
     for attempt in retried:
-        if attempt.outcome in FAILURES and attempt.finished_ms is not None:
+        # The probes of an unavailable destination are not each notified.
+        if attempt.outcome in FAILURES and attempt.status != 503 and attempt.finished_ms is not None:
             yield "failed", attempt.attempt, attempt.finished_ms
     for attempt in run.attempts:
         if _is_late(notify, run, attempt):
@@ -112,7 +113,8 @@ def _is_late(notify: Notify, run: Run, attempt: Attempt) -> bool:
     """Return whether the attempt was the first to start, and started late. A lost attempt's start may be unknown."""
     earlier = [other for other in run.attempts if other.attempt < attempt.attempt]
     is_first = all(attempt.outcome is AttemptOutcome.LOST and attempt.started_ms is None for attempt in earlier)
-    if not is_first or attempt.outcome is AttemptOutcome.LOST or attempt.started_ms is None:
+    has_waited = any(wait.cause == "destination_unavailable" for wait in run.waits)  # Its job was failing instead.
+    if not is_first or has_waited or attempt.outcome is AttemptOutcome.LOST or attempt.started_ms is None:
         return False
     return attempt.started_ms - run.release_ms >= notify.late_s * 1000
 
@@ -225,6 +227,7 @@ def _failed_ms(state: FinalState, run_id: str) -> float:
 def no_spurious_notifications(history: History) -> Iterator[Violation]:
     """Check that every notification reports a real, subscribed event, and that duplicates are identical."""
     latest = latest_state(history)
+    had_outage = any(isinstance(entry, Finished) and entry.may_wait for entry in history.truth)
     first: dict[str, Notification] = {}
     redriven = _redriven(history)
     for notification in history.notifications:
@@ -238,6 +241,8 @@ def no_spurious_notifications(history: History) -> Iterator[Violation]:
         if job is None or run is None or {notification.run_id, notification.job_id} & redriven:
             continue
         problem = _problem(notification, job.notify, run)
+        if notification.reason == "unavailable" and not had_outage:
+            problem = "no destination was unavailable"
         if problem is not None:
             yield Violation(
                 "notifications", f"spurious {notification.event} notification for run {notification.run_id}: {problem}"
@@ -245,7 +250,9 @@ def no_spurious_notifications(history: History) -> Iterator[Violation]:
 
 
 def _problem(notification: Notification, notify: Notify | None, run: Run) -> str | None:
-    if notify is None or notification.event not in _events(notify) or notification.url != notify.url:
+    is_unavailable = notification.reason == "unavailable"  # The run waits for its destination instead of dying.
+    wanted = {notification.event, *(["dead"] if is_unavailable and notification.event == "unhealthy" else [])}
+    if notify is None or not wanted & _events(notify) or notification.url != notify.url:
         return "the job did not subscribe to it"
     if notification.event == "dead" and (run.state is not RunState.DEAD or notification.failures < notify.threshold):
         return f"the run is {run.state.value}, after {notification.failures} consecutive dead runs"
@@ -256,7 +263,11 @@ def _problem(notification: Notification, notify: Notify | None, run: Run) -> str
     if notification.event == "late" and (notification.late_s or 0.0) < notify.late_s:
         return f"the run was only {notification.late_s} s late"
     is_dead = run.state is RunState.DEAD and notification.attempt == run.attempt
-    if notification.event == "failed" and not is_dead and not any(_failed(run, notification.attempt)):
+    if (
+        notification.event == "failed"
+        and not (is_dead or is_unavailable)
+        and not any(_failed(run, notification.attempt))
+    ):
         return f"attempt {notification.attempt} did not fail"
     return None
 

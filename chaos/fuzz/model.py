@@ -298,6 +298,11 @@ class Model:
             False in self.grants(job.team, target, *span) for target in job.ever("target")
         )
 
+    def refusals(self, job: JobModel) -> list[Call]:
+        """Return the job's calls after which a run may wait for its destination instead of using a retry."""
+        calls = self.calls if "at_least_once" in job.ever("delivery") else ()
+        return [call for call in calls if call.is_unavailable and call.assignment.job_id == job.job_id]
+
     def may_wait(self, job: JobModel, revision: Revision, first_ms: float, last_ms: float) -> bool:
         """Return True if a quota, a group, the lack of a matching node or another run may have held a run back."""
         if job.ever("group"):

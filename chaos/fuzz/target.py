@@ -1,8 +1,8 @@
 """Scripted targets and notification receivers. They record every call, and a target behaves as the job's args say.
 
 `takes_s` is the duration of a call. `outcome` is succeeded (the default), failed, flaky (the first attempt fails),
-uneven (it fails on n2), busy (a failure with Retry-After), never (one with Horae-Retry), gone (one with status 410), or
-accepted (the target answers 202 and leaves the result to a later request).
+uneven (it fails on n2), busy (an outage: four attempts get 503 with Retry-After), never (a failure with Horae-Retry),
+gone (one with status 410), or accepted (the target answers 202 and leaves the result to a later request).
 
 HTTP attempts go through the real executor, over connections in memory. The path `/moved/STATUS/HOST` redirects.
 """
@@ -37,6 +37,7 @@ FAILURE_CODES = {"failed": 1, "busy": 1, "never": 3, "gone": 3}
 """The exit code or gRPC status code of each scripted failure."""
 NO_RETRY_CODES = "2-3"
 RETRY_AFTER_S = 4
+BUSY_ATTEMPTS = 4
 CONFIDENTIAL = "hush"
 """A part of every secret, which no response of the API may contain."""
 MOVED = re.compile(r"/moved/(\d+)/([\w.:]+)")
@@ -77,6 +78,11 @@ class Call:
     retry_after_s: float = 0
     refuses_retry: bool = False
     has_output: bool = False
+
+    @property
+    def is_unavailable(self) -> bool:
+        """True if the answer was a 503 that allows another attempt."""
+        return bool(self.retry_after_s) and not self.refuses_retry
 
     @property
     def output(self) -> str:
@@ -126,6 +132,8 @@ def _script(assignment: Assignment, node: str) -> tuple[float, str]:
     takes_s, outcome = script.get("takes_s", 0), script.get("outcome", "succeeded")
     if outcome == "flaky":
         outcome = "failed" if assignment.attempt == 1 else "succeeded"
+    elif outcome == "busy" and assignment.attempt > BUSY_ATTEMPTS:
+        outcome = "succeeded"
     elif outcome == "uneven":
         outcome = "failed" if node == "n2" else "succeeded"
     return takes_s, "timed_out" if takes_s > assignment.timeout_s else outcome

@@ -282,6 +282,8 @@ class Finished:
     at_s: float | None = None
     is_unsent: bool = False
     """True if the node reported that it could not reach the target."""
+    may_wait: bool = False
+    """True if the node reported the destination as unavailable."""
     status: int | None = None
     """The status of the response that the node received, if any."""
 
@@ -490,6 +492,7 @@ class Notification:
     late_s: float | None
     accepted: bool
     """True if the receiver accepted it, even if the response was lost."""
+    reason: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -42,5 +42,6 @@ def _notification(at_s: float, node: str, url: str, message: dict[str, Any], *, 
         attempt=data["attempt"],
         failures=data["consecutive_failures"],
         late_s=data["late_s"],
+        reason=data.get("reason"),
         accepted=accepted,
     )

@@ -216,7 +216,8 @@ def _of_command(
                 token=command.token,
                 outcome=outcome,
                 code=reply.code,
-                is_unsent=isinstance(command, c.FinishUnsent),
+                is_unsent=getattr(command, "is_unsent", isinstance(command, c.FinishUnsent)),
+                may_wait=isinstance(command, c.FinishUnavailable),
                 status=command.status if isinstance(command, c.Finish) else None,
             )
         ]

@@ -606,6 +606,19 @@ def no_egress(faults: FaultInjector) -> str:
     return f"{host.name} for {seconds}s"
 
 
+def destination_down(faults: FaultInjector) -> str:
+    """Make the targets unavailable to every host: connections fail or time out, or a proxy answers 503."""
+    seconds = faults.rng.choice(NO_EGRESS_S)
+    name, value = faults.rng.choice(
+        (("connect_fails_after_s", 0.001), ("connect_fails_after_s", CONNECT_TIMEOUT_S), ("proxy_status", 503))
+    )
+    faults.world.trace_event("destination down")
+    for host in (*faults.nodes.values(), *faults.workers.values()):
+        setattr(host.target_faults, name, value)
+        faults.later(seconds, setattr, host.target_faults, name, None)
+    return f"{name}={value} for {seconds}s"
+
+
 def target(faults: FaultInjector) -> str:
     """Kill a node during its next target call."""
     node, edge = faults.pick_node(), faults.rng.choice(TARGET_CRASH_POINTS)
@@ -736,5 +749,6 @@ KINDS: dict[str, Callable[[FaultInjector], str]] = {
     ABSENT_TAGGED: absent_tagged,
     "clock-step": clock_step,
     "no-egress": no_egress,
+    "destination-down": destination_down,
 }
 """Faults by command-line name. Seeds draw from it by position, so a change alters what existing seeds do."""

@@ -18,6 +18,10 @@ from chaos.fuzz.target import Call
 from node.base.clock import unix_ms
 from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX
 
+PROBE_EVERY_MS = 15_000
+PASSED_OVER_MAX = 3
+"""The documented number of refusals that never use a retry."""
+
 
 def check_model(model: Model) -> Iterator[Finding]:
     """Yield every violated expectation of a finished scenario."""
@@ -41,6 +45,7 @@ class _JobOracle:
             if run["kind"] == "node":
                 self.node_runs[run["parent_run_id"]].append(run)
         self.may_fail_unsent = model.may_fail_unsent(job)
+        self.refusals = Counter(call.assignment.run_id for call in model.refusals(job))
 
     def findings(self) -> Iterator[Finding]:
         yield from self._check_ticks()
@@ -105,7 +110,7 @@ class _JobOracle:
 
     def _is_catching_up(self, revision: Revision) -> bool:
         missed = self.model.faults or any(one.resumed_from == "paused_at" or not one.nodes for one in self.active)
-        return revision["misfire_policy"] == "catch_up" and bool(missed)
+        return revision["misfire_policy"] == "catch_up" and bool(missed or self.refusals)
 
     # No more than max_runs ticks execute.
 
@@ -273,7 +278,8 @@ class _JobOracle:
                 yield Finding("at-most-once", f"was repeated at {second(call.at_ms)}")
         if self._is_disturbed(run) or self._redrives(run) or self._completions(run):
             return
-        if len(calls) > 1 + max(self._retry_limits(run)) or any(c.outcome == "succeeded" for c in calls[:-1]):
+        allowed = 1 + max(self._retry_limits(run)) + self.refusals[run["run_id"]]
+        if len(calls) > allowed or any(c.outcome == "succeeded" for c in calls[:-1]):
             yield Finding("extra-attempt", f"was called {len(calls)} times")
         if any(call.refuses_retry for call in calls[:-1]):
             yield Finding("refused-retry", "was retried, although its target refused that")
@@ -325,6 +331,11 @@ class _JobOracle:
     def _may_die(self, run: Json, reason: str) -> bool:
         if reason == "run_timeout":
             return any(one["run_timeout_s"] is not None for one in self._origins(run))
+        if reason == "unavailable":
+            limits_s = [
+                one[name] or inf for one in self._origins(run) for name in ("start_deadline_s", "run_timeout_s")
+            ]
+            return run["run_id"] in self.refusals and self._end_ms(run) >= unix_ms(run["due_at"]) + 1000 * min(limits_s)
         if reason == "node_unavailable":
             is_unmatched = self._redrives(run) and run["node"] not in self._revision_of(run).nodes
             return run["kind"] == "node" and (is_unmatched or self._is_disturbed(run))
@@ -336,6 +347,10 @@ class _JobOracle:
             reports = self.model.requested(f"/v1/runs/{run['run_id']}:complete")
             is_reported = any(body["outcome"] == "failed" and body.get("retry") is False for body in reports)
             return is_reported or any(call.refuses_retry for call in self.calls[run["run_id"]][-1:])
+        calls = self.calls[run["run_id"]]
+        may_repeat = all(one["delivery"] == "at_least_once" for one in self._origins(run)) and not self.job.deleted
+        if may_repeat and 0 < len(calls) <= PASSED_OVER_MAX and calls[-1].is_unavailable and not self._completions(run):
+            return self.may_fail_unsent
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
         return self.may_fail_unsent or failures > min(self._retry_limits(run))
 
@@ -348,6 +363,8 @@ class _JobOracle:
     def _may_skip(self, run: Json, tick: int, reason: str) -> bool:
         revision, end_ms = self._revision_of(run), self._end_ms(run)
         if self.job.deleted and reason == "superseded" and end_ms >= self.job.current.ended.first_ms - PROMPT_MS:
+            return True
+        if run["run_id"] in self.refusals and self._may_stop_waiting(run, tick, reason):
             return True
         is_replaced = reason == "overlap" and "replace" in self.job.ever("overlap_policy") and self._redrives(run)
         if self.calls[run["run_id"]] and not (self._is_disturbed(run) or is_replaced):
@@ -372,6 +389,25 @@ class _JobOracle:
         if is_withdrawn and reason == "paused" and self._is_lost_during_pause(run):
             return True
         return is_withdrawn and not any(self._owes(one, tick, end_ms) for one in self.active)
+
+    def _may_stop_waiting(self, run: Json, tick: int, reason: str) -> bool:
+        """Return True if a tick that waited for its destination was paused, moved, or left to the misfire policy."""
+        revision, end_ms = self._revision_of(run), self._end_ms(run)
+        if self._parent_of(run)["kind"] != "scheduled":
+            return False
+        if reason != "misfire":
+            return reason in ("paused", "superseded") and any(
+                one.paused or (one["run_at"], one["all_nodes"]) != (revision["run_at"], revision["all_nodes"])
+                for one in self.job.revisions[revision.version :]
+                if one.started.first_ms <= end_ms + PROMPT_MS
+            )
+        window_s, is_late = revision["misfire_window_s"], end_ms >= tick + 1000 * revision["misfire_grace_s"]
+        if is_late and window_s is not None and end_ms >= tick + 1000 * window_s:
+            return True
+        has_newer = any(tick < other <= end_ms + PROMPT_MS for other in self.records)
+        return (
+            has_newer and revision["misfire_policy"] != "catch_up" and (is_late or revision["overlap_policy"] == "skip")
+        )
 
     def _is_lost_during_pause(self, run: Json) -> bool:
         """Return True if every call may have been lost with its node, and a later pause prevented the redelivery."""
@@ -414,6 +450,8 @@ class _JobOracle:
             return any(other["state"] not in FINAL and not other.get("parked") for other in self._rivals(run))
         times = [unix_ms(run[name]) for name in ("release_at", "retry_at", "lease_until") if name in run]
         times += [int(call.at_ms + call.assignment.timeout_s * 1000) for call in self.calls[run["run_id"]]]
+        if run["run_id"] in self.refusals:  # Waiting runs take turns, so it is enough that the probes continue.
+            times += [call.at_ms + PROBE_EVERY_MS for call in self.model.calls if call.is_unavailable]
         is_retried = run["state"] == "claimed" and run["attempts"]
         return max(times) > recent_ms or bool(is_retried)
 
@@ -436,13 +474,17 @@ class _JobOracle:
     def _origins(self, run: Json) -> list[Revision]:
         """Return the revisions from which a run may have taken its retry limit.
 
-        A run reports a later `job_version` if its original definition was discarded or `run_on` has changed.
+        A run reports a later `job_version` if its original definition was discarded, `run_on` has changed, or it
+        waited for its destination.
         """
         shown = self._revision_of(run)
         return [
             one
             for one in self.job.revisions[: shown.version]
-            if one is shown or shown.version - one.version >= JOB_VERSIONS_KEPT_MAX or one["run_on"] != shown["run_on"]
+            if one is shown
+            or shown.version - one.version >= JOB_VERSIONS_KEPT_MAX
+            or one["run_on"] != shown["run_on"]
+            or run["run_id"] in self.refusals
         ]
 
     def _retry_limits(self, run: Json) -> list[int]:

@@ -15,6 +15,7 @@ from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Span
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
 from node.base.clock import unix_ms
+from statemachine.model.records import DESTINATION_MISFIRE
 
 ROLLUP_MS = 3 * PROMPT_MS
 """A run's result affects its job within this time."""
@@ -90,6 +91,8 @@ class _Policies:
         path, calls = f"/v1/runs/{run['run_id']}", self.calls[run["run_id"]]
         if run["state"] != "dead" or self.settings["run_timeout_s"] or self.model.requested("/v1/runs:redrive"):
             return
+        if any(call in calls for call in self.model.refusals(self.job)):
+            return  # The oracle checks the runs that waited for their destination.
         expected, limit = 0, 1 + self.settings["max_retries"]
         for _ in range(1 + len(self.model.requested(f"{path}:redrive"))):
             cycle = calls[expected : expected + limit]
@@ -139,7 +142,7 @@ class _Policies:
             if after.ended.first_ms > after.started.last_ms + ROLLUP_MS
             if not self.model.has_fault(release_ms, after.started.last_ms + ROLLUP_MS)
         ]
-        if run["kind"] != "scheduled" or not resumes:
+        if run["kind"] != "scheduled" or not resumes or run["reason"] == DESTINATION_MISFIRE:
             return
         policy, window_s = settings["misfire_policy"], settings["misfire_window_s"]
         limit_s = 0 if policy == "skip" else inf if window_s is None else window_s

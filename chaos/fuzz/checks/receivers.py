@@ -229,6 +229,8 @@ def _describes(notify: Json, seen: Notification, event: Any) -> bool:
     events = {*notify["on"], *(["overdue"] if notify.get("overdue_s") else [])}
     if events - {"overdue"} == {"dead", "recovered"}:  # The default list also reports a job that has stopped.
         events.add("unhealthy")
+    if "dead" in events and data.get("reason") == "unavailable":  # The run waits instead of dying.
+        events.add("unhealthy")
     return bool(
         seen.destination == notify["url"]
         and seen.headers.get("webhook-signature") == _signature(notify.get("signing_secret"), seen.headers, seen.body)

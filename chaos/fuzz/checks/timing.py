@@ -41,6 +41,9 @@ class _Run:
         )
         return first if all(one[name] == first[name] for one in rest for name in fields) else None
 
+    def is_changed(self, first_ms: int, last_ms: int) -> bool:
+        return any(one.started.meets(first_ms - PROMPT_MS, last_ms) for one in self.job.revisions[1:])
+
     @property
     def release_ms(self) -> int | None:
         """The time from which a tick may start, or None unless one revision was in force from then until it started."""
@@ -89,7 +92,12 @@ def _check_start(model: Model, run: _Run) -> Iterator[Finding]:
 
 def _check_retries(model: Model, run: _Run) -> Iterator[Finding]:
     job = run.under("backoff_base_s", "backoff_multiplier", "backoff_max_s", "backoff_jitter", "run_on")
-    for failures, (before, call) in enumerate(pairwise(run.calls)):
+    refusals = [call for call in model.refusals(run.job) if call in run.calls]
+    for before, call in pairwise(run.calls):
+        asked_ms = before.at_ms + before.duration_ms + 1000 * before.retry_after_s
+        if call.at_ms < asked_ms - ROUNDING_MS and before in refusals and not run.is_changed(before.at_ms, call.at_ms):
+            yield Finding("backoff", f"was called at {second(call.at_ms)}, before the end of its Retry-After")
+    for failures, (before, call) in enumerate(pairwise(() if refusals else run.calls)):
         if job is None or before.outcome not in ("failed", "timed_out"):
             continue
         backoff_s = min(job["backoff_base_s"] * job["backoff_multiplier"] ** failures, job["backoff_max_s"])

@@ -104,6 +104,8 @@ class TargetFaults:
     """One of TARGET_CRASH_POINTS at which the next call kills the host, or None."""
     connect_fails_after_s: float | None = None
     """Time after which each connection to a target fails, or None if the host has egress."""
+    proxy_status: int | None = None
+    """The status with which every call is refused, if any."""
 
 
 async def _wait_for_connection(assignment: Assignment) -> None:
@@ -148,6 +150,8 @@ class ScriptedHttp:
         return outcome
 
     async def _act(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        if self._faults.proxy_status is not None:
+            return Outcome(kind=OutcomeKind.FAILED, status=self._faults.proxy_status)
         script = str(assignment.target["url"]).rpartition("/")[2]
         if script == "deadly" and self._rng.random() < KILL_RATE:
             self._faults.crash_point = AFTER_CALL

@@ -50,6 +50,7 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
         (("echo", "transfer"), ("echo", "transfer")),
         (("target", "slow-targets"), ("crash",)),
         (("no-egress",), ("no egress",)),
+        (("destination-down",), ("destination down",)),
         (("old-socket",), ("old socket",)),
         (("reset-storm",), ("dropped",)),
         (("lag", "narrow"), ("lag", "narrow")),
