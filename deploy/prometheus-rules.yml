@@ -223,6 +223,12 @@ groups:
         annotations:
           summary: "{{ $value }} runs cannot be placed on any node"
           description: No live node has the required tags or target type.
+      - alert: HoraeDestinationUnavailable
+        expr: max by (team, destination) (horae_destination_waiting_runs{job="horae"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} runs of team {{ $labels.team }} wait for {{ $labels.destination }}"
       - alert: HoraeQueueLong
         expr: max(sum by (instance) (horae_queue_depth{job="horae"})) > 10000
         for: 10m

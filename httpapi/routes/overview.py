@@ -19,7 +19,14 @@ from httpapi.framework.scopes import visible_status
 from node.base.clock import rfc3339
 from node.interface.errors import NotFound
 from node.interface.jobs import FORECAST_STEP_MS, Forecast, JobFilter, JobView
-from node.interface.responses import Count, Instant, IntervalResponse, ResponseBody, VerificationResponse
+from node.interface.responses import (
+    Count,
+    Instant,
+    IntervalResponse,
+    ResponseBody,
+    UnavailableDestinationResponse,
+    VerificationResponse,
+)
 from node.service.overview import OVERVIEW_LISTED_MAX, Period
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
@@ -76,6 +83,10 @@ class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
     failing_destinations: Annotated[
         list[FailingDestinationResponse], doc("Up to 10 notification destinations that failed in the last 24 hours.")
     ]
+    unavailable_destinations: Annotated[
+        list[UnavailableDestinationResponse],
+        doc("The 10 destinations with the most waiting runs. `unhealthy_jobs` omits the jobs that wait for them."),
+    ]
 
 
 class PeakResponse(ResponseBody, frozen=True, kw_only=True):
@@ -129,8 +140,10 @@ async def overview(
     for health in ("failing", "late", "quarantined"):
         if view.jobs_by_health[health]:
             where = JobFilter(team=team, health=(health,))
-            page = await api.jobs.list(where=where, limit=OVERVIEW_LISTED_MAX, consistency="local")
-            unhealthy |= {item.job.job_id: item for item in page.items}
+            limit = OVERVIEW_LISTED_MAX * (20 if view.unavailable_destinations else 1)  # Look past an outage's jobs.
+            page = await api.jobs.list(where=where, limit=limit, consistency="local")
+            others = [item for item in page.items if not view.accounts_for(item)]
+            unhealthy |= {item.job.job_id: item for item in others[:OVERVIEW_LISTED_MAX]}
     names = api.runs.job_names(view.longest_running)
     body = {
         "team": team,
@@ -149,6 +162,7 @@ async def overview(
             {"team": job.team, "job_id": job.job_id, "job_name": job.name, "error": failure.error}
             for job, failure in view.failing_destinations
         ],
+        "unavailable_destinations": view.unavailable_destinations,
     }
     return json_response(body, headers=read_headers(view.read))
 

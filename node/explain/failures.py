@@ -17,7 +17,7 @@ from node.explain.evidence import Evidence, duration, instant, sentence
 from node.explain.interruptions import interruptions_between
 from node.interface.explanations import Finding, FindingCode
 from statemachine.model.job_spec import TIMEOUT_S_MAX
-from statemachine.model.records import NOT_RETRYABLE, Attempt, AttemptOutcome, Job, Run, Secret
+from statemachine.model.records import NOT_RETRYABLE, UNAVAILABLE, Attempt, AttemptOutcome, Job, Run, Secret
 from statemachine.store.ready_queue import target_name
 
 _VERBS = {
@@ -69,6 +69,9 @@ def why_dead(evidence: Evidence, run: Run) -> list[Finding]:
         remedy = "To retry such failures, change that list." if "no_retry_codes" in detail else None
         message = f"The run was not retried, because {detail}."
         found.append(Finding(code="not_retryable", severity="error", message=message, remedy=remedy))
+    elif code == UNAVAILABLE:
+        message = sentence(f"its destination did not return within a day, or before the run's deadline: {detail}")
+        found.append(Finding(code="destination_unavailable", severity="error", message=message))
     elif code == "quarantined":
         at_ms = run.finished_ms or run.due_ms
         periods = [one for one in interruptions_between(evidence, at_ms, at_ms) if one.code == "quarantined"]
@@ -141,7 +144,8 @@ def _diagnose(evidence: Evidence, run: Run, attempt: Attempt) -> tuple[FindingCo
     if attempt.outcome is AttemptOutcome.LOST:
         code: FindingCode = "connection_error" if str(attempt.detail).startswith("stale_connection") else "node_lost"
         return code, "Check whether the attempt did its work, because its result is unknown.", []
-    if attempt.outcome is AttemptOutcome.UNREACHABLE:
+    has_waited = run.destination_wait or any(wait.cause == "destination_unavailable" for wait in run.waits)
+    if attempt.outcome is AttemptOutcome.UNREACHABLE and not has_waited:
         return "target_unreachable", _EGRESS_REMEDY, []
     if attempt.outcome is AttemptOutcome.CANCELLED:
         return "cancelled", None, []

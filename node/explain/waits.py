@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import replace
 
+from node.base.wording import plural
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, sentence
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.interface.explanations import Finding, Severity
@@ -118,7 +119,10 @@ def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False) -> Fi
         return Finding(code=wait.cause, severity="warning", message=message, remedy=f"If it recurs: {remedy}")
     if wait.cause == "group_concurrency" and evidence.holders:
         return _holders_finding(evidence, clause, commands)
-    needs_change = wait.cause in ("no_matching_node", "target_type_disabled")
+    if wait.cause == "destination_unavailable" and (known := evidence.view.destination(evidence.job.team, wait.about)):
+        waiting = plural(known.waiting, "run waits", "runs wait")
+        clause = f"{wait.about} has been unavailable since {instant(known.since_ms)}, and {waiting}: {known.error}"
+    needs_change = wait.cause in ("no_matching_node", "target_type_disabled", "destination_unavailable")
     severity: Severity = "error" if needs_change else "warning"
     return Finding(code=wait.cause, severity=severity, message=sentence(clause), remedy=remedy, commands=commands)
 
@@ -167,6 +171,8 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
         case "team_quota":
             remedy = "Wait for the team's runs to finish, or have an admin raise the limit."
             return remedy, [f"horae team set {job.team} --max-concurrent {max(2 * wait.used, wait.used + 1)}"]
+        case "destination_unavailable":
+            return "Bring the service back, or correct the job's address. Runs wait for up to a day.", []
         case "group_paused":
             return "Resume the group.", [f"horae group resume {wait.about} --team {job.team}"]
         case "group_concurrency" | "group_rate":

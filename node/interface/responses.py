@@ -216,6 +216,16 @@ class UnreachableResponse(ResponseBody, frozen=True, kw_only=True):
     last_at: Annotated[Instant, doc("Time of the last failure.")]
 
 
+class UnavailableDestinationResponse(ResponseBody, frozen=True, kw_only=True):
+    """A host for which a team's runs wait, because it cannot be reached or refuses calls."""
+
+    team: Annotated[str, doc("Team whose jobs call the destination.")]
+    destination: Annotated[str, doc("The destination, such as `host example.com:8443`.")]
+    error: Annotated[str, doc("The last error.")]
+    waiting_runs: Annotated[int, doc("Runs that wait for it, including those that are being tried.")]
+    since_at: Annotated[Instant, doc("Time of the first of its latest failures in a row.")]
+
+
 class UnrunnableJobResponse(ResponseBody, frozen=True, kw_only=True):
     """A job that no live node can run."""
 

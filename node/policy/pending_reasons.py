@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from heapq import nlargest
 from itertools import islice
 
 import msgspec
@@ -12,7 +13,7 @@ from statemachine.dispatch.capacity import spare_fraction
 from statemachine.dispatch.groups import group_wait
 from statemachine.dispatch.obstacles import Obstacles
 from statemachine.model.health import WAITING
-from statemachine.model.records import JobError, Run, RunKind, RunState, Wait
+from statemachine.model.records import Destination, JobError, Run, RunKind, RunState, Wait
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import KIND_MASK, kind_of_lane
@@ -21,6 +22,7 @@ from statemachine.store.sessions import NodeState
 UNPLACEABLE_COUNTED_MAX = 10_000
 """The count of unplaceable runs stops here, which bounds the cost of a scrape."""
 NEEDS_READ_MAX = 1_000
+DESTINATIONS_READ_MAX = 5_000
 START_REPORTED_MS = 2_000
 """A run still marked as claimed this long after its release is really waiting: a start would be reported by now."""
 _HEADROOM = "the free slots are reserved for teams that use fewer"
@@ -48,11 +50,15 @@ def _pending_reason(view: ReadView, run: Run) -> str | None:
     if run.state is RunState.QUEUED and run.fan_out is not None:
         return f"team {run.team} has reached its limit on node runs"
     wait = current_wait(view, run)
+    if wait is not None and run.waits_for_destination and (known := view.destination(run.team, wait.about)):
+        return f"{describe_wait(wait, run.team)} ({known.error})"
     return None if wait is None else describe_wait(wait, run.team)
 
 
 def current_wait(view: ReadView, run: Run) -> Wait | None:
     """Return the obstacle of a due run that is queued or claimed, or None if there is no evidence of one."""
+    if run.destination_wait is not None and (run.waits_for_destination or run.state is RunState.CLAIMED):
+        return Wait(cause="destination_unavailable", at_ms=view.clock_ms() or 0, about=run.destination_wait.name)
     if run.state is RunState.CLAIMED:
         return _node_queue(view, run)
     if run.state is not RunState.QUEUED or run.fan_out is not None:
@@ -91,6 +97,7 @@ def describe_wait(wait: Wait, team: str) -> str:
         "group_paused": f"group {about} is paused",
         "group_concurrency": f"group {about} has reached its max_concurrent limit of {wait.limit}",
         "group_rate": f"group {about} has reached its max_per_s limit",
+        "destination_unavailable": f"{about} is unavailable",
     }[wait.cause]
 
 
@@ -109,6 +116,12 @@ def unplaceable(view: ReadView) -> int:
         if obstacles.unmet_requirement(run.team, run.run_on, kind_of_lane(run.lane)) is not None:
             count += view.need_depth(need, UNPLACEABLE_COUNTED_MAX - count)
     return count
+
+
+def unavailable_destinations(view: ReadView, team: str | None, limit: int) -> list[Destination]:
+    """Return the destinations with the most waiting runs, of one team or of all."""
+    awaited = (one for one in islice(view.destinations(team), DESTINATIONS_READ_MAX) if one.waiting)
+    return nlargest(limit, awaited, key=lambda one: one.waiting)
 
 
 def _node_queue(view: ReadView, run: Run) -> Wait | None:

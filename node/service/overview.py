@@ -12,17 +12,19 @@ from typing import Literal
 
 from node.archive.selection import bound_at
 from node.base.clock import rfc3339
-from node.interface.jobs import FORECAST_STEP_MS, Forecast
+from node.interface.jobs import FORECAST_STEP_MS, Forecast, JobView
 from node.interface.paging import Consistency, Read
-from node.interface.responses import IntervalResponse
+from node.interface.responses import IntervalResponse, UnavailableDestinationResponse
+from node.policy.pending_reasons import unavailable_destinations
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import in_turns
 from node.service.notifications import failures_of
 from node.service.search.forecast import forecast_of
 from statemachine.history.activity import LAST_DAY, LAST_HOUR, Interval, combined, percentile_ms
 from statemachine.model.health import Health
-from statemachine.model.records import Job, NotificationFailure, Run, RunState
+from statemachine.model.records import UNAVAILABLE, Destination, Job, NotificationFailure, Run, RunState
 from statemachine.queries.read_view import ReadView
+from statemachine.store.ready_queue import target_name
 
 RESOLUTIONS = {"1h": LAST_HOUR, "24h": LAST_DAY}
 RUNNING_ROWS_MAX = 100_000
@@ -53,10 +55,17 @@ class OverviewView:
     queued: int | None
     dead: int
     failing_destinations: Sequence[tuple[Job, NotificationFailure]]
+    unavailable_destinations: Sequence[UnavailableDestinationResponse]
     step_ms: int
     intervals: Sequence[IntervalResponse]
     total: IntervalResponse
     read: Read
+
+    def accounts_for(self, item: JobView) -> bool:
+        """Return whether a job is failing because of one of the `unavailable_destinations`."""
+        listed = {(one.team, one.destination) for one in self.unavailable_destinations}
+        is_waiting = item.health == "failing" and item.last_error is not None and item.last_error.reason == UNAVAILABLE
+        return is_waiting and (item.job.team, target_name(item.job)) in listed
 
 
 @dataclass
@@ -95,6 +104,7 @@ class Overview(BaseService):
                 queued=view.queued_runs(team, now_ms),
                 dead=view.dead_list.count(team),
                 failing_destinations=await _failing_destinations(view, team, now_ms),
+                unavailable_destinations=list(map(_outage, unavailable_destinations(view, team, OVERVIEW_LISTED_MAX))),
                 step_ms=resolution.step_ms,
                 intervals=[_statistics(interval) for interval in series],
                 total=_statistics(_total_of(series)),
@@ -116,6 +126,16 @@ class Overview(BaseService):
             forecast = cached.forecast
         passed = (start_ms - forecast.start_ms) // FORECAST_STEP_MS
         return replace(forecast, start_ms=start_ms, runs=forecast.runs[passed : passed + FORECAST_MINUTES]), read
+
+
+def _outage(known: Destination) -> UnavailableDestinationResponse:
+    return UnavailableDestinationResponse(
+        team=known.team,
+        destination=known.name,
+        error=known.error,
+        waiting_runs=known.waiting,
+        since_at=rfc3339(known.since_ms),
+    )
 
 
 async def _failing_destinations(view: ReadView, team: str | None, now_ms: int) -> list[tuple[Job, NotificationFailure]]:

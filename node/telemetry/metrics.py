@@ -22,7 +22,7 @@ from node.base.isolation import error_counts
 from node.base.keyring import KeyStore
 from node.base.version_hold import holders
 from node.interface.cluster import ArchiveStatus
-from node.policy.pending_reasons import unplaceable
+from node.policy.pending_reasons import unavailable_destinations, unplaceable
 from node.runlogs.store import RunLogStats
 from node.session.alarms import current_alarms
 from raftlog.base.interface import LogStatus, Role
@@ -317,6 +317,11 @@ def _runs(view: ReadView, counters: Counters, now_ms: int) -> Iterable[Metric]:
     text = "Claimed or running runs per configured team."
     yield _labelled(GaugeMetricFamily, "horae_team_claims", text, "team", claims)
     yield from _group_gauges(view, now_ms)
+    text = "Runs that wait for an unavailable destination, for the destinations that have the most."
+    waiting = GaugeMetricFamily("horae_destination_waiting_runs", text, labels=("team", "destination"))
+    for known in unavailable_destinations(view, None, TEAMS_SHOWN_MAX):
+        waiting.add_metric((known.team, known.name), known.waiting)
+    yield waiting
     due_ms = [tick.due_ms for tick in view.due_until(now_ms, DUE_COUNTED_MAX)]
     overdue = sum(at_ms <= now_ms - OVERDUE_AFTER_MS for at_ms in due_ms)
     yield from _gauges(

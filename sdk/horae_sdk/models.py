@@ -697,6 +697,7 @@ class FindingResponse(TypedDict):
         "cluster_paused",
         "connection_error",
         "connection_refused",
+        "destination_unavailable",
         "dns_error",
         "dst",
         "exit_code",
@@ -1903,6 +1904,21 @@ class RunResponse(TypedDict):
     """For a node run: the run that it is part of."""
 
 
+class UnavailableDestinationResponse(TypedDict):
+    """A host for which a team's runs wait, because it cannot be reached or refuses calls."""
+
+    team: str
+    """Team whose jobs call the destination."""
+    destination: str
+    """The destination, such as `host example.com:8443`."""
+    error: str
+    """The last error."""
+    waiting_runs: int
+    """Runs that wait for it, including those that are being tried."""
+    since_at: str
+    """Time of the first of its latest failures in a row."""
+
+
 class OverviewResponse(TypedDict):
     """The state of jobs, runs and the cluster."""
 
@@ -1932,6 +1948,8 @@ class OverviewResponse(TypedDict):
     """The cluster's status."""
     failing_destinations: list[FailingDestinationResponse]
     """Up to 10 notification destinations that failed in the last 24 hours."""
+    unavailable_destinations: list[UnavailableDestinationResponse]
+    """The 10 destinations with the most waiting runs. `unhealthy_jobs` omits the jobs that wait for them."""
 
 
 class PreviewResponse(TypedDict):

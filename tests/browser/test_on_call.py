@@ -14,6 +14,9 @@ from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 from tests.support.browser.shell_session import ShellSession
 
+WAITING = "push-crm-contacts"
+"""The overview names this job's destination instead of the job."""
+
 
 @pytest.mark.long
 def test_each_cause_is_one_click_or_two_commands_away(driver: Chrome, tmp_path: Path) -> None:
@@ -25,6 +28,9 @@ def test_each_cause_is_one_click_or_two_commands_away(driver: Chrome, tmp_path: 
         screen = Screen(driver, node.url)
         for name, cause in scenario.CAUSES.items():
             screen.open("/ui")
+            if name == WAITING:
+                screen.see(cause, ".attention")
+                continue
             screen.press(name, ".attention")
             screen.see(cause, ".explanation")
         driver.get("about:blank")
@@ -33,7 +39,7 @@ def test_each_cause_is_one_click_or_two_commands_away(driver: Chrome, tmp_path: 
         with ShellSession(tmp_path, {"PATH": path, "HORAE_URL": node.url, "COLUMNS": "200"}) as shell:
             status = shell.run("horae status", timeout_s=30)
             for name, cause in scenario.CAUSES.items():
-                assert name in status
+                assert (cause if name == WAITING else name) in status
                 assert cause in shell.run(f"horae job explain {name}", timeout_s=30)
 
 

@@ -21,7 +21,7 @@ async def test_each_attempt_shows_what_the_receiver_got(screen: Screen, node: De
 
     async def receive(request: web.Request) -> web.Response:
         await recorder.record(request)
-        return web.Response(status=503 if request.path == "/old" else 200)
+        return web.Response(status=500 if request.path == "/old" else 200)
 
     node.call("PUT", "/v1/secrets/shown", {"value": SECRET})
     async with serving(receive) as url:
@@ -39,7 +39,7 @@ async def test_each_attempt_shows_what_the_receiver_got(screen: Screen, node: De
         await asyncio.to_thread(node.wait_for_state, run_id, "succeeded")
     node.call("PATCH", f"/v1/jobs/{job_id}", {"target": {"type": "noop"}})
     screen.open(f"/ui/runs/{run_id}")
-    assert re.search(r"failed.*503.*succeeded.*after a wait", screen.text_of(".timeline", "Attempt 2"), re.DOTALL)
+    assert re.search(r"failed.*500.*succeeded.*after a wait", screen.text_of(".timeline", "Attempt 2"), re.DOTALL)
     assert len(recorder.requests) == 2
     for number, (request, body) in enumerate(recorder.requests, 1):
         screen.press(f"Attempt {number}")

@@ -40,7 +40,7 @@ printf '\033[1;31mERROR\033[0m pg_dump: could not write to /backups/orders.dump:
 exit 1
 """
 CAUSES = {
-    "charge-subscriptions": "503",
+    "charge-subscriptions": "500",
     "push-crm-contacts": "refused",
     "backup-orders-db": "No space left on device",
     "rebuild-search-index": "no response within 2 s",
@@ -53,7 +53,7 @@ class _Target(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         time.sleep(10 if self.path == "/reindex" else random.lognormvariate(-1.5, 1))
-        status, body = (503, b"payment provider is unavailable\n") if self.path == "/charge" else (200, b"ok\n")
+        status, body = (500, b"payment provider is unavailable\n") if self.path == "/charge" else (200, b"ok\n")
         with suppress(ConnectionError):
             self.send_response(status)
             self.send_header("Content-Length", str(len(body)))

@@ -319,10 +319,18 @@ def check_alarms(facts: Facts) -> Iterator[Note]:
     yield Note("ok", "No corruption alarms")
 
 
+def describe_unavailable(item: Json) -> str:
+    """Describe an item of the overview's `unavailable_destinations`."""
+    waiting = plural(item["waiting_runs"], "run waits", "runs wait")
+    return sanitize(f"{item['destination']} is unavailable for team {item['team']}, and {waiting}: {item['error']}")
+
+
 def check_egress(facts: Facts) -> Iterator[Note]:
     remedy = "Check that node's DNS, routes, firewall, proxy and egress rules. Until then, runs go to other nodes."
     for item in facts.status.get("unreachable", ()):
         yield Note("warning", describe_unreachable(item), remedy)
+    for item in (facts.overview or {}).get("unavailable_destinations", ()):
+        yield Note("warning", describe_unavailable(item), "Bring the service back, or correct the jobs' address.")
     yield Note("ok", "No node has failed to reach a target that another reached")
 
 

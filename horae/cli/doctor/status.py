@@ -13,7 +13,7 @@ import click
 from horae.cli.cluster.clock import JUMP_REMEDY, describe_jump
 from horae.cli.cluster.pause import describe_pause
 from horae.cli.cluster.status import describe_lost_quorum
-from horae.cli.doctor.checks import describe_failing_destination
+from horae.cli.doctor.checks import describe_failing_destination, describe_unavailable
 from horae.cli.support.api import ClusterUnavailable, client_options, optional
 from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, sanitize
 from horae.cli.support.watch import show_or_watch, watch_option
@@ -94,10 +94,11 @@ def _unhealthy(view: Json) -> str:
         return f"{f'Team {team} has no' if team else 'There are no'} jobs. Create one with `horae job create`."
     if not jobs and (view["cluster"]["pause"] or not view["cluster"]["quorum"]):
         return click.style("No job can start: see the cluster's state below.", fg="red")
+    lines = [click.style(describe_unavailable(item), fg="red") for item in view.get("unavailable_destinations", ())]
     if not jobs:
-        return click.style("Nothing is failing or late.", fg="green")
+        return "\n".join(lines) or click.style("Nothing is failing or late.", fg="green")
     rows = [(job["health"], cell(job["name"]), job["team"], _cause(job)) for job in jobs]
-    lines = [fitted_table(("HEALTH", "JOB", "TEAM", "CAUSE"), rows)]
+    lines.append(fitted_table(("HEALTH", "JOB", "TEAM", "CAUSE"), rows))
     if (more := sum(view["jobs"][health] for health in UNHEALTHY) - len(jobs)) > 0:
         lines.append(
             f"and {more:,} more: horae job list --health {','.join(UNHEALTHY)}" + (f" --team {team}" if team else "")

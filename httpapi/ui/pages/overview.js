@@ -129,7 +129,7 @@ function clusterTile({ quorum, pause, alarms, nodes, clock_jump: jump }) {
   return tile("Cluster", status, `${live}/${count(nodes.length, "node")} up`, "/ui/cluster", tone);
 }
 
-function attentionOf({ jobs, unhealthy_jobs: unhealthy, dead, cluster }, team) {
+function attentionOf({ jobs, unhealthy_jobs: unhealthy, unavailable_destinations: outages = [], dead, cluster }, team) {
   const link = (health, text) => element("a", { href: pageUrl("/ui/jobs", { health, team, finished: "any" }), "data-key": `jobs ${health}` }, text);
   const others = ["quarantined", "paused", "new", "healthy"].filter((health) => jobs[health]);
   const counts = element(
@@ -139,7 +139,7 @@ function attentionOf({ jobs, unhealthy_jobs: unhealthy, dead, cluster }, team) {
     others.map((health) => link(health, count(jobs[health], `${health} job`))),
   );
   const total = UNHEALTHY.reduce((sum, health) => sum + jobs[health], 0);
-  if (total === 0) {
+  if (total === 0 && outages.length === 0) {
     const [, title, status] = [
       [!cluster.quorum, "No job can start without a quorum"],
       [cluster.pause, "No job starts while the cluster is paused"],
@@ -149,13 +149,27 @@ function attentionOf({ jobs, unhealthy_jobs: unhealthy, dead, cluster }, team) {
   }
   const shown = unhealthy.slice(0, JOBS_SHOWN_MAX);
   const more = UNHEALTHY.map((health) => [health, jobs[health] - shown.filter((job) => job.health === health).length]);
+  const title = outages.length && !shown.length ? `${count(outages.length, "destination is", "destinations are")} unavailable` : `${count(total, "job needs", "jobs need")} attention`;
   return [
-    element("div", { class: "card-head" }, element("h2", {}, `${count(total, "job needs", "jobs need")} attention`), counts),
-    element("ul", { class: "rows" }, shown.map(unhealthyRow)),
+    element("div", { class: "card-head" }, element("h2", {}, title), counts),
+    element("ul", { class: "rows" }, outages.map(outageRow), shown.map(unhealthyRow)),
     total > shown.length
-      ? element("p", { class: "counts" }, more.map(([health, rest]) => rest > 0 && link(health, `${number(rest)} more ${health}`)))
+      ? element("p", { class: "counts" }, more.map(([health, rest]) => rest > 0 && link(health, shown.length ? `${number(rest)} more ${health}` : count(rest, `${health} job`))))
       : null,
   ];
+}
+
+function outageRow({ team, destination, error, waiting_runs: waiting, since_at: since }) {
+  const cause = `${count(waiting, "run waits", "runs wait")}: ${error}`;
+  return element(
+    "li",
+    { class: "unhealthy" },
+    element("span", {}, badge("dead", "down")),
+    element("a", { href: pageUrl("/ui/runs", { state: "queued", team }), class: "job-name", "data-key": `${team} ${destination}` }, destination),
+    element("span", { class: "soft" }, team),
+    element("span", { class: "unhealthy-cause", title: cause }, cause),
+    element("span", { class: "soft" }, ago(since)),
+  );
 }
 
 function unhealthyRow(job) {

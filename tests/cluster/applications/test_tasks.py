@@ -171,7 +171,8 @@ def test_rejections_are_visible_and_pending_tasks_follow_a_new_secret(nodes: Nod
         known.reschedule("pending", "0s")
         nodes.run_of("rolling.known.pending", "succeeded")
         nodes.client.put_job(known.jobs.spec("newer", "k", {}, {"run_in": 0}))
-        assert b"'newer'" in nodes.client.run_log(nodes.run_of("rolling.newer.k", "retrying")["run_id"])
+        eventually(lambda: nodes.run_of("rolling.newer.k", "queued")["attempts"])
+        assert b"'newer'" in nodes.client.run_log(nodes.run_of("rolling.newer.k", "queued")["run_id"], attempt=1)
         nodes.client.delete_job("rolling.newer.k")
 
 
@@ -247,7 +248,8 @@ def test_run_is_retried_when_the_application_dies(nodes: Nodes) -> None:
     nodes.client.run_job(nodes.client.get_job("dying.long.k")["job_id"])
     eventually(lambda: "started 1" in nodes.output("app"))
     nodes.kill("app")
-    assert outcomes(nodes.run_of("dying.long.k", "dead"))[0] == "timed_out"
+    eventually(lambda: outcomes(nodes.run_of("dying.long.k", "queued"))[:2] == ["timed_out", "unreachable"])
+    nodes.client.delete_job("dying.long.k")
 
 
 def test_result_is_reported_during_an_election(nodes: Nodes) -> None:

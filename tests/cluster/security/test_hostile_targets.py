@@ -118,6 +118,7 @@ async def test_node_survives_misbehaving_targets(cluster: LocalCluster, api: Api
             target[0],
             run_at=api_time(time.time() + 1),
             timeout_s=1,
+            run_timeout_s=5,  # A run whose handshake fails would wait for its destination.
             max_retries=0,
             target=http_target(target[1], verify_tls=False),
         ),

@@ -78,6 +78,7 @@ async def test_secret_reaches_its_targets_and_does_not_leak(tmp_path: Path, targ
                 receiver = f"{target.url}bad/${{secret:key}}/n"
                 notify = {"url": receiver, "on": ["dead"], "signing_secret": "${secret:key}"}
                 job = {"name": name, "team": "red", "schedule": RARE_SCHEDULE, "target": spec, "notify": notify}
+                job |= {"run_timeout_s": 2} if name == "refused" else {}  # It would wait for its destination.
                 created = await client.create_job(job | {"max_retries": 1, "backoff_base_s": 0.1})
                 await client.run_job(created["job_id"])
                 runs += await final_runs_of(api, created["job_id"])

@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from executor.base.watchdog import STALLED_DETAIL, Stalled
-from statemachine.model.records import RunState
+from statemachine.model.records import Run, RunState
 from statemachine.model.targets import HttpTarget
 from tests.support.certificates import Authority
 from tests.support.node.explanations import codes, finding
@@ -22,12 +22,22 @@ from tests.support.node.jobs import job_request
 from tests.support.ports import free_port
 
 
+async def first_failure(live: LiveNode, job_id: str) -> Run:
+    run_id = (await live.service.jobs.run_now(job_id)).run_id
+
+    def failed() -> Run | None:
+        with live.read_view() as view:
+            return run if (run := view.run(run_id)) and run.attempts else None
+
+    return await live.wait_until(failed)
+
+
 async def test_each_kind_of_http_failure_is_told_apart(live: LiveNode, sink: Sink, tmp_path: Path) -> None:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(*Authority(tmp_path).issue("target"))
     untrusted = TestServer(web.Application())
     await untrusted.start_server(ssl=context)
-    sink.status = 503
+    sink.status = 500
     cases: list[tuple[str, dict[str, Any]]] = [
         ("dns_error", {"url": "http://nowhere.invalid/"}),
         ("connection_refused", {"url": f"http://127.0.0.1:{free_port()}/"}),
@@ -40,11 +50,13 @@ async def test_each_kind_of_http_failure_is_told_apart(live: LiveNode, sink: Sin
     await live.wait_for_session()
     for number, (code, target) in enumerate(cases):
         job = await live.service.jobs.create(job_request(f"job {number}", target=HttpTarget(**target), max_retries=0))
-        run = await live.wait_for_run(await live.service.jobs.run_now(job.job_id), RunState.DEAD)
+        run = await first_failure(live, job.job_id)
         found, _ = await live.service.explanations.explain(job.job_id)
-        assert (found.severity, found.run_id, codes(found)) == ("error", run.run_id, [code]), found
-        (only,) = found.findings
-        assert run.attempts[0].detail in only.message and only.commands[-1] == f"horae run redrive {run.run_id}"
+        waits = [] if code in ("http_status", "missing_secret") else ["destination_unavailable"]
+        assert (found.severity, found.run_id, codes(found)) == ("error", run.run_id, [*waits, code]), found
+        only = found.findings[-1]
+        assert run.attempts[0].detail in only.message
+        assert waits or only.commands[-1] == f"horae run redrive {run.run_id}"
         assert only.attempt == (1 if code == "http_status" else None)
     await untrusted.close()
 
@@ -65,8 +77,8 @@ async def test_stalled_attempt_points_to_the_log(live: LiveNode, sink: Sink, mon
 async def test_timeout_after_the_request_points_to_asynchronous_completion(live: LiveNode, sink: Sink) -> None:
     async def is_still_working(name: str, url: str) -> bool:
         job = await live.service.jobs.create(job_request(name, target=HttpTarget(url=url), max_retries=0, timeout_s=1))
-        await live.wait_for_run(await live.service.jobs.run_now(job.job_id), RunState.DEAD)
-        timeout = finding((await live.service.explanations.explain(job.job_id))[0], "timeout")
+        code = "destination_unavailable" if (await first_failure(live, job.job_id)).destination_wait else "timeout"
+        timeout = finding((await live.service.explanations.explain(job.job_id))[0], code)
         assert ("still be working" in timeout.message) == ("Horae-Completion: async" in str(timeout.remedy))
         return "still be working" in timeout.message
 

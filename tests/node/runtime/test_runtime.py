@@ -96,7 +96,9 @@ async def test_dead_runs_can_be_redriven_singly_or_per_job(live: LiveNode, sink:
 
 async def test_retry_after_delays_the_retry(live: LiveNode, sink: Sink) -> None:
     sink.status, sink.headers = 503, {"Retry-After": "1"}
-    created = await live.service.jobs.create(sink.job_request(backoff_base_s=0.0))
+    created = await live.service.jobs.create(
+        sink.job_request(backoff_base_s=0.0, delivery="at_most_once", max_retries=1)
+    )
     run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.RETRYING)
     sink.status = 200
     run = await live.wait_for_run(run, RunState.SUCCEEDED)

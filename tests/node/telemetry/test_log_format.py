@@ -88,7 +88,7 @@ def _logs_a_run(node: ast.AST) -> bool:
 async def test_attempt_start_and_finish_are_logged(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, logger="node.worker.worker")
     run_ids = []
-    for name, target in (("a", NoopTarget()), ("b", HttpTarget(url="http://127.0.0.1:1/"))):
+    for name, target in (("a", NoopTarget()), ("b", HttpTarget(url="http://127.0.0.1:1/${secret:missing}"))):
         job = await live.service.jobs.create(JobRequest(name=name, schedule="@every 1h", target=target, max_retries=0))
         run = await live.service.jobs.run_now(job.job_id)
         run_ids.append(run.run_id)

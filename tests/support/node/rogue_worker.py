@@ -79,6 +79,7 @@ def every_report(run_id: str, token: int, now_ms: int) -> list[c.Command]:
         c.Detach(**about, started_ms=now_ms, left_ms=0, heartbeat_ms=0, backoff_ms=0),
         c.Finish(**about, **times, outcome=AttemptOutcome.SUCCEEDED),
         c.FinishUnsent(**about, **times, outcome=AttemptOutcome.FAILED),
+        c.FinishUnavailable(**about, **times, outcome=AttemptOutcome.FAILED, is_unsent=True),
         c.FinishFinal(**about, **times, outcome=AttemptOutcome.FAILED, by="header"),
         c.Withdraw(**about),
         c.Abandon(**about, cause="job_missing"),

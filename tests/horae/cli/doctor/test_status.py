@@ -8,6 +8,8 @@ import json
 import pytest
 
 from node.interface.errors import Unavailable
+from statemachine.model.records import AttemptOutcome
+from statemachine.protocol.commands import FinishUnavailable
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
 
@@ -55,3 +57,21 @@ def test_a_slow_or_failed_forecast_does_not_fail_the_command(
     text = horae("status", "-o", "table").stdout
     assert "not known yet" in text
     assert "leader n1" in text
+
+
+def test_an_outage_is_one_problem(horae: Horae, server: Server) -> None:
+    backend = server.backend
+    for number in range(4):
+        job_id = backend.create_job(
+            name=f"call-{number}", team="red", target={"type": "http", "url": "http://api.test/"}
+        )
+        run = backend.claim(backend.fire(job_id))
+        report = dict.fromkeys(("now_ms", "started_ms", "finished_ms"), backend.clock.now_ms)
+        report |= {"outcome": AttemptOutcome.FAILED, "detail": "refused", "is_unsent": True}
+        backend.apply(FinishUnavailable(run_id=run.run_id, token=run.token, **report))
+    assert "4 runs wait: refused" in horae("job", "explain", job_id, "-o", "json").stdout
+    backend.finish(backend.fire(backend.create_job(name="broken", team="red", max_retries=0)), outcome="failed")
+    line = "host api.test is unavailable for team red, and 4 runs wait: refused"
+    text = horae("status", "-o", "table").stdout
+    assert text.startswith(line) and "broken" in text and "call-" not in text
+    assert "api.test" not in horae("status", "--team", "blue").stdout
