@@ -68,13 +68,13 @@ def _http(assignment: Assignment) -> Description:
     call = build_call({**target, "signing_secret": None, "tls": None}, assignment.args)
     if aws := target.get("aws"):
         call = replace(call, url=canonical_url(call.url, aws["service"]))
-    head = call.prepare().encode(assignment, 0, keep_alive=True).partition(b"\r\n\r\n")[0].decode()
+    head = call.prepare().encode(assignment, 0).partition(b"\r\n\r\n")[0].decode()
     headers = dict(line.split(": ", 1) for line in head.split("\r\n")[1:])
     if "Authorization" in headers:  # It may come from the URL.
         headers["Authorization"] = _masked("Authorization", headers["Authorization"])
     headers |= _derived_from_secrets(target)
     url = str(call.url.with_fragment(None)).replace(quote(MASK), MASK)
-    added = "Horae-Callback-Url(s), Horae-Completion-Token, traceparent, Connection" + (", X-Amz-*" if aws else "")
+    added = "Horae-Callback-Url(s), Horae-Completion-Token, traceparent" + (", X-Amz-*" if aws else "")
     notes = [f"Headers that depend on the node are not recorded: {added}."]
     if call.follow_redirects:
         notes.append("Requests that followed a redirect are not recorded.")

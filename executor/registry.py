@@ -52,16 +52,18 @@ class Registration(NamedTuple):
     """The optional dependency whose installation enables this type."""
     slots_max: int | None = None
     """Concurrent attempts per node. Further ones would queue inside the executor, which is not fair to teams."""
+    overload_codes: Collection[int] = ()
+    """The statuses with which a destination asks for fewer calls. Only types that have them get an adaptive limit."""
 
 
 REGISTRY = {
-    "http": Registration(check_http, HTTP_STATUSES),
+    "http": Registration(check_http, HTTP_STATUSES, overload_codes=(429, 503)),
     "container": Registration(
         lambda target, _: check_container(target), setting="docker_socket", slots_max=CONTAINERS_MAX
     ),
     "command": Registration(lambda target, _: check_command(target), setting="allow_commands"),
     "kubernetes": Registration(lambda target, _: check_kubernetes(target), setting="kubernetes"),
-    "grpc": Registration(check_grpc, GRPC_CODES, extra="grpc", slots_max=CALLS_MAX),
+    "grpc": Registration(check_grpc, GRPC_CODES, extra="grpc", slots_max=CALLS_MAX, overload_codes=(8, 14)),
     "noop": Registration(lambda target, _: ()),
 }
 

@@ -16,15 +16,15 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from executor.base import pacing
-from executor.base.interface import Assignment, Executor, Outcome, OutcomeKind, OutputSink
-from executor.http.auth.oauth2 import TokenCache
-from executor.http.client import ConnectionPacer, HttpClient, Pool
+from executor.base.interface import Assignment, CallObserver, Cancellable, Executor, Outcome, OutcomeKind, OutputSink
 from executor.http.connection import Connection
+from executor.http.connector import Connector
 from executor.http.egress import EgressRules
-from executor.http.executor import CONNECTIONS_MAX, HttpExecutor
+from executor.http.executor import HttpExecutor
 from executor.http.urls import Endpoint
 from node.alerts.message import Message
 from node.alerts.sender import AlertSender
@@ -189,16 +189,23 @@ class _HttpTarget(_Target, HttpExecutor):
     def __init__(self, node: str, calls: list[Call], now_ms: Callable[[], int]) -> None:
         _Target.__init__(self, node, calls, now_ms)
         HttpExecutor.__init__(self)
-        self._client = _MemoryClient(self._respond)
-        self._tokens = TokenCache(self._client)
+        self.client._connector = _MemoryConnector(self._respond)
         self._running: dict[str, Call] = {}
         self._token_requests: dict[str, Request] = {}
 
-    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        pacing._budgets.setdefault(self._client.loop, _UnlimitedBudget())
+    def start(self, team: str, assignment: Assignment, output: OutputSink, observer: CallObserver) -> Cancellable:
+        def on_end(outcome: Outcome | None) -> None:
+            if outcome is not None:
+                self._record(call, outcome)
+            observer.on_end(outcome)
+
+        pacing._budgets.setdefault(self.client.loop, _UnlimitedBudget())
         call = self._running[assignment.run_id] = self._start(assignment)
-        outcome = await HttpExecutor.run(self, assignment, output)
-        call.reported = outcome.kind
+        recording = SimpleNamespace(on_queued=observer.on_queued, on_dequeued=observer.on_dequeued, on_end=on_end)
+        return HttpExecutor.start(self, team, assignment, output, recording)
+
+    def _record(self, call: Call, outcome: Outcome) -> None:
+        assignment, call.reported = call.assignment, outcome.kind
         takes_s, scripted = _script(assignment, self._node)
         if call.requests and MOVED.match(call.requests[-1].path):
             scripted, call.duration_ms = "failed", 0
@@ -207,7 +214,6 @@ class _HttpTarget(_Target, HttpExecutor):
         call.outcome = OutcomeKind("failed" if scripted in FAILURE_CODES else scripted)
         call.refuses_retry &= scripted in FAILURE_CODES
         call.retry_after_s = RETRY_AFTER_S if scripted == "busy" else 0
-        return outcome
 
     def _respond(self, request: Request) -> tuple[float, str, str]:
         """Return the delay in seconds, the status with any headers, and the body of the response."""
@@ -241,20 +247,20 @@ class _UnlimitedBudget(pacing._Budget):
         super().submit(stream)
 
 
-class _MemoryClient(HttpClient):
-    """A client without sockets or TLS handshakes. The server sees the TLS settings of each connection instead."""
+class _MemoryConnector(Connector):
+    """Opens connections without sockets or TLS handshakes. The server sees the TLS settings of each instead."""
 
     def __init__(self, respond: Callable[[Request], tuple[float, str, str]]) -> None:
-        super().__init__(EgressRules(), None, CONNECTIONS_MAX)
+        super().__init__(EgressRules(), None)
         self._respond = respond
 
-    async def _open_plain(self, endpoint: Endpoint) -> Connection:
+    async def open(self, team: str, endpoint: Endpoint) -> Connection:
         connection = Connection()
         connection.connection_made(_ServerTransport(endpoint, connection, self._respond))
         return connection
 
-    async def _open_tls(self, pool: Pool, pacer: ConnectionPacer) -> Connection:
-        return await self._open_plain(pool[1])
+    async def wait_accepted(self, endpoint: Endpoint) -> None:
+        """Return at once, because the server accepts every connection."""
 
 
 class _ServerTransport(asyncio.Transport):

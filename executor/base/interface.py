@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Protocol, runtime_checkable
@@ -61,7 +61,7 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     traceparent: str | None = None
     """The attempt's W3C Trace Context header, if tracing is enabled."""
     may_redeliver: bool = True
-    """True if the outcome `lost` makes the run start again. Only such an attempt can risk a pooled connection."""
+    """True if the outcome `lost` makes the run start again. Other attempts avoid used connections."""
     lease_s: float = 30.0
     """A DurableExecutor's attempt is dead this long after the latest time given to `renew`."""
     kill_grace_s: float = 10.0
@@ -71,11 +71,6 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     prepared: Any = None
     """The result of `PreparingExecutor.prepare` for `target` and `args`, if it was called."""
     remote: Remote | None = None
-    on_queued: Callable[[bool], None] | None = None
-    """Called with True when the attempt begins to wait inside the executor before it has sent anything, and with False
-    when the wait ends. In between, cancelling the attempt has no effect on the target. None for a DurableExecutor,
-    which sends the assignment to another process.
-    """
 
     def __repr__(self) -> str:
         return f"<Assignment {self.run_id} attempt {self.attempt}>"  # Several fields may hold a secret.
@@ -162,13 +157,41 @@ class PreparingExecutor(Executor, Protocol):
         """
         ...
 
-    def warm_up(self, team: str, prepared: Sequence[object], in_s: float) -> None:
-        """Get ready for attempts of `team` that start in `in_s` seconds. Never blocks or raises.
+    def warm_up(self, calls: Sequence[tuple[str, object]], in_s: float) -> None:
+        """Get ready for attempts that start in `in_s` seconds. Never blocks or raises.
 
-        `prepared` has the results of `prepare` for the first of them, in start order, and for no more attempts than the
-        team can run at once. Some of the attempts may never start. The call is repeated with the whole list if further
-        attempts join them.
+        `calls` has the team and the result of `prepare` for those that can run at once. Some may never start. The call
+        is repeated with the whole list if further attempts join them.
         """
+        ...
+
+
+class Cancellable(Protocol):
+    def cancel(self) -> object: ...
+
+
+class CallObserver(Protocol):
+    """Follows an attempt of a CallingExecutor. Its methods must not raise."""
+
+    def on_queued(self) -> None:
+        """Note that the attempt waits for a connection. Until `on_dequeued`, it has sent nothing."""
+        ...
+
+    def on_dequeued(self) -> bool:
+        """Return whether the attempt may be sent now. If not, it is cancelled."""
+        ...
+
+    def on_end(self, outcome: Outcome | None) -> None:
+        """Take the outcome, or None after a cancellation. Called once, and never from within `start` or `cancel`."""
+        ...
+
+
+@runtime_checkable
+class CallingExecutor(Executor, Protocol):
+    """An executor whose attempts need no task, which would cost more than a short call."""
+
+    def start(self, team: str, assignment: Assignment, output: OutputSink, observer: CallObserver) -> Cancellable:
+        """Like `run`, but return at once. The executor applies the watchdog itself."""
         ...
 
 

@@ -1,428 +1,471 @@
-"""The HTTP client for untrusted servers, used for targets and webhooks: opens connections and reuses them.
+"""The HTTP client for untrusted servers, used for targets and webhooks. Connections pull the requests that wait.
 
-It never resends a request, keeps no cookies, ignores the environment's proxy variables and never decompresses.
+It never resends a request that a server may have received, keeps no cookies, ignores the environment's proxy variables
+and never decompresses.
 """
 
 from __future__ import annotations
 
 import asyncio
-import socket
-import time
-from collections import Counter, deque
-from collections.abc import Callable, Coroutine, Iterable
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from bisect import bisect
+from collections import Counter, OrderedDict, deque
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from functools import cached_property, partial
-from typing import Any, TypeVar
-from weakref import WeakValueDictionary
+from math import inf
 
+from executor.base.fair_queue import FairQueue
 from executor.base.pacing import CURRENT_TEAM
-from executor.http.connection import Connection, ProxyConnection, RequestFailed, Response, TlsConnection
-from executor.http.dialer import Dialer, authority, connecting
+from executor.http.connection import Connection, NotReceived, Response
+from executor.http.connector import Connector
 from executor.http.egress import EgressRules
 from executor.http.resolver import Resolver
-from executor.http.tls import CONTEXTS_CACHED_MAX, SESSIONS_CACHED_MAX, TlsContexts, TlsSessions, TlsStream
 from executor.http.urls import Endpoint
 
 IDLE_S = 4.0
 """Time for which an idle connection is reused. Apache, Node.js and Uvicorn close theirs after 5 s."""
-CONTENDED_IDLE_S = 0.2
-"""The same while a request on a newer connection is unanswered. A server with few threads may be stuck on idle ones."""
-EXPIRE_EVERY_S = 0.25
-OPEN_EVERY_S = 0.001
-"""Shortest average interval between a team's new connections."""
-OPEN_AT_ONCE = 32
-OPENING_MAX = 32
-"""Connections that a team opens to one endpoint at a time, so that handshakes do not pile up in a busy server."""
-OPENING_COUNTS_S = 1.0
-"""Time after which a connection no longer counts as being opened. If none succeeds for this long, none counts: the
-server is down, and its queue would hold the team's slots for minutes.
-"""
-RECHECK_S = 0.005
-HANDSHAKE_SHARE = 0.5
-"""Fraction of the time that a team's thread may spend on TLS handshakes."""
-DELAY_MAX_S = 1.0
-"""Longest delay for one step of a handshake, so that a suspended process does not owe the whole pause."""
-WARM_UP_MIN_S = 2.0
-WARM_UP_EACH_S = 0.01
+AGE_MAX_S = 45.0
+"""Time after which no connection is reused. With the DNS cache, calls follow a name that moves within a minute."""
+UNACCEPTED_MIN, UNACCEPTED_MAX = 4, 32
+"""Connections of all teams that may wait for one server to accept them. Further requests wait here, unsent."""
+STALL_S = 0.2
+"""Time after which a server that accepts no connection is taken to be stuck on idle ones, which hold its threads."""
+OPEN_EACH_S = 0.04
 """Time that a warm-up allows for each connection. It starts no earlier than needed, because servers close idle ones."""
-WARM_UP_SHARE = 0.75
-"""Fraction of `connections_max` above which no connection is opened ahead of time."""
-HANDSHAKE_READ_BYTES = 32 * 1024
 
-T = TypeVar("T")
-Pool = tuple[str, Endpoint]
-"""A team, and a server with its TLS settings. Another team's connections may be left broken or authenticated."""
-Turn = asyncio.Future[Connection | None]
-"""A request's wait for a released connection. The result is None if the request may open one instead."""
+
+class Request:
+    """A request and its place in the client. A subclass implements the three callbacks, which must not raise."""
+
+    __slots__ = ("connection", "endpoint", "is_repeatable", "pool", "response", "team")
+
+    team: str
+    endpoint: Endpoint
+    response: Response
+    is_repeatable: bool
+    """False if the request should have a new connection, because a used one may turn out to be stale."""
+    pool: _Pool | None
+    """Set by the client while it has the request."""
+    connection: Connection | None
+
+    def on_queued(self) -> None:
+        """Note that the request has to wait for a connection."""
+
+    def encode(self) -> bytes | None:
+        """Return the bytes to send now, or None after calling `HttpClient.cancel`."""
+        raise NotImplementedError
+
+    def on_end(self, error: BaseException | None) -> None:
+        """Note that `response` is complete, or that the request has failed, normally with RequestFailed."""
+        raise NotImplementedError
+
+
+@dataclass(slots=True, eq=False)
+class _Server:
+    """What the pools of all teams share for one host and port."""
+
+    pools: dict[_Pool, None] = field(default_factory=dict)
+    size: int = 0
+    """Open connections."""
+    unaccepted: OrderedDict[object, float] = field(default_factory=OrderedDict)
+    """With their start times: pools about to connect, tasks that do, and plain connections without a sign of life."""
+    accepted_s: deque[float] = field(default_factory=lambda: deque(maxlen=UNACCEPTED_MAX))
+    """The latest times at which it accepted a connection."""
+    open_s: float = inf
+    """The shortest time that opening a connection has taken."""
+    first_turns: deque[_Pool] = field(default_factory=deque)
+    turns: deque[_Pool] = field(default_factory=deque)
+    """The pools that wait for room in `unaccepted`."""
+    check: asyncio.Task[None] | None = None
+    """A running `Connector.wait_accepted`."""
+    stalled_s: float = -inf
+    stalled_size: int = 0
+    """The time of its last stall, and `size` at that time."""
+    no_warm_up_until_s: float = -inf
+
+    def unaccepted_max(self, endpoint: Endpoint, now_s: float) -> int:
+        """Handshakes follow the server's pace, because their wait delays its other clients and shows in no latency."""
+        if not endpoint.is_tls:
+            return UNACCEPTED_MAX
+        recent = len(self.accepted_s) - bisect(self.accepted_s, now_s - 2 * STALL_S)
+        return min(UNACCEPTED_MIN + recent, UNACCEPTED_MAX)
+
+
+@dataclass(slots=True, eq=False)
+class _Pool:
+    """One team's connections to an endpoint. Those of another team may be left broken or authenticated."""
+
+    team: str
+    endpoint: Endpoint
+    server: _Server
+    size: int = 0
+    """Open connections."""
+    idle: list[Connection] = field(default_factory=list)
+    waiting: OrderedDict[Request, None] = field(default_factory=OrderedDict)
+    opening: set[asyncio.Task[Connection]] = field(default_factory=set)
+    has_turn: bool = False
+    """True while it is queued for opening a connection."""
+    warm_size: int = 0
+    warm_from_s: float = inf
+    warm_until_s: float = -inf
+    """The period in which the pool grows to `warm_size` without requests."""
+
+    def needs_connection(self, now_s: float) -> bool:
+        is_warming = self.warm_from_s <= now_s < self.warm_until_s and now_s > self.server.no_warm_up_until_s
+        return len(self.opening) < max(len(self.waiting), self.warm_size - self.size if is_warming else 0)
 
 
 class HttpClient:
-    """A client with about `connections_max` connections, provided that the caller sends no more requests at a time.
+    """A client with at most `connections_max` connections.
 
     It can be created outside an event loop, but must be used in only one.
     """
 
     def __init__(self, rules: EgressRules, resolver: Resolver | None, connections_max: int) -> None:
-        self._dialer = Dialer(rules, resolver)
+        self._connector = Connector(rules, resolver)
         self._connections_max = connections_max
-        self._contexts = TlsContexts()
-        self._sessions = TlsSessions(SESSIONS_CACHED_MAX)
-        self._custom_sessions = TlsSessions(CONTEXTS_CACHED_MAX)
-        """The sessions of targets with their own TLS settings, each of which can have a context of its own."""
-        self._pacers: WeakValueDictionary[str, ConnectionPacer] = WeakValueDictionary()
-        self._idle: dict[Pool, list[Connection]] = {}
-        """Idle connections by pool, least recently used first."""
-        self._counts: Counter[Pool] = Counter()
-        """Connections that are idle, in use or being opened."""
-        self._total = 0
-        self._contenders: Counter[Pool] = Counter()
-        """Running requests that found no idle connection."""
-        self._expiry: asyncio.TimerHandle | None = None
-        self._warm_ups: set[asyncio.Task[None]] = set()
-        self._unsent: list[tuple[Connection, bytes, Response, asyncio.Future[None]]] = []
+        self._pools: dict[tuple[str, Endpoint], _Pool] = {}
+        self._servers: dict[tuple[str, int], _Server] = {}
+        self._size = 0
+        """Connections that are open or being opened."""
+        self._turns: FairQueue[str, _Pool] = FairQueue()
+        self._unsent: list[tuple[Request, bytes]] = []
+        self._ended: list[tuple[Request, Exception | None]] = []
+        self._open_timer: asyncio.TimerHandle | None = None
+        self._sweep_timer: asyncio.TimerHandle | None = None
 
     @cached_property
     def loop(self) -> asyncio.AbstractEventLoop:
         """The event loop. Cached, because Python 3.11 makes a system call for each lookup."""
         return asyncio.get_running_loop()
 
-    async def send(
-        self,
-        endpoint: Endpoint,
-        encode: Callable[[], bytes],
-        response: Response,
-        *,
-        reuse: bool,
-        set_queued: Callable[[bool], None] = lambda is_queued: None,
-    ) -> None:
-        """Send a request once and fill in `response`. Raises RequestFailed. Cancelling closes the connection.
-
-        Without `reuse`, the request gets a connection of its own. With it, the error may be StaleConnection.
-        `encode` is called when the connection is ready, and `set_queued` before and after a wait for the pacer.
-        """
-        pool = CURRENT_TEAM.get(), endpoint
-        connection = self._take_idle(pool) if reuse else None
-        if is_contender := connection is None:
-            _add(self._contenders, pool, 1)
-        try:
-            connection = connection or await self._acquire(pool, reuse, set_queued)
-            await self._send_on(connection, encode(), response)
-        except BaseException:
-            if connection is not None:
+    def submit(self, request: Request) -> None:
+        """Send a request on an idle connection, or else on the first that is released or opened."""
+        key = request.team, request.endpoint
+        pool = request.pool = self._pools.get(key) or self._add_pool(*key)
+        request.connection = None
+        while pool.idle and (request.is_repeatable or _may_reuse(request, pool)):
+            connection = pool.idle.pop()
+            if not connection.is_open or self.loop.time() >= connection.expires_s:
                 self._discard(pool, connection)
-            raise
-        finally:
-            if is_contender:
-                _add(self._contenders, pool, -1)
-        if reuse:
-            self._release(pool, connection, self.loop.time())
-        else:
-            self._discard(pool, connection)
+                continue
+            if not self._assign(request, connection):
+                pool.idle.append(connection)
+            return
+        pool.waiting[request] = None
+        request.on_queued()
+        self._ask_turn(pool)
 
-    def warm_up(self, team: str, endpoints: Iterable[Endpoint], in_s: float) -> None:
-        """Open a connection for each of these requests, as far as the pace allows before they start in `in_s` seconds.
+    def cancel(self, request: Request) -> None:
+        """Forget a request without calling `on_end`, and close its connection."""
+        pool, request.pool = request.pool, None
+        if pool is None:
+            return
+        if request.connection is not None:
+            self._discard(pool, request.connection)
+        elif pool.waiting.pop(request, True) is None and not pool.waiting:
+            _stop_opening(pool)
+
+    def is_unreachable(self, request: Request) -> bool:
+        """Return whether a request waits because no connection to its server opens, and not just for its turn."""
+        server = None if request.pool is None else request.pool.server
+        return server is not None and not server.size and min(server.unaccepted.values(), default=inf) < inf
+
+    async def send(self, endpoint: Endpoint, data: bytes, response: Response) -> None:
+        """Send a request of the current team and fill in `response`. Raises RequestFailed."""
+        request = _AwaitedRequest(endpoint, data, response, self.loop.create_future())
+        try:
+            self.submit(request)
+            await request.done
+        finally:
+            self.cancel(request)
+
+    def warm_up(self, requests: Iterable[tuple[str, Endpoint]], in_s: float) -> None:
+        """Open a connection for each (team, endpoint), as far as the budget allows in the next `in_s` seconds.
 
         Failures are ignored, because the requests report them.
         """
-        if wanted := Counter(endpoints):
-            self._in_background(self._warm_up(team, wanted, self.loop.time() + in_s))
+        wanted, now_s = Counter(requests), self.loop.time()
+        from_s = now_s + in_s - max(IDLE_S / 2, OPEN_EACH_S * wanted.total())
+        for key, count in wanted.items():
+            pool = self._pools.get(key) or self._add_pool(*key)
+            if not now_s < pool.warm_until_s < now_s + in_s - STALL_S:  # An earlier burst goes first.
+                pool.warm_size, pool.warm_from_s, pool.warm_until_s = count, from_s, now_s + in_s
+                self._ask_turn(pool)
 
     async def close(self) -> None:
         """Close the idle connections. The caller cancels running requests first."""
-        for task in self._warm_ups:
+        tasks: list[asyncio.Task[Connection | None]] = [one.check for one in self._servers.values() if one.check]
+        for pool in self._pools.values():
+            pool.warm_size = 0
+            pool.server.turns.clear()
+            tasks += pool.opening
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*self._warm_ups, return_exceptions=True)
-        if self._expiry is not None:
-            self._expiry.cancel()
-            self._expiry = None
-        while self._idle:
-            self._discard_one_idle()
-        self._dialer.close()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        for pool in self._pools.values():
+            self._close_idle(pool, inf)
+        for timer in filter(None, (self._open_timer, self._sweep_timer)):
+            timer.cancel()
+        self._open_timer = self._sweep_timer = None
+        self._connector.close()
         await asyncio.sleep(0)  # transports release their sockets in the next iteration
 
-    def _send_on(self, connection: Connection, request: bytes, response: Response) -> asyncio.Future[None]:
+    # Sending
+
+    def _assign(self, request: Request, connection: Connection) -> bool:
+        if (data := request.encode()) is None:
+            return False
+        request.connection = connection
         # The requests of one event loop iteration are written back to back. That is cheaper for both sides, which
         # otherwise wake each other for every request.
         if not self._unsent:
             self.loop.call_soon(self._send_all)
-        done = self.loop.create_future()
-        self._unsent.append((connection, request, response, done))
-        return done
+        self._unsent.append((request, data))
+        return True
 
     def _send_all(self) -> None:
-        unsent, self._unsent = self._unsent, []
-        for connection, request, response, done in unsent:
-            try:
-                connection.send(request, response, done)
-            except Exception as error:  # It must fail only this request.
-                if not done.done():
-                    done.set_exception(error)
+        unsent, self._unsent, on_end = self._unsent, [], self._on_end
+        for request, data in unsent:
+            if request.pool is not None and request.connection is not None:
+                request.connection.send(data, request.response, partial(on_end, request))
 
-    # The pool
+    def _on_end(self, request: Request, error: Exception | None) -> None:
+        if not self._ended:  # The parser is the caller, and the watchdog may interrupt it.
+            self.loop.call_soon(self._end_all)
+        self._ended.append((request, error))
 
-    def _take_idle(self, pool: Pool) -> Connection | None:
-        idle = self._idle.get(pool)
-        while idle:
-            connection = idle.pop()
-            if not idle:
-                del self._idle[pool]
-            if connection.is_open and self.loop.time() < connection.expires_s:
-                return connection
+    def _end_all(self) -> None:
+        ended, self._ended, now_s = self._ended, [], self.loop.time()
+        for request, error in ended:
+            pool, connection = request.pool, request.connection
+            if pool is None or connection is None:
+                continue
+            request.pool = None
+            if connection in pool.server.unaccepted:
+                self._note_accepted(pool.server, connection)
+            self._release(pool, connection, now_s)
+            if error is not None and isinstance(error, NotReceived):
+                self.submit(request)
+            else:
+                request.on_end(error)
+
+    def _release(self, pool: _Pool, connection: Connection, now_s: float) -> None:
+        """Give a connection to the request that has waited longest, or keep it for IDLE_S after `now_s`."""
+        connection.mark_idle(now_s + IDLE_S)
+        if not connection.is_open or now_s >= connection.expires_s:
             self._discard(pool, connection)
-        return None
+        elif not (pool.waiting and self._pull(pool, connection, is_new=False)):
+            pool.idle.append(connection)
 
-    async def _acquire(self, pool: Pool, reuse: bool, set_queued: Callable[[bool], None]) -> Connection:
-        """Wait until another request releases a connection or the pacer allows a new one, whichever is first."""
-        pacer = self._pacer(pool[0])
-        turn = pacer.request(pool[1], reuse=reuse)
-        if not turn.done():
-            set_queued(True)
-            try:
-                await turn
-                set_queued(False)  # It may cancel the request.
-            except asyncio.CancelledError:
-                pacer.end_turn(pool[1], turn)
-                if not turn.cancelled() and (released := turn.result()) is not None:
-                    self._release(pool, released, self.loop.time())
-                raise
-        if (connection := turn.result()) is not None:
-            return connection
-        self._count(pool, 1)
-        return await self._open(pool, pacer, turn)
+    def _pull(self, pool: _Pool, connection: Connection, *, is_new: bool) -> bool:
+        while pool.waiting and (is_new or _may_reuse(next(iter(pool.waiting)), pool)):
+            if self._assign(pool.waiting.popitem(last=False)[0], connection):
+                return True
+        return False
 
-    def _release(self, pool: Pool, connection: Connection, idle_from_s: float, *, may_keep: bool = True) -> None:
-        """Give a connection to the next waiting request, or keep it until IDLE_S after `idle_from_s`."""
-        connection.mark_idle(idle_from_s + IDLE_S)
-        pacer = self._pacers.get(pool[0])
-        if connection.is_open and pacer is not None and pacer.hand_over(pool[1], connection):
-            return
-        if not connection.is_open or not may_keep:
-            self._discard(pool, connection)
-            return
-        self._idle.setdefault(pool, []).append(connection)
-        if self._expiry is None:
-            self._expiry = self.loop.call_later(EXPIRE_EVERY_S, self._expire)
-
-    def _expire(self) -> None:
-        now_s, pools, self._idle = self.loop.time(), self._idle, {}
-        for pool, idle in pools.items():
-            early_s = IDLE_S - CONTENDED_IDLE_S if pool in self._contenders else 0
-            for connection in idle:
-                if connection.is_open and now_s < connection.expires_s - early_s:
-                    self._idle.setdefault(pool, []).append(connection)
-                else:
-                    self._discard(pool, connection)
-        self._expiry = self.loop.call_later(EXPIRE_EVERY_S, self._expire) if self._idle else None
-
-    def _discard_one_idle(self) -> None:
-        pool, idle = next(iter(self._idle.items()))
-        self._discard(pool, idle.pop(0))
-        if not idle:
-            del self._idle[pool]
-
-    def _discard(self, pool: Pool, connection: Connection) -> None:
-        self._count(pool, -1)
+    def _discard(self, pool: _Pool, connection: Connection) -> None:
+        self._size, pool.size, pool.server.size = self._size - 1, pool.size - 1, pool.server.size - 1
+        pool.server.unaccepted.pop(connection, None)
         connection.close()
-
-    def _count(self, pool: Pool, change: int) -> None:
-        self._total += change
-        _add(self._counts, pool, change)
 
     # Opening connections
 
-    def _pacer(self, team: str) -> ConnectionPacer:
-        return self._pacers.get(team) or self._pacers.setdefault(team, ConnectionPacer(self.loop))
+    def _add_pool(self, team: str, endpoint: Endpoint) -> _Pool:
+        server = self._servers.get(endpoint[:2]) or self._servers.setdefault(endpoint[:2], _Server())
+        pool = self._pools[team, endpoint] = _Pool(team, endpoint, server)
+        server.pools[pool] = None
+        self._sweep_timer = self._sweep_timer or self.loop.call_later(STALL_S / 2, self._sweep)
+        return pool
 
-    def _in_background(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self.loop.create_task(work)
-        self._warm_ups.add(task)
-        task.add_done_callback(self._warm_ups.discard)
+    def _ask_turn(self, pool: _Pool) -> None:
+        """Queue a pool that needs a connection: first for its server, then for the budget."""
+        if not pool.has_turn and pool.needs_connection(self.loop.time()):
+            pool.has_turn = True
+            # A team's first request does not wait for the further connections of others.
+            is_first = pool.waiting and not (pool.size or pool.opening)
+            (pool.server.first_turns if is_first else pool.server.turns).append(pool)
+            self._unblock(pool.server)
 
-    async def _warm_up(self, team: str, wanted: Counter[Endpoint], start_s: float) -> None:
-        """Keep opening the missing connections, because those of earlier requests may expire before `start_s`."""
-        CURRENT_TEAM.set(team)
-        await asyncio.sleep(start_s - self.loop.time() - max(WARM_UP_MIN_S, WARM_UP_EACH_S * wanted.total()))
-        pacer = self._pacer(team)
-
-        def is_missing(endpoint: Endpoint) -> bool:
-            has_room = self._total < WARM_UP_SHARE * self._connections_max
-            return has_room and self._counts[team, endpoint] < wanted[endpoint] and self.loop.time() < start_s
-
-        async def open_idle(endpoint: Endpoint, turn: Turn) -> None:
-            try:
-                connection = await self._open((team, endpoint), pacer, turn)
-                # A late one would keep a server with few threads from the requests, which have opened their own.
-                self._release((team, endpoint), connection, start_s, may_keep=self.loop.time() < start_s)
-            except Exception:
-                wanted[endpoint] = 0
-            if not self._counts[team, endpoint]:  # The server has closed it already.
-                wanted[endpoint] = 0
-
-        while self.loop.time() < start_s:
-            if not any(map(is_missing, wanted)):
-                await asyncio.sleep(EXPIRE_EVERY_S)
-            for endpoint in filter(is_missing, list(wanted)):
-                await (turn := pacer.request(endpoint, reuse=False))
-                if is_missing(endpoint):
-                    self._count((team, endpoint), 1)
-                    self._in_background(open_idle(endpoint, turn))
-                else:
-                    pacer.end_turn(endpoint, turn)
-
-    async def _open(self, pool: Pool, pacer: ConnectionPacer, turn: Turn) -> Connection:
-        """Open a connection that the caller has counted. Raises RequestFailed."""
-        while self._total > self._connections_max and self._idle:
-            self._discard_one_idle()
-        try:
-            connection = await (self._open_tls(pool, pacer) if pool[1].is_tls else self._open_plain(pool[1]))
-            pacer.note_success(pool[1])
-            return connection
-        except BaseException:
-            self._count(pool, -1)
-            raise
-        finally:
-            pacer.end_turn(pool[1], turn)
-
-    async def _open_plain(self, endpoint: Endpoint) -> Connection:
-        host, port = endpoint.host, endpoint.port
-        protocol: Callable[[], Connection] = Connection
-        if (proxy := self._dialer.forwarding_proxy(host)) is not None:
-            protocol = partial(ProxyConnection, proxy, authority(host, port).removesuffix(":80"))
-            connected = await self._dialer.connect_for_forwarding(proxy, host, port)
-        else:
-            connected = await self._dialer.connect(host, port)
-        async with connecting(f"{host}:{port}"):
-            return (await self.loop.create_connection(protocol, sock=connected))[1]
-
-    async def _open_tls(self, pool: Pool, pacer: ConnectionPacer) -> Connection:
-        team, endpoint = pool
-        try:
-            context = await self._contexts.get(team, endpoint.tls, endpoint.verify_tls)
-        except ValueError as error:
-            raise RequestFailed(f"invalid target: {error}") from None
-        sessions = self._sessions if endpoint.tls is None else self._custom_sessions
-        connected = await self._dialer.connect(endpoint.host, endpoint.port)
-        async with connecting(f"{endpoint.host}:{endpoint.port}"):
-            try:
-                stream = await pacer.compute(sessions.connector(pool, context, endpoint.host.rstrip(".")))
-                await self._shake_hands(connected, stream, pacer)
-            except BaseException:
-                connected.close()
-                sessions.forget(pool)  # Some servers fail or hang on a session that they no longer accept.
-                raise
-            return (await self.loop.create_connection(partial(TlsConnection, stream), sock=connected))[1]
-
-    async def _shake_hands(self, connected: socket.socket, stream: TlsStream, pacer: ConnectionPacer) -> None:
-        is_complete = False
-        while True:
-            if outgoing := stream.take_outgoing():
-                await self.loop.sock_sendall(connected, outgoing)
-            if is_complete:
+    def _unblock(self, server: _Server) -> None:
+        while turns := server.first_turns or server.turns:
+            if len(server.unaccepted) >= server.unaccepted_max(turns[0].endpoint, self.loop.time()):
+                if not turns[0].endpoint.is_tls and any(isinstance(one, Connection) for one in server.unaccepted):
+                    self._check_server(turns[0])
                 return
-            if not (received := await self.loop.sock_recv(connected, HANDSHAKE_READ_BYTES)):
-                raise ConnectionResetError
-            is_complete = await pacer.compute(partial(stream.continue_handshake, received))
+            pool = turns.popleft()
+            server.unaccepted[pool] = inf
+            self._turns.push(pool.team, pool)
+            self._open_timer = self._open_timer or self.loop.call_later(0, self._open_in_turn)
 
+    def _open_in_turn(self) -> None:
+        now_s = self.loop.time()
+        while self._turns and self._connector.next_s <= now_s:
+            pool = self._turns.pop()
+            pool.has_turn = False
+            del pool.server.unaccepted[pool]
+            if pool.needs_connection(now_s) and (self._size < self._connections_max or self._make_room(pool)):
+                self._connector.charge(pool.endpoint, now_s, is_extra=bool(pool.waiting and pool.size))
+                task = self.loop.create_task(self._open(pool))
+                task.add_done_callback(partial(self._on_opened, pool))
+                self._size, pool.server.unaccepted[task] = self._size + 1, now_s
+                pool.opening.add(task)
+                self._ask_turn(pool)
+            self._unblock(pool.server)
+        wait_s = max(self._connector.next_s - now_s, 0.001)  # the resolution of timers
+        self._open_timer = self.loop.call_later(wait_s, self._open_in_turn) if self._turns else None
 
-class ConnectionPacer:
-    """One team's requests that wait for a connection, and the thread that computes its TLS handshakes.
+    async def _open(self, pool: _Pool) -> Connection:
+        CURRENT_TEAM.set(pool.team)
+        return await self._connector.open(pool.team, pool.endpoint)
 
-    A handshake costs as much CPU time as 10 to 50 requests, on both sides. New connections are therefore spread out,
-    and most requests of a burst get a released one first. The pace follows the measured time of the handshakes, so a
-    server whose certificates are expensive to verify slows only this team. The thread exits with the last reference.
-    """
+    def _on_opened(self, pool: _Pool, task: asyncio.Task[Connection]) -> None:
+        server, now_s = pool.server, self.loop.time()
+        pool.opening.remove(task)
+        started_s = server.unaccepted.pop(task)
+        if task.cancelled():
+            self._size -= 1
+        elif (error := task.exception()) is not None:
+            self._size -= 1
+            self._fail_waiting(pool, error)
+        else:
+            server.open_s = min(server.open_s, now_s - started_s)
+            self._add_connection(pool, task.result(), now_s)
+        self._unblock(server)
+        self._ask_turn(pool)
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="handshake")
-        self._waiting: dict[tuple[Endpoint, bool], deque[Turn]] = {}
-        """Requests by endpoint and by whether they accept a used connection. The first entry is served next."""
-        self._opening: dict[Endpoint, dict[Turn, float]] = {}
-        """The times at which the turns to open a connection began, oldest first."""
-        self._silent_since_s: dict[Endpoint, float] = {}
-        """The time since which each endpoint of `_opening` has completed no connection."""
-        self._next_s = float("-inf")
-        self._is_scheduled = False
+    def _fail_waiting(self, pool: _Pool, error: BaseException) -> None:
+        """Fail one request, or all if the pool has no connection: each would only find the same, and perhaps slowly."""
+        pool.warm_size = 0
+        for request in list(pool.waiting)[-1 if pool.size else 0 :]:
+            self.cancel(request)
+            request.on_end(error)
 
-    def request(self, endpoint: Endpoint, *, reuse: bool) -> Turn:
-        """Queue a request. If it may open a connection, the caller calls `end_turn` when that is done."""
-        turn = self._loop.create_future()
-        self._waiting.setdefault((endpoint, reuse), deque()).append(turn)
-        if not self._is_scheduled:
-            self._allow()
-        return turn
+    def _add_connection(self, pool: _Pool, connection: Connection, now_s: float) -> None:
+        server = pool.server
+        pool.size, server.size = pool.size + 1, server.size + 1
+        connection.retires_s = now_s + AGE_MAX_S * (1 - server.size % 64 / 256)  # They must not all end together.
+        if pool.endpoint.is_tls:
+            server.accepted_s.append(now_s)
+        else:
+            server.unaccepted[connection] = now_s
+        if self._pull(pool, connection, is_new=True):
+            return
+        self._release(pool, connection, max(now_s, pool.warm_until_s if pool.warm_from_s <= now_s else 0))
+        if not connection.is_open:
+            pool.warm_size = 0
+        elif now_s < pool.warm_until_s and not (server.unaccepted or server.turns or pool.needs_connection(now_s)):
+            self._check_server(pool)  # The warm-up may have taken its last thread.
 
-    def hand_over(self, endpoint: Endpoint, connection: Connection) -> bool:
-        """Give a connection to the request that has waited longest for it. Return False if none waits."""
-        turns = self._waiting.get((endpoint, True))
-        return turns is not None and _wake(turns, connection) is not None
+    def _check_server(self, pool: _Pool) -> None:
+        """Find out whether the server still accepts connections. Without TLS, only a response would show that."""
 
-    def end_turn(self, endpoint: Endpoint, turn: Turn) -> None:
-        opening = self._opening.get(endpoint, {})
-        if opening.pop(turn, None) is not None and not opening:
-            del self._opening[endpoint], self._silent_since_s[endpoint]
+        def on_done(task: asyncio.Task[None]) -> None:
+            server.check = None
+            self._note_accepted(server, task)
 
-    def note_success(self, endpoint: Endpoint) -> None:
-        if endpoint in self._opening:
-            self._silent_since_s[endpoint] = self._loop.time()
+        if (server := pool.server).check is None:
+            server.check = self.loop.create_task(self._connector.wait_accepted(pool.endpoint))
+            server.check.add_done_callback(on_done)
+            server.unaccepted[server.check] = self.loop.time()
 
-    async def compute(self, step: Callable[[], T]) -> T:
-        """Run a step of a handshake in the team's thread, and delay the next connection by its duration."""
-        return await asyncio.wrap_future(self._thread.submit(self._timed, step), loop=self._loop)
+    def _note_accepted(self, server: _Server, accepted: object) -> None:
+        """Note that the server has accepted a connection, and so those before it."""
+        server.accepted_s.append(self.loop.time())
+        for other in list(server.unaccepted):
+            if other is accepted or isinstance(other, Connection):
+                del server.unaccepted[other]
+            if other is accepted:
+                break
+        self._unblock(server)
 
-    def _timed(self, step: Callable[[], T]) -> T:
-        started_s = time.monotonic()  # not CPU time, so that the pace also falls when the machine is busy
-        try:
-            return step()
-        finally:
-            with suppress(RuntimeError):  # The event loop is closed.
-                self._loop.call_soon_threadsafe(self._delay, (time.monotonic() - started_s) / HANDSHAKE_SHARE)
+    # Closing connections
 
-    def _delay(self, delay_s: float) -> None:
-        self._next_s += min(delay_s, DELAY_MAX_S)
+    def _make_room(self, pool: _Pool) -> bool:
+        """Close an idle connection of any team for the pool's requests, but not for a warm-up."""
+        other = next((one for one in self._pools.values() if one.idle), None) if pool.waiting else None
+        if other is not None:
+            self._discard(other, other.idle.pop(0))
+        return other is not None
 
-    def _allow(self) -> None:
-        """Let the endpoints take turns to open connections, as far as the pace allows."""
-        now_s, skipped = self._loop.time(), 0
-        self._next_s = max(self._next_s, now_s - OPEN_AT_ONCE * OPEN_EVERY_S)
-        while skipped < len(self._waiting) and self._next_s <= now_s:
-            key = next(iter(self._waiting))
-            turns = self._waiting.pop(key)
-            if self._is_busy(key[0], now_s):
-                skipped += 1
-            elif (turn := _wake(turns, None)) is not None:
-                self._opening.setdefault(key[0], {})[turn] = now_s
-                self._silent_since_s.setdefault(key[0], now_s)
-                self._next_s += OPEN_EVERY_S
-            if turns:
-                self._waiting[key] = turns
-        self._is_scheduled = bool(self._waiting)
-        if self._is_scheduled:
-            self._loop.call_later(max(self._next_s - now_s, RECHECK_S), self._allow)
-
-    def _is_busy(self, endpoint: Endpoint, now_s: float) -> bool:
-        if len(opening := self._opening.get(endpoint, {})) < OPENING_MAX:
+    def _is_stalled(self, server: _Server, now_s: float) -> bool:
+        """A server gets more time if it is far away, or has shown that it keeps many connections."""
+        if not server.unaccepted or not server.size:
             return False
-        if now_s - self._silent_since_s[endpoint] >= OPENING_COUNTS_S:
-            return False
-        oldest = next(iter(opening))
-        if now_s - opening[oldest] < OPENING_COUNTS_S:
-            return True
-        self.end_turn(endpoint, oldest)
-        return False
+        since_s = min(
+            at_s if isinstance(one, Connection) else self._connector.silent_since_s(one)
+            for one, at_s in server.unaccepted.items()
+        )
+        kept = max(server.size - len(server.unaccepted), 0)
+        patience_s = STALL_S * (1 + kept / UNACCEPTED_MAX) + min(server.open_s, STALL_S)
+        return now_s - max([since_s, server.stalled_s, *server.accepted_s]) > patience_s
+
+    def _relieve(self, server: _Server, now_s: float) -> None:
+        """Free a few threads of a stalled server. Free all if it has stalled again with no more connections."""
+        has_recovered = bool(server.accepted_s) and server.accepted_s[-1] > server.stalled_s
+        is_full, left = has_recovered and server.size <= server.stalled_size, UNACCEPTED_MIN
+        server.stalled_s, server.stalled_size = now_s, server.size
+        for pool in server.pools:
+            while pool.idle and (is_full or left > 0 or not pool.endpoint.is_tls):  # A handshake is worth keeping.
+                self._discard(pool, pool.idle.pop(0))
+                left -= 1
+            if not pool.waiting:
+                _stop_opening(pool)
+        warm_until_s = max(pool.warm_until_s for pool in server.pools)
+        server.no_warm_up_until_s = (warm_until_s if is_full else now_s) + 4 * STALL_S
+
+    def _close_idle(self, pool: _Pool, by_s: float) -> None:
+        """Close the idle connections that expire by `by_s`."""
+        idle, pool.idle = pool.idle, []
+        for connection in idle:
+            if connection.is_open and by_s < connection.expires_s:
+                pool.idle.append(connection)
+                continue
+            if not connection.is_open and connection.expires_s > by_s + IDLE_S:
+                pool.warm_size = 0  # The server does not keep connections that are opened ahead.
+            self._discard(pool, connection)
+
+    def _sweep(self) -> None:
+        """Close the connections that have expired or block their server, and forget unused pools."""
+        now_s = self.loop.time()
+        for address, server in list(self._servers.items()):
+            if self._is_stalled(server, now_s):
+                self._relieve(server, now_s)
+            for pool in list(server.pools):
+                self._close_idle(pool, now_s)
+                if not (pool.size or pool.waiting or pool.opening or server.check or now_s < pool.warm_until_s):
+                    del server.pools[pool], self._pools[pool.team, pool.endpoint]
+                self._ask_turn(pool)
+            self._unblock(server)
+            if not server.pools:
+                del self._servers[address]
+        self._sweep_timer = self.loop.call_later(STALL_S / 2, self._sweep) if self._servers else None
 
 
-def _add(counts: Counter[Pool], pool: Pool, change: int) -> None:
-    counts[pool] += change
-    if not counts[pool]:
-        del counts[pool]
+class _AwaitedRequest(Request):
+    __slots__ = ("_data", "done")
+
+    def __init__(self, endpoint: Endpoint, data: bytes, response: Response, done: asyncio.Future[None]) -> None:
+        self.team, self.endpoint, self.response, self.is_repeatable = CURRENT_TEAM.get(), endpoint, response, False
+        self._data, self.done = data, done
+
+    def encode(self) -> bytes:
+        return self._data
+
+    def on_end(self, error: BaseException | None) -> None:
+        if self.done.cancelled():
+            return
+        if error is None:
+            self.done.set_result(None)
+        else:
+            self.done.set_exception(error)
 
 
-def _wake(turns: deque[Turn], connection: Connection | None) -> Turn | None:
-    """Complete and return the first turn that was not cancelled."""
-    while turns:
-        if not (turn := turns.popleft()).cancelled():
-            turn.set_result(connection)
-            return turn
-    return None
+def _may_reuse(request: Request, pool: _Pool) -> bool:
+    """Under load, every request takes a used connection: a handshake for each would overload both sides."""
+    return request.is_repeatable or pool.server.size >= UNACCEPTED_MAX
+
+
+def _stop_opening(pool: _Pool) -> None:
+    for task in pool.opening:
+        task.cancel()

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import re
+import socket
+import sys
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import cast
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
@@ -33,6 +38,9 @@ UNPACED_TLS_BYTES_MAX = 4096
 STALE_WITHIN_S = 5.0
 """A connection that breaks later than this after the request was not stale: the target failed during its work."""
 SWITCHING_PROTOCOLS = 101
+HTTP2_ONLY = "the server speaks only HTTP/2, and Horae needs HTTP/1.1; enable that, or use a grpc target for gRPC"
+_HTTP2_FRAME = re.compile(rb"\0..[\x04\x07]\0{5}", re.DOTALL)
+"""The header of a SETTINGS or GOAWAY frame."""
 
 
 class RequestFailed(Exception):
@@ -45,6 +53,10 @@ class ConnectFailed(RequestFailed):
 
 class StaleConnection(RequestFailed):
     """A pooled connection was closed before any byte of a response. The target probably never read the request."""
+
+
+class NotReceived(RequestFailed):
+    """The server closed a pooled connection before the request reached it, so it is safe to send on another."""
 
 
 class Response:
@@ -64,10 +76,12 @@ class Response:
         "status",
     )
 
-    def __init__(self, output: OutputSink | None, skips_body: Callable[[Response], bool] | None = None) -> None:
+    def __init__(
+        self, output: OutputSink | None, skips_body: Callable[[Response], bool] | None = None, run_id: str | None = None
+    ) -> None:
         self.output = output
         self.skips_body = skips_body
-        self.run_id = CURRENT_RUN.get()
+        self.run_id = run_id or CURRENT_RUN.get()
         self.is_requested = False
         """False as long as no byte of the request can have been sent."""
         self.is_forwarded = False
@@ -94,6 +108,9 @@ class Response:
         return "Content-Length" not in headers
 
 
+OnEnd = Callable[[Exception | None], None]
+
+
 class _StopParsing(Exception):
     """Raised by a parser callback to ignore the remaining bytes. The connection is then closed."""
 
@@ -105,7 +122,12 @@ class Connection(asyncio.Protocol):
         self.is_open = False
         self.expires_s = 0.0
         """The event loop time after which a pooled connection is not reused."""
+        self.retires_s = float("inf")
+        """The latest `expires_s`."""
         self._is_pooled = False
+        self._sent_bytes = 0
+        self._is_broken = False
+        """True if the connection ended with an error, such as a reset."""
         self._sent_s = 0.0
         self._transport: asyncio.Transport
         self._headers: dict[bytes, bytes] = {}
@@ -115,8 +137,8 @@ class Connection(asyncio.Protocol):
         self._stream = PacedStream(self._parse, self._on_drained, self._finish)
         self._is_paused = False
         self._is_lost = False
-        self._done: asyncio.Future[None] | None = None
-        """The result of the current request, or None while the connection is idle."""
+        self._done: OnEnd | None = None
+        """The callback of the current request, or None while the connection is idle."""
         self._response: Response
         self._is_head_request = False
         self._is_complete = False
@@ -129,11 +151,9 @@ class Connection(asyncio.Protocol):
         self._early: bytes | None = b""
         """Bytes that arrived before the first request, as from a canned response. None after that request."""
 
-    def send(self, request: bytes, response: Response, done: asyncio.Future[None]) -> None:
-        """Send a request. `done` completes with `response`, or raises RequestFailed. Close if it is cancelled."""
-        if done.cancelled():
-            return
-        self._response, response.is_requested = response, True
+    def send(self, request: bytes, response: Response, done: OnEnd) -> None:
+        """Send a request. `done` gets None when `response` is complete, or an error. `close` cancels the request."""
+        self._response, response.is_requested = response, self.is_open or not self._is_pooled
         self._stream.run_id = response.run_id
         self._is_head_request = request.startswith(b"HEAD ")
         self._is_complete = self._keeps_alive = False
@@ -144,14 +164,18 @@ class Connection(asyncio.Protocol):
         if not self.is_open:
             self._on_closed()
             return
-        self._write(request)
+        try:
+            self._write(request)
+        except Exception as error:  # It must fail only this request.
+            self._finish(error)
+            return
         if early:
             self._transport.resume_reading()
             self._receive(early)
 
     def mark_idle(self, expires_s: float) -> None:
         """Prepare the connection for the pool. From now on, data that no request has asked for closes it."""
-        self.expires_s, self._is_pooled = expires_s, True
+        self.expires_s, self._is_pooled = expires_s if expires_s < self.retires_s else self.retires_s, True
         if self._early:
             self.close()
         self._early = None
@@ -165,6 +189,7 @@ class Connection(asyncio.Protocol):
             self._transport.abort()
 
     def _write(self, request: bytes) -> None:
+        self._sent_bytes = len(request)
         self._transport.write(request)
 
     def _describe_close(self) -> str:
@@ -195,10 +220,26 @@ class Connection(asyncio.Protocol):
         self._receive(data)
 
     def eof_received(self) -> None:
+        if self._done is not None and self.is_open:
+            with suppress(OSError):
+                self._inspect_close(self._transport.get_extra_info("socket"))
         self.is_open = False  # `connection_lost` follows in a later iteration of the event loop
         self._transport.abort()
 
+    def _inspect_close(self, connected: socket.socket) -> None:
+        """Find out from the kernel how the server closed the connection during a request."""
+        import fcntl  # The CLI imports this module on any system.
+        import termios
+
+        error = connected.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        self._is_broken |= error == errno.ECONNRESET  # uvloop can report a reset after data as an ordinary end.
+        if self._is_pooled and not (self._is_broken or self._framing_bytes or self._response.status):
+            # The server's last segment acknowledges all that it had received by then.
+            unacknowledged = int.from_bytes(fcntl.ioctl(connected.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+            self._response.is_requested = unacknowledged < self._sent_bytes
+
     def connection_lost(self, exc: Exception | None) -> None:
+        self._is_broken |= exc is not None
         self.is_open, self._is_lost = False, True
         if not self._stream.pending:  # otherwise the response may already be complete
             self._on_drained()
@@ -218,10 +259,12 @@ class Connection(asyncio.Protocol):
     def _on_closed(self) -> None:
         if self._done is None:
             return
-        if not self._response.status:
+        if not self._response.is_requested and not self._response.status:
+            self._finish(NotReceived(self._describe_close()))
+        elif not self._response.status:
             is_stale = self._is_pooled and not self._framing_bytes and time.monotonic() - self._sent_s < STALE_WITHIN_S
             self._finish((StaleConnection if is_stale else RequestFailed)(self._describe_close()))
-        elif self._response.ends_with_connection():
+        elif self._response.ends_with_connection() and not self._is_broken:
             self._finish()
         else:
             self._finish(RequestFailed("the response ended before it was complete"))
@@ -256,7 +299,7 @@ class Connection(asyncio.Protocol):
         if self._is_complete or self._body_bytes > RESPONSE_BYTES_MAX:
             self._finish()
         elif not is_valid:
-            raise RequestFailed("the response is not valid HTTP")
+            raise RequestFailed(HTTP2_ONLY if _HTTP2_FRAME.match(data) else "the response is not valid HTTP")
         elif self._framing_bytes > HEAD_BYTES_MAX:
             parts = "trailers or chunk extensions" if response.status else "headers and 1xx responses"
             raise RequestFailed(f"the response {parts} exceed {HEAD_BYTES_MAX // 1024} KiB")
@@ -276,12 +319,8 @@ class Connection(asyncio.Protocol):
             self.close()
         elif self._is_head_request:
             self._parser = self._new_parser()  # the old one still expects the body
-        if done is None or done.done():
-            return
-        if error is None:
-            done.set_result(None)
-        else:
-            done.set_exception(error)
+        if done is not None:
+            done(error)
 
     # Parser callbacks
 
@@ -332,7 +371,7 @@ class TlsConnection(Connection):
         self._unpaced_tls_bytes = UNPACED_TLS_BYTES_MAX
         self._plaintext = b""
 
-    def send(self, request: bytes, response: Response, done: asyncio.Future[None]) -> None:
+    def send(self, request: bytes, response: Response, done: OnEnd) -> None:
         self._records.run_id = response.run_id
         if self._early is not None and self.is_open:
             self._records.process(b"")  # Records may have arrived with the end of the handshake.
@@ -374,13 +413,14 @@ class TlsConnection(Connection):
         if plaintext:
             self._receive(plaintext)
         if self._tls.is_closed:
+            self._is_broken |= self._tls.alert is not None
             if not self._early:
                 self.eof_received()
         elif self.is_open and (outgoing := self._tls.take_outgoing()):  # the reply to a key update or renegotiation
             self._transport.write(outgoing)
 
     def _write(self, request: bytes) -> None:
-        self._transport.write(self._tls.encrypt(request))
+        super()._write(self._tls.encrypt(request))
 
     def _describe_close(self) -> str:
         return super()._describe_close() + (f" ({self._tls.alert})" if self._tls.alert else "")
@@ -395,7 +435,7 @@ class ProxyConnection(Connection):
         self._origin = f"http://{authority}".encode()
         self._masked: MaskedOutput | None = None
 
-    def send(self, request: bytes, response: Response, done: asyncio.Future[None]) -> None:
+    def send(self, request: bytes, response: Response, done: OnEnd) -> None:
         response.is_forwarded = True
         if self._proxy.credentials is not None and response.output is not None:
             # The error pages of some proxies repeat the request's headers.

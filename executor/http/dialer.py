@@ -18,13 +18,13 @@ from aiohappyeyeballs import AddrInfoType, start_connection
 
 from executor.base.keepalive import keepalive_socket
 from executor.base.text import one_line
-from executor.http.connection import ConnectFailed
+from executor.http.connection import HTTP2_ONLY, ConnectFailed
 from executor.http.egress import AddressBlocked, EgressRules, literal_address
 from executor.http.proxy import Proxy
 from executor.http.resolver import AddressCache, Resolver, system_resolver
 
 CONNECT_TIMEOUT_S = 10.0
-"""Time limit for connecting, and again for the TLS handshake, unless the request's own timeout expires first."""
+"""Time limit for connecting, unless the request's own timeout expires first."""
 NEXT_ADDRESS_AFTER_S = 0.25
 """Time after which the next address of a host is tried in parallel (Happy Eyeballs, RFC 8305)."""
 TUNNEL_ADDRESSES_MAX = 3
@@ -126,15 +126,16 @@ def authority(host: str, port: int) -> str:
 
 
 @asynccontextmanager
-async def connecting(where: str) -> AsyncIterator[None]:
-    """Limit a step of connecting to CONNECT_TIMEOUT_S, and convert its OSError to ConnectFailed."""
+async def connecting(where: str, timeout_s: float | None = None) -> AsyncIterator[None]:
+    """Limit a step of connecting to `timeout_s` or CONNECT_TIMEOUT_S, and convert its OSError to ConnectFailed."""
     try:
-        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+        async with asyncio.timeout(timeout_s or CONNECT_TIMEOUT_S):
             yield
     except ssl.SSLCertVerificationError as error:
         raise ConnectFailed(f"the TLS certificate of {where} is not trusted: {error.verify_message}") from None
     except ssl.SSLError as error:
-        raise ConnectFailed(f"the TLS handshake with {where} failed: {error.reason or error}") from None
+        reason = HTTP2_ONLY if "no application protocol" in str(error) else error.reason or error
+        raise ConnectFailed(f"the TLS handshake with {where} failed: {reason}") from None
     except TimeoutError:
         raise ConnectFailed(f"cannot connect to {where}: the connection timed out") from None
     except OSError as error:

@@ -8,17 +8,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cache, partial
-from typing import Any
+from math import inf
+from typing import Any, TypeVar
 
-from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.base import watchdog
+from executor.base.interface import Assignment, CallObserver, Cancellable, Outcome, OutcomeKind, OutputSink
 from executor.base.masking import MaskedOutput, masked_paced
+from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
 from executor.base.text import one_line
 from executor.http.auth.aws import AwsIdentities
 from executor.http.auth.credential import Credential
 from executor.http.auth.oauth2 import TokenCache
-from executor.http.client import HttpClient
+from executor.http.client import HttpClient, Request
 from executor.http.connection import ConnectFailed, Response, StaleConnection
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
@@ -27,9 +30,13 @@ from executor.http.request import ACCEPTED, HttpCall, PreparedCall, build_call, 
 from executor.http.resolver import Resolver
 
 CONNECTIONS_MAX = 512
-"""Default limit on concurrent attempts, below the usual limit of 1,024 file descriptors."""
+"""Default limit on connections, below the usual limit of 1,024 file descriptors."""
+TIMEOUT_SLACK_S = 0.01
+"""Time by which a timeout may be late, so that those of a burst are found together."""
 _PROXY_STATUSES = frozenset({400, 401, 403, 407, 408, 429, *range(500, 600)})
 """The statuses of a forward proxy's own error pages, which look like responses of the target."""
+
+T = TypeVar("T")
 
 
 class HttpExecutor:
@@ -43,11 +50,11 @@ class HttpExecutor:
         aws_identity_teams: Collection[str] = (),
         connections_max: int = CONNECTIONS_MAX,
     ) -> None:
-        self._rules = rules or EgressRules()
-        self._client = HttpClient(self._rules, resolver, connections_max)
-        self._tokens = TokenCache(self._client)
+        self.rules = rules or EgressRules()
+        self.client = HttpClient(self.rules, resolver, connections_max)
+        self._tokens = TokenCache(self.client)
         self._aws = AwsIdentities(aws_identity_teams)
-        self._slots = asyncio.Semaphore(connections_max)
+        self.timeouts = Timeouts()
 
     def prepare(self, target: Mapping[str, Any], args: bytes) -> PreparedCall | None:
         try:
@@ -55,137 +62,249 @@ class HttpExecutor:
         except (ValueError, KeyError):
             return None
 
-    def warm_up(self, team: str, prepared: Sequence[object], in_s: float) -> None:
-        """Open connections for the HTTPS calls. A plain one is cheap, and could block a server with few threads."""
-        endpoints = (call.endpoint for call in prepared if isinstance(call, PreparedCall) and call.endpoint.is_tls)
-        self._client.warm_up(team, endpoints, in_s)
+    def warm_up(self, calls: Sequence[tuple[str, object]], in_s: float) -> None:
+        """Open connections for the HTTPS calls. A plain one is cheap."""
+        requests = (
+            (team, one.endpoint) for team, one in calls if isinstance(one, PreparedCall) and one.endpoint.is_tls
+        )
+        self.client.warm_up(requests, in_s)
+
+    def start(self, team: str, assignment: Assignment, output: OutputSink, observer: CallObserver) -> Cancellable:
+        attempt = _Attempt(self, team, assignment, output, observer)
+        attempt.begin()
+        return attempt
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        observer = _Awaited(self.client.loop.create_future())
+        attempt = self.start(CURRENT_TEAM.get(), assignment, output, observer)
         try:
-            attempt = _Attempt(assignment, output, self._client.loop, self._start_timeout)
-        except (ValueError, KeyError) as error:
-            return Outcome.failure(f"invalid target: {error}")
-        async with self._slots:
-            task = asyncio.current_task(self._client.loop)
-            assert task is not None
-            attempt.start(task)
-            try:
-                if _needs_credential(assignment.target):
-                    attempt.use_credential(await self._credential(assignment.target, attempt.full_call()))
-                await attempt.send(self._client)
-                while attempt.is_redirected():
-                    attempt.follow_redirect(self._rules)
-                    await attempt.send(self._client)
-            except asyncio.CancelledError:
-                if not attempt.is_expired or task.uncancel():  # The caller cancelled it.
-                    raise
-                outcome = attempt.timed_out()
-            except Exception as error:  # An unexpected library error must fail the attempt, not the node.
-                outcome = attempt.interrupted(error)
-            else:
-                outcome = attempt.completed()
-            finally:
-                attempt.timer.cancel()
-        return outcome if attempt.credential is None else await attempt.mask(outcome)
+            return await observer.outcome
+        finally:
+            attempt.cancel()
 
-    async def _credential(self, target: Mapping[str, Any], call: HttpCall) -> Credential:
+    async def credential(self, target: Mapping[str, Any], call: HttpCall) -> Credential:
+        """Return the current team's credential for a target with `oauth2` or `aws`. Raises RequestFailed."""
         if target.get("oauth2"):
             return await self._tokens.token(target["oauth2"], call)
         return await self._aws.signer(target["aws"])
 
-    def _start_timeout(self, timeout_s: float, expire: Callable[[], None]) -> asyncio.TimerHandle:
-        """Start an attempt's timer. `asyncio.timeout` would cost a tenth of a short attempt."""
-        return self._client.loop.call_later(timeout_s, expire)
-
     async def close(self) -> None:
-        await self._client.close()
+        await self.client.close()
 
 
-class _Attempt:
-    """The current request of an attempt, and the part of its response that has arrived."""
+@dataclass(slots=True)
+class _Awaited:
+    outcome: asyncio.Future[Outcome]
+
+    def on_queued(self) -> None:
+        pass
+
+    def on_dequeued(self) -> bool:
+        return True
+
+    def on_end(self, outcome: Outcome | None) -> None:
+        if outcome is not None and not self.outcome.done():
+            self.outcome.set_result(outcome)
+
+
+class Timeouts:
+    """The deadlines of all attempts, with one timer. A timer for each would cost a tenth of a short attempt."""
+
+    def __init__(self) -> None:
+        self.deadlines_s: dict[_Attempt, float] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._next_s, self._checked_s = inf, -inf
+
+    def set(self, attempt: _Attempt, deadline_s: float) -> None:
+        self.deadlines_s[attempt] = deadline_s
+        if deadline_s < self._next_s:
+            self._schedule(deadline_s)
+
+    def _schedule(self, at_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._next_s = at_s
+        self._timer = asyncio.get_running_loop().call_at(max(at_s, self._checked_s + TIMEOUT_SLACK_S), self._expire)
+
+    def _expire(self) -> None:
+        now_s = self._checked_s = max(asyncio.get_running_loop().time(), self._next_s)  # Timers can be a little early.
+        self._next_s = inf
+        for attempt in [attempt for attempt, at_s in self.deadlines_s.items() if at_s <= now_s]:
+            attempt.expire()
+        if self.deadlines_s:
+            self._schedule(min(self.deadlines_s.values()))
+
+
+class _Attempt(Request):
+    """The current request of an attempt, and the part of its response that has arrived.
+
+    It needs a task only to get or mask a credential. Its timeout does not run while it waits for its turn.
+    """
+
+    # Most attempts never change these.
+    credential: Credential | None = None
+    _call: HttpCall | None = None
+    _task: asyncio.Task[None] | None = None
+    _is_queued = False
+    _redirects = 0
+    _status: int | None = None
+    """The status of the last redirect."""
 
     def __init__(
-        self,
-        assignment: Assignment,
-        output: OutputSink,
-        loop: asyncio.AbstractEventLoop,
-        start_timeout: Callable[[float, Callable[[], None]], asyncio.TimerHandle],
+        self, executor: HttpExecutor, team: str, assignment: Assignment, output: OutputSink, observer: CallObserver
     ) -> None:
-        """Raises ValueError or KeyError if the target is invalid."""
-        self._assignment = assignment
-        self._output = output
-        self._call: HttpCall | None = None
-        self.credential: Credential | None = None
-        prepared = assignment.prepared
-        self._prepared = prepared if isinstance(prepared, PreparedCall) else self.full_call().prepare()
-        self._loop = loop
-        self._started_s = loop.time()
-        self._start_timeout = start_timeout
-        self.timer: asyncio.TimerHandle
+        self.team, self.is_repeatable, self.pool = team, assignment.may_redeliver, None
+        self.response = Response(output, None, assignment.run_id)
+        self._executor, self._assignment, self._output = executor, assignment, output
+        self._observer: CallObserver | None = observer
+        self._prepared: PreparedCall = assignment.prepared
+        self._started_s = executor.client.loop.time()
         self._left_s = assignment.timeout_s
-        self._deadline_s = 0.0
-        self._task: asyncio.Task[Any]
-        """The task that is cancelled when the attempt times out."""
-        self.is_expired = False
-        self._redirects = 0
-        self._status: int | None = None
-        """The status of the last redirect."""
-        self.response = Response(output)
 
-    def start(self, task: asyncio.Task[Any]) -> None:
-        self._task = task
-        self._start_timer()
-
-    def _set_queued(self, is_queued: bool) -> None:
-        """Stop the timer while the request waits for its turn, or a burst would time out calls that it never made."""
-        if is_queued:
-            self.timer.cancel()
-            self._left_s = self._deadline_s - self._loop.time()
+    def begin(self) -> None:
+        if self._prepared is None and (failure := self._step(self._prepare)) is not None:
+            self._executor.client.loop.call_soon(self._end, failure)
+        elif _needs_credential(self._assignment.target):
+            self._executor.timeouts.set(self, self._started_s + self._left_s)
+            self._task = asyncio.create_task(self._authorize())
         else:
-            self._start_timer()
-        if self._assignment.on_queued is not None and not self._redirects:
-            self._assignment.on_queued(is_queued)
+            self._submit()
 
-    def _start_timer(self) -> None:
-        self._deadline_s = self._loop.time() + self._left_s
-        self.timer = self._start_timeout(self._left_s, self._expire)
+    def cancel(self) -> None:
+        if (observer := self._observer) is not None:
+            self._stop()
+            self._observer = None
+            self._executor.client.loop.call_soon(observer.on_end, None)
+
+    def expire(self) -> None:
+        client = self._executor.client
+        if self._is_queued and not client.is_unreachable(self):
+            self._executor.timeouts.set(self, client.loop.time() + max(self._left_s, 1))
+        else:
+            self._stop()
+            self._finish(self.timed_out())
+
+    def on_queued(self) -> None:
+        self._executor.timeouts.set(self, self._executor.client.loop.time() + self._left_s)
+        if not self._redirects and self._observer is not None:
+            self._is_queued = True
+            self._observer.on_queued()
+
+    def encode(self) -> bytes | None:
+        if self._is_queued:
+            self._is_queued = False
+            if self._observer is None or not self._observer.on_dequeued():
+                self.cancel()
+                return None
+        now_s, assignment = self._executor.client.loop.time(), self._assignment
+        self._executor.timeouts.set(self, now_s + self._left_s)
+        return self._prepared.encode(assignment, assignment.started_ms / 1000 + now_s - self._started_s)
+
+    def on_end(self, error: BaseException | None) -> None:
+        status = self.response.status
+        if error is None and status in self._prepared.success and status != ACCEPTED and self.credential is None:
+            self._executor.timeouts.deadlines_s.pop(self, None)
+            self._end(_succeeded(status))
+            return
+        self._pause_timeout()
+        if (outcome := self._step(partial(self._evaluate, error))) is not None:
+            self._finish(outcome)
+        else:
+            self._submit()
+
+    def _step(self, step: Callable[[], Outcome | None]) -> Outcome | None:
+        """Handle the job's or the target's data. An unexpected library error must fail the attempt, not the node."""
+        try:
+            return watchdog.call(self.team, self._assignment.run_id, step)
+        except Exception as error:
+            return self.interrupted(error)
+
+    def _prepare(self) -> Outcome | None:
+        try:
+            self._prepared = self.full_call().prepare()
+        except (ValueError, KeyError) as error:
+            return Outcome.failure(f"invalid target: {error}")
+        return None
+
+    def _evaluate(self, error: BaseException | None) -> Outcome | None:
+        """Return the attempt's outcome, or None if it continues with a redirect."""
+        if error is not None:
+            return self.interrupted(error)
+        if not (self._prepared.follow_redirects and _is_followed(self._prepared, self.response)):
+            return self.completed()
+        self.follow_redirect(self._executor.rules)
+        return None
+
+    def _submit(self) -> None:
+        prepared = self._prepared
+        self.endpoint = prepared.endpoint
+        if prepared.follow_redirects:
+            self.response.skips_body = partial(_is_followed, prepared)
+        self._executor.client.submit(self)
+
+    def _pause_timeout(self) -> None:
+        if (deadline_s := self._executor.timeouts.deadlines_s.pop(self, None)) is not None:
+            self._left_s = deadline_s - self._executor.client.loop.time()
+
+    def _stop(self) -> None:
+        self._pause_timeout()
+        self._executor.client.cancel(self)
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+
+    def _finish(self, outcome: Outcome) -> None:
+        if self.credential is None:
+            self._end(outcome)
+        else:
+            self._task = asyncio.create_task(self._end_masked(outcome))
+
+    def _end(self, outcome: Outcome) -> None:
+        observer, self._observer = self._observer, None
+        if observer is not None:
+            observer.on_end(outcome)
+
+    async def _as_team(self, work: Awaitable[T]) -> T:
+        CURRENT_TEAM.set(self.team)
+        CURRENT_RUN.set(self._assignment.run_id)
+        return await watchdog.run(self.team, self._assignment.run_id, work)
+
+    async def _authorize(self) -> None:
+        try:
+            await self._as_team(self._use_credential())
+        except Exception as error:
+            self.on_end(error)
+        else:
+            self._pause_timeout()
+            self._submit()
+
+    async def _end_masked(self, outcome: Outcome) -> None:
+        try:
+            outcome = await self._as_team(self._mask(outcome))
+        except watchdog.Stalled as stalled:
+            outcome = Outcome.failure(str(stalled))
+        self._end(outcome)
 
     def full_call(self) -> HttpCall:
         if self._call is None:
             self._call = build_call(self._assignment.target, self._assignment.args)
         return self._call
 
-    def use_credential(self, credential: Credential) -> None:
+    async def _use_credential(self) -> None:
         """Authenticate the requests to the target's origin, and mask the credential in the output."""
-        self.credential = credential
-        self._output = MaskedOutput(self._output, credential.secrets)
+        credential = self.credential = await self._executor.credential(self._assignment.target, self.full_call())
+        self._output = self.response.output = MaskedOutput(self._output, credential.secrets)
         self._prepared = credential.authorize(self.full_call()).prepare()
 
-    async def mask(self, outcome: Outcome) -> Outcome:
+    async def _mask(self, outcome: Outcome) -> Outcome:
         """Write the output that masking has held back, and return the outcome with the credential masked."""
         assert isinstance(self._output, MaskedOutput)
         self._output.close()
         return replace(outcome, detail=outcome.detail and await masked_paced(outcome.detail, self._output.values))
 
-    def send(self, client: HttpClient) -> Awaitable[None]:
-        prepared, reuse = self._prepared, self._assignment.may_redeliver
-        skips_body = partial(_is_followed, prepared) if prepared.follow_redirects else None
-        self.response = Response(self._output, skips_body)
-        return client.send(prepared.endpoint, self._encode, self.response, reuse=reuse, set_queued=self._set_queued)
-
-    def _encode(self) -> bytes:
-        unix_s = self._assignment.started_ms / 1000 + self._loop.time() - self._started_s
-        return self._prepared.encode(self._assignment, unix_s, keep_alive=self._assignment.may_redeliver)
-
-    def _expire(self) -> None:
-        self.is_expired = self._task.cancel()
-
-    def is_redirected(self) -> bool:
-        return self._prepared.follow_redirects and _is_followed(self._prepared, self.response)
-
     def follow_redirect(self, rules: EgressRules) -> None:
         """Replace the request with the one that the response redirects to. Raises RedirectRejected."""
-        response, self.response = self.response, Response(None)
+        response, self.response = self.response, Response(self._output, None, self._assignment.run_id)
         self._status = response.status
         self._call = redirected(
             self.full_call(), response.status, response.headers, allow_link_local=rules.allow_link_local
@@ -204,7 +323,7 @@ class _Attempt:
             return self._outcome(OutcomeKind.FAILED, describe_status(self.response, lambda: self.full_call().url))
         return self._outcome(OutcomeKind.ACCEPTED, None) if self._is_accepted() else _succeeded(status)
 
-    def interrupted(self, error: Exception) -> Outcome:
+    def interrupted(self, error: BaseException) -> Outcome:
         if isinstance(error, StaleConnection):
             return Outcome(kind=OutcomeKind.LOST, detail=describe_error(error))
         if self._is_accepted():  # losing the rest of the body must not cause a retry

@@ -62,7 +62,7 @@ class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def __repr__(self) -> str:
         return f"<PreparedCall to {self.endpoint.host}>"  # the other fields may hold secrets
 
-    def encode(self, assignment: Assignment, unix_s: float, *, keep_alive: bool) -> bytes:
+    def encode(self, assignment: Assignment, unix_s: float) -> bytes:
         """Return the request of an attempt, signed with the given Unix time in seconds if the job has a secret."""
         lines = (
             f"Horae-Run-Id: {assignment.run_id}\r\n"
@@ -88,8 +88,6 @@ class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
             values = (assignment.run_id, assignment.attempt, assignment.due_at, assignment.fence_token)
             signature = attempt_signature(key, headers["webhook-signature"], (*values, callbacks, token))
             lines += f"{_header_lines(headers)}Horae-Signature: {signature}\r\n"
-        if not keep_alive:
-            lines += CLOSE
         return b"".join((self.head, lines.encode(), b"\r\n", self.body))
 
 

@@ -25,13 +25,12 @@ class WebhookSender:
         self, *, timeout_s: float = TIMEOUT_S, resolver: Resolver | None = None, rules: EgressRules | None = None
     ) -> None:
         self._client = HttpClient(rules or EgressRules(), resolver, CONNECTIONS_MAX)
-        self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
         self._timeout_s = timeout_s
 
     async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
         """POST `body`. Return None after a 2xx response, otherwise a one-line reason. Redirects are not followed."""
         try:
-            async with asyncio.timeout(self._timeout_s) as limit, self._slots:
+            async with asyncio.timeout(self._timeout_s) as limit:
                 return await self._post(url, body, headers)
         # An unexpected library error must fail the delivery, not the node.
         except Exception as error:
@@ -43,5 +42,5 @@ class WebhookSender:
     async def _post(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
         address, request = build_webhook(url, body, headers)
         response = Response(None, skips_body=lambda _: True)  # so that its size does not matter
-        await self._client.send(endpoint_of(address), lambda: request, response, reuse=False)
+        await self._client.send(endpoint_of(address), request, response)
         return None if 200 <= response.status < 300 else describe_status(response, lambda: address)

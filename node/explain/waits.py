@@ -13,6 +13,7 @@ from node.interface.explanations import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait
 from statemachine.dispatch.obstacles import format_tags
 from statemachine.model.records import DISCONNECTED, FINAL_STATES, Run, RunKind, RunState, Wait, has_concurrency_limit
+from statemachine.model.targets import GrpcTarget, HttpTarget
 from statemachine.model.workers import WorkerSession
 
 HOLDERS_NAMED_MAX = 3
@@ -36,7 +37,7 @@ def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
         return []  # Its release skips it, or moves it to the new version.
     where = f"assigned to node {run.node}, which has not reported a start" if run.node else run.state.value
     message = f"The run is {where}. No quota, missing node or lack of slots accounts for the wait."
-    return [_check_cluster(Finding(code="waiting", severity="warning", message=message, run_id=run.run_id))]
+    return [_check_node(evidence, run, Finding(code="waiting", severity="warning", message=message, run_id=run.run_id))]
 
 
 def first_start_ms(run: Run) -> int | None:
@@ -98,7 +99,16 @@ def _other_delays(evidence: Evidence, run: Run, ready_ms: int, until_ms: int) ->
         and until_ms - max(run.claimed_ms, run.release_ms) >= LATE_MS
     ):
         message = f"Node {run.node} had the run from {instant(run.claimed_ms)}, but did not start it at once."
-        yield _check_cluster(Finding(code="started_late", severity="warning", message=message))
+        yield _check_node(evidence, run, Finding(code="started_late", severity="warning", message=message))
+
+
+def _check_node(evidence: Evidence, run: Run, finding: Finding) -> Finding:
+    """Add the remedy for a wait on a node. A node's limit for a destination is not replicated, so it is no evidence."""
+    finding, target = _check_cluster(finding), evidence.job.target
+    if run.node is None or not isinstance(target, HttpTarget | GrpcTarget):
+        return finding
+    hint = f"A node sends calls only as fast as {target.destination()} answers them, so check its capacity too."
+    return replace(finding, remedy=f"{finding.remedy} {hint}")
 
 
 def _check_cluster(finding: Finding) -> Finding:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -14,11 +15,13 @@ import msgspec
 from executor.base import watchdog
 from executor.base.interface import Assignment, Executor, PreparingExecutor, Remote
 from executor.base.run_values import RunValues
+from executor.registry import REGISTRY
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.config import NodeConfig
 from node.cron.schedule import InvalidSchedule, compile_schedule
 from node.policy.plans import spec_of
+from node.worker.concurrency_limit import ConcurrencyLimit
 from node.worker.target_secrets import ResolvedTarget, SecretMissing, StepSecrets
 from node.worker.timers import ClaimKey
 from node.worker.view import WorkerView
@@ -41,6 +44,9 @@ DEFINITION_KEPT_MS = 90_000
 EXPIRED_MAX = 4_096
 """Definitions that are dropped at once: about 10 ms of work."""
 
+FlowKey = tuple[str, str, str | None]
+"""A team, a target type and a destination."""
+
 _pack = msgspec.msgpack.encode
 
 
@@ -62,6 +68,8 @@ class Definition:
     """Estimated memory."""
     used_ms: int = 0
     """The release time of its latest claim."""
+    destination: str | None = None
+    """The host and port of a target type that makes calls."""
 
     @property
     def kind(self) -> str:
@@ -91,9 +99,12 @@ class ClaimedAttempt:
     """Set before the start of an attempt that a RemoteExecutor runs."""
     notify: Notify | None = field(default=None, repr=False)
     """The job's notification settings, or its team's if it has none."""
+    limit: ConcurrencyLimit | None = None
+    """The limit of its destination, once it is due."""
     key: ClaimKey = field(init=False)
     team: str = field(init=False)
     kind: str = field(init=False)
+    flow: FlowKey = field(init=False)
     start_by_ms: int | None = field(init=False)
     """The start deadline or the end of the group's start window, whichever is first."""
     _tick_gap_ms: int | None = None
@@ -102,6 +113,7 @@ class ClaimedAttempt:
         self.key = ClaimKey(self.claim.run_id, self.claim.token)
         self.team = self.definition.job.team
         self.kind = self.definition.kind
+        self.flow = self.team, self.kind, self.definition.destination
         self.start_by_ms = self.claim.start_by_ms
         if (turn := self.claim.turn) is not None and turn.until_ms is not None:
             self.start_by_ms = min(turn.until_ms, self.start_by_ms or turn.until_ms)
@@ -122,9 +134,7 @@ class ClaimedAttempt:
             self._tick_gap_ms = TIME_MS_MAX if next_ms is None else next_ms - due_ms
         return self._tick_gap_ms
 
-    def assignment(
-        self, started_ms: int, traceparent: str | None = None, on_queued: Callable[[bool], None] | None = None
-    ) -> Assignment:
+    def assignment(self, started_ms: int, traceparent: str | None = None) -> Assignment:
         """Return the executor's input. The timeout is the attempt timeout or the run's remaining time, if shorter."""
         job, end_by_ms = self.definition.job, self.claim.end_by_ms
         left_s = job.timeout_s if end_by_ms is None else max((end_by_ms - started_ms) / 1000, TIMEOUT_S_MIN)
@@ -146,7 +156,6 @@ class ClaimedAttempt:
             kill_grace_s=job.kill_grace_s,
             prepared=self.definition.prepared if self.args is job.args else None,
             remote=self.remote,
-            on_queued=on_queued,
         )
 
 
@@ -266,6 +275,8 @@ class AttemptBuilder:
         definition = Definition(
             job=job, target=target, needs_secrets=b"${" in _pack(target), run_values=run_values, size_bytes=size_bytes
         )
+        if REGISTRY[definition.kind].overload_codes:
+            definition.destination = sys.intern(job.target.destination() or "")
         if not watchdog.pause_s(job.team):
             with suppress(watchdog.Stalled):  # An attempt that is not prepared does this work itself.
                 watchdog.call(job.team, run_id, self._prepare, definition)

@@ -1,6 +1,6 @@
 """Run the attempts of due claims on this node and report their outcomes.
 
-An attempt gets a slot and a task, or waits in the backlog.
+An attempt waits in the backlog until it has a slot and its destination has room.
 
 An attempt that this node kills is lost, and its run is redelivered. An attempt stopped on request is reported as
 cancelled. An attempt that finished is always reported under its own fencing token,
@@ -17,35 +17,39 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Set
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Set
+from contextlib import suppress
 from functools import cached_property, partial
+from itertools import islice
 from math import inf
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 from msgspec.structs import replace
 
 from executor.base import watchdog
+from executor.base.fair_queue import FairQueue
 from executor.base.interface import (
     Assignment,
+    CallingExecutor,
+    Cancellable,
     DurableExecutor,
     Executor,
     Outcome,
     OutcomeKind,
-    OutputSink,
     Remote,
     RemoteExecutor,
 )
 from executor.base.masking import MaskedOutput
 from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
-from executor.registry import describe_missing
+from executor.registry import REGISTRY, describe_missing
 from node.base.clock import Clock
 from node.base.isolation import contain
 from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog, Slots
 from node.worker.buffered_log import AttemptLogs, BufferedLog
 from node.worker.outcomes import INTERNAL_ERROR
-from node.worker.target_secrets import SecretMissing, SecretSource, StepSecrets
+from node.worker.target_secrets import ResolvedTarget, SecretMissing, SecretSource, StepSecrets
 from node.worker.timers import ClaimKey
 from statemachine.access.grants import GrantKey, grant_key
 from statemachine.model.limits import LOSSES_MAX
@@ -60,19 +64,11 @@ ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
 """Runs that have lost this many attempts run one at a time on a node. If one of them is crashing its nodes, only that
 run then reaches LOSSES_MAX and becomes dead.
 """
-STARTS_PER_STEP_MIN, STARTS_PER_STEP_MAX = 16, 256
-"""Starts after which the event loop gets a turn. With few, the responses of a fast target arrive before further calls
-start, so these reuse its connections however many slots are free.
-"""
-STARTS_PER_S_MIN = 2_500
-"""Rate that larger steps maintain while other work makes the turns of the event loop long."""
+STARTS_PER_STEP = 128
+"""Starts after which the event loop gets a turn. A fast target's next calls then reuse the connections of these."""
 BLOCKED_MS = 1_000
 BLOCKED_IN_GROUP_MS_MAX = 5_000
-CROWD_MIN = 256
-CROWD_REPORT_DELAY_S = 4.0
-"""Further delay of start reports while more than CROWD_MIN attempts have not sent theirs. In a burst, most calls that
-exceed `start_report_after_s` only wait for a handshake or the CPU, and thousands of reports would delay them further.
-"""
+_ANSWERED, _LOST = (OutcomeKind.SUCCEEDED, OutcomeKind.ACCEPTED), OutcomeKind.LOST
 
 
 class AttemptSink(Protocol):
@@ -114,18 +110,39 @@ class AttemptSink(Protocol):
 
 
 class Running(msgspec.Struct):
-    """A running attempt."""
+    """A running attempt, and the CallObserver of its executor."""
 
+    owner: Attempts
     attempt: ClaimedAttempt
-    task: asyncio.Future[Any]
-    """Cancelling it kills the attempt."""
     started_ms: int
     log: BufferedLog
     span: AttemptSpan | None
+    handle: Cancellable | None = None
+    secrets: ResolvedTarget | None = None
+    """Set until the outcome is masked."""
+    masked: MaskedOutput | None = None
+    is_stopping: bool = False
+    killed_by: AbandonCause | None = None
+
+    def cancel(self) -> None:
+        if self.handle is not None:
+            self.handle.cancel()
+
+    def on_queued(self) -> None:
+        self.owner.note_queued(self)
+
+    def on_dequeued(self) -> bool:
+        return self.owner.may_send(self)
+
+    def on_end(self, outcome: Outcome | None) -> None:
+        try:
+            self.owner.end(self, outcome)
+        except Exception as error:
+            self.owner.crash(self, error)
 
 
 class Attempts:
-    """All attempts on one node. `may_start` is checked immediately before each start."""
+    """All attempts on one node. `may_start` is checked immediately before each batch of starts."""
 
     def __init__(
         self,
@@ -151,6 +168,7 @@ class Attempts:
             kind: executor for kind, executor in executors.items() if isinstance(executor, DurableExecutor)
         }
         self._remote = {kind: executor for kind, executor in executors.items() if isinstance(executor, RemoteExecutor)}
+        self._calling = {kind: one for kind, one in executors.items() if isinstance(one, CallingExecutor)}
         self._sink = sink
         self._logs = logs
         self._response_bytes: dict[str, int] = {}
@@ -160,20 +178,17 @@ class Attempts:
         self._missing_grant = missing_grant
         self._denials: dict[GrantKey, str | None] = {}
         """Results of `missing_grant` by team, target type and namespace, during one step."""
-        self._backlog = Backlog(self.slots)
+        self.backlog = Backlog(self.slots)
         self._running: dict[ClaimKey, Running] = {}
         self._pending: dict[ClaimKey, ClaimedAttempt] = {}
         self._granted: deque[ClaimKey] = deque()
         self._isolated: ClaimKey | None = None
-        self._awaiting_isolation = Backlog(self.slots)
-        self._stopping: set[ClaimKey] = set()
-        self._killed: dict[ClaimKey, AbandonCause] = {}
+        self._awaiting_isolation: FairQueue[str, ClaimedAttempt] = FairQueue()
+        self._has_removed = asyncio.Event()
         self._unreported: OrderedDict[ClaimKey, float] = OrderedDict()
         """The time at which each running attempt must report its start, in that order."""
         self._queued: dict[ClaimKey, ClaimedAttempt] = {}
         """The attempts of `_running` that wait in their executor and have not reported a start."""
-        self._yielded_s: float | None = None
-        """The time at which the last step ended, if it could have started more."""
         self._start_by_ms: int | None = None
         """Earliest start deadline among waiting attempts. Can be too early, because removing an attempt keeps it."""
 
@@ -187,12 +202,8 @@ class Attempts:
 
     @property
     def waiting(self) -> int:
-        """Number of due claims waiting for a slot."""
-        return len(self._backlog) + len(self._awaiting_isolation)
-
-    def teams_waiting(self, count: int) -> set[str]:
-        """Return the teams with at least `count` attempts that wait for a slot."""
-        return self._backlog.teams_with(count)
+        """Number of due claims waiting for a slot or for their destination."""
+        return len(self.backlog) + len(self._awaiting_isolation)
 
     def running_by_kind(self) -> dict[str, int]:
         return dict.fromkeys(self._executors, 0) | self.slots.used_by_kind
@@ -202,8 +213,9 @@ class Attempts:
         now_ms = self._clock.wall_ms()
         for attempt in attempts:
             attempt.queued_ms = now_ms
-            self._backlog.push(attempt)
-            self._note_deadline(attempt)
+            self.backlog.push(attempt)
+            if attempt.start_by_ms is not None:
+                self._note_deadline(attempt)
 
     def _note_deadline(self, attempt: ClaimedAttempt) -> None:
         start_by_ms = attempt.start_by_ms
@@ -217,50 +229,66 @@ class Attempts:
             return []
         late = self.remove_waiting(lambda attempt: _is_late(attempt, now_ms))
         self._start_by_ms = None
-        for attempt in (*self._backlog, *self._awaiting_isolation, *self._pending.values(), *self._queued.values()):
+        for attempt in (*self.backlog, *self._awaiting_isolation, *self._pending.values(), *self._queued.values()):
             self._note_deadline(attempt)
         return late
 
-    def remove_blocked(self) -> list[ClaimedAttempt]:
-        """Remove and return the attempts that waited too long for a slot, unless a lower priority would take it."""
-        now_ms = self._clock.wall_ms()
-        lowest = min((one.claim.priority for one in self._backlog if not _is_blocked(one, now_ms)), default=inf)
-        return self._backlog.remove(lambda one: one.claim.priority <= lowest and _is_blocked(one, now_ms))
+    def remove_blocked(self, count: int) -> list[ClaimedAttempt]:
+        """Remove and return the attempts that waited too long for a slot, unless a lower priority would take it.
 
-    def step(self) -> bool:
-        """Start the attempts that the slots and the lease allow, and report the starts of long-running ones.
+        If `count` or more lack a slot, the other nodes are probably full too, and they stay. Attempts that their
+        destination keeps refusing are also returned, because they wait more cheaply without a claim.
+        """
+        now_ms, movable = self._clock.wall_ms(), list(islice(self.backlog.without_slot(), count))
+        movable = [*(movable if len(movable) < count else ()), *islice(self.backlog.refused(), count)]
+        lowest = min((one.claim.priority for one in movable if not _is_blocked(one, now_ms)), default=inf)
+        keys = {one.key for one in movable if one.claim.priority <= lowest and _is_blocked(one, now_ms)}
+        return self.backlog.remove(lambda one: one.key in keys) if keys else []
 
-        Return True if another step could start more.
+    def step(self) -> int:
+        """Start the attempts that the slots, limits and lease allow, and report the starts of long-running ones.
+
+        Return the number that left the backlog. If it is STARTS_PER_STEP, another step may start more.
         """
         self._denials.clear()
         self.secrets.clear()
         self._start_granted()
-        if not self._is_isolating() and (suspect := self._awaiting_isolation.pop()) is not None:
-            self._backlog.push(suspect)
-        behind = 0 if self._yielded_s is None else int((self._clock.monotonic() - self._yielded_s) * STARTS_PER_S_MIN)
-        left = min(max(behind, STARTS_PER_STEP_MIN), STARTS_PER_STEP_MAX)
-        while left and self._backlog and self._may_start() and (attempt := self._backlog.pop()) is not None:
-            self._admit(attempt)
-            left -= 1
-        self._yielded_s = None if left else self._clock.monotonic()
+        if self._awaiting_isolation and not self._is_isolating():
+            self.backlog.push(self._awaiting_isolation.pop())
+        before = len(self.backlog)
+        if before and self._may_start():
+            now_s, now_ms = self._clock.monotonic(), self._clock.wall_ms()
+            for batch in self.backlog.batches(STARTS_PER_STEP, now_s, now_ms / 1000):
+                for attempt in batch:
+                    if attempt.claim.commit_start or attempt.claim.losses:
+                        self._admit(attempt)
+                    else:
+                        self._start(attempt, now_s, now_ms)
+                if not self._may_start():
+                    break
         self._report_starts()
-        return not left
+        return before - len(self.backlog)
 
     def _admit(self, attempt: ClaimedAttempt) -> None:
         if attempt.claim.losses >= ISOLATE_AFTER_LOSSES:
             if self._is_isolating():
-                self._awaiting_isolation.push(attempt)
+                self._awaiting_isolation.push(attempt.team, attempt)
                 return
             self._isolated = attempt.key
-        if attempt.claim.commit_start:
-            if attempt.kind in self._remote:
-                handle = self._remote[attempt.kind].new_handle(attempt.definition.target, attempt.definition.job.name)
-                attempt.remote = Remote(handle=handle)
-            self._pending[attempt.key] = attempt
-            self.slots.count(attempt, 1)
-            self._sink.commit_start(attempt)
-        else:
-            self._guarded(self._start, attempt)
+        if not attempt.claim.commit_start:
+            self._start(attempt, self._clock.monotonic(), self._clock.wall_ms())
+            return
+        if attempt.kind in self._remote:
+            handle = self._remote[attempt.kind].new_handle(attempt.definition.target, attempt.definition.job.name)
+            attempt.remote = Remote(handle=handle)
+        self._pending[attempt.key] = attempt
+        self._reserve(attempt, 1)
+        self._sink.commit_start(attempt)
+
+    def _reserve(self, attempt: ClaimedAttempt, change: int) -> None:
+        self.slots.count(attempt, change)
+        if attempt.limit is not None:
+            attempt.limit.reserved += change
 
     def _is_isolating(self) -> bool:
         return self._isolated in self._running or self._isolated in self._pending
@@ -273,48 +301,59 @@ class Attempts:
         """Remove a pending attempt and free its slot. Return None if it was already removed."""
         attempt = self._pending.pop(key, None)
         if attempt is not None:
-            self.slots.count(attempt, -1)
+            self._reserve(attempt, -1)
         return attempt
 
     def _start_granted(self) -> None:
         while self._granted and self._may_start():
-            attempt = self.drop_pending(self._granted.popleft())
-            if attempt is not None:
-                self._guarded(self._start, attempt)
+            if (attempt := self.drop_pending(self._granted.popleft())) is not None:
+                self._start(attempt, self._clock.monotonic(), self._clock.wall_ms())
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""
-        if not self._unreported:
-            return None
-        return next(iter(self._unreported.values())) + (len(self._unreported) > CROWD_MIN) * CROWD_REPORT_DELAY_S
+        return next(iter(self._unreported.values()), None)
 
     def remove_waiting(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the matching attempts that have not started."""
         pending = [attempt for attempt in self._pending.values() if matches(attempt)]
         for attempt in pending:
             self.drop_pending(attempt.key)
+        suspects = [attempt for attempt in self._awaiting_isolation if matches(attempt)]
+        for attempt in suspects:
+            self._awaiting_isolation.discard(attempt.team, attempt)
+        return pending + self._remove_queued(matches) + self.backlog.remove(matches) + suspects
+
+    def _remove_queued(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         queued = [attempt for attempt in self._queued.values() if matches(attempt)]
         for attempt in queued:
-            running = self._remove_running(attempt)[0]  # Its span is never ended, and so never exported.
-            running.task.cancel()
-            running.log.close()
-        return pending + queued + self._backlog.remove(matches) + self._awaiting_isolation.remove(matches)
+            self._remove(running := self._running[attempt.key], None)  # Its span is never ended, and so never exported.
+            running.cancel()
+        return queued
 
     def kill(self, cause: AbandonCause, matches: Callable[[ClaimedAttempt], bool] = lambda attempt: True) -> int:
         """Stop the matching running attempts, which are then lost. Return how many were not already stopping."""
-        victims = [key for key, running in self._running.items() if matches(running.attempt) and self._cancel(key)]
-        self._killed.update(dict.fromkeys(victims, cause))
+        if cause == "lease_expired":  # The session may continue, and these have sent nothing.
+            self.take(self._remove_queued(matches))
+        victims = [running for running in self._running.values() if matches(running.attempt) and self._cancel(running)]
+        for running in victims:
+            running.killed_by = cause
         return len(victims)
 
     def is_killed(self, attempt: ClaimedAttempt) -> bool:
         """Return whether `kill` has stopped the attempt and it has not exited yet."""
-        return attempt.key in self._killed
+        return attempt.key in self._running and self._running[attempt.key].killed_by is not None
 
     def end_grace_periods(self) -> None:
         """Send SIGKILL to the commands and containers that are being stopped."""
-        for key, running in self._running.items():
-            if (key in self._killed or key in self._stopping) and self.is_durable(running.attempt):
-                running.task.cancel()
+        for running in self._running.values():
+            if (running.killed_by or running.is_stopping) and self.is_durable(running.attempt):
+                running.cancel()
+
+    def cancel_calls(self) -> None:
+        """Stop the attempts that have no task, and so would not be cancelled with the tasks of an exiting process."""
+        for running in self._running.values():
+            if running.attempt.kind in self._calling:
+                running.cancel()
 
     def stop(self, keys: Set[ClaimKey]) -> list[ClaimedAttempt]:
         """Stop the attempts of these claims, and return those that had not started.
@@ -322,24 +361,24 @@ class Attempts:
         Running attempts are reported as cancelled once they exit. A repeated call does not interrupt their cleanup.
         """
         for key in sorted(keys & self._running.keys()):  # The simulator needs the same order in every process.
-            if (remote := self._running[key].attempt.remote) is not None:
-                remote.stop.set()
+            running = self._running[key]
+            if running.attempt.remote is not None:
+                running.attempt.remote.stop.set()
                 continue
-            self._cancel(key)
-            self._stopping.add(key)
+            self._cancel(running)
+            running.is_stopping = True
         return self.remove_waiting(lambda attempt: attempt.key in keys)
 
-    def _cancel(self, key: ClaimKey) -> bool:
-        """Cancel an attempt's task, unless that was done before: a second cancellation cuts its grace period short."""
-        if key in self._stopping or key in self._killed:
+    def _cancel(self, running: Running) -> bool:
+        """Cancel an attempt, unless that was done before: a second cancellation cuts its grace period short."""
+        if running.is_stopping or running.killed_by:
             return False
-        running = self._running[key]
         if running.attempt.remote is not None:
             running.log.discard()  # The node that takes over writes it again, and that may be this one.
         if running.attempt.claim.attempt_lease is None:
-            running.task.cancel()
+            running.cancel()
         else:  # A task that was just created must reach its executor first, or nothing would signal the attempt.
-            self._loop.call_soon(running.task.cancel)
+            self._loop.call_soon(running.cancel)
         return True
 
     def is_durable(self, attempt: ClaimedAttempt) -> bool:
@@ -350,69 +389,56 @@ class Attempts:
         self, timeout_s: float, matches: Callable[[ClaimedAttempt], bool] = lambda attempt: True
     ) -> bool:
         """Wait for the matching running attempts to finish. Return False on timeout."""
-        tasks = [running.task for running in self._running.values() if matches(running.attempt)]
-        if tasks:
-            await asyncio.wait(tasks, timeout=timeout_s)
-        return all(task.done() for task in tasks)
+        keys = {key for key, running in self._running.items() if matches(running.attempt)}
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not self._running.keys().isdisjoint(keys):
+                    self._has_removed.clear()
+                    await self._has_removed.wait()
+        return self._running.keys().isdisjoint(keys)
 
     def attach(self, attempt: ClaimedAttempt, started_ms: int) -> None:
         """Follow an attempt that an earlier start of this node left. It takes a slot even if none is free."""
-        log, span = BufferedLog(self._logs, attempt.claim), self._start_span(attempt, started_ms)
-        log.open()
-        outcome = self._durable[attempt.kind].attach(attempt.assignment(started_ms), log)
-        previous_team = CURRENT_TEAM.set(attempt.team)  # The new task copies it.
-        self._follow(attempt, outcome, log, started_ms, span)
-        CURRENT_TEAM.reset(previous_team)
+        running = self._add(attempt, self._clock.monotonic(), started_ms)
+        running.log.open()
+        self._spawn(running, partial(self._durable[attempt.kind].attach, attempt.assignment(started_ms), running.log))
 
     def take_over(self, attempt: ClaimedAttempt, started_ms: int, left_s: float) -> None:
         """Follow a remote attempt that an earlier claim has started. It takes a slot even if none is free."""
         run_id = attempt.claim.run_id
         self.kill("session_replaced", lambda other: other.remote is not None and other.claim.run_id == run_id)
-        log, span = BufferedLog(self._logs, attempt.claim), self._start_span(attempt, started_ms)
         self._logs.discard(run_id, attempt.claim.attempt)
-        log.open()
-        assignment = replace(attempt.assignment(started_ms), timeout_s=left_s)
-        self._follow(attempt, self._outcome(attempt, None, assignment, log), log, started_ms, span)
+        running = self._add(attempt, self._clock.monotonic(), started_ms)
+        running.log.open()
+        self._execute(running, replace(attempt.assignment(started_ms), timeout_s=left_s))
 
     def release(self, attempt: ClaimedAttempt) -> None:
         """Let the executor clean up after a remote attempt whose result is committed."""
         assert attempt.remote is not None
         self._remote[attempt.kind].release(attempt.claim.run_id, attempt.remote.handle)
 
-    def _guarded(self, step: Callable[..., None], attempt: ClaimedAttempt, *arguments: object) -> None:
-        """Run one step of an attempt. An unexpected error fails only that attempt, not the node."""
-        try:
-            step(attempt, *arguments)
-        except Exception as error:
-            self._sink.crashed(attempt.claim, error)
-
-    def _start(self, attempt: ClaimedAttempt) -> None:
-        started_ms = self._clock.wall_ms()
-        if attempt.claim.turn is not None and _is_late(attempt, started_ms):  # The process may have been paused.
+    def _start(self, attempt: ClaimedAttempt, now_s: float, now_ms: int) -> None:
+        """Start an attempt. An unexpected error fails only that attempt, not the node."""
+        if attempt.claim.turn is not None and _is_late(attempt, self._clock.wall_ms()):  # The process was paused.
             self._sink.missed(attempt.claim)
             return
-        self._sink.started(attempt, started_ms)
-        denial = self._denial(attempt)
-        log = BufferedLog(self._logs, attempt.claim, self._response_bytes if attempt.kind == "http" else None)
-        if attempt.claim.commit_start:  # The run is already shown as running.
-            log.open()
-        span = self._start_span(attempt, started_ms)
-        on_queued = None if attempt.kind in self._durable else partial(self._set_queued, attempt.key)
-        assignment = attempt.assignment(started_ms, None if span is None else span.traceparent, on_queued)
-        self._follow(attempt, self._outcome(attempt, denial, assignment, log), log, started_ms, span)
-
-    def _set_queued(self, key: ClaimKey, is_queued: bool) -> None:
-        if is_queued and self._unreported.pop(key, None) is not None:
-            attempt = self._queued[key] = self._running[key].attempt
-            self._note_deadline(attempt)
-        elif not is_queued and key in self._queued:
-            attempt = self._queued.pop(key)
-            if attempt.claim.turn is not None and _is_late(attempt, self._clock.wall_ms()):
-                self._remove_running(attempt)[0].log.close()
-                self._sink.missed(attempt.claim)
-                raise asyncio.CancelledError  # The attempt's own task is the caller, and would send before any await.
-            self._running[key].started_ms = self._clock.wall_ms()
-            self._unreported[key] = self._clock.monotonic() + self._start_report_after_s
+        running = None
+        try:
+            self._sink.started(attempt, now_ms)
+            running = self._add(attempt, now_s, now_ms)
+            if attempt.claim.commit_start and attempt.kind not in self._calling:
+                running.log.open()
+            if (denial := self._denial(attempt)) is not None:
+                self._loop.call_soon(running.on_end, Outcome(kind=OutcomeKind.FAILED, detail=denial))
+            else:
+                self._execute(
+                    running, attempt.assignment(now_ms, None if running.span is None else running.span.traceparent)
+                )
+        except Exception as error:
+            if running is None:
+                self._sink.crashed(attempt.claim, error)
+            else:
+                self.crash(running, error)
 
     def _denial(self, attempt: ClaimedAttempt) -> str | None:
         """Return why this node or the attempt's team may not run its target type, or None."""
@@ -423,67 +449,135 @@ class Attempts:
             self._denials[key] = self._missing_grant(attempt.definition.job)
         return self._denials[key]
 
-    def _follow(
-        self,
-        attempt: ClaimedAttempt,
-        outcome: Coroutine[Any, Any, Outcome],
-        log: BufferedLog,
-        started_ms: int,
-        span: AttemptSpan | None,
-    ) -> None:
-        task = self._loop.create_task(outcome)
+    def _add(self, attempt: ClaimedAttempt, now_s: float, started_ms: int) -> Running:
+        key = attempt.key
+        log = BufferedLog(self._logs, attempt.claim, self._response_bytes if attempt.kind == "http" else None)
+        span = None if self._tracer is None else self._tracer.start_span(attempt, started_ms)
+        running = self._running[key] = Running(self, attempt, started_ms, log, span)
+        self.slots.count(attempt, 1)
+        self._unreported[key] = now_s + self._start_report_after_s
+        if attempt.limit is not None:
+            attempt.limit.sent(key, now_s)
+        return running
+
+    def _execute(self, running: Running, assignment: Assignment) -> None:
+        attempt = running.attempt
+        if attempt.definition.needs_secrets:
+            try:
+                assignment = watchdog.call(attempt.team, assignment.run_id, self._with_secrets, running, assignment)
+            except (SecretMissing, ValueError, watchdog.Stalled) as error:
+                self._loop.call_soon(running.on_end, Outcome.failure(str(error)))
+                return
+        output = running.masked or running.log
+        if (calling := self._calling.get(attempt.kind)) is not None:
+            running.handle = calling.start(attempt.team, assignment, output, running)
+        else:
+            self._spawn(running, partial(self._executors[attempt.kind].run, assignment, output))
+
+    def _with_secrets(self, running: Running, assignment: Assignment) -> Assignment:
+        attempt, prepared = running.attempt, assignment.prepared
+        definition, resolved = attempt.definition, attempt.definition.resolved
+        if resolved is None or not self.secrets.is_current(attempt.team, resolved):
+            resolved, prepared = self.secrets.resolve(attempt.team, definition.target, definition.run_values), None
+        running.secrets = resolved
+        if attempt.kind in self._durable:  # It masks its own output, because the secrets may change before an attach.
+            return replace(assignment, target=resolved.target, secret_values=resolved.values)
+        running.masked = MaskedOutput(running.log, resolved.masks)
+        return replace(assignment, target=resolved.target, prepared=prepared)
+
+    def _spawn(self, running: Running, work: Callable[[], Awaitable[Outcome]]) -> None:
+        task = running.handle = self._loop.create_task(_as_team(running.attempt, work))
         # Use a callback, because a task cancelled before its first step never runs its own cleanup.
-        task.add_done_callback(partial(self._guarded, self._on_task_done, attempt))
-        self._add_running(Running(attempt, task, started_ms, log, span))
+        task.add_done_callback(partial(self._on_task_done, running))
 
-    def _add_running(self, running: Running) -> None:
-        key = running.attempt.key
-        self._running[key] = running
-        self.slots.count(running.attempt, 1)
-        self._unreported[key] = self._clock.monotonic() + self._start_report_after_s
+    def _on_task_done(self, running: Running, task: asyncio.Task[Outcome]) -> None:
+        if task.cancelled():
+            running.on_end(None)
+        elif isinstance(error := task.exception(), Exception):
+            self.crash(running, error)
+        else:
+            running.on_end(task.result())
 
-    def _start_span(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan | None:
-        return None if self._tracer is None else self._tracer.start_span(attempt, started_ms)
+    # Called by `Running`
 
-    def _on_task_done(self, attempt: ClaimedAttempt, task: asyncio.Task[Outcome]) -> None:
-        if attempt.key not in self._running:  # It was withdrawn while it was queued.
-            return
-        if not task.cancelled() and task.exception() is not None:
-            running = self._remove_running(attempt)[0]
-            running.log.close()
+    def note_queued(self, running: Running) -> None:
+        attempt = running.attempt
+        if self._unreported.pop(attempt.key, None) is not None:
+            self._queued[attempt.key] = attempt
+            self._note_deadline(attempt)
+            if attempt.limit is not None:  # This node's own delay is no evidence against the destination.
+                attempt.limit.dropped(attempt.key)
+                attempt.limit.reserved += 1
+
+    def _dequeue(self, attempt: ClaimedAttempt) -> bool:
+        was_queued = self._queued.pop(attempt.key, None) is not None
+        if was_queued and attempt.limit is not None:
+            attempt.limit.reserved -= 1
+            attempt.limit.sent(attempt.key, self._clock.monotonic())
+        return was_queued
+
+    def may_send(self, running: Running) -> bool:
+        """Start a queued call, unless its lease or deadline has run out. It then waits in the backlog again."""
+        attempt, now_ms = running.attempt, self._clock.wall_ms()
+        if not self._dequeue(attempt):
+            return True
+        if _is_late(attempt, now_ms) or not self._may_start():
+            self._remove(running, None)
+            self.take([attempt])
+            return False
+        running.started_ms = now_ms
+        if running.span is not None:
+            running.span.set_queue_delay(now_ms - attempt.claim.release_ms)
+        self._unreported[attempt.key] = self._clock.monotonic() + self._start_report_after_s
+        return True
+
+    def crash(self, running: Running, error: Exception) -> None:
+        if self._running.get(running.attempt.key) is running:
+            self._remove(running, None)
+            with suppress(Exception):  # The log may be what failed.
+                running.log.close()
             if running.span is not None:
                 running.span.end(INTERNAL_ERROR, self._clock.wall_ms())
-        self._on_done(attempt, None if task.cancelled() else task.result())  # `_guarded` reports the exception
+        self._sink.crashed(running.attempt.claim, error)
 
-    def _remove_running(self, attempt: ClaimedAttempt) -> tuple[Running, bool, AbandonCause | None]:
-        """Free an attempt's slot. Also return whether it was stopped, and why it was killed."""
-        key = attempt.key
-        running, was_stopped = self._running.pop(key), key in self._stopping
-        self.slots.count(attempt, -1)
-        if running.log.counted_bytes:
-            running.log.stop_counting()
-        if self._unreported.pop(key, None) is not None:
-            self._sink.observe_start(attempt, running.started_ms)
-        self._queued.pop(key, None)
-        self._stopping.discard(key)
-        return running, was_stopped, self._killed.pop(key, None)
-
-    def _on_done(self, attempt: ClaimedAttempt, outcome: Outcome | None) -> None:
+    def end(self, running: Running, outcome: Outcome | None) -> None:
         """Report an attempt that has ended. `outcome` is None if it was cancelled."""
-        running, was_stopped, cause = self._remove_running(attempt)
-        log, span, is_durable = running.log, running.span, attempt.kind in self._durable
-        if outcome is None and cause is None and not was_stopped and is_durable:
-            return  # The process is exiting. Its next start continues the attempt and its log.
-        finished_ms = self._clock.wall_ms()
-        if outcome is not None and is_durable:
+        attempt = running.attempt
+        if self._running.get(attempt.key) is not running:  # It was withdrawn while it was queued.
+            return
+        if (secrets := running.secrets) is not None:
+            running.secrets = None
+            if running.masked is not None:
+                running.masked.close()
+            if outcome is not None and outcome.detail is not None:
+                self._spawn(running, partial(secrets.mask_outcome, outcome))
+                return
+        self._remove(running, outcome)
+        finished_ms, cause = (outcome and outcome.finished_ms) or self._clock.wall_ms(), running.killed_by
+        if outcome is None or outcome.kind is _LOST or attempt.kind not in self._calling:
+            if outcome is None and cause is None and not running.is_stopping and attempt.kind in self._durable:
+                return  # The process is exiting. Its next start continues the attempt and its log.
+            outcome, cause = self._interpret(running, outcome)
+        if running.span is not None:
+            running.span.end(outcome, finished_ms)
+        if outcome is not None:
+            self._sink.ended(attempt, outcome, running.started_ms, finished_ms, running.log)
+            return
+        running.log.close()
+        if cause is not None:
+            self._sink.lost(attempt.claim, cause)
+
+    def _interpret(self, running: Running, outcome: Outcome | None) -> tuple[Outcome | None, AbandonCause | None]:
+        """Return the outcome to report, or None and the reason why the attempt is lost."""
+        attempt, cause = running.attempt, running.killed_by
+        if outcome is not None and attempt.kind in self._durable:
             if outcome.stalled_in is not None:
                 watchdog.report(watchdog.Stall(attempt.team, attempt.claim.run_id, outcome.stalled_in))
-            finished_ms = outcome.finished_ms or finished_ms
             if outcome.kind in (OutcomeKind.LOST, OutcomeKind.CANCELLED):  # An earlier start may have stopped it.
                 cause = "lease_expired" if outcome.kind is OutcomeKind.LOST else "node_shutdown"
                 outcome = None
         if attempt.remote is not None and outcome is None and cause is None:
-            log.discard()  # The process is exiting.
+            running.log.discard()  # The process is exiting.
         elif attempt.remote is not None and outcome is not None:
             if cause is not None:  # It ended just as this node let go of it, and its log is gone.
                 outcome = None
@@ -491,55 +585,39 @@ class Attempts:
                 outcome, cause = None, "job_missing"
         elif outcome is not None and outcome.kind is OutcomeKind.LOST:
             outcome, cause = None, "stale_connection"
-        if was_stopped and outcome is None:
+        if running.is_stopping and outcome is None:
             outcome = Outcome(kind=OutcomeKind.CANCELLED, detail="stopped on request")
-        if span is not None:
-            span.end(outcome, finished_ms)
-        if outcome is not None:
-            self._sink.ended(attempt, outcome, running.started_ms, finished_ms, log)
+        return outcome, cause
+
+    def _remove(self, running: Running, outcome: Outcome | None) -> None:
+        """Free an attempt's slot, and tell its destination's limit how it went."""
+        attempt = running.attempt
+        key, limit = attempt.key, attempt.limit
+        del self._running[key]
+        self.slots.count(attempt, -1)
+        self._has_removed.set()
+        if running.log.counted_bytes:
+            running.log.stop_counting()
+        if self._unreported.pop(key, None) is not None:
+            self._sink.observe_start(attempt, running.started_ms)
+        else:
+            self._dequeue(attempt)
+        if limit is None:
             return
-        log.close()
-        if cause is not None:
-            self._sink.lost(attempt.claim, cause)
-
-    async def _outcome(
-        self, attempt: ClaimedAttempt, denial: str | None, assignment: Assignment, output: OutputSink
-    ) -> Outcome:
-        if denial is not None:
-            return Outcome(kind=OutcomeKind.FAILED, detail=denial)
-        CURRENT_TEAM.set(attempt.team)
-        CURRENT_RUN.set(assignment.run_id)
-        if watchdog.pause_s(attempt.team) and assignment.on_queued is not None:
-            assignment.on_queued(True)
-            await watchdog.wait(attempt.team)
-            assignment.on_queued(False)
-        if attempt.definition.needs_secrets:
-            work = self._run_with_secrets(attempt, assignment, output)
+        if outcome is None or (outcome.is_unsent and self._clock.wall_ms() < running.started_ms + BLOCKED_MS):
+            limit.dropped(key)  # Calls that fail at once empty the queue by themselves.
+        elif outcome.kind in _ANSWERED:
+            limit.answered(key, self._clock.monotonic())
+        elif (
+            outcome.is_unsent
+            or outcome.kind is OutcomeKind.TIMED_OUT
+            or outcome.status in REGISTRY[attempt.kind].overload_codes
+        ):
+            limit.refused(key, attempt.team, self._clock.monotonic())
+        elif outcome.status is not None:
+            limit.failed(key, self._clock.monotonic())
         else:
-            work = self._executors[attempt.kind].run(assignment, output)
-        try:
-            return await watchdog.run(attempt.team, assignment.run_id, work)
-        except watchdog.Stalled as stalled:
-            return Outcome.failure(str(stalled))
-
-    async def _run_with_secrets(self, attempt: ClaimedAttempt, assignment: Assignment, output: OutputSink) -> Outcome:
-        executor, resolved, prepared = self._executors[attempt.kind], attempt.definition.resolved, assignment.prepared
-        if resolved is None or not self.secrets.is_current(attempt.team, resolved):
-            definition, prepared = attempt.definition, None
-            try:
-                resolved = self.secrets.resolve(attempt.team, definition.target, definition.run_values)
-            except (SecretMissing, ValueError) as error:
-                return Outcome.failure(str(error))
-        assignment = replace(assignment, target=resolved.target, prepared=prepared)
-        if attempt.kind in self._durable:  # It masks its own output, because the secrets may change before an attach.
-            outcome = await executor.run(replace(assignment, secret_values=resolved.values), output)
-        else:
-            masked = MaskedOutput(output, resolved.masks)
-            try:
-                outcome = await executor.run(assignment, masked)
-            finally:
-                masked.close()
-        return outcome if outcome.detail is None else await resolved.mask_outcome(outcome)
+            limit.dropped(key)
 
     def _report_starts(self) -> None:
         now_s = self._clock.monotonic()
@@ -551,6 +629,15 @@ class Attempts:
                 self._sink.still_running(running.attempt, running.started_ms)
             except Exception as error:  # The attempt continues, and its result is still reported.
                 contain("attempt", f"run {running.attempt.claim.run_id}", error)
+
+
+async def _as_team(attempt: ClaimedAttempt, work: Callable[[], Awaitable[Outcome]]) -> Outcome:
+    CURRENT_TEAM.set(attempt.team)
+    CURRENT_RUN.set(attempt.claim.run_id)
+    try:
+        return await watchdog.run(attempt.team, attempt.claim.run_id, work())
+    except watchdog.Stalled as stalled:
+        return Outcome.failure(str(stalled))
 
 
 def _is_late(attempt: ClaimedAttempt, now_ms: int) -> bool:

@@ -1,4 +1,4 @@
-"""The node's slots, and its queue of due claims that wait for one.
+"""The node's slots, and its queues of due claims that wait for a slot or for their destination's limit.
 
 Claims made ahead of time can far outnumber the slots, so the node repeats the dispatcher's order: the team with the
 fewest slots relative to its weight first; within a team by priority, then by release time.
@@ -6,14 +6,22 @@ fewest slots relative to its weight first; within a team by priority, then by re
 
 from __future__ import annotations
 
+import heapq
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping
-from itertools import count
+from dataclasses import dataclass, field
+from itertools import count, islice
+from math import inf
 
+from executor.base import watchdog
 from executor.registry import REGISTRY
-from node.worker.assignment import ClaimedAttempt
+from node.worker.assignment import ClaimedAttempt, FlowKey
+from node.worker.concurrency_limit import ConcurrencyLimit
 from node.worker.timers import Rank, StartQueue, rank_of
 from statemachine.model.fair_share import admits, headroom
+
+DESTINATIONS_KEPT_MAX = 10_000
+"""Destinations whose limits are remembered while they are idle: about 10 MB."""
 
 
 class Slots:
@@ -30,15 +38,15 @@ class Slots:
                 self._limits[kind] = limit
         self.used_by_kind: dict[str, int] = {}
         self._used = 0
-        self._held: dict[str | tuple[str, str], int] = {}
-        """Occupied slots by team, and by (team, target type with a limit)."""
+        self._held: dict[str | FlowKey | tuple[str, str], int] = {}
+        """Occupied slots by team, by flow, and by (team, target type with a limit)."""
 
     def count(self, attempt: ClaimedAttempt, change: int) -> None:
-        """Occupy (+1) or release (-1) a slot."""
+        """Occupy slots of the attempt's team and target type, or release them if `change` is negative."""
         team, kind, held = attempt.team, attempt.kind, self._held
         self._used += change
         self.used_by_kind[kind] = self.used_by_kind.get(kind, 0) + change
-        for key in (team, (team, kind)) if kind in self._limits else (team,):
+        for key in (team, attempt.flow, (team, kind)) if kind in self._limits else (team, attempt.flow):
             if count := held.get(key, 0) + change:
                 held[key] = count
             else:
@@ -49,32 +57,67 @@ class Slots:
         limit = min(self._limits.get(kind, self._total), self._total)
         return limit - headroom(limit)
 
-    def has_free(self, kind: str) -> bool:
-        """Return whether a slot for this kind is free, reserved or not."""
-        return self._used < self._total and self.used_by_kind.get(kind, 0) < self._limits.get(kind, self._total)
-
-    def admit(self, attempt: ClaimedAttempt) -> bool:
-        """Return whether the attempt's team may take another slot for its target type."""
+    def room(self, attempt: ClaimedAttempt) -> int:
+        """Return how many slots the attempt's team may take at once for its target type. Reserved ones go singly."""
         team, kind = attempt.team, attempt.kind
-        if not admits(self._total, self._used, self._held.get(team, 0), attempt.weight):
-            return False
-        limit = self._limits.get(kind)
-        return limit is None or admits(limit, self.used_by_kind.get(kind, 0), self.held_by(team, kind), attempt.weight)
+        room = _room(self._total, self._used, self._held.get(team, 0), attempt.weight)
+        if (limit := self._limits.get(kind)) is None:
+            return room
+        return min(room, _room(limit, self.used_by_kind.get(kind, 0), self.held_by(team, kind), attempt.weight))
+
+    def held_in(self, flow: FlowKey) -> int:
+        return self._held.get(flow, 0)
 
     def held_by(self, team: str, kind: str) -> int:
         """Count the team's slots; only those of this kind if the kind has its own limit."""
         return self._held.get((team, kind) if kind in self._limits else team, 0)
 
 
+def _room(capacity: int, used: int, held: int, weight: int) -> int:
+    unreserved = capacity - used - headroom(capacity)
+    return unreserved if unreserved > 0 else admits(capacity, used, held, weight)
+
+
+@dataclass(slots=True, eq=False)
+class _Destination:
+    limit: ConcurrencyLimit = field(default_factory=ConcurrencyLimit)
+    waiting: int = 0
+    blocked: dict[_Flow, None] = field(default_factory=dict)
+    """The flows that found no room, in order of turn."""
+
+
+@dataclass(slots=True, eq=False)
+class _Flow:
+    """One team's waiting attempts for one target type and destination. It is either ready or blocked."""
+
+    key: FlowKey
+    destination: _Destination | None
+    queue: StartQueue[ClaimedAttempt] = field(default_factory=StartQueue)
+    rank: Rank | None = None
+    number: int = -1
+    """The rank and number of its current entry in a heap of ready flows. Its other entries are obsolete."""
+    is_new: bool = True
+
+
+@dataclass(slots=True)
+class _Team:
+    turn: int
+    """Sequence number at which the team arrived or was last served."""
+    ready: dict[str, list[tuple[Rank, int, _Flow]]] = field(default_factory=dict)
+    """A heap for each target type."""
+
+
 class Backlog:
-    """Fair queue of attempts waiting for a slot. Bounded by the session's `slots` and `ahead` limits."""
+    """Fair queue of due attempts. Bounded by the session's `slots` and `ahead` limits."""
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
-        self._queues: dict[str, OrderedDict[str, StartQueue[ClaimedAttempt]]] = {}
-        """Waiting attempts by target type, then by team in round-robin order."""
-        self._turns: dict[str, int] = {}
-        """Sequence number at which each waiting team arrived or was last served."""
+        self._flows: dict[FlowKey, _Flow] = {}
+        self._teams: dict[str, _Team] = {}
+        """The teams that have ready flows."""
+        self._destinations: OrderedDict[str, _Destination] = OrderedDict()
+        self._limited: dict[_Destination, None] = {}
+        """The destinations whose waiting attempts have exceeded their room."""
         self._sequence = count()
         self._length = 0
 
@@ -83,76 +126,134 @@ class Backlog:
 
     def __iter__(self) -> Iterator[ClaimedAttempt]:
         """Yield all waiting attempts, in no particular order."""
-        return (attempt for teams in self._queues.values() for queue in teams.values() for _, attempt in queue)
+        return (attempt for flow in self._flows.values() for _, attempt in flow.queue)
 
-    def teams_with(self, count: int) -> set[str]:
-        """Return the teams with at least `count` waiting attempts of one target type."""
-        if self._length < count:
-            return set()
-        return {team for teams in self._queues.values() for team, queue in teams.items() if queue.size >= count}
+    def without_slot(self) -> Iterator[ClaimedAttempt]:
+        """Yield the attempts that do not wait for their destination."""
+        return (attempt for flow in self._flows.values() if flow.rank is not None for _, attempt in flow.queue)
+
+    def refused(self) -> Iterator[ClaimedAttempt]:
+        """Yield the attempts whose destination refuses their team's calls even one at a time."""
+        flows = (flow for one in self._limited for flow in one.blocked if one.limit.is_refusing(flow.key[0]))
+        return (attempt for flow in flows for _, attempt in flow.queue)
+
+    def is_small(self, destination: str | None) -> bool:
+        """Return whether a destination has turned out to take only a few calls at a time."""
+        known = self._destinations.get(destination or "")
+        return known is not None and known.limit.is_small
 
     def push(self, attempt: ClaimedAttempt) -> None:
-        team = attempt.team
-        if attempt.kind not in self._queues:
-            self._queues[attempt.kind] = OrderedDict()
-        teams = self._queues[attempt.kind]
-        if team not in teams:
-            teams[team] = StartQueue()
-            self._turns.setdefault(team, next(self._sequence))
-        teams[team].push(rank_of(attempt.claim, attempt.arrived_due), attempt)
+        key = attempt.flow
+        rank, flow = rank_of(attempt.claim, attempt.arrived_due), self._flows.get(key)
+        if flow is None:
+            flow = self._flows[key] = _Flow(key, None if key[2] is None else self._destination(key[2]))
+        flow.queue.push(rank, attempt)
         self._length += 1
+        if flow.destination is not None:
+            flow.destination.waiting += 1
+            attempt.limit = flow.destination.limit
+        if flow.queue.size == 1 or (flow.rank is not None and rank < flow.rank):
+            self._make_ready(flow)
 
-    def pop(self) -> ClaimedAttempt | None:
-        """Remove and return the next attempt that the slots admit, or None. The caller occupies the slot."""
-        team = next(iter(self._turns)) if len(self._turns) == 1 else min(self._candidates(), default=("",))[-1]
-        best = None
-        for teams in self._queues.values():
-            queue = teams.get(team)
-            if queue and self._slots.admit(queue.first()) and (best is None or _order(queue) < _order(best)):
-                best = queue
-        if best is None:
-            return None
-        attempt = best.pop()
-        self._length -= 1
-        self._turns[team] = next(self._sequence)
-        self._queues[attempt.kind].move_to_end(team)
-        if not best.size:
-            self._drop_if_empty(attempt.kind, team)
-        return attempt
+    def batches(self, total: int, now_s: float, wall_s: float) -> Iterator[list[ClaimedAttempt]]:
+        """Remove and yield up to `total` attempts that may start, in batches of one team, target type and destination.
+
+        The caller counts each batch in the slots and in its `limit` before it asks for the next.
+        """
+        self._unblock(now_s, wall_s)
+        turns = [(self._load(name), team.turn, name) for name, team in self._teams.items()]
+        heapq.heapify(turns)
+        while turns and total > 0:
+            name = heapq.heappop(turns)[2]
+            if watchdog.pause_s(name) or (found := self._first_flow(name)) is None:
+                continue
+            flow, slots = found
+            # Flows that compete for something get equal parts of it.
+            share = (len(turns) + 1) * sum(map(len, self._teams[name].ready.values()))
+            if room := min(total, slots, self._room(flow, now_s, wall_s)):
+                batch = flow.queue.pop_first(max(room // share, 1))
+                total, flow.is_new, self._teams[name].turn = total - len(batch), False, next(self._sequence)
+                self._note_removed(flow, len(batch))
+                yield batch
+            else:
+                assert flow.destination is not None
+                flow.rank, flow.number, flow.destination.blocked[flow] = None, -1, None
+            heapq.heappush(turns, (self._load(name), self._teams[name].turn, name))
 
     def remove(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the matching attempts."""
-        taken = [attempt for attempt in self if matches(attempt)]
-        for kind, team in {(attempt.kind, attempt.team) for attempt in taken}:
-            kept = StartQueue[ClaimedAttempt]()
-            for rank, attempt in self._queues[kind][team]:
-                if not matches(attempt):
-                    kept.push(rank, attempt)
-            self._queues[kind][team] = kept
-            self._drop_if_empty(kind, team)
-        self._length -= len(taken)
+        taken: list[ClaimedAttempt] = []
+        for flow in list(self._flows.values()):
+            if removed := flow.queue.remove(matches):
+                self._note_removed(flow, len(removed))
+                taken += removed
         return taken
 
-    def _candidates(self) -> Iterator[tuple[float, int, str]]:
-        """Yield (slots held / weight, turn, team) for the teams that may start an attempt.
+    def _destination(self, name: str) -> _Destination:
+        destinations = self._destinations
+        for old_name, old in list(islice(destinations.items(), 2 * (len(destinations) > DESTINATIONS_KEPT_MAX))):
+            if old.waiting or old.limit.in_flight or old.limit.reserved:
+                destinations.move_to_end(old_name)
+            else:
+                del destinations[old_name]
+        return destinations.setdefault(name, destinations.pop(name) if name in destinations else _Destination())
 
-        A team that holds no slot has the lowest possible load, so the search of each target type stops there.
-        """
-        slots = self._slots
-        for kind in filter(slots.has_free, self._queues):
-            for team, queue in self._queues[kind].items():
-                if slots.admit(queue.first()):
-                    held = slots.held_by(team, kind)
-                    yield held / queue.first().weight, self._turns[team], team
-                    if not held:
-                        break
+    def _make_ready(self, flow: _Flow) -> None:
+        name, kind, _ = flow.key
+        flow.rank, flow.number = flow.queue.first_rank, next(self._sequence)
+        team = self._teams.get(name) or self._teams.setdefault(name, _Team(flow.number))
+        heapq.heappush(team.ready.setdefault(kind, []), (flow.rank, flow.number, flow))
 
-    def _drop_if_empty(self, kind: str, team: str) -> None:
-        if not self._queues[kind][team].size:
-            del self._queues[kind][team]
-            if not any(team in teams for teams in self._queues.values()):
-                del self._turns[team]
+    def _unblock(self, now_s: float, wall_s: float) -> None:
+        for destination in self._limited:
+            limit = destination.limit
+            limit.note_backlog(now_s, wall_s)
+            with_room = (flow for flow in destination.blocked if limit.cap == inf or limit.room(flow.key[0], now_s))
+            # Equal shares also give a place back to the team that has just freed it, and so has a connection.
+            for flow in heapq.nsmallest(limit.room("", now_s), with_room, lambda one: self._slots.held_in(one.key)):
+                del destination.blocked[flow]
+                self._make_ready(flow)
 
+    def _load(self, name: str) -> float:
+        """Return the team's slots relative to its weight, and drop the obsolete entries before its first flows."""
+        ready, loads = self._teams[name].ready, []
+        for kind, heap in list(ready.items()):
+            while heap and heap[0][1] != heap[0][2].number:
+                heapq.heappop(heap)
+            if heap:
+                loads.append(self._slots.held_by(name, kind) / heap[0][2].queue.first().weight)
+            else:
+                del ready[kind]
+        return min(loads, default=0)
 
-def _order(queue: StartQueue[ClaimedAttempt]) -> tuple[Rank, str]:
-    return queue.first_rank, queue.first().claim.run_id
+    def _first_flow(self, name: str) -> tuple[_Flow, int] | None:
+        """Return the team's first ready flow that has free slots, and their number."""
+        if not (ready := self._teams[name].ready):
+            del self._teams[name]
+        for _, _, flow in sorted([heap[0] for heap in ready.values()]):
+            if room := self._slots.room(flow.queue.first()):
+                return flow, room
+        return None
+
+    def _room(self, flow: _Flow, now_s: float, wall_s: float) -> int:
+        if (destination := flow.destination) is None:
+            return flow.queue.size
+        if destination not in self._limited and destination.waiting > destination.limit.room(flow.key[0], now_s):
+            self._limited[destination] = None
+            destination.limit.note_backlog(now_s, wall_s)
+        return destination.limit.room(flow.key[0], now_s, is_first=flow.is_new and bool(destination.blocked))
+
+    def _note_removed(self, flow: _Flow, removed: int) -> None:
+        self._length -= removed
+        if not flow.queue.size:
+            flow.number = -1
+            del self._flows[flow.key]
+        elif flow.rank is not None:
+            self._make_ready(flow)
+        if (destination := flow.destination) is not None:
+            destination.waiting -= removed
+            if not flow.queue.size:
+                destination.blocked.pop(flow, None)
+            if not destination.waiting and destination in self._limited:
+                del self._limited[destination]
+                destination.limit.end_backlog()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
 
 from executor.base.interface import Executor, PreparingExecutor
@@ -24,7 +24,7 @@ PREFETCHED_BYTES_MAX = 256 * 1024 * 1024
 SLICE_MAX = 128
 """Claims that are prefetched per step: a few milliseconds of work."""
 WARM_UP_CLAIMS_MIN = 8
-"""Claims of one team and release time that are worth a warm-up."""
+"""Claims of one destination and release time that are worth a warm-up."""
 WARM_UP_EVERY_MS = 250
 """Minimum time between warm-ups, which are repeated while further claims arrive."""
 
@@ -39,6 +39,7 @@ class Prefetcher:
         callbacks: Callbacks,
         timers: ReleaseTimers,
         slots: Slots,
+        is_small: Callable[[str | None], bool],
         executors: Mapping[str, Executor],
         claims_max: int,
     ) -> None:
@@ -46,13 +47,14 @@ class Prefetcher:
         self._callbacks = callbacks
         self._timers = timers
         self._slots = slots
+        self._is_small = is_small
         self._executors = {kind: one for kind, one in executors.items() if isinstance(one, PreparingExecutor)}
         self.waiting: deque[RunClaimed] = deque(maxlen=claims_max)
         self._attempts: dict[str, ClaimedAttempt] = {}
         self._size_bytes = 0
         self._sample_token: str | None = None
-        self._bursts: dict[int, dict[str, None]] = {}
-        """The teams that have new attempts since their last warm-up, by release time."""
+        self._bursts: dict[int, None] = {}
+        """The release times that have new attempts since their last warm-up."""
         self.warm_up_ms: int | None = None
         """The wall time at which `warm_up` is next needed."""
         self._warmed_up_ms = 0
@@ -80,8 +82,8 @@ class Prefetcher:
         claim = attempt.claim
         self._attempts[claim.run_id] = attempt
         self._size_bytes += attempt.definition.size_bytes
-        if attempt.kind in self._executors and self._timers.count(claim.release_ms, claim.team) >= WARM_UP_CLAIMS_MIN:
-            self._bursts.setdefault(claim.release_ms, {})[claim.team] = None
+        if attempt.kind in self._executors and self._timers.count(claim.release_ms) >= WARM_UP_CLAIMS_MIN:
+            self._bursts[claim.release_ms] = None
             attempt.tick_gap_ms()  # The result of a burst needs it.
 
     def build(self, view: WorkerView, claim: RunClaimed) -> ClaimedAttempt | None:
@@ -104,11 +106,12 @@ class Prefetcher:
     def warm_up(self, view: WorkerView, now_ms: int) -> None:
         """Tell the executors about the bursts that are released within WARM_UP_MS."""
         for release_ms in [at_ms for at_ms in self._bursts if at_ms <= now_ms + WARM_UP_MS]:
-            for team in self._bursts.pop(release_ms):
-                try:
-                    self._warm_up(view, team, release_ms, (release_ms - now_ms) / 1000)
-                except Exception as error:
-                    contain("attempt", f"the warm-up of team {team}", error)
+            del self._bursts[release_ms]
+            try:
+                if release_ms > now_ms:
+                    self._warm_up(view, release_ms, (release_ms - now_ms) / 1000)
+            except Exception as error:
+                contain("attempt", "the warm-up for a burst", error)
         self._warmed_up_ms = now_ms
         self._plan_warm_up()
 
@@ -119,11 +122,22 @@ class Prefetcher:
         first_ms = min(self._bursts)
         self.warm_up_ms = min(max(first_ms - WARM_UP_MS, self._warmed_up_ms + WARM_UP_EVERY_MS), first_ms)
 
-    def _warm_up(self, view: WorkerView, team: str, release_ms: int, in_s: float) -> None:
+    def _warm_up(self, view: WorkerView, release_ms: int, in_s: float) -> None:
         for kind, executor in self._executors.items():
-            claims = islice(self._timers.upcoming(release_ms, team), self._slots.team_max(kind))
-            found = (self._attempts.get(claim.run_id) for claim in claims if not claim.commit_start)
-            definitions = [one.definition for one in found if one is not None and one.kind == kind]
-            prepared = [one.prepared for one in definitions if one.prepared is not None]
-            if in_s > 0 and len(prepared) >= WARM_UP_CLAIMS_MIN and view.missing_grant(definitions[0].job) is None:
-                executor.warm_up(team, prepared, in_s)
+            by_destination: dict[str | None, list[tuple[str, object]]] = {}
+            is_granted: dict[str, bool] = {}
+            for claim in islice(self._timers.upcoming(release_ms), self._slots.team_max(kind)):
+                if (one := self._attempts.get(claim.run_id)) is None or one.kind != kind:
+                    continue
+                if one.team not in is_granted:
+                    is_granted[one.team] = view.missing_grant(one.definition.job) is None
+                if is_granted[one.team] and one.definition.prepared is not None:
+                    by_destination.setdefault(one.definition.destination, []).append(
+                        (one.team, one.definition.prepared)
+                    )
+            calls: list[tuple[str, object]] = []
+            for destination, found in by_destination.items():
+                if len(found) >= WARM_UP_CLAIMS_MIN and not self._is_small(destination):
+                    calls += found
+            if calls:
+                executor.warm_up(calls, in_s)

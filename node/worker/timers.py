@@ -156,13 +156,24 @@ class StartQueue(Generic[T]):
     def first(self) -> T:
         return self._heap[0][1][0]
 
-    def pop(self) -> T:
+    def pop_first(self, count: int) -> list[T]:
+        """Remove and return up to `count` items of the first rank."""
         rank, group = self._heap[0]
-        if len(group) == 1:
+        items = [group.popleft() for _ in range(min(count, len(group)))]
+        if not group:
             heapq.heappop(self._heap)
             del self._groups[rank]
-        self.size -= 1
-        return group.popleft()
+        self.size -= len(items)
+        return items
+
+    def remove(self, matches: Callable[[T], bool]) -> list[T]:
+        """Remove and return the matching items."""
+        if taken := [item for group in self._groups.values() for item in group if matches(item)]:
+            kept = [(rank, item) for rank, item in self if not matches(item)]
+            self._groups, self._heap, self.size = {}, [], 0
+            for rank, item in kept:
+                self.push(rank, item)
+        return taken
 
 
 class _Held(msgspec.Struct, gc=False):
@@ -177,8 +188,8 @@ class _Group(msgspec.Struct):
 
     release_ms: int
     teams: dict[str, StartQueue[_Held]] = {}
-    counts: dict[tuple[int, str], int] = {}
-    """The number of claims by their own release time and team."""
+    counts: dict[int, int] = {}
+    """The number of claims by their own release time."""
 
 
 def _interval_end_ms(release_ms: int) -> int:
@@ -225,20 +236,20 @@ class ReleaseTimers:
             return self._due_ms
         return self._future[self._release_times[0]].release_ms if self._release_times else None
 
-    def count(self, release_ms: int, team: str) -> int:
-        """Count a team's claims for a future release time, including those that were dropped."""
+    def count(self, release_ms: int) -> int:
+        """Count the claims for a future release time, including those that were dropped."""
         group = self._future.get(_interval_end_ms(release_ms))
-        return 0 if group is None else group.counts.get((release_ms, team), 0)
+        return 0 if group is None else group.counts.get(release_ms, 0)
 
-    def upcoming(self, release_ms: int, team: str) -> Iterator[RunClaimed]:
-        """Yield a team's claims that start together with those for a future release time, in start order."""
+    def upcoming(self, release_ms: int) -> Iterator[RunClaimed]:
+        """Yield the claims that start together with those for a future release time. Teams take turns."""
         group = self._future.get(_interval_end_ms(release_ms))
-        queue = () if group is None else group.teams.get(team, ())
-        return (held.claim for _, held in queue if not held.started)
-
-    def teams_due(self, count: int) -> set[str]:
-        """Return the teams with at least `count` due claims that `step` has not returned yet."""
-        return {team for team, queue in self._due.items() if queue.size >= count}
+        queues = deque(map(iter, () if group is None else group.teams.values()))
+        while queues:
+            if (entry := next(queue := queues.popleft(), None)) is not None:
+                queues.append(queue)
+                if not entry[1].started:
+                    yield entry[1].claim
 
     def step(self, now_ms: int, events: Sequence[TimerEvent] = ()) -> Due:
         """Process `events` and return up to DUE_MAX due claims. Each claim is returned only once."""
@@ -303,7 +314,7 @@ class ReleaseTimers:
             group = self._future[end_ms] = _Group(release_ms)
             heapq.heappush(self._release_times, end_ms)
         group.release_ms = max(group.release_ms, release_ms)
-        group.counts[release_ms, team] = group.counts.get((release_ms, team), 0) + 1
+        group.counts[release_ms] = group.counts.get(release_ms, 0) + 1
         if team not in group.teams:
             group.teams[team] = StartQueue()
         group.teams[team].push(rank, held)
@@ -350,13 +361,14 @@ class ReleaseTimers:
         self._sort_due(now_ms)
         due: list[RunClaimed] = []
         while self._due and len(due) < DUE_MAX:
+            share = max((DUE_MAX - len(due)) // len(self._due), 1)
             team, queue = self._due.popitem(last=False)
-            held = queue.pop()
+            for held in queue.pop_first(share):
+                if not held.started:
+                    held.started = True
+                    due.append(held.claim)
             if queue.size:
                 self._due[team] = queue
-            if not held.started:
-                held.started = True
-                due.append(held.claim)
         return due
 
     def _sort_due(self, now_ms: int) -> None:

@@ -105,6 +105,10 @@ class AttemptSpan:
         context = self._span.get_span_context()
         return f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
 
+    def set_queue_delay(self, delay_ms: int) -> None:
+        """Correct the delay of an attempt that has also waited for a connection."""
+        self._span.set_attribute("horae.queue_delay_ms", max(delay_ms, 0))
+
     def end(self, outcome: Outcome | None, finished_ms: int) -> None:
         """End the span. `outcome` is None if the attempt was killed because the session lapsed."""
         if outcome is None:

@@ -34,7 +34,7 @@ from node.session.lease import (
 from node.session.lease_client import BaseSessionClient
 from node.telemetry.metrics import AttemptMetrics
 from node.worker.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
-from node.worker.attempts import Attempts
+from node.worker.attempts import STARTS_PER_STEP, Attempts
 from node.worker.buffered_log import AttemptLogs, BufferedLog
 from node.worker.leases import AttemptLeases
 from node.worker.outcomes import Success, internal_error_report, report_of
@@ -82,10 +82,8 @@ SIGKILL_WAIT_S = 3.0
 """Time allowed at shutdown for commands and containers to exit after SIGKILL."""
 FLUSH_REPORTS_S = 1.0
 """Time for which pending reports delay a new session. Longer than the reporter's retry interval."""
-BURST_CLAIMS_MIN = 256
-"""A team with this many due claims that have not started is in a burst, and its routine results are held back."""
-BURST_TAIL_S = 5.0
-"""Time that the last claims of a burst get to start on this node."""
+BURST_STARTS = 256
+"""A node is sending a burst while it starts this many attempts a second and as many wait. It then holds results."""
 BURST_HOLD_MS = 30_000
 """Time after a run's release until which a burst may hold its result. The attempt runs again if this node dies."""
 TICK_GAP_DIVISOR = 4
@@ -126,9 +124,9 @@ class Worker:
         self._keeper = SessionKeeper(config.cluster, is_member=bool(config.raft))
         self._timers = ReleaseTimers()
         self._callbacks = callbacks
-        self._in_burst: set[str] = set()
-        self._burst_seen_ms: dict[str, int] = {}
-        """The last wall time at which each team was in a burst. The runs that were due by then belong to it."""
+        self._burst_starts = 0
+        self._burst_until_s = float("-inf")
+        self._in_burst = False
         self._on_held_response = self._on_response
         """Bound once, so that held results add no objects for the garbage collector to traverse."""
         self.leases = AttemptLeases(config, executors)
@@ -155,6 +153,7 @@ class Worker:
             callbacks=callbacks,
             timers=self._timers,
             slots=self.attempts.slots,
+            is_small=self.attempts.backlog.is_small,
             executors=executors,
             claims_max=config.ahead,
         )
@@ -277,32 +276,27 @@ class Worker:
         self._take(due.start)
         for attempt in self.attempts.remove_late():
             self.missed(attempt.claim)
-        has_more = self.attempts.step()
-        self._in_burst = self._teams_in_burst()
-        if self._in_burst:
-            self._note_bursts()
-        self._return_blocked(now_s, has_more)
-        self._reporter.release(self._clock.monotonic(), bool(self._in_burst))
+        starts = self.attempts.step()
+        self._note_burst(now_s, starts)
+        if starts < STARTS_PER_STEP:
+            self._return_blocked(now_s)
+        self._reporter.release(self._clock.monotonic(), self._in_burst)
         self._prefetch()
-        return 0.0 if has_more else self._sleep_s(now_s)
+        return self._sleep_s(now_s) if starts < STARTS_PER_STEP else 0.0
 
-    def _return_blocked(self, now_s: float, has_more: bool) -> None:
+    def _note_burst(self, now_s: float, starts: int) -> None:
+        self._burst_starts = (
+            self._burst_starts + starts if self.attempts.waiting + starts >= BURST_STARTS else BURST_STARTS - 1
+        )
+        if self._burst_starts >= BURST_STARTS:
+            self._burst_starts, self._burst_until_s = 0, now_s + 1
+        self._in_burst = now_s < self._burst_until_s and not self._keeper.shutting_down and self.may_start()
+
+    def _return_blocked(self, now_s: float) -> None:
         """Withdraw the claims that have no slot, because another node may be free. A burst fills those too."""
-        if self._in_burst or (waiting := self.attempts.waiting) >= BURST_CLAIMS_MIN:
-            self._return_blocked_s = now_s + BURST_TAIL_S
-        elif waiting and not has_more and now_s >= self._return_blocked_s and self.may_start():
+        if self.attempts.waiting and not self._in_burst and now_s >= self._return_blocked_s and self.may_start():
             self._return_blocked_s = now_s + self._config.step_every_s
-            self._withdraw([attempt.claim for attempt in self.attempts.remove_blocked()], None)
-
-    def _teams_in_burst(self) -> set[str]:
-        if self._keeper.shutting_down or not self.may_start():
-            return set()
-        return self._timers.teams_due(BURST_CLAIMS_MIN) | self.attempts.teams_waiting(BURST_CLAIMS_MIN)
-
-    def _note_bursts(self) -> None:
-        now_ms = self._clock.wall_ms()
-        recent = {team: at_ms for team, at_ms in self._burst_seen_ms.items() if now_ms - at_ms < BURST_HOLD_MS}
-        self._burst_seen_ms = recent | dict.fromkeys(self._in_burst, now_ms)
+            self._withdraw([attempt.claim for attempt in self.attempts.remove_blocked(BURST_STARTS)], None)
 
     def _prefetch(self) -> None:
         """Read and prepare the jobs of some claims that are not due yet. Starts during a burst are more urgent."""
@@ -466,7 +460,7 @@ class Worker:
 
     def _sleep_s(self, now_s: float) -> float:
         # Only attempts and a drain deadline need polling. A thousand workers mostly wait for a release time.
-        is_idle = not self.attempts and not self.attempts.waiting and self._drain_by_s is None
+        is_idle = not self.attempts and not self.attempts.waiting and not self._in_burst and self._drain_by_s is None
         longest_s = self._config.cluster.renew_every_s if is_idle else self._config.step_every_s
         waits = [longest_s, self._keeper.next_step_s(now_s) - now_s]
         release_ms = self._timers.next_release_ms()
@@ -539,7 +533,7 @@ class Worker:
         claim = attempt.claim
         is_plain_success = outcome.kind is OutcomeKind.SUCCEEDED and outcome.detail is None
         # A run that was not claimed ahead uses a slot of the session, which the rest of the burst may be waiting for.
-        is_in_burst = claim.release_ms <= self._burst_seen_ms.get(claim.team, 0) and not attempt.arrived_due
+        is_in_burst = self._in_burst and not attempt.arrived_due
         # Outside a burst, a late run has probably waited for a limit, and the next run waits for this result.
         is_prompt = max(started_ms - claim.release_ms, finished_ms - started_ms) <= PROMPT_MS
         if is_plain_success and (is_in_burst or is_prompt) and self._may_hold_result(attempt):
@@ -656,6 +650,7 @@ class Worker:
             await asyncio.sleep(BUCKETS_MOVED_POLL_S)
 
     def stop(self) -> None:
+        self.attempts.cancel_calls()
         self._reporter.stop()
 
 

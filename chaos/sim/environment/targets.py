@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from chaos.history.events import Notification, TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notifications
 from chaos.workload.jobs import LATER, REFUSAL_SHARES, REFUSING, call_duration_s
-from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.base.interface import Assignment, CallObserver, Cancellable, Outcome, OutcomeKind, OutputSink
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
 FAILED = Outcome(kind=OutcomeKind.FAILED, status=500)
@@ -108,13 +108,6 @@ class TargetFaults:
     """The status with which every call is refused, if any."""
 
 
-async def _wait_for_connection(assignment: Assignment) -> None:
-    if assignment.on_queued is not None and zlib.crc32(assignment.run_id.encode()) % QUEUED_ONE_IN == 0:
-        assignment.on_queued(True)
-        await asyncio.sleep(QUEUED_S)
-        assignment.on_queued(False)
-
-
 class ScriptedHttp:
     """An HTTP executor whose behaviour is selected by the URL path.
 
@@ -132,8 +125,22 @@ class ScriptedHttp:
         self._rng = rng
         self._failing = failing
 
+    def start(self, team: str, assignment: Assignment, output: OutputSink, observer: CallObserver) -> Cancellable:
+        task = asyncio.create_task(self._connect_and_run(assignment, output, observer))
+        task.add_done_callback(lambda _: observer.on_end(None if task.cancelled() else task.result()))
+        return task
+
+    async def _connect_and_run(
+        self, assignment: Assignment, output: OutputSink, observer: CallObserver
+    ) -> Outcome | None:
+        if zlib.crc32(assignment.run_id.encode()) % QUEUED_ONE_IN == 0:
+            observer.on_queued()
+            await asyncio.sleep(QUEUED_S)
+            if not observer.on_dequeued():
+                return None
+        return await self.run(assignment, output)
+
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        await _wait_for_connection(assignment)
         await self._maybe_crash(BEFORE_CALL)
         if (delay_s := self._faults.connect_fails_after_s) is not None:
             await asyncio.sleep(min(delay_s, assignment.timeout_s))

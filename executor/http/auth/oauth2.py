@@ -110,7 +110,7 @@ class TokenCache:
         response = Response(body)
         try:
             async with asyncio.timeout(FETCH_TIMEOUT_S):
-                await self._client.send(endpoint, lambda: request, response, reuse=False)
+                await self._client.send(endpoint, request, response)
             value, lifetime_s = _parse_response(response, bytes(body.data))
         except (RequestFailed, TimeoutError) as error:
             reason = one_line(str(error) or f"no response within {FETCH_TIMEOUT_S:g} s")

@@ -224,7 +224,7 @@ async def test_the_host_name_is_verified_even_after_an_unverified_request(monkey
 async def test_a_handshake_that_never_ends_fails_the_attempt(
     http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("executor.http.dialer.CONNECT_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("executor.http.connector.ACCEPT_TIMEOUT_S", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         outcome = await run(http, assignment(f"https://127.0.0.1:{listener.getsockname()[1]}"))
     assert outcome.kind is OutcomeKind.FAILED and str(outcome.detail).endswith(": the connection timed out")

@@ -2,23 +2,24 @@
 
 import asyncio
 import contextlib
+import socket
 import ssl
+import struct
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from chaos.sim.environment.virtual_loop import VirtualLoop
 from executor.base.interface import Assignment, OutcomeKind
-from executor.http import client, connection, tls
+from executor.http import client, connection, connector, resolver, tls
+from executor.http.client import AGE_MAX_S
 from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
-from executor.http.urls import Endpoint
 from node.worker.attempts import Attempts
-from tests.support.executor.servers import assignment, run, run_as, self_signed
+from tests.support.executor.servers import FakeResolver, assignment, run, run_as, self_signed
 from tests.support.executor.timeouts import HttpTimeouts
 from tests.support.node.worker import NO_SECRETS, Clock, RecordingSink, claimed
 
@@ -77,22 +78,26 @@ async def until(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.002)
 
 
-def warm_up(http: HttpExecutor, server: Server, count: int, in_s: float = 60) -> None:
-    http.warm_up("", [http.prepare(server.call().target, b"null")] * count, in_s)
+def warm_up(http: HttpExecutor, server: Server, count: int, in_s: float = 60, teams: Sequence[str] = ("",)) -> None:
+    http.warm_up([(team, http.prepare(server.call().target, b"null")) for team in teams] * count, in_s)
+
+
+def idle(http: HttpExecutor) -> list[int]:
+    return [len(pool.idle) for pool in http.client._pools.values()]
 
 
 @pytest.fixture(autouse=True)
 def long_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "IDLE_S", 60)
-    monkeypatch.setattr(client, "WARM_UP_MIN_S", 60)
+    monkeypatch.setattr(client, "OPEN_EACH_S", 60)
+    monkeypatch.setattr(client, "AGE_MAX_S", 600)
     monkeypatch.setattr(connection, "STALE_WITHIN_S", 60)
 
 
 @pytest.fixture
 def one_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let a team open one connection, and the next only much later."""
-    monkeypatch.setattr(client, "OPEN_AT_ONCE", 0)
-    monkeypatch.setattr(client, "OPEN_EVERY_S", 600)
+    """Let the node open one connection, and the next only much later."""
+    monkeypatch.setattr(connector, "CONNECT_COST_S", 600)
 
 
 # Stale connections
@@ -198,47 +203,145 @@ async def test_a_call_that_waits_for_a_connection_has_not_started(http: HttpExec
 
 
 @pytest.mark.usefixtures("one_connection")
-async def test_a_request_cancelled_as_it_gets_a_connection_passes_it_on(http: HttpExecutor) -> None:
-    async def run_and_cancel_next() -> None:
-        await run(http, server.call())
-        second.cancel()
-
+@pytest.mark.parametrize("cause", ["window", "fence", "lease"])
+async def test_a_queued_call_is_not_sent_or_lost_after_its_window_or_lease(http: HttpExecutor, cause: str) -> None:
+    sink, clock = RecordingSink(), Clock()
+    attempts = Attempts(
+        slots=16,
+        start_report_after_s=1.0,
+        clock=clock,
+        executors={"http": http},
+        sink=sink,
+        logs=sink,
+        may_start=lambda: cause != "fence" or clock.now_s < 110,
+        secrets=NO_SECRETS,
+    )
     async with serve() as server:
-        first = asyncio.create_task(run_and_cancel_next())
-        second, third = (asyncio.create_task(run(http, server.call())) for _ in range(2))
-        await first
-        assert (await asyncio.wait_for(third, 30)).kind is SUCCEEDED
-    assert (second.cancelled(), server.requests) == (True, 2)
+        server.may_respond.clear()
+        first, second = claimed("a"), claimed("b")
+        first.definition.target = second.definition.target = server.call().target
+        second.start_by_ms = 105_000 if cause == "window" else None
+        attempts.take([first, second])
+        attempts.step()
+        await until(lambda: server.requests == 1)
+        clock.now_s = 110
+        if cause == "lease":
+            assert attempts.kill("lease_expired", lambda one: one is second) == 0
+        server.may_respond.set()
+        await until(lambda: not attempts)
+    assert (server.requests, sink.finished, sink.losses, attempts.waiting) == (1, [("a", SUCCEEDED)], [], 1)
 
 
-@pytest.mark.parametrize(("counts_s", "opened"), [(600, 2), (0, 5)])
-async def test_unanswered_handshakes_limit_new_ones_for_a_while(
-    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, counts_s: float, opened: int
+@pytest.mark.parametrize(("scheme", "opened"), [("https", client.UNACCEPTED_MIN), ("http", client.UNACCEPTED_MAX + 1)])
+async def test_all_teams_together_leave_few_connections_with_a_busy_server(
+    http: HttpExecutor, scheme: str, opened: int
 ) -> None:
-    monkeypatch.setattr(client, "OPENING_MAX", 2)
-    monkeypatch.setattr(client, "OPENING_COUNTS_S", counts_s)
-    async with serve() as silent, serve() as other:
-        silent.url = silent.url.replace("http:", "https:")
-        calls = [asyncio.create_task(run(http, silent.call())) for _ in range(5)]
-        await until(lambda: len(silent.writers) >= opened)
+    server, writers = Server(), []
+    async with (
+        await asyncio.start_server(lambda _, one: writers.append(one), "127.0.0.1", 0) as listener,
+        serve() as other,
+    ):
+        server.url = f"{scheme}://127.0.0.1:{listener.sockets[0].getsockname()[1]}"
+        calls = [asyncio.create_task(run_as(f"team-{n}", http, server.call())) for n in range(opened + 4)]
+        await until(lambda: len(writers) >= opened)
         assert (await run(http, other.call())).kind is SUCCEEDED
-        assert len(silent.writers) == opened
+        assert len(writers) == opened
         for task in calls:
             task.cancel()
         await asyncio.gather(*calls, return_exceptions=True)
+        for writer in writers:
+            writer.transport.abort()
 
 
-@pytest.mark.parametrize(("is_alive", "allowed"), [(False, 10), (True, 4)])
-def test_only_a_server_that_completes_connections_keeps_its_queue(is_alive: bool, allowed: int) -> None:
-    endpoint = Endpoint("example.test", 443, is_tls=True, verify_tls=True)
-    loop = VirtualLoop()  # type: ignore[abstract]
-    pacer = client.ConnectionPacer(loop)
-    turns = [pacer.request(endpoint, reuse=True) for _ in range(10 * client.OPENING_MAX)]
-    for step in range(1, 8):
-        loop.run_until(step * client.OPENING_COUNTS_S / 2)
-        if is_alive:
-            pacer.note_success(endpoint)
-    assert sum(turn.done() for turn in turns) == allowed * client.OPENING_MAX
+async def test_slow_calls_to_a_server_that_accepts_them_all_start(http: HttpExecutor) -> None:
+    async with serve() as server:
+        server.may_respond.clear()
+        calls = asyncio.gather(*(run(http, server.call()) for _ in range(100)))
+        await until(lambda: server.requests == 100)
+        server.may_respond.set()
+        assert {outcome.kind for outcome in await calls} == {SUCCEEDED}
+
+
+async def test_calls_that_may_not_repeat_reuse_connections_only_under_load(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client, "UNACCEPTED_MAX", 3)
+    monkeypatch.setattr(client, "STALL_S", 60)
+    async with serve() as server:
+        assert {(await run(http, server.call(may_redeliver=False))).kind for _ in range(10)} == {SUCCEEDED}
+    assert len(server.writers) == 3
+
+
+async def test_a_request_that_crosses_the_servers_close_is_sent_on_another_connection(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def close_first(pooled: connection.Connection, request: bytes) -> None:
+        if server.requests == 1 == len(server.writers):
+            with server.writers[0].get_extra_info("socket").dup() as peer:
+                peer.shutdown(socket.SHUT_RDWR)
+        write(pooled, request)
+
+    write = connection.Connection._write
+    monkeypatch.setattr(connection.Connection, "_write", close_first)
+    async with serve() as server:
+        assert [(await run(http, server.call())).kind for _ in range(2)] == [SUCCEEDED, SUCCEEDED]
+    assert (server.requests, len(server.writers)) == (2, 2)
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+async def test_calls_follow_a_name_that_moves(monkeypatch: pytest.MonkeyPatch, is_busy: bool) -> None:
+    assert AGE_MAX_S + resolver.RESOLVE_CACHE_S < 60
+    monkeypatch.setattr(client, "AGE_MAX_S", 0.05)
+    monkeypatch.setattr(resolver, "RESOLVE_CACHE_S", 0)
+    http, new = HttpExecutor(resolver=(names := FakeResolver("127.0.0.1"))), Server()
+    new.may_respond.set()
+    async with serve() as old, await asyncio.start_server(new.handle, "127.0.0.2", old.url.rpartition(":")[2]):
+        old.url = old.url.replace("127.0.0.1", "moving.test")
+        await run(http, old.call())
+        names.address = "127.0.0.2"
+        async with asyncio.timeout(10):
+            while not new.requests:
+                await asyncio.sleep(0 if is_busy else 0.02)
+                assert (await run(http, old.call())).kind is SUCCEEDED
+        await http.close()
+
+
+@pytest.mark.parametrize("is_tls", [False, True])
+@pytest.mark.parametrize("pause_s", [0, 0.02])
+async def test_a_body_that_a_reset_cuts_off_is_a_failure(http: HttpExecutor, is_tls: bool, pause_s: float) -> None:
+    def respond() -> None:
+        peer = listener.accept()[0]
+        with self_signed().wrap_socket(peer, server_side=True) if is_tls else peer as peer:
+            peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            peer.recv(65536)
+            peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            peer.sendall(b"HTTP/1.0 200 OK\r\n\r\nhalf")
+            threading.Event().wait(pause_s)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        call = Server(url=f"http{'s' * is_tls}://127.0.0.1:{listener.getsockname()[1]}").call()
+        outcome, _ = await asyncio.gather(run(http, call), asyncio.to_thread(respond))
+    assert (outcome.kind, outcome.detail) == (FAILED, "the response ended before it was complete")
+
+
+@pytest.mark.parametrize(
+    ("scheme", "reply"),
+    [
+        ("http", b"\0\0\6\4\0\0\0\0\0\0\5\0\0\x40\0"),
+        ("http", b"\0\0\x08\7\0\0\0\0\0\0\0\0\0\0\0\0\1"),
+        ("https", b"\x15\3\3\0\2\2\x78"),
+    ],
+    ids=["SETTINGS", "GOAWAY", "no_application_protocol"],
+)
+async def test_the_error_for_a_server_without_http_1_says_so(http: HttpExecutor, scheme: str, reply: bytes) -> None:
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.read(65536)
+        writer.write(reply)
+        writer.close()
+
+    async with await asyncio.start_server(handle, "127.0.0.1", 0) as listener:
+        outcome = await run(http, assignment(f"{scheme}://127.0.0.1:{listener.sockets[0].getsockname()[1]}"))
+    assert "the server speaks only HTTP/2" in str(outcome.detail)
 
 
 async def test_a_slow_handshake_delays_only_its_own_team(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -322,51 +425,53 @@ async def test_a_flood_of_session_tickets_is_decrypted_within_the_cpu_budget(
 # Warm-up
 
 
-async def test_a_burst_uses_the_connections_opened_for_it(http: HttpExecutor) -> None:
+async def test_a_burst_uses_the_connections_opened_for_it(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "STALL_S", 60)
     async with serve(self_signed()) as server, serve() as plain:
         for count in (3, 5, 5):
             warm_up(http, server, count)
         warm_up(http, plain, 5)
-        await until(lambda: sum(map(len, http._client._idle.values())) == 5)
+        await until(lambda: sum(idle(http)) == 5)
         assert server.requests == 0
         outcomes = await asyncio.gather(*(run(http, server.call()) for _ in range(5)))
         await http.close()
     assert ({outcome.kind for outcome in outcomes}, len(server.writers), plain.writers) == ({SUCCEEDED}, 5, [])
 
 
-async def test_a_response_to_no_request_closes_a_connection_opened_ahead(http: HttpExecutor) -> None:
+async def test_a_response_to_no_request_closes_a_connection_opened_ahead(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client, "STALL_S", 60)
     async with serve(self_signed()) as server:
         warm_up(http, server, 1)
-        await until(lambda: bool(http._client._idle and server.writers))
+        await until(lambda: bool(any(idle(http)) and server.writers))
         server.writers[0].write(b"HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n")
         await until(server.writers[0].is_closing)
         assert (await run(http, server.call())).status == 200
 
 
-async def test_a_connection_that_opens_after_its_burst_has_started_is_closed(
-    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    may_end, step = threading.Event(), tls.TlsStream.continue_handshake
+@pytest.mark.parametrize("count", [2, 20])
+async def test_a_warm_up_gives_back_the_threads_of_a_small_server(http: HttpExecutor, count: int) -> None:
+    def work() -> None:
+        with context.wrap_socket(listener.accept()[0], server_side=True) as peer, contextlib.suppress(ConnectionError):
+            peer.settimeout(30)
+            peer.recv(1)
 
-    def is_slow(stream: tls.TlsStream, received: bytes) -> bool:
-        may_end.wait(30)
-        return step(stream, received)
-
-    monkeypatch.setattr(tls.TlsStream, "continue_handshake", is_slow)
-    async with serve(self_signed()) as server:
-        warm_up(http, server, 1, in_s=0.2)
-        await asyncio.sleep(0.21)  # The start passes.
-        may_end.set()
-        await until(lambda: not http._client._warm_ups)
-        assert http._client._total == 0
+    context = self_signed()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        warm_up(http, Server(url=f"https://127.0.0.1:{listener.getsockname()[1]}"), count)
+        await asyncio.gather(asyncio.to_thread(work), asyncio.to_thread(work))
+        await until(lambda: not http.client._size)
 
 
-async def test_warm_up_leaves_room_for_other_calls() -> None:
-    http = HttpExecutor(connections_max=4)
-    async with serve(self_signed()) as server:
-        warm_up(http, server, 10)
-        await until(lambda: sum(map(len, http._client._idle.values())) >= 3)
-        assert http._client._total == 3
+async def test_teams_share_a_warm_up_and_it_makes_room_for_other_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "STALL_S", 60)
+    http = HttpExecutor(connections_max=12)
+    async with serve(self_signed()) as server, serve() as other:
+        warm_up(http, server, 10, teams="abcdef")
+        await until(lambda: sum(idle(http)) == 12)
+        assert idle(http) == [2] * 6
+        assert ((await run(http, other.call())).kind, http.client._size) == (SUCCEEDED, 12)
         await http.close()
 
 
@@ -374,5 +479,5 @@ async def test_warm_up_obeys_the_egress_rules_and_ends_with_the_start() -> None:
     http = HttpExecutor(rules=EgressRules(allow_loopback=False))
     async with serve(self_signed()) as server:
         warm_up(http, server, 3, in_s=0.05)
-        await until(lambda: not http._client._warm_ups)
-    assert (server.writers, http._client._total) == ([], 0)
+        await until(lambda: not http.client._pools)
+    assert (server.writers, http.client._size) == ([], 0)

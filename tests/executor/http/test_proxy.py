@@ -67,7 +67,7 @@ async def test_plain_http_is_forwarded_on_a_new_connection_each_time(proxy: Tiny
     async with serving(target.record) as url:
         for _ in range(3):
             assert (await run_as("a", http, assignment(f"{url}/a?b=c", args=b"[1]")))[1] == "done"
-            assert not http._client._idle
+            assert not http.client._size
     await http.close()
     assert proxy.requests() == [f"POST {url}/a?b=c"] * 3
     request, body = target.requests[0]

@@ -53,7 +53,7 @@ async def test_cached_sessions_keep_few_contexts_in_memory(
         contexts.add(context := build(settings, verify))
         return context
 
-    for module in ("tls", "client"):
+    for module in ("tls", "connector"):
         monkeypatch.setattr(f"executor.http.{module}.CONTEXTS_CACHED_MAX", 1)
     http, call = HttpExecutor(), assignment(server.url, tls=server.tls("alice"))
     monkeypatch.setattr(tls, "_context", tracked)

@@ -68,7 +68,7 @@ def cluster(
     monkeypatch.setattr(Target, "run", succeed)
     monkeypatch.setattr(Target, "prepare", prepare, raising=False)
     monkeypatch.setattr(Target, "warm_up", lambda _, *arguments: warm_ups.append(arguments), raising=False)
-    monkeypatch.setattr(worker, "BURST_CLAIMS_MIN", 2)
+    monkeypatch.setattr(worker, "BURST_STARTS", 2)
     monkeypatch.setitem(REGISTRY, "http", REGISTRY["http"]._replace(slots_max=1))
     with closing(MemoryCluster(tmp_path)) as started:
         started.run(2)
@@ -92,19 +92,19 @@ def run_until(cluster: MemoryCluster, at_s: float) -> None:
 
 def test_results_are_held_until_the_burst_has_been_sent(cluster: MemoryCluster) -> None:
     create(cluster, 30, url="http://target/400")
-    run_until(cluster, DUE_S + 3.9)
-    assert len(cluster.attempts) > 27 and succeeded(cluster) == 0
-    cluster.run(1.2)
+    run_until(cluster, DUE_S + 3.3)
+    assert len(cluster.attempts) == 27 and succeeded(cluster) == 0
+    cluster.run(1.8)
     assert succeeded(cluster) == 30
 
 
 def test_results_are_held_for_a_limited_time(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "BURST_HOLD_MS", 2000)
     create(cluster, 60)  # 4 s of calls for each node
-    run_until(cluster, DUE_S + 1.9)
+    run_until(cluster, DUE_S + 1.85)
     assert len(cluster.attempts) == 30 and succeeded(cluster) == 0
-    cluster.run(0.6)
-    assert succeeded(cluster) == 36
+    cluster.run(0.85)  # to the batch after the twelfth call
+    assert succeeded(cluster) >= 36
 
 
 def test_a_result_is_held_for_a_quarter_of_the_time_to_the_next_tick(cluster: MemoryCluster) -> None:
@@ -123,7 +123,7 @@ def test_a_result_is_held_for_half_of_the_time_to_an_alert(
     cluster: MemoryCluster, settings: dict[str, Any], held_s: int
 ) -> None:
     create(cluster, 45, url="http://target/400", notify=Notify(url="http://receiver/", **settings))  # for 6 s
-    run_until(cluster, DUE_S + held_s - 0.1)
+    run_until(cluster, DUE_S + held_s - 0.15)
     assert succeeded(cluster) == 0
     cluster.run(0.4)
     assert succeeded(cluster) > 0
@@ -257,12 +257,11 @@ def test_claims_beyond_the_memory_limit_are_built_when_they_are_due(
     assert (sum(at_s < DUE_S - 1 for at_s in prepared_s), len(prepared_s), succeeded(cluster)) == (3, 30, 30)
 
 
-@pytest.mark.parametrize(("count", "fields"), [(7, {}), (60, {"delivery": "at_most_once"})])
-def test_single_ticks_and_committed_starts_get_no_warm_up(
-    cluster: MemoryCluster, warm_ups: list[Any], monkeypatch: pytest.MonkeyPatch, count: int, fields: dict[str, Any]
+def test_single_ticks_get_no_warm_up(
+    cluster: MemoryCluster, warm_ups: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Slots, "team_max", lambda *_: 10)
-    create(cluster, count, **fields)
+    create(cluster, 7)
     run_until(cluster, DUE_S + 0.5)
     assert cluster.attempts and not warm_ups
 
@@ -272,10 +271,10 @@ def test_the_executor_learns_of_the_first_attempts_of_a_burst(
 ) -> None:
     monkeypatch.setattr(Slots, "team_max", lambda *_: 10)
     create(cluster, 60)
-    urgent = JobRequest(name="urgent", run_at=RUN_AT, priority=9, target=HttpTarget(url="http://urgent/200"))
+    urgent = JobRequest(name="urgent", run_at=RUN_AT, priority=9, target=HttpTarget(url="http://target/100"))
     run_until(cluster, DUE_S - 3)
-    assert [(team, len(prepared), round(in_s, 1)) for team, prepared, in_s in warm_ups] == [("default", 10, 4.9)] * 3
+    assert [(calls[0][0], len(calls), round(in_s, 1)) for calls, in_s in warm_ups] == [("default", 10, 4.9)] * 3
     cluster.call(lambda service: service.jobs.create(urgent))
     run_until(cluster, DUE_S + 1)
-    [(_, prepared, _)] = warm_ups[3:]
-    assert [url for url, _ in prepared] == ["http://urgent/200"] + ["http://target/200"] * 9
+    [(calls, _)] = warm_ups[3:]
+    assert [url for _, (url, _) in calls] == ["http://target/100"] + ["http://target/200"] * 9

@@ -304,7 +304,7 @@ async def test_commit_start_holds_its_slot_and_rechecks_the_lease(harness: Harne
     assert (harness.sink.intents, harness.sink.began) == (["a", "b", "c"], ["b"])
 
 
-async def test_a_crowd_starts_over_several_steps_and_reports_its_starts_later() -> None:
+async def test_a_crowd_starts_over_several_steps() -> None:
     sink, clock = RecordingSink(), Clock()
     attempts = Attempts(
         slots=1000,
@@ -317,13 +317,7 @@ async def test_a_crowd_starts_over_several_steps_and_reports_its_starts_later() 
         secrets=NO_SECRETS,
     )
     attempts.take(claimed(f"r{number}") for number in range(300))
-    for now_s, expected in ((100.0, (True, 16)), (100.0, (True, 32)), (100.5, (True, 288)), (100.5, (False, 300))):
-        clock.now_s = now_s
-        assert (attempts.step(), len(attempts)) == expected
-    for now_s, reports in ((104.9, 0), (105.5, 300)):
-        clock.now_s = now_s
-        attempts.step()
-        assert len(sink.lasted) == reports
+    assert [attempts.step() for _ in range(4)] == [128, 128, 44, 0]
     attempts.kill("node_shutdown")
     await settle()
 
@@ -353,19 +347,34 @@ async def test_a_paced_claim_starts_first_and_only_within_its_window(harness: Ha
     assert (harness.sink.began, harness.sink.misses) == (["timely", "urgent"], ["late"])
 
 
-async def test_a_paced_call_is_not_sent_after_a_long_wait_for_a_connection(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch
+def calling(run_id: str, destination: str) -> ClaimedAttempt:
+    one = claimed(run_id)
+    one.definition.destination = destination
+    return replace(one)
+
+
+@pytest.mark.parametrize(
+    ("outcome", "slows_down"),
+    [
+        (Outcome(kind=OutcomeKind.FAILED, status=429), True),
+        (Outcome(kind=OutcomeKind.FAILED, status=503), True),
+        (Outcome(kind=OutcomeKind.TIMED_OUT), True),
+        (Outcome(kind=OutcomeKind.FAILED, status=500), False),
+        (Outcome(kind=OutcomeKind.FAILED, is_unsent=True), False),
+    ],
+)
+async def test_refusals_slow_down_only_their_destination_and_return_its_claims(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, outcome: Outcome, slows_down: bool
 ) -> None:
     async def run(assignment: Assignment, output: OutputSink) -> Outcome:
-        assignment.on_queued(True)
-        harness.clock.now_s += 1
-        assignment.on_queued(False)
-        sent.append(assignment.run_id)
-        return Outcome(kind=OutcomeKind.SUCCEEDED)
+        return outcome if assignment.run_id.startswith("bad") else Outcome(kind=OutcomeKind.SUCCEEDED)
 
-    sent: list[str] = []
     monkeypatch.setattr(harness.gate, "run", run)
-    harness.attempts.take([paced("late", 100_500), paced("timely", 105_000)])
-    harness.attempts.step()
-    await settle()
-    assert (sent, harness.sink.misses, len(harness.attempts)) == (["timely"], ["late"], 0)
+    harness.attempts.take(calling(f"{name}{number}", name) for name in ("bad", "good") for number in range(40))
+    for _ in range(80):
+        harness.attempts.step()
+        await settle()
+    harness.clock.now_s += 1000
+    returned = harness.attempts.remove_blocked(100)
+    assert sum(name.startswith("good") for name in harness.sink.began) == 40
+    assert (len(returned) > 20 if slows_down else not returned) and not harness.attempts.waiting

@@ -10,6 +10,7 @@ from msgspec.structs import replace as replaced
 
 from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog, Slots
+from node.worker.concurrency_limit import WINDOW_INITIAL
 from statemachine.model.targets import ContainerTarget
 from tests.support.node.worker import claimed
 
@@ -20,9 +21,13 @@ def of_team(run_id: str, team: str, *, release_ms: int = 0, priority: int = 5) -
     return replace(one, claim=replaced(one.claim, release_ms=release_ms), definition=replace(one.definition, job=job))
 
 
+def pop(backlog: Backlog) -> ClaimedAttempt | None:
+    return next(backlog.batches(1, 0, 0), [None])[0]
+
+
 def order(backlog: Backlog) -> list[str]:
     taken = []
-    while (one := backlog.pop()) is not None:
+    while (one := pop(backlog)) is not None:
         taken.append(one.claim.run_id)
     return taken
 
@@ -33,8 +38,8 @@ def test_large_backlog_of_one_team_does_not_block_another() -> None:
     for number in range(10_000):
         backlog.push(of_team(f"a{number:05}", "crowd", release_ms=number))
     backlog.push(of_team("b", "single", release_ms=20_000))
-    assert backlog.pop() is not None
-    assert (one := backlog.pop()) is not None and one.claim.run_id == "b"
+    assert pop(backlog) is not None
+    assert (one := pop(backlog)) is not None and one.claim.run_id == "b"
     assert len(backlog) == 9_999
 
 
@@ -49,12 +54,56 @@ def test_teams_take_turns_and_priority_counts_within_a_team() -> None:
     assert not len(backlog)
 
 
-def start_all(backlog: Backlog, slots: Slots) -> list[ClaimedAttempt]:
+def start_all(backlog: Backlog, slots: Slots, now_s: float = 0) -> list[ClaimedAttempt]:
     started = []
-    while (one := backlog.pop()) is not None:
-        slots.count(one, 1)
-        started.append(one)
+    for batch in backlog.batches(len(backlog), now_s, now_s):
+        slots.count(batch[0], len(batch))
+        started += batch
+        for one in batch:
+            if one.limit is not None:
+                one.limit.sent(one.key, now_s)
     return started
+
+
+def push_calls(backlog: Backlog, team: str, destination: str, count: int) -> None:
+    for number in range(count):
+        one = of_team(f"{team}-{destination}-{number}", team)
+        one.definition.destination = destination
+        backlog.push(replace(one))
+
+
+def test_a_full_destination_holds_no_slots_and_delays_no_other_destination_or_single_call() -> None:
+    backlog = Backlog(slots := Slots(32, {}))
+    push_calls(backlog, "a", "small", 1000)
+    assert len(start_all(backlog, slots) + start_all(backlog, slots, 0.2)) == WINDOW_INITIAL
+    push_calls(backlog, "a", "other", 1)
+    push_calls(backlog, "b", "small", 5)
+    assert {one.claim.run_id for one in start_all(backlog, slots, 0.2)} == {"a-other-0", "b-small-0"}
+
+
+def test_teams_share_one_limit_and_take_turns() -> None:
+    backlog = Backlog(slots := Slots(2048, {}))
+    for team in range(100):
+        push_calls(backlog, f"t{team}", "small", 10)
+    running, served = deque(start_all(backlog, slots)), Counter[str]()
+    for _ in range(300):
+        running += start_all(backlog, slots, 0.2)
+        assert len(running) <= 2 * WINDOW_INITIAL
+        slots.count(one := running.popleft(), -1)
+        one.limit.dropped(one.key)
+        served[one.team] += 1
+    assert len(served) == 100 and max(served.values()) <= 4
+
+
+def test_only_idle_destinations_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.worker.backlog.DESTINATIONS_KEPT_MAX", 3)
+    backlog = Backlog(slots := Slots(2048, {}))
+    push_calls(backlog, "a", "busy", 1)
+    start_all(backlog, slots)
+    for number in range(20):
+        push_calls(backlog, "a", f"host{number}", 1)
+        backlog.remove(lambda _: True)
+    assert "busy" in backlog._destinations and len(backlog._destinations) <= 4
 
 
 @pytest.mark.parametrize(

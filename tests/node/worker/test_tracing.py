@@ -126,7 +126,8 @@ async def test_each_attempt_exports_a_span_and_propagates_it_to_the_target(
             "horae.outcome": outcome,
         }
         times_ms = (span.start_time_unix_nano // 10**6, span.end_time_unix_nano // 10**6)
-        assert times_ms == (attempt.started_ms, attempt.finished_ms)
+        assert run.release_ms <= times_ms[0] <= attempt.started_ms, "the span includes connecting"
+        assert times_ms[1] == attempt.finished_ms
         assert int.from_bytes(span.trace_id) == trace_id_of(run.run_id), "all attempts of a run are one trace"
         failed = span.status.code == Status.STATUS_CODE_ERROR
         assert (failed, "500" in span.status.message) == (run is bad, run is bad)

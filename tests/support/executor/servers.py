@@ -41,8 +41,10 @@ async def serving(handler: Handler, tls: ssl.SSLContext | None = None) -> AsyncI
     await runner.setup()
     site = web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls)
     await site.start()
-    yield f"http{'s' if tls else ''}://127.0.0.1:{runner.addresses[0][1]}"
-    await runner.cleanup()
+    try:
+        yield f"http{'s' if tls else ''}://127.0.0.1:{runner.addresses[0][1]}"
+    finally:  # uvloop cannot close while a server listens, so a failed test would hang.
+        await runner.cleanup()
 
 
 @contextlib.asynccontextmanager

@@ -1,13 +1,12 @@
 """Control over attempt timeouts, so that a test's set-up does not have to beat them."""
 
 import asyncio
-from collections.abc import Callable
-from unittest.mock import Mock
+from typing import Any
 
 import pytest
 
 from executor.base.interface import Assignment, Executor, Outcome
-from executor.http.executor import HttpExecutor
+from executor.http.executor import Timeouts
 from executor.supervisor.lease import boot_time_s
 from tests.support.executor.outputs import RecordedOutput
 
@@ -32,20 +31,21 @@ class HttpTimeouts:
     """The timeouts of HTTP attempts. They do not run until `start` is called."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._held: list[tuple[float, Callable[[], None], Mock]] = []
-        monkeypatch.setattr(HttpExecutor, "_start_timeout", self._hold)
+        self._held: dict[Any, tuple[Timeouts, float]] = {}
+        self._set = Timeouts.set
+        monkeypatch.setattr(Timeouts, "set", lambda *arguments: self._hold(*arguments))
 
     def start(self) -> None:
         """Start the timeouts that attempts have set so far."""
         while self._held:
-            delay_s, expire, timer = self._held.pop()
-            if not timer.cancel.called:
-                timer.cancel = asyncio.get_running_loop().call_later(delay_s, expire).cancel
+            attempt, (timeouts, delay_s) = self._held.popitem()
+            if attempt in timeouts.deadlines_s:
+                self._set(timeouts, attempt, asyncio.get_running_loop().time() + delay_s)
 
     def expire(self) -> None:
         """Let the latest timeout expire now."""
-        self._held.pop()[1]()
+        self._held.popitem()[0].expire()
 
-    def _hold(self, delay_s: float, expire: Callable[[], None]) -> Mock:
-        self._held.append((delay_s, expire, Mock()))
-        return self._held[-1][-1]
+    def _hold(self, timeouts: Timeouts, attempt: Any, deadline_s: float) -> None:
+        timeouts.deadlines_s[attempt] = deadline_s + 3600
+        self._held[attempt] = timeouts, attempt._assignment.timeout_s

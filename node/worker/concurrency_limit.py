@@ -1,0 +1,203 @@
+"""The adaptive limit on one node's concurrent calls to one destination. See "Flow control" in DESIGN.md.
+
+The *window* follows latency, like that of FAST TCP. It counts only the calls that may be in the destination's queue:
+those that were sent after the newest call that has an answer. An older call is merely slow.
+
+The *cap* follows refusals. It counts all calls, but binds only the teams that were refused.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Hashable
+from math import ceil, inf, log2
+
+WINDOW_INITIAL = 10
+QUEUE_DELAY_S, LATENCY_FACTOR = 0.35, 1.5
+"""An answer is late if it takes longer than LATENCY_FACTOR times the base latency, plus QUEUE_DELAY_S."""
+LATE_IN_A_ROW, REFUSED_IN_A_ROW = 8, 3
+"""The evidence for a reduction. Fewer are normal for a host with slow paths, or with one broken backend."""
+PROBE_EVERY = 16
+"""A saturated destination is tested once in this many seconds or round trips (base latency), or answers (cap)."""
+PAUSE_S = 0.1
+"""Time for which a call stays alone: the first one of an unknown destination, or a refused one at the lowest cap."""
+
+
+class ConcurrencyLimit:
+    """The calls in flight to a destination, and how many more may start. Times are monotonic seconds."""
+
+    def __init__(self) -> None:
+        self.window: float = WINDOW_INITIAL
+        self.cap = inf
+        self.in_flight = 0
+        self.reserved = 0
+        """Calls that have their place, but wait for a committed start or a connection. The caller counts them."""
+        self._unanswered: OrderedDict[Hashable, tuple[float, int]] = OrderedDict()
+        """The calls in the window, oldest first, with the time of sending and their position at that time."""
+        self._base_s = inf
+        """The latency without a queue."""
+        self._latency_s = inf
+        self._answered_s = -inf
+        self._late = 0
+        self._is_saturated = False
+        self._needs_probe = False
+        self._backlog_s: float | None = None
+        """The time since which calls have been waiting."""
+        self._grown_s = -inf
+        self._silences = 0
+        self._probes = 0
+        """Calls that are yet to be sent one at a time, to measure the base latency."""
+        self._wall_s = 0.0
+        self._refused_teams: set[str] = set()
+        self._refusals = self._accepted = 0
+        self._resume_s = -inf
+
+    @property
+    def is_small(self) -> bool:
+        """True if the destination has turned out to take only a few calls at a time."""
+        return min(self.cap, self.window if self._is_saturated else inf) <= 2 * WINDOW_INITIAL
+
+    def is_refusing(self, team: str) -> bool:
+        """Return whether the destination has refused the team's calls even one at a time."""
+        return self.cap < 1 and team in self._refused_teams
+
+    def room(self, team: str, now_s: float, *, is_first: bool = False) -> int:
+        """Return how many more calls the team may start.
+
+        The first call of a team's queue can exceed a full window, so that it does not wait for other teams' calls.
+        """
+        queued = len(self._unanswered)
+        # Each call that was overtaken shows that the destination works on one more in parallel.
+        room = (1 if self._probes else self.window + self.in_flight - queued) - queued - self.reserved
+        if is_first and -WINDOW_INITIAL < room < 1:
+            room = 1
+        if team in self._refused_teams:
+            room = 0 if now_s < self._resume_s else min(room, max(self.cap, 1) - self.in_flight - self.reserved)
+        return max(int(room), 0)
+
+    def sent(self, call: Hashable, now_s: float) -> None:
+        """Count a call. It must end with `answered`, `failed`, `refused` or `dropped`."""
+        self.in_flight += 1
+        self._unanswered[call] = now_s, len(self._unanswered) + 1
+
+    def dropped(self, call: Hashable) -> None:
+        """End a call that says nothing about the destination's load."""
+        self.in_flight -= 1
+        self._unanswered.pop(call, None)
+
+    def refused(self, call: Hashable, team: str, now_s: float) -> None:
+        """End a call that timed out, or that the destination rejected because it is overloaded."""
+        self._refusals += 1
+        if self._refusals >= REFUSED_IN_A_ROW and self._backlog_s is not None:
+            self._refused_teams.add(team)
+            self.cap = max(min(self.cap, max(self.window, self.in_flight)) - 1, 0)
+            self._accepted, self._grown_s = 0, now_s
+            if self.cap < 1:
+                self._resume_s = now_s + PAUSE_S
+        self.dropped(call)
+
+    def failed(self, call: Hashable, now_s: float) -> None:
+        """End a call with any other error status. One that overtakes others may never have been in their queue."""
+        if next(iter(self._unanswered), None) is call:
+            self.answered(call, now_s)
+        else:
+            self.dropped(call)
+
+    def answered(self, call: Hashable, now_s: float) -> None:
+        """End a call that the destination has worked on."""
+        self.in_flight -= 1
+        self._refusals = 0
+        if self._refused_teams:
+            self._raise_cap()
+        unanswered = self._unanswered
+        if call not in unanswered:
+            return
+        while True:
+            oldest, (sent_s, position) = unanswered.popitem(last=False)
+            if oldest is call:
+                break
+        latency_s = now_s - sent_s
+        if latency_s < self._base_s:
+            self._base_s = latency_s
+        if self._probes:
+            if position == 1:
+                self._on_probe(latency_s)
+        elif latency_s > (allowed_s := self._allowed_s()):
+            self._on_late(position, latency_s, now_s - max(sent_s, self._answered_s))
+        else:
+            self._late = 0
+            if self._backlog_s is not None and self.window < 4 * (
+                self.in_flight + position + WINDOW_INITIAL
+            ):  # It is in use.
+                self.window += (self.window - 2) * latency_s < position * allowed_s if self._is_saturated else 2
+        self._answered_s, self._latency_s = now_s, latency_s
+
+    def _allowed_s(self) -> float:
+        return LATENCY_FACTOR * self._base_s + QUEUE_DELAY_S
+
+    def _on_probe(self, latency_s: float) -> None:
+        """Take the faster of two probes. The rise is limited, because both may have waited for other nodes' calls."""
+        self._probes -= 1
+        if not self._probes:
+            self._base_s = min(latency_s, self._latency_s, 2 * self._allowed_s())
+            self._late, self._needs_probe = 0, False
+
+    def _on_late(self, position: int, latency_s: float, silence_s: float) -> None:
+        """Shrink the window to what the destination answers in time, unless the calls themselves have become slower."""
+        is_sudden = silence_s > 3 * self._latency_s and (position == 1 or self.window > 2 * WINDOW_INITIAL)
+        if is_sudden and not (self._is_saturated or self._late):  # A queue forms gradually.
+            self._base_s = latency_s
+            return
+        self._late += 1
+        if self._late >= LATE_IN_A_ROW and position > 1:
+            self._is_saturated = self._needs_probe = True
+            self.window = min(self.window, position * self._allowed_s() / latency_s + 2)
+
+    def _raise_cap(self) -> None:
+        """Add one call for the first PROBE_EVERY answers after a refusal, then ever more, and finally lift the cap."""
+        self._accepted += 1
+        self.cap = max(self.cap, 1) + 2 * self._accepted / PROBE_EVERY**2
+        if self._accepted > PROBE_EVERY**2 + self.in_flight:
+            self._lift_cap(self.cap)
+
+    def _lift_cap(self, window_max: float) -> None:
+        self.window, self.cap = min(self.window, window_max), inf
+        self._refused_teams.clear()
+
+    def end_backlog(self) -> None:
+        """Note that no call waits any longer."""
+        self._backlog_s, self._silences, self._probes = None, 0, 0
+        if self.cap < 1:  # That was an outage, which says nothing about the capacity after it.
+            self._lift_cap(WINDOW_INITIAL)
+
+    def note_backlog(self, now_s: float, wall_s: float) -> None:
+        """Note that more calls wait than there is room for. Call this every PAUSE_S while they do."""
+        if self._backlog_s is None:
+            self._backlog_s, self._grown_s, self._wall_s = now_s, now_s, wall_s
+        # All nodes measure at the same time. Otherwise each would take the others' calls for the base latency.
+        if self._base_s == inf:
+            self._probes = int(now_s < self._backlog_s + PAUSE_S and self.in_flight <= 1)
+        elif self._needs_probe:
+            period_s = 2 ** ceil(log2(PROBE_EVERY * max(self._base_s, 1)))
+            if wall_s // period_s != self._wall_s // period_s:
+                self._probes = 2
+        self._wall_s = wall_s
+        if self.in_flight:
+            self._grow_in_silence(now_s, self._backlog_s)
+
+    def _grow_in_silence(self, now_s: float, backlog_s: float) -> None:
+        """Slow calls give no evidence for a long time, and must not hold up the others until they do."""
+        patience_s = QUEUE_DELAY_S if self._base_s == inf else max(self._allowed_s(), 2 * self._latency_s)
+        has_answer = self._answered_s - self._latency_s >= backlog_s - QUEUE_DELAY_S
+        if not has_answer and not self._is_saturated and self.cap == inf:
+            patience_s = QUEUE_DELAY_S
+        if now_s < max(self._grown_s, self._answered_s if has_answer else -inf) + patience_s:
+            return
+        used = min(self.window, self.in_flight)
+        self._grown_s, self._probes = max(self._grown_s + patience_s, now_s - PAUSE_S), 0
+        if not has_answer:  # The factor rises, so that an answer within a second finds the window still small.
+            self._silences, self._is_saturated = self._silences + 1, False
+            self.window = max(self.window, used * (self._silences + 1))
+        else:
+            self.window = max(self.window, used * 2 if not self._is_saturated and not self._late else used + 1)
+        self.cap = max(self.cap, 2 * self.in_flight)

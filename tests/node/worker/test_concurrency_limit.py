@@ -1,0 +1,155 @@
+"""The adaptive limit, with several nodes that call one simulated server."""
+
+from __future__ import annotations
+
+import heapq
+import random
+from collections import Counter, deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from itertools import count
+
+import pytest
+
+from node.worker.concurrency_limit import WINDOW_INITIAL, ConcurrencyLimit
+
+LARGE = 100_000
+SLOTS = 1792
+Work = Callable[[float, random.Random], float]
+"""Returns the seconds that a call takes, given the fraction of the burst that precedes it."""
+
+
+@dataclass
+class Result:
+    starts_s: list[float] = field(default_factory=list)
+    waits_s: list[float] = field(default_factory=list)
+    """The time that each call spent in the server's queue."""
+    work_s: float = 0.0
+    end_s: float = 0.0
+    refused: int = 0
+
+    def wait_s(self, quantile: float) -> float:
+        return sorted(self.waits_s)[int(quantile * (len(self.waits_s) - 1))]
+
+
+class Network:
+    """Nodes that start `skew_s` after each other, and a server that queues or refuses the calls beyond its workers."""
+
+    def __init__(self, workers: int, nodes: int = 3, skew_s: float = 0.01, sheds: bool = False, errors: float = 0):
+        self.limits = [ConcurrencyLimit() for _ in range(nodes)]
+        self.free, self.skew_s, self.sheds, self.errors = workers, skew_s, sheds, errors
+        self.now_s, self.rng, self.numbers = 0.0, random.Random(1), count()
+        self.events: list[tuple[float, int, Callable[[], None]]] = []
+        self.queue: deque[tuple[ConcurrencyLimit, object, float, float]] = deque()
+
+    def after(self, delay_s: float, action: Callable[[], None]) -> None:
+        heapq.heappush(self.events, (self.now_s + delay_s, next(self.numbers), action))
+
+    def burst(self, calls: int, work: Work | float) -> Result:
+        self.work = work if callable(work) else lambda *_: work
+        self.now_s = self.due_s = self.now_s + 60
+        self.calls, self.result = calls, Result()
+        self.left = Counter(self.limits[number % len(self.limits)] for number in range(calls))
+        for number, limit in enumerate(self.limits):
+            self.after(number * self.skew_s, lambda limit=limit: self.poll(limit))
+        while self.events:
+            self.now_s, _, action = heapq.heappop(self.events)
+            action()
+        return self.result
+
+    def poll(self, limit: ConcurrencyLimit) -> None:
+        self.send(limit)
+        if self.left[limit]:
+            self.after(0.05, lambda: self.poll(limit))
+
+    def send(self, limit: ConcurrencyLimit) -> None:
+        if self.left[limit] > limit.room("team", self.now_s):
+            limit.note_backlog(self.now_s, self.now_s)
+        for _ in range(min(self.left[limit], limit.room("team", self.now_s), SLOTS - limit.in_flight)):
+            self.left[limit] -= 1
+            limit.sent(call := object(), self.now_s)
+            work_s = self.work(len(self.result.starts_s) / self.calls, self.rng)
+            self.result.starts_s.append(self.now_s - self.due_s)
+            if (self.sheds and not self.free) or self.rng.random() < self.errors:
+                self.result.refused += 1
+                self.after(0.002, lambda call=call: (limit.refused(call, "team", self.now_s), self.send(limit)))
+            else:
+                self.queue.append((limit, call, self.now_s, work_s))
+                self.serve()
+        if not self.left[limit]:
+            limit.end_backlog()
+
+    def serve(self) -> None:
+        if self.free and self.queue:
+            self.free -= 1
+            limit, call, sent_s, work_s = self.queue.popleft()
+            self.result.waits_s.append(self.now_s - sent_s)
+            self.result.work_s += work_s
+            self.after(work_s, lambda: self.answer(limit, call))
+
+    def answer(self, limit: ConcurrencyLimit, call: object) -> None:
+        self.free += 1
+        self.result.end_s = self.now_s - self.due_s
+        self.serve()
+        limit.answered(call, self.now_s)
+        self.send(limit)
+
+
+PATHS_S = (0.01, 0.05, 0.2, 1, 5)
+SLOW_WORK: dict[str, Work | float] = {
+    "20 s": 20,
+    "3 s": 3,
+    "mixed paths": lambda _, rng: rng.choice(PATHS_S),
+    "uniform": lambda _, rng: rng.uniform(0.01, 5),
+    "mostly slow": lambda _, rng: 0.01 if rng.random() < 0.05 else 5,
+    "fast paths first": lambda at, _: PATHS_S[int(at * len(PATHS_S))],
+    "slow paths first": lambda at, _: PATHS_S[-1 - int(at * len(PATHS_S))],
+    "a few fast calls first": lambda at, _: 0.01 if at < 0.02 else 20,
+}
+
+
+@pytest.mark.parametrize("name", SLOW_WORK)
+def test_slow_is_not_mistaken_for_overloaded(name: str) -> None:
+    network = Network(LARGE)
+    assert [max(network.burst(1000, SLOW_WORK[name]).starts_s) < 1.6 for _ in range(2)] == [True, True]
+
+
+def test_the_limit_grows_quickly_and_is_remembered() -> None:
+    network = Network(LARGE)
+    assert max(network.burst(10_000, 0.2).starts_s) < 1.5
+    assert max(network.burst(10_000, 0.2).starts_s) < 0.5
+
+
+@pytest.mark.parametrize(("nodes", "skew_s"), [(1, 0), (3, 0.01), (5, 0.01), (3, 0.3)])
+@pytest.mark.parametrize(("workers", "work"), [(4, 0.1), (4, lambda _, rng: rng.expovariate(10)), (16, 0.3)])
+def test_a_small_server_is_kept_busy_with_a_short_queue(nodes: int, skew_s: float, workers: int, work: Work) -> None:
+    result = Network(workers, nodes, skew_s).burst(5000, work)
+    assert result.end_s < 1.1 * result.work_s / workers
+    assert result.wait_s(0.9) < 2
+
+
+def test_a_server_whose_calls_become_slower_stays_busy() -> None:
+    result = Network(64).burst(8000, lambda at, _: 0.1 if at < 0.5 else 1)
+    assert result.end_s < 1.25 * result.work_s / 64
+
+
+@pytest.mark.parametrize("workers", [4, 64])
+def test_a_server_that_sheds_load_accepts_most_calls(workers: int) -> None:
+    result = Network(workers, sheds=True).burst(3000, lambda _, rng: rng.uniform(0.09, 0.11))
+    assert result.refused < 900 and result.end_s < 1.25 * result.work_s / workers
+
+
+def test_refusals_that_do_not_depend_on_the_load_slow_down_little() -> None:
+    assert max(Network(LARGE, errors=0.05).burst(5000, 0.2).starts_s) < 3
+
+
+def test_refusals_bind_only_the_refused_team_and_an_outage_is_forgotten() -> None:
+    limit = ConcurrencyLimit()
+    limit.note_backlog(0, 0)
+    limit.note_backlog(1, 1)
+    for call in range(100):
+        limit.sent(call, 1)
+        limit.refused(call, "failing", 1)
+    assert (limit.room("failing", 1), limit.room("failing", 2), limit.room("other", 1)) == (0, 1, WINDOW_INITIAL)
+    limit.end_backlog()
+    assert limit.room("failing", 2) == WINDOW_INITIAL
