@@ -340,3 +340,29 @@ def test_report_for_cluster_version_5(is_unsent: bool, kind: type[c.Finish]) -> 
     fields: dict[str, Any] = dict.fromkeys(("now_ms", "token", "started_ms", "finished_ms", "retry_at_ms"), 7)
     fields |= {"run_id": "r", "outcome": AttemptOutcome.FAILED}
     assert c.FinishUnavailable(**fields, is_unsent=is_unsent).as_version_5() == kind(**fields)
+
+
+def test_short_outage_sends_no_alert(outage: Outage) -> None:
+    [run_id] = outage.add("A", max_retries=1, notify=Notify(url="http://alerts.test/", on=("dead",)))
+    outage.fail()
+    outage.wait(2)
+    outage.finish(run_id)
+    outage.wait(14)
+    assert outage.events() == []
+
+
+def test_answer_from_a_former_address_releases_nothing(outage: Outage) -> None:
+    outage.add("A")
+    outage.fail()
+    [other] = outage.add("B", target=CORRECTED)
+    outage.edit("B", target=API)
+    outage.now_ms += 500
+    outage.finish(other)
+    assert not outage.claimed()
+
+
+def test_probe_in_flight_is_not_displaced_by_the_next_tick(outage: Outage) -> None:
+    outage.create(target=API, overlap_policy="skip")
+    first = outage.tick()
+    outage.fail()
+    assert outage.driver.run(outage.tick()).reason == f"overlap: {first}"
