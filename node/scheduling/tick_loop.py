@@ -22,7 +22,8 @@ from node.scheduling.ticker import (
     TickerStep,
 )
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Log
+from raftlog.base.interface import EXTRA_DELAY_MAX_S, Log
+from raftlog.base.load import BATCHES_MAX
 from statemachine.protocol.commands import AnyReply, Command, Deadline, Fire, FireReply, Release, StepBackfill
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
@@ -180,4 +181,6 @@ class TickLoop:
         self._wakeup.wake()
 
     async def _commit(self, command: Command, team: str = "") -> AnyReply:
-        return await commit(self._log, command, self._config.propose_timeout_s, flow=team)
+        # A command that times out in a slow log is still applied, so repeating it would only add load.
+        timeout_s = self._config.propose_timeout_s + min(BATCHES_MAX * self._log.load.lag_s, EXTRA_DELAY_MAX_S)
+        return await commit(self._log, command, timeout_s, flow=team)

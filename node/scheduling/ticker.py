@@ -26,7 +26,7 @@ from node.policy.excluded_days import ExcludedDays
 from node.policy.misfire import Account, account_ticks, is_only_backlogged, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
 from node.scheduling.look_ahead import LookAhead
-from raftlog.base.load import Load
+from raftlog.base.load import BATCHES_MAX, Load
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.limits import OUTAGE_MIN_MS
 from statemachine.model.records import BUCKETS, Interruption, Scheduling, SkipReason
@@ -139,6 +139,7 @@ class _TickQueue:
         self._turns: FairQueue[str, list[tuple[int, str, DueTick]]] = FairQueue(TURN_COST)
         """The heap of each team, once for every tick in it."""
         self._queued: set[DueTick] = set()
+        self.has_overflowed = False
         self.charge = self._turns.charge
 
     def __len__(self) -> int:
@@ -152,10 +153,11 @@ class _TickQueue:
         heap = turns[0] if turns else []
         if len(heap) < TEAM_TICKS_MAX:
             self._turns.push(tick.team, heap)
-        elif tick.due_ms < heap[0][0]:
-            self._queued.remove(heap.pop()[2])
         else:
-            return
+            self.has_overflowed = True
+            if tick.due_ms >= heap[0][0]:
+                return
+            self._queued.remove(heap.pop()[2])
         heapq.heappush(heap, (tick.due_ms, tick.job_id, tick))
         self._queued.add(tick)
 
@@ -260,7 +262,7 @@ class Ticker:
 
     def _may_fire(self) -> bool:
         """Count records instead of commands, because a node that is short of CPU time fills less of a Fire per step."""
-        return self._records_in_flight < min(self.load.batches(), FIRES_MAX) * FIRE_RECORDS_MAX
+        return self._records_in_flight < min(self.load.batches(), FIRES_MAX) * self.load.batch_size(FIRE_RECORDS_MAX)
 
     def _measure_rate(self, now_ms: int, events: Sequence[TickerEvent], buckets: int) -> None:
         """Measure the cluster's rate from this node's share. A Fire without a response indicates an outage instead."""
@@ -301,6 +303,10 @@ class Ticker:
 
     def _settle_ms(self) -> int:
         return SETTLE_MS + round(self.load.apply_lag_s * 1000)
+
+    def _recheck_ms(self, ticks: int) -> int:
+        """Return the time between two checks of this many waiting ticks. It grows with the load."""
+        return ticks and ticks * RECHECK_EACH_MS * BATCHES_MAX // self.load.batches()
 
     def _postpone(self, key: TickKey, until_ms: int) -> None:
         heapq.heappush(self._postponed, (until_ms, key))
@@ -344,9 +350,10 @@ class Ticker:
             self._read_to = (self._rewind_ms, 0, "")  # before the first tick at that time
         self._rewind_ms = None
         # The rescan only makes up for lost events and full queues. In a backlog, it mostly reads known ticks.
-        known = min(len(self._queue) + len(self._pending), self._scan_rows)
-        if now_ms >= self._rescanned_ms + max(self._rescan_every_ms, known * RECHECK_EACH_MS):
+        known = min(len(self._queue) + (0 if self._queue.has_overflowed else len(self._pending)), self._scan_rows)
+        if now_ms >= self._rescanned_ms + max(self._rescan_every_ms, self._recheck_ms(known)):
             self._rescanned_ms, self._read_to, self._scan_rows = now_ms, None, 0
+            self._queue.has_overflowed = False
 
     def _forget_settled_releases(self, now_ms: int) -> None:
         self._next_cleanup_ms = now_ms + self._rescan_every_ms
@@ -422,8 +429,8 @@ class Ticker:
         """Take ticks from the queue until one Fire is full or the step's time is up."""
         items: list[FireItem] = []
         memo: Memo = {}
-        records = 0
-        while self._queue and len(items) < FIRE_ITEMS_MAX and records < FIRE_RECORDS_MAX:
+        records, records_max = 0, self.load.batch_size(FIRE_RECORDS_MAX)
+        while self._queue and len(items) < FIRE_ITEMS_MAX and records < records_max:
             started_s = self._monotonic()
             if started_s >= deadline_s:
                 break
@@ -469,7 +476,7 @@ class Ticker:
         if max(tick.due_ms, plan.job.updated_ms) <= self.scheduling.skip_until_ms:
             account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
         elif self._must_defer(view, plan):
-            delay_ms = min(BACKLOG_MS + len(self._postponed) * RECHECK_EACH_MS, WAITED_MS)
+            delay_ms = min(BACKLOG_MS + self._recheck_ms(len(self._postponed)), WAITED_MS)
             self._postpone((tick.job_id, tick.version, tick.due_ms), now_ms + delay_ms)
             self._on_deferred()
             return None

@@ -36,6 +36,8 @@ from statemachine.protocol.commands import (
 RETRY_AFTER_S = 0.5
 RETRY_EVERY_S_MAX = 4.0
 """Limit to which the time between two sends of a report doubles. A full queue refuses at once, and retries add load."""
+PATIENCE = 6
+"""Factor on the timeout of a report. The log's own retries are applied once, but each new send is applied again."""
 BATCH_REPORTS = 256
 """Reports that are proposed together. The load sets how many such batches are in flight."""
 HELD_IN_FLIGHT_MAX = 2 * BATCH_REPORTS
@@ -243,7 +245,9 @@ class Reporter:
         while True:
             retry_s, every_s = now() + every_s, min(2 * every_s, RETRY_EVERY_S_MAX)
             commands = [command for _, command, _ in items]
-            results = await self._log.propose_many(commands, lane=lane, flow=_FLOW, timeout_s=self._timeout_s)
+            results = await self._log.propose_many(
+                commands, lane=lane, flow=_FLOW, timeout_s=PATIENCE * self._timeout_s
+            )
             failed = []
             for (report, command, on_response), result in zip(items, results, strict=True):
                 if isinstance(result, bytes):

@@ -133,6 +133,14 @@ def test_deferred_ticks_are_checked_at_a_bounded_rate() -> None:
     assert one.step(BEGIN_MS + 5_000, state, OWNED).fires
 
 
+def test_ticks_that_overflowed_do_not_wait_for_deferred_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.scheduling.ticker.TEAM_TICKS_MAX", 1_000)
+    state = backlog_of(1_000, "@every 1s", BEGIN_MS)
+    state.add(job_of("last", "@every 1h"), BEGIN_MS)
+    vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda job_id, _: job_id != "last")
+    assert fire_for(ticker(), state, 1_500) == 1
+
+
 def test_a_lagging_replica_repeats_no_fire_and_continues_when_it_has_caught_up() -> None:
     state, one = backlog_of(1, "@every 1s", BEGIN_MS), ticker()
     state.add(job_of("of another node", "@every 1h"), BEGIN_MS + 10_000, bucket=1)
