@@ -45,6 +45,7 @@ from raftlog.base.interface import (
     Role,
     StatusListener,
 )
+from raftlog.base.load import Load
 from raftlog.storage.disk import LmdbDisk
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import VERSION_MAX
@@ -360,6 +361,10 @@ class MemoryNode(Proposer):
             quorum=leader is not None,
             members=NAMES,
         )
+
+    @property
+    def load(self) -> Load:
+        return Load(commit_s=2 * self._cluster.latency_s)
 
     async def propose(
         self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
