@@ -38,7 +38,7 @@ class Remote:
     """Set to stop the attempt. Its outcome is `cancelled` once it has exited."""
 
 
-class Assignment(msgspec.Struct, frozen=True, kw_only=True):
+class Assignment(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The input of one attempt."""
 
     run_id: str

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Any, Protocol
 
 import msgspec
+from msgspec.structs import replace
 
 from executor.base import watchdog
 from executor.base.interface import Assignment, Executor, PreparingExecutor, Remote
@@ -108,6 +109,7 @@ class ClaimedAttempt:
     start_by_ms: int | None = field(init=False)
     """The start deadline or the end of the group's start window, whichever is first."""
     _tick_gap_ms: int | None = None
+    _template: Assignment | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         self.key = ClaimKey(self.claim.run_id, self.claim.token)
@@ -136,9 +138,18 @@ class ClaimedAttempt:
 
     def assignment(self, started_ms: int, traceparent: str | None = None) -> Assignment:
         """Return the executor's input. The timeout is the attempt timeout or the run's remaining time, if shorter."""
-        job, end_by_ms = self.definition.job, self.claim.end_by_ms
-        left_s = job.timeout_s if end_by_ms is None else max((end_by_ms - started_ms) / 1000, TIMEOUT_S_MIN)
-        return Assignment(
+        template, end_by_ms = self._template or self.prepare(), self.claim.end_by_ms
+        if end_by_ms is not None:
+            left_s = max((end_by_ms - started_ms) / 1000, TIMEOUT_S_MIN)
+            template = replace(template, timeout_s=min(template.timeout_s, left_s))
+        return replace(
+            template, started_ms=started_ms, api_urls=self.api_urls, traceparent=traceparent, remote=self.remote
+        )
+
+    def prepare(self) -> Assignment:
+        """Build and keep the part of the assignment that is known before the start."""
+        job = self.definition.job
+        self._template = Assignment(
             run_id=self.claim.run_id,
             job_id=self.claim.job_id,
             attempt=self.claim.attempt,
@@ -146,17 +157,15 @@ class ClaimedAttempt:
             due_at=rfc3339(self.claim.due_ms),
             target=self.definition.target,
             args=self.args,
-            timeout_s=min(job.timeout_s, left_s),
-            started_ms=started_ms,
-            api_urls=self.api_urls,
+            timeout_s=job.timeout_s,
+            started_ms=0,
             completion_token=self.completion_token,
-            traceparent=traceparent,
             may_redeliver=not self.claim.commit_start,
             lease_s=job.lease_s * (1 - self.drift_fraction),
             kill_grace_s=job.kill_grace_s,
             prepared=self.definition.prepared if self.args is job.args else None,
-            remote=self.remote,
         )
+        return self._template
 
 
 class Callbacks(Protocol):
@@ -220,7 +229,7 @@ class AttemptBuilder:
             return None
         definition.used_ms = claim.release_ms
         if definition.job.target.survives_restart and not claim.commit_start:  # The run's target type has changed.
-            claim = msgspec.structs.replace(claim, commit_start=True)
+            claim = replace(claim, commit_start=True)
         args = _args_override(view, claim) or definition.job.args
         return ClaimedAttempt(
             claim=claim,

@@ -64,7 +64,7 @@ ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
 """Runs that have lost this many attempts run one at a time on a node. If one of them is crashing its nodes, only that
 run then reaches LOSSES_MAX and becomes dead.
 """
-STARTS_PER_STEP = 128
+STARTS_PER_STEP = 64
 """Starts after which the event loop gets a turn. A fast target's next calls then reuse the connections of these."""
 BLOCKED_MS = 1_000
 BLOCKED_IN_GROUP_MS_MAX = 5_000

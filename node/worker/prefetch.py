@@ -80,6 +80,7 @@ class Prefetcher:
         if attempt is None or attempt.args is not attempt.definition.job.args:
             return
         claim = attempt.claim
+        attempt.prepare()
         self._attempts[claim.run_id] = attempt
         self._size_bytes += attempt.definition.size_bytes
         if attempt.kind in self._executors and self._timers.count(claim.release_ms) >= WARM_UP_CLAIMS_MIN:

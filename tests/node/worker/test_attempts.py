@@ -317,7 +317,7 @@ async def test_a_crowd_starts_over_several_steps() -> None:
         secrets=NO_SECRETS,
     )
     attempts.take(claimed(f"r{number}") for number in range(300))
-    assert [attempts.step() for _ in range(4)] == [128, 128, 44, 0]
+    assert [attempts.step() for _ in range(6)] == [64, 64, 64, 64, 44, 0]
     attempts.kill("node_shutdown")
     await settle()
 
