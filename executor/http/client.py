@@ -83,6 +83,10 @@ class _Server:
     """The time of its last stall, and `size` at that time."""
     no_warm_up_until_s: float = -inf
 
+    def has_silent_connection(self, before_s: float) -> bool:
+        """Return whether a request that was sent on a new plain connection before this time has no response."""
+        return any(at_s < before_s and isinstance(one, Connection) for one, at_s in self.unaccepted.items())
+
     def unaccepted_max(self, endpoint: Endpoint, now_s: float) -> int:
         """Handshakes follow the server's pace, because their wait delays its other clients and shows in no latency."""
         if not endpoint.is_tls:
@@ -290,7 +294,7 @@ class HttpClient:
     def _unblock(self, server: _Server) -> None:
         while turns := server.first_turns or server.turns:
             if len(server.unaccepted) >= server.unaccepted_max(turns[0].endpoint, self.loop.time()):
-                if not turns[0].endpoint.is_tls and any(isinstance(one, Connection) for one in server.unaccepted):
+                if not turns[0].endpoint.is_tls and server.has_silent_connection(inf):
                     self._check_server(turns[0])
                 return
             pool = turns.popleft()
@@ -347,9 +351,9 @@ class HttpClient:
         connection.retires_s = now_s + AGE_MAX_S * (1 - server.size % 64 / 256)  # They must not all end together.
         if pool.endpoint.is_tls:
             server.accepted_s.append(now_s)
-        else:
-            server.unaccepted[connection] = now_s
         if self._pull(pool, connection, is_new=True):
+            if not pool.endpoint.is_tls:
+                server.unaccepted[connection] = now_s
             return
         self._release(pool, connection, max(now_s, pool.warm_until_s if pool.warm_from_s <= now_s else 0))
         if not connection.is_open:
@@ -392,10 +396,7 @@ class HttpClient:
         """A server gets more time if it is far away, or has shown that it keeps many connections."""
         if not server.unaccepted or not server.size:
             return False
-        since_s = min(
-            at_s if isinstance(one, Connection) else self._connector.silent_since_s(one)
-            for one, at_s in server.unaccepted.items()
-        )
+        since_s = min(map(self._connector.silent_since_s, server.unaccepted))
         kept = max(server.size - len(server.unaccepted), 0)
         patience_s = STALL_S * (1 + kept / UNACCEPTED_MAX) + min(server.open_s, STALL_S)
         return now_s - max([since_s, server.stalled_s, *server.accepted_s]) > patience_s
@@ -433,6 +434,8 @@ class HttpClient:
                 self._relieve(server, now_s)
             for pool in list(server.pools):
                 self._close_idle(pool, now_s)
+                if pool.idle and not pool.endpoint.is_tls and server.has_silent_connection(now_s - STALL_S / 2):
+                    self._check_server(pool)
                 if not (pool.size or pool.waiting or pool.opening or server.check or now_s < pool.warm_until_s):
                     del server.pools[pool], self._pools[pool.team, pool.endpoint]
                 self._ask_turn(pool)
