@@ -187,6 +187,7 @@ class Attempts:
         self._has_removed = asyncio.Event()
         self._unreported: OrderedDict[ClaimKey, float] = OrderedDict()
         """The time at which each running attempt must report its start, in that order."""
+        self._report_delay_s = 0.0
         self._queued: dict[ClaimKey, ClaimedAttempt] = {}
         """The attempts of `_running` that wait in their executor and have not reported a start."""
         self._start_by_ms: int | None = None
@@ -245,9 +246,10 @@ class Attempts:
         keys = {one.key for one in movable if one.claim.priority <= lowest and _is_blocked(one, now_ms)}
         return self.backlog.remove(lambda one: one.key in keys) if keys else []
 
-    def step(self) -> int:
+    def step(self, lag_s: float = 0.0) -> int:
         """Start the attempts that the slots, limits and lease allow, and report the starts of long-running ones.
 
+        While others wait, a start is reported later by the log's `lag_s`: the result may make that unnecessary.
         Return the number that left the backlog. If it is STARTS_PER_STEP, another step may start more.
         """
         self._denials.clear()
@@ -266,6 +268,7 @@ class Attempts:
                         self._start(attempt, now_s, now_ms)
                 if not self._may_start():
                     break
+        self._report_delay_s = lag_s if self.backlog or self._queued else 0.0
         self._report_starts()
         return before - len(self.backlog)
 
@@ -311,7 +314,7 @@ class Attempts:
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""
-        return next(iter(self._unreported.values()), None)
+        return next(iter(self._unreported.values())) + self._report_delay_s if self._unreported else None
 
     def remove_waiting(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the matching attempts that have not started."""
@@ -613,7 +616,8 @@ class Attempts:
             or outcome.kind is OutcomeKind.TIMED_OUT
             or outcome.status in REGISTRY[attempt.kind].overload_codes
         ):
-            limit.refused(key, attempt.team, self._clock.monotonic())
+            is_final = attempt.definition.job.delivery == "at_most_once"
+            limit.refused(key, attempt.team, self._clock.monotonic(), is_final=is_final)
         elif outcome.status is not None:
             limit.failed(key, self._clock.monotonic())
         else:

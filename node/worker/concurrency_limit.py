@@ -85,9 +85,9 @@ class ConcurrencyLimit:
         self.in_flight -= 1
         self._unanswered.pop(call, None)
 
-    def refused(self, call: Hashable, team: str, now_s: float) -> None:
-        """End a call that timed out, or that the destination rejected because it is overloaded."""
-        self._refusals += 1
+    def refused(self, call: Hashable, team: str, now_s: float, *, is_final: bool = False) -> None:
+        """End a call that timed out or met an overload. One that `is_final` loses its work, so it suffices alone."""
+        self._refusals += REFUSED_IN_A_ROW if is_final else 1
         if self._refusals >= REFUSED_IN_A_ROW and self._backlog_s is not None:
             self._refused_teams.add(team)
             self.cap = max(min(self.cap, max(self.window, self.in_flight)) - 1, 0)

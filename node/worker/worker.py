@@ -116,6 +116,7 @@ class Worker:
         tracer: AttemptTracer | None = None,
     ) -> None:
         self._config = config
+        self._log = log
         self._source = source
         self._clock = clock
         self._random = random
@@ -276,7 +277,7 @@ class Worker:
         self._take(due.start)
         for attempt in self.attempts.remove_late():
             self.missed(attempt.claim)
-        starts = self.attempts.step()
+        starts = self.attempts.step(self._log.load.lag_s)
         self._note_burst(now_s, starts)
         if starts < STARTS_PER_STEP:
             self._return_blocked(now_s)

@@ -136,6 +136,14 @@ async def test_start_is_reported_only_for_long_attempts(harness: Harness) -> Non
     assert harness.sink.lasted == [("long", 100_000)]
 
 
+async def test_starts_are_reported_later_while_the_log_lags_and_others_wait(harness: Harness) -> None:
+    harness.attempts.take([claimed("a"), claimed("b"), claimed("waits")])
+    for now_s, reports in ((100, 0), (102.9, 0), (103, 2)):
+        harness.clock.now_s = now_s
+        harness.attempts.step(lag_s=2)
+        assert len(harness.sink.lasted) == reports
+
+
 async def test_attempts_of_a_lapsed_session_are_killed_without_a_report(harness: Harness) -> None:
     harness.attempts.take([claimed("a"), claimed("b", session=2)])
     harness.attempts.step()

@@ -153,3 +153,12 @@ def test_refusals_bind_only_the_refused_team_and_an_outage_is_forgotten() -> Non
     assert (limit.room("failing", 1), limit.room("failing", 2), limit.room("other", 1)) == (0, 1, WINDOW_INITIAL)
     limit.end_backlog()
     assert limit.room("failing", 2) == WINDOW_INITIAL
+
+
+@pytest.mark.parametrize("is_final", [False, True])
+def test_a_single_refusal_counts_only_if_it_loses_work(is_final: bool) -> None:
+    limit = ConcurrencyLimit()
+    limit.note_backlog(0, 0)
+    limit.sent("call", 0)
+    limit.refused("call", "team", 0, is_final=is_final)
+    assert (limit.cap < WINDOW_INITIAL) is is_final
