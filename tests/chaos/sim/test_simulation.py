@@ -23,7 +23,6 @@ from node.base.config import ClusterSettings
 from scripts.mutants.catalog import MUTANTS
 from statemachine.model.records import FINAL_STATES
 from tests.support.chaos.searching import finds_violation
-from tests.support.marks import long_cases
 from tests.support.paths import ROOT
 
 LONG_SEEDS = 200
@@ -144,10 +143,9 @@ def simulated(seed: int, root: Path, *, steps: int) -> History:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("brief", [True, *long_cases(False)])
-def test_seed_gives_the_same_trace_in_every_process(brief: bool) -> None:
+def test_seed_gives_the_same_trace_in_every_process() -> None:
     """The trace does not depend on PYTHONHASHSEED, and the CLI reproduces it."""
-    campaign = Campaign(first_seed=2, seeds=1, nodes=3, steps=4, brief=brief)
+    campaign = Campaign(first_seed=2, seeds=1, nodes=3, steps=4)
     same, other = (run_seed(2, replace(campaign, steps=steps), SystemClock().monotonic) for steps in (4, 5))
     assert _trace(same.replay) == same.trace[:16] != other.trace[:16]
 
