@@ -150,7 +150,7 @@ MUTANTS: dict[str, Mutant] = {
     "one-retry-too-few": Mutant(
         "statemachine.runs.lifecycle:attempt_policy", "job.max_retries", "max(job.max_retries - 1, 0)"
     ),
-    "unsent-attempt-not-rerouted": Mutant("statemachine.dispatch.reroute:_may_reroute", "< REROUTES_MAX", "< 0"),
+    "unsent-attempt-not-rerouted": Mutant("statemachine.dispatch.reroute:may_reroute", "< REROUTES_MAX", "< 0"),
     "timeout-counts-as-success": Mutant(
         "statemachine.runs.attempts:end_attempt",
         "is AttemptOutcome.SUCCEEDED",
