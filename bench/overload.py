@@ -60,7 +60,8 @@ class Overload:
 
     async def measure(self, env: Environment) -> Round:
         async with env.cluster() as (cluster, api):
-            first_s = env.clock.wall_ms() // 1000 + START_AFTER_S + self.rate // CREATES_PER_S
+            # Creating slows down, because the first ticks are a burst and are fired early.
+            first_s = env.clock.wall_ms() // 1000 + START_AFTER_S + 2 * self.rate // CREATES_PER_S
             ticks_s = range(first_s, first_s + self.seconds)
             schedule: Json = {
                 "schedule": "@every 1s",

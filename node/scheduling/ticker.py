@@ -41,7 +41,7 @@ RETRY_MS = 250
 STEP_S = 0.02
 """Computation after which a step ends."""
 FIRE_RECORDS_MAX = 256
-"""Maximum runs and skips in one Fire command."""
+"""Maximum runs and skips in one Fire command, and timers that one step releases."""
 FIRES_MAX = 3
 """Full Fires in flight, unless the load allows fewer. A renewal may wait for those of all nodes: 0.15 s of CPU."""
 RUN_COST_S = 0.000_05
@@ -192,7 +192,9 @@ class Ticker:
         self._rows_read = 0
         self._bypass_at: TimerDue | None = None
         self._bypassed: Counter[str] = Counter()
-        self._next_bypass_ms = 0
+        self._next_bypass_ms = self._next_timers_ms = 0
+        self._added_ms: set[int] = set()
+        """The times of the ticks and timers that were added since the timers were last read."""
         self._node = config.node
         self._plans = plans
         self._look_ahead = LookAhead(config.cluster)
@@ -245,6 +247,7 @@ class Ticker:
             self._handle(now_ms, event)
         clock_ms = view.clock_at_ms(now_ms)
         if is_clock_skewed(now_ms, clock_ms):
+            self._added_ms.clear()
             # This clock is wrong or the state predates an outage. The cluster would reject any command.
             return TickerStep(fires=(), releases=(), wake_ms=None, more=False)
         self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)
@@ -253,8 +256,7 @@ class Ticker:
             self._forget_settled_releases(now_ms)
         firing = owned if self.scheduling.pause is None else {}
         fires = self._fires(now_ms, view, firing)
-        added_ms = {event.at_ms for event in events if isinstance(event, DueAdded)}
-        releases, wake_ms = self._releases(now_ms, view, owned, added_ms)
+        releases, wake_ms = self._releases(now_ms, view, owned)
         more = bool(firing) and (
             not self._read_all or self._is_reading_burst or (bool(self._queue) and self._may_fire())
         )
@@ -283,6 +285,7 @@ class Ticker:
                 self._rejected = self._rejected - {key} if event.resolved else self._rejected | {key}
             case DueAdded():
                 self._read_from(event.at_ms)
+                self._added_ms.add(event.at_ms)
             case BucketsReassigned():
                 self._read_to = None
 
@@ -332,7 +335,8 @@ class Ticker:
 
     def _on_clock_set_back(self) -> None:
         """Drop all stored wake-up times. Waiting for them would stall jobs for as long as the clock jumped."""
-        self._rescanned_ms = self._next_cleanup_ms = self._next_reread_ms = self._next_bypass_ms = 0
+        self._rescanned_ms = self._next_cleanup_ms = self._next_reread_ms = 0
+        self._next_bypass_ms = self._next_timers_ms = 0
         self._postponed = sorted((0, key) for _, key in self._postponed)
         self._releasing = {key: None for key, until in self._releasing.items() if until is None}
         self._look_ahead.reset()
@@ -523,19 +527,22 @@ class Ticker:
             job, release_ms=release_ms, now_ms=now_ms, interruptions=self._interruptions, previous=previous
         )
 
-    def _releases(
-        self, now_ms: int, view: ReadView, owned: Mapping[int, int], added_ms: set[int]
-    ) -> tuple[list[Release], int | None]:
+    def _releases(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> tuple[list[Release], int | None]:
         """Return the Release commands for due timers, and the time of the next timer.
 
         A job's runs must start in order, so its timers are held back while an earlier release has failed or a catch-up
         Fire is in flight.
         """
+        if now_ms < self._next_timers_ms and self._bypass_at is None:
+            return [], self._next_timers_ms
+        added_ms, self._added_ms = self._added_ms, set()
+        rows, wake_ms = 0, None
         releases: list[Release] = []
         held_back = set(self._catching_up)
         bypass_at, self._bypass_at = self._bypass_at, None
         in_flight = sum(until is None for until in self._releasing.values())
         for timer in view.timers_until(now_ms + TIMER_AHEAD_MS) if owned else ():
+            rows += 1
             key = (timer.run_id, timer.token)
             if timer.at_ms in added_ms and self._releasing.get(key) is not None and key not in self._rejected:
                 del self._releasing[key]  # An update rescheduled a run that was just released, under the same token.
@@ -547,8 +554,12 @@ class Ticker:
             if is_held_back or timer.bucket not in owned or until is None or until > now_ms:
                 continue
             if timer.at_ms > now_ms:
-                return releases, timer.at_ms
-            if in_flight + len(releases) >= self._releases_max:
+                wake_ms = timer.at_ms
+                break
+            size = self.load.batch_size(FIRE_RECORDS_MAX)
+            is_full = in_flight + len(releases) >= min(self.load.batches() * size, self._releases_max)
+            if is_full or len(releases) >= size:  # A Release is short but costly, so bytes do not limit its entry.
+                wake_ms = None if is_full else now_ms
                 if bypass_at is None and now_ms >= self._next_bypass_ms:
                     bypass_at, self._bypassed = timer, Counter({timer.team: BYPASS_TEAM_MAX})
                 if bypass_at is not None and in_flight < 2 * self._releases_max:
@@ -556,7 +567,10 @@ class Ticker:
                 break
             self._releasing[key] = None
             releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
-        return releases, None
+        if rows:  # Those of other nodes and those in flight are read again each time.
+            delay_ms = (rows - len(releases)) // REREAD_ROWS_PER_MS * BATCHES_MAX // self.load.batches()
+            self._next_timers_ms = now_ms + min(delay_ms, BYPASS_EVERY_MS)
+        return releases, wake_ms
 
     def _bypass(self, now_ms: int, timers: Iterable[TimerDue], owned: Mapping[int, int]) -> list[Release]:
         """Skip past one team's backlog of timers and release the first timers of every other team."""

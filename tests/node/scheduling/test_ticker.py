@@ -330,6 +330,15 @@ def test_releases_in_flight_are_bounded() -> None:
     assert [release.run_id for release in one.step(BEGIN_MS, state, OWNED, freed).releases] == ["r016"]
 
 
+def test_overdue_timers_of_other_nodes_are_not_read_in_every_step() -> None:
+    state, one = State(), ticker()
+    state.timers = [TimerDue(BEGIN_MS, 7, f"r{number}", 1) for number in range(2_500)]
+    one.step(BEGIN_MS, state, OWNED)
+    state.timers.append(TimerDue(BEGIN_MS, 0, "own", 1))
+    assert one.step(BEGIN_MS + 1, state, OWNED).wake_ms == BEGIN_MS + 100
+    assert released(one.step(BEGIN_MS + 100, state, OWNED)) == ["own"]
+
+
 def test_a_burst_is_fired_in_order_of_job_id_and_yields_to_earlier_ticks() -> None:
     state, one, owned = State(), ticker(), {0: 1, 1: 1}
     for number in range(3000):
