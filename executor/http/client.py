@@ -71,8 +71,8 @@ class _Server:
     """With their start times: pools about to connect, tasks that do, and plain connections without a sign of life."""
     accepted_s: deque[float] = field(default_factory=lambda: deque(maxlen=UNACCEPTED_MAX))
     """The latest times at which it accepted a connection."""
-    open_s: float = inf
-    """The shortest time that opening a connection has taken."""
+    open_s: float = 0.0
+    """The time that opening its last connection took."""
     first_turns: deque[_Pool] = field(default_factory=deque)
     turns: deque[_Pool] = field(default_factory=deque)
     """The pools that wait for room in `unaccepted`."""
@@ -309,7 +309,7 @@ class HttpClient:
             pool.has_turn = False
             del pool.server.unaccepted[pool]
             if pool.needs_connection(now_s) and (self._size < self._connections_max or self._make_room(pool)):
-                self._connector.charge(pool.endpoint, now_s, is_extra=bool(pool.waiting and pool.size))
+                self._connector.charge(pool.endpoint, now_s, pool.server.size if pool.waiting and pool.size else 0)
                 task = self.loop.create_task(self._open(pool))
                 task.add_done_callback(partial(self._on_opened, pool))
                 self._size, pool.server.unaccepted[task] = self._size + 1, now_s
@@ -333,7 +333,7 @@ class HttpClient:
             self._size -= 1
             self._fail_waiting(pool, error)
         else:
-            server.open_s = min(server.open_s, now_s - started_s)
+            server.open_s = now_s - started_s
             self._add_connection(pool, task.result(), now_s)
         self._unblock(server)
         self._ask_turn(pool)
@@ -393,12 +393,12 @@ class HttpClient:
         return other is not None
 
     def _is_stalled(self, server: _Server, now_s: float) -> bool:
-        """A server gets more time if it is far away, or has shown that it keeps many connections."""
+        """A server gets more time if it is far away or busy, or has shown that it keeps many connections."""
         if not server.unaccepted or not server.size:
             return False
         since_s = min(map(self._connector.silent_since_s, server.unaccepted))
         kept = max(server.size - len(server.unaccepted), 0)
-        patience_s = STALL_S * (1 + kept / UNACCEPTED_MAX) + min(server.open_s, STALL_S)
+        patience_s = STALL_S * (1 + kept / UNACCEPTED_MAX) + min(server.open_s, 3 * STALL_S)
         return now_s - max([since_s, server.stalled_s, *server.accepted_s]) > patience_s
 
     def _relieve(self, server: _Server, now_s: float) -> None:
@@ -407,7 +407,9 @@ class HttpClient:
         is_full, left = has_recovered and server.size <= server.stalled_size, UNACCEPTED_MIN
         server.stalled_s, server.stalled_size = now_s, server.size
         for pool in server.pools:
-            while pool.idle and (is_full or left > 0 or not pool.endpoint.is_tls):  # A handshake is worth keeping.
+            if pool.endpoint.is_tls and now_s >= pool.warm_until_s:
+                continue  # The server may be busy with handshakes, and closing these would cause more.
+            while pool.idle and (is_full or left > 0 or not pool.endpoint.is_tls):
                 self._discard(pool, pool.idle.pop(0))
                 left -= 1
             if not pool.waiting:

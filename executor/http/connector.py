@@ -24,10 +24,12 @@ from executor.http.resolver import Resolver
 from executor.http.tls import CONTEXTS_CACHED_MAX, SESSIONS_CACHED_MAX, TlsContexts, TlsSessions, TlsStream
 from executor.http.urls import Endpoint
 
-CPU_SHARE = 0.5
-"""Fraction of one core that opening connections may use."""
-CONNECT_COST_S = 0.00025
-"""CPU time of a connection without its handshake."""
+CONNECT_COST_S = 0.0005
+"""The part of the budget that a connection takes without its handshake: twice its time on the event loop."""
+HANDSHAKE_SHARE_MIN = 0.125
+"""Fraction of a core that handshakes get however busy the event loop is."""
+PLENTY = 100
+"""Connections to a server at which the requests' CPU time counts double against opening another."""
 QUANTUM_S = 0.025
 """The most of the budget that is saved up, and the most that one team's handshake takes from the others."""
 ACCEPT_TIMEOUT_S = 60.0
@@ -58,17 +60,18 @@ class Connector:
         self.next_s = float("-inf")
         """The event loop time from which the budget allows another connection."""
 
-    def charge(self, endpoint: Endpoint, now_s: float, *, is_extra: bool) -> None:
+    def charge(self, endpoint: Endpoint, now_s: float, in_use: int) -> None:
         """Take a connection's expected cost from the budget. Call this before `open`.
 
-        An extra connection only speeds up requests that already have some. It gets the time that they leave.
+        The budget is the part of one core that the event loop leaves. It is less if the server has many connections
+        `in_use`, because one more then gains little.
         """
         if now_s >= (sampled := self._sampled)[0] + 4 * QUANTUM_S:
             self._sampled = now_s, time.thread_time()
             self._loop_share = (self._sampled[1] - sampled[1]) / (now_s - sampled[0])
-        cost_s = CONNECT_COST_S / CPU_SHARE
+        cost_s = CONNECT_COST_S
         if endpoint.is_tls:
-            cost_s += self._handshake_s / max(CPU_SHARE - 2 * self._loop_share * is_extra, CPU_SHARE / 4)
+            cost_s += self._handshake_s / max(1 - self._loop_share * (1 + in_use / PLENTY), HANDSHAKE_SHARE_MIN)
         self.next_s = max(self.next_s, now_s - QUANTUM_S) + cost_s
 
     async def open(self, team: str, endpoint: Endpoint) -> Connection:

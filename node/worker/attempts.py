@@ -611,6 +611,8 @@ class Attempts:
             limit.dropped(key)  # Calls that fail at once empty the queue by themselves.
         elif outcome.kind in _ANSWERED:
             limit.answered(key, self._clock.monotonic())
+            if limit.reserved > limit.in_flight:
+                self.backlog.extend_turn(attempt)
         elif (
             outcome.is_unsent
             or outcome.kind is OutcomeKind.TIMED_OUT

@@ -22,6 +22,8 @@ from statemachine.model.fair_share import admits, headroom
 
 DESTINATIONS_KEPT_MAX = 10_000
 """Destinations whose limits are remembered while they are idle: about 10 MB."""
+TURN_CALLS = 8
+"""Calls in a team's turn at a destination while connections are scarce. The next team may need a handshake."""
 
 
 class Slots:
@@ -82,7 +84,7 @@ def _room(capacity: int, used: int, held: int, weight: int) -> int:
 class _Destination:
     limit: ConcurrencyLimit = field(default_factory=ConcurrencyLimit)
     waiting: int = 0
-    blocked: dict[_Flow, None] = field(default_factory=dict)
+    blocked: OrderedDict[_Flow, None] = field(default_factory=OrderedDict)
     """The flows that found no room, in order of turn."""
 
 
@@ -97,6 +99,7 @@ class _Flow:
     number: int = -1
     """The rank and number of its current entry in a heap of ready flows. Its other entries are obsolete."""
     is_new: bool = True
+    extra_turns: int = 0
 
 
 @dataclass(slots=True)
@@ -154,6 +157,13 @@ class Backlog:
             attempt.limit = flow.destination.limit
         if flow.queue.size == 1 or (flow.rank is not None and rank < flow.rank):
             self._make_ready(flow)
+
+    def extend_turn(self, attempt: ClaimedAttempt) -> None:
+        """Offer the place of an answered call to its own flow, which has a connection now."""
+        flow = self._flows.get(attempt.flow)
+        if flow is not None and flow.destination is not None and flow.rank is None:
+            flow.extra_turns = (flow.extra_turns + 1) % TURN_CALLS
+            flow.destination.blocked.move_to_end(flow, last=not flow.extra_turns)
 
     def batches(self, total: int, now_s: float, wall_s: float) -> Iterator[list[ClaimedAttempt]]:
         """Remove and yield up to `total` attempts that may start, in batches of one team, target type and destination.

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace as replaced
 
 from node.worker.assignment import ClaimedAttempt
-from node.worker.backlog import Backlog, Slots
+from node.worker.backlog import TURN_CALLS, Backlog, Slots
 from node.worker.concurrency_limit import WINDOW_INITIAL
 from statemachine.model.targets import ContainerTarget
 from tests.support.node.worker import claimed
@@ -93,6 +93,23 @@ def test_teams_share_one_limit_and_take_turns() -> None:
         one.limit.dropped(one.key)
         served[one.team] += 1
     assert len(served) == 100 and max(served.values()) <= 4
+
+
+def test_a_team_with_a_connection_keeps_its_place_for_a_few_calls() -> None:
+    backlog = Backlog(slots := Slots(2048, {}))
+    for team in range(100):
+        push_calls(backlog, f"t{team}", "small", 20)
+    running, teams = start_all(backlog, slots), []
+    for one in running[WINDOW_INITIAL:]:
+        one.limit.dropped(one.key)
+    one = running[0]
+    for _ in range(TURN_CALLS + 1):
+        teams.append(one.team)
+        slots.count(one, -1)
+        one.limit.dropped(one.key)
+        backlog.extend_turn(one)
+        [one] = start_all(backlog, slots, 0.2)
+    assert teams.count(teams[0]) == TURN_CALLS
 
 
 def test_only_idle_destinations_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
