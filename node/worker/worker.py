@@ -90,8 +90,6 @@ TICK_GAP_DIVISOR = 4
 """A result is held for at most this fraction of the time to its job's next tick, which may have to wait for it."""
 OVERLAP_GAP_MIN_MS = 60_000
 """The result of a job with a concurrency limit is not held at all if its next tick is due sooner than this."""
-PROMPT_MS = 250
-"""An attempt is prompt if it started this soon after its release, and short if it took no longer."""
 
 logger = logging.getLogger(__name__)
 
@@ -533,11 +531,7 @@ class Worker:
             logger.debug(message, attempt.claim.attempt, attempt.claim.run_id, outcome.kind.value, extra=fields)
         claim = attempt.claim
         is_plain_success = outcome.kind is OutcomeKind.SUCCEEDED and outcome.detail is None
-        # A run that was not claimed ahead uses a slot of the session, which the rest of the burst may be waiting for.
-        is_in_burst = self._in_burst and not attempt.arrived_due
-        # Outside a burst, a late run has probably waited for a limit, and the next run waits for this result.
-        is_prompt = max(started_ms - claim.release_ms, finished_ms - started_ms) <= PROMPT_MS
-        if is_plain_success and (is_in_burst or is_prompt) and self._may_hold_result(attempt):
+        if is_plain_success and self._may_hold_result(attempt):
             if log.is_open:
                 log.close()  # It may be large.
             success, on_held = Success(claim, outcome.status, started_ms, finished_ms, log), self._on_held_response
