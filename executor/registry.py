@@ -179,6 +179,8 @@ def is_unavailable(target: Mapping[str, Any], outcome: Outcome) -> bool:
     statuses, detail = _UNAVAILABLE_STATUSES.get(target["type"], ()), outcome.detail or ""
     if outcome.is_unsent:
         return bool(statuses) and not is_block_reason(detail)
+    if outcome.is_redirected:
+        return False
     # gRPC also reports an oversized message as RESOURCE_EXHAUSTED, possibly after the server has done the work.
     return outcome.kind is OutcomeKind.FAILED and outcome.status in statuses and "larger than max" not in detail
 

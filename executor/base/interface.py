@@ -91,6 +91,8 @@ class Outcome:
     """True if the target's response asked that the run is not retried."""
     is_status_foreign: bool = False
     """True if `status` may not be the target's final answer: it may come from the node's proxy, or from a redirect."""
+    is_redirected: bool = False
+    """True if the attempt followed a redirect, so that its first request may have had an effect."""
     is_unsent: bool = False
     """True if this node could not reach the target, so that the attempt certainly had no effect."""
     finished_ms: int | None = field(default=None, compare=False)

@@ -364,6 +364,7 @@ class _Attempt(Request):
             is_status_foreign=(self.response.is_forwarded and status in _PROXY_STATUSES)
             if status
             else bool(self._status),
+            is_redirected=bool(self._redirects),
             is_unsent=is_unsent,
         )
 
