@@ -62,7 +62,7 @@ class Request:
 
 @dataclass(slots=True, eq=False)
 class _Server:
-    """What the pools of all teams share for one host and port."""
+    """What the pools of all teams share for one host, port and scheme. Handshakes with a plain port can hang."""
 
     pools: dict[_Pool, None] = field(default_factory=dict)
     size: int = 0
@@ -129,7 +129,7 @@ class HttpClient:
         self._connector = Connector(rules, resolver)
         self._connections_max = connections_max
         self._pools: dict[tuple[str, Endpoint], _Pool] = {}
-        self._servers: dict[tuple[str, int], _Server] = {}
+        self._servers: dict[tuple[str, int, bool], _Server] = {}
         self._size = 0
         """Connections that are open or being opened."""
         self._turns: FairQueue[str, _Pool] = FairQueue()
@@ -276,7 +276,7 @@ class HttpClient:
     # Opening connections
 
     def _add_pool(self, team: str, endpoint: Endpoint) -> _Pool:
-        server = self._servers.get(endpoint[:2]) or self._servers.setdefault(endpoint[:2], _Server())
+        server = self._servers.get(endpoint[:3]) or self._servers.setdefault(endpoint[:3], _Server())
         pool = self._pools[team, endpoint] = _Pool(team, endpoint, server)
         server.pools[pool] = None
         self._sweep_timer = self._sweep_timer or self.loop.call_later(STALL_S / 2, self._sweep)

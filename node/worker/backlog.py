@@ -16,7 +16,7 @@ from math import inf
 from executor.base import watchdog
 from executor.registry import REGISTRY
 from node.worker.assignment import ClaimedAttempt, FlowKey
-from node.worker.concurrency_limit import ConcurrencyLimit
+from node.worker.concurrency_limit import WINDOW_INITIAL, ConcurrencyLimit
 from node.worker.timers import Rank, StartQueue, rank_of
 from statemachine.model.fair_share import admits, headroom
 
@@ -42,6 +42,8 @@ class Slots:
         self._used = 0
         self._held: dict[str | FlowKey | tuple[str, str], int] = {}
         """Occupied slots by team, by flow, and by (team, target type with a limit)."""
+        self._flows_at: dict[str | None, int] = {}
+        """The number of flows that occupy slots, by destination."""
 
     def count(self, attempt: ClaimedAttempt, change: int) -> None:
         """Occupy slots of the attempt's team and target type, or release them if `change` is negative."""
@@ -53,6 +55,10 @@ class Slots:
                 held[key] = count
             else:
                 del held[key]
+        if attempt.flow not in held or held[attempt.flow] == change:
+            destination = attempt.flow[2]
+            if flows := self._flows_at.pop(destination, 0) + (1 if change > 0 else -1):
+                self._flows_at[destination] = flows
 
     def team_max(self, kind: str) -> int:
         """Return the slots that one team can occupy with this kind."""
@@ -69,6 +75,10 @@ class Slots:
 
     def held_in(self, flow: FlowKey) -> int:
         return self._held.get(flow, 0)
+
+    def is_crowded_out(self, flow: FlowKey) -> bool:
+        """Return whether the flow has no slot, and the calls to its destination belong to only a few others."""
+        return flow not in self._held and self._flows_at.get(flow[2], 0) < WINDOW_INITIAL
 
     def held_by(self, team: str, kind: str) -> int:
         """Count the team's slots; only those of this kind if the kind has its own limit."""
@@ -251,7 +261,10 @@ class Backlog:
         if destination not in self._limited and destination.waiting > destination.limit.room(flow.key[0], now_s):
             self._limited[destination] = None
             destination.limit.note_backlog(now_s, wall_s)
-        return destination.limit.room(flow.key[0], now_s, is_first=flow.is_new and bool(destination.blocked))
+        excess = 0.0
+        if flow.is_new:  # Its first call does not wait for other teams' calls, which may be stuck.
+            excess = inf if self._slots.is_crowded_out(flow.key) else WINDOW_INITIAL * bool(destination.blocked)
+        return destination.limit.room(flow.key[0], now_s, excess=excess)
 
     def _note_removed(self, flow: _Flow, removed: int) -> None:
         self._length -= removed

@@ -61,15 +61,15 @@ class ConcurrencyLimit:
         """Return whether the destination has refused the team's calls even one at a time."""
         return self.cap < 1 and team in self._refused_teams
 
-    def room(self, team: str, now_s: float, *, is_first: bool = False) -> int:
+    def room(self, team: str, now_s: float, *, excess: float = 0) -> int:
         """Return how many more calls the team may start.
 
-        The first call of a team's queue can exceed a full window, so that it does not wait for other teams' calls.
+        A full window still admits one call while it is exceeded by less than `excess` calls.
         """
         queued = len(self._unanswered)
         # Each call that was overtaken shows that the destination works on one more in parallel.
         room = (1 if self._probes else self.window + self.in_flight - queued) - queued - self.reserved
-        if is_first and -WINDOW_INITIAL < room < 1:
+        if excess and -excess < room < 1:
             room = 1
         if team in self._refused_teams:
             room = 0 if now_s < self._resume_s else min(room, max(self.cap, 1) - self.in_flight - self.reserved)

@@ -253,6 +253,21 @@ async def test_all_teams_together_leave_few_connections_with_a_busy_server(
             writer.transport.abort()
 
 
+async def test_handshakes_with_a_plain_port_do_not_hold_up_its_plain_calls(http: HttpExecutor) -> None:
+    async with serve() as server:
+        server.may_respond.clear()
+        mistyped = Server(url=server.url.replace("http", "https")).call()
+        calls = [asyncio.create_task(run_as("a", http, mistyped)) for _ in range(2 * client.UNACCEPTED_MIN)]
+        await until(lambda: len(server.writers) >= client.UNACCEPTED_MIN)
+        calls += [asyncio.create_task(run_as("b", http, server.call())) for _ in range(3)]
+        await until(lambda: server.requests == 3)
+        assert not any(task.done() for task in calls)
+        for task in calls:
+            task.cancel()
+        await asyncio.gather(*calls, return_exceptions=True)
+        server.may_respond.set()
+
+
 async def test_slow_calls_to_a_server_that_accepts_them_all_start(http: HttpExecutor) -> None:
     async with serve() as server:
         server.may_respond.clear()

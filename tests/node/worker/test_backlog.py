@@ -169,3 +169,15 @@ def test_removed_attempts_leave_the_backlog() -> None:
     assert backlog.remove(lambda one: one.claim.run_id == "x") == []
     assert [one.claim.run_id for one in backlog.remove(lambda one: one.claim.run_id != "b")] == ["a", "c"]
     assert order(backlog) == ["b"]
+
+
+@pytest.mark.parametrize("stuck", [WINDOW_INITIAL, 5 * WINDOW_INITIAL])
+def test_one_teams_stuck_calls_do_not_hold_up_the_first_call_of_another(stuck: int) -> None:
+    """They fill the window exactly, or were admitted before it shrank."""
+    backlog = Backlog(slots := Slots(2048, {}))
+    push_calls(backlog, "a", "host", stuck)
+    for one in backlog.remove(lambda _: True):
+        slots.count(one, 1)
+        one.limit.reserved += 1
+    push_calls(backlog, "b", "host", 5)
+    assert [one.team for one in start_all(backlog, slots)] == ["b"]
