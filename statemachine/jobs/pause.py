@@ -12,7 +12,7 @@ from statemachine.access.grants import missing_grant
 from statemachine.jobs.indexes import index_pause, unindex_pause
 from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
-from statemachine.model.records import FINAL_STATES, PAUSE_FIELDS, Job, JobChange
+from statemachine.model.records import FINAL_STATES, PAUSE_FIELDS, Job, JobChange, Run
 from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
 from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_request_completion_check
@@ -78,12 +78,19 @@ def pause(
     """Pause an active job, on request or automatically, and return its new version."""
     next_ms = next_tick(ctx.transaction, ctx.tables, job)
     clear_next_due(ctx, job)
-    if job.group is not None and job.run_at_ms is not None:
+    if job.run_at_ms is not None and (job.group is not None or ctx.destinations.has_any):
         run = ctx.run(run_id_of(job.job_id, job.run_at_ms))
-        if run is not None and run.state not in FINAL_STATES and not run.has_started:
+        if run is not None and _is_waiting(job, run):
             next_ms = job.run_at_ms  # The pause skips the job's only run, so a resume must be able to restore it.
     fields = {"paused_ms": ctx.now_ms, "pause_reason": reason, "paused_by": by, "paused_until_ms": until_ms}
     return put_next_version(ctx, job, "pause", by, first_due_ms=next_ms, **fields)
+
+
+def _is_waiting(job: Job, run: Run) -> bool:
+    """Return whether the run's first try waits for its destination, or may wait for its group."""
+    if run.waits_for_destination:
+        return not run.retries
+    return job.group is not None and run.state not in FINAL_STATES and not run.has_started
 
 
 def _end_ms(ctx: ApplyContext, job: Job) -> int | None:

@@ -287,6 +287,19 @@ def test_operations_that_end_a_waiting_run(outage: Outage) -> None:
     assert [run.reason for run in outage.runs()] == ["cancelled", "superseded", "paused", "superseded", "quarantined"]
 
 
+@pytest.mark.parametrize("status", [None, 503])
+def test_a_resume_can_restore_a_one_off_that_was_paused_while_it_waited(outage: Outage, status: int | None) -> None:
+    outage.add("A", run_at_ms=NOW_MS)
+    outage.fail(status)
+    outage.send(c.PauseJob, job_id="A")
+    outage.wait(2)
+    with outage.driver.read_view() as view:
+        assert view.job("A").first_due_ms == NOW_MS
+    outage.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=NOW_MS)
+    outage.driver.apply(fire(tick(NOW_MS, job_id="A", version=3), now_ms=outage.now_ms))
+    assert outage.recover() == [run_id_of("A", NOW_MS)]
+
+
 def test_unsent_run_of_a_deleted_job_is_skipped(outage: Outage) -> None:
     outage.add("A")
     outage.send(c.DeleteJob, job_id="A")
