@@ -468,7 +468,8 @@ class _AwaitedRequest(Request):
 
 def _may_reuse(request: Request, pool: _Pool) -> bool:
     """Under load, every request takes a used connection: a handshake for each would overload both sides."""
-    return request.is_repeatable or pool.server.size >= UNACCEPTED_MAX
+    server = pool.server
+    return request.is_repeatable or server.size >= UNACCEPTED_MAX or bool(server.turns or server.first_turns)
 
 
 def _stop_opening(pool: _Pool) -> None:

@@ -287,6 +287,22 @@ async def test_calls_that_may_not_repeat_reuse_connections_only_under_load(
     assert len(server.writers) == 3
 
 
+async def test_calls_that_may_not_repeat_reuse_a_connection_if_handshakes_do_not_keep_up(http: HttpExecutor) -> None:
+    def serve_one_connection() -> None:
+        with self_signed().wrap_socket(listener.accept()[0], server_side=True) as peer:
+            peer.settimeout(30)
+            for _ in range(10):
+                assert peer.recv(65536)
+                peer.sendall(OK)
+            peer.recv(65536)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        call = Server(url=f"https://127.0.0.1:{listener.getsockname()[1]}").call(may_redeliver=False)
+        calls = [asyncio.create_task(run(http, call)) for _ in range(20)]
+        await asyncio.to_thread(serve_one_connection)
+    assert [outcome.kind for outcome in await asyncio.gather(*calls)].count(SUCCEEDED) == 10
+
+
 async def test_a_request_that_crosses_the_servers_close_is_sent_on_another_connection(
     http: HttpExecutor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
