@@ -308,7 +308,7 @@ class HttpClient:
             pool = self._turns.pop()
             pool.has_turn = False
             del pool.server.unaccepted[pool]
-            if pool.needs_connection(now_s) and (self._size < self._connections_max or self._make_room(pool)):
+            if pool.needs_connection(now_s) and self._make_room(pool):
                 self._connector.charge(pool.endpoint, now_s, pool.server.size if pool.waiting and pool.size else 0)
                 task = self.loop.create_task(self._open(pool))
                 task.add_done_callback(partial(self._on_opened, pool))
@@ -386,8 +386,12 @@ class HttpClient:
     # Closing connections
 
     def _make_room(self, pool: _Pool) -> bool:
-        """Close an idle connection of any team for the pool's requests, but not for a warm-up."""
-        other = next((one for one in self._pools.values() if one.idle), None) if pool.waiting else None
+        """Return whether the pool may open a connection. Its requests displace an idle one of any team."""
+        if not pool.waiting:  # A warm-up leaves a quarter, because connections that hang cannot be displaced.
+            return 4 * self._size < 3 * self._connections_max
+        if self._size < self._connections_max:
+            return True
+        other = next((one for one in self._pools.values() if one.idle), None)
         if other is not None:
             self._discard(other, other.idle.pop(0))
         return other is not None

@@ -182,7 +182,7 @@ class _Attempt(Request):
             self._executor.timeouts.set(self, client.loop.time() + max(self._left_s, 1))
         else:
             self._stop()
-            self._finish(self.timed_out())
+            self._finish(self._step(self.timed_out))
 
     def on_queued(self) -> None:
         self._executor.timeouts.set(self, self._executor.client.loop.time() + self._left_s)
@@ -212,12 +212,17 @@ class _Attempt(Request):
         else:
             self._submit()
 
-    def _step(self, step: Callable[[], Outcome | None]) -> Outcome | None:
+    def _step(self, step: Callable[[], T]) -> T | Outcome:
         """Handle the job's or the target's data. An unexpected library error must fail the attempt, not the node."""
         try:
             return watchdog.call(self.team, self._assignment.run_id, step)
         except Exception as error:
-            return self.interrupted(error)
+            return Outcome(
+                kind=OutcomeKind.FAILED,
+                status=self._status,
+                detail=describe_error(error),
+                is_status_foreign=bool(self._status),
+            )
 
     def _prepare(self) -> Outcome | None:
         try:

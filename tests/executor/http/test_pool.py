@@ -495,14 +495,14 @@ async def test_a_warm_up_gives_back_the_threads_of_a_small_server(http: HttpExec
         await until(lambda: not http.client._size)
 
 
-async def test_teams_share_a_warm_up_and_it_makes_room_for_other_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_teams_share_a_warm_up_and_it_leaves_room_for_other_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "STALL_S", 60)
-    http = HttpExecutor(connections_max=12)
+    http = HttpExecutor(connections_max=16)
     async with serve(self_signed()) as server, serve() as other:
         warm_up(http, server, 10, teams="abcdef")
         await until(lambda: sum(idle(http)) == 12)
         assert idle(http) == [2] * 6
-        assert ((await run(http, other.call())).kind, http.client._size) == (SUCCEEDED, 12)
+        assert ((await run(http, other.call())).kind, http.client._size) == (SUCCEEDED, 13)
         await http.close()
 
 
