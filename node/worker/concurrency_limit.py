@@ -88,9 +88,10 @@ class ConcurrencyLimit:
     def refused(self, call: Hashable, team: str, now_s: float, *, is_final: bool = False) -> None:
         """End a call that timed out or met an overload. One that `is_final` loses its work, so it suffices alone."""
         self._refusals += REFUSED_IN_A_ROW if is_final else 1
-        if self._refusals >= REFUSED_IN_A_ROW and self._backlog_s is not None:
+        if self._refusals >= REFUSED_IN_A_ROW and (self._backlog_s is not None or self.in_flight > WINDOW_INITIAL):
             self._refused_teams.add(team)
-            self.cap = max(min(self.cap, max(self.window, self.in_flight)) - 1, 0)
+            in_use = max(min(self.window, 2 * self.in_flight), self.in_flight, WINDOW_INITIAL)
+            self.cap = max(min(self.cap, in_use) - 1, 0)
             self._accepted, self._grown_s = 0, now_s
             if self.cap < 1:
                 self._resume_s = now_s + PAUSE_S
@@ -126,10 +127,11 @@ class ConcurrencyLimit:
             self._on_late(position, latency_s, now_s - max(sent_s, self._answered_s))
         else:
             self._late = 0
-            if self._backlog_s is not None and self.window < 4 * (
-                self.in_flight + position + WINDOW_INITIAL
-            ):  # It is in use.
-                self.window += (self.window - 2) * latency_s < position * allowed_s if self._is_saturated else 2
+            is_in_use = self._backlog_s is not None and self.window < 4 * (self.in_flight + position + WINDOW_INITIAL)
+            if is_in_use and not self._is_saturated:
+                self.window += 2
+            elif is_in_use and (self.window - 2) * latency_s < position * allowed_s:
+                self.window += 1
         self._answered_s, self._latency_s = now_s, latency_s
 
     def _allowed_s(self) -> float:
@@ -181,6 +183,8 @@ class ConcurrencyLimit:
             period_s = 2 ** ceil(log2(PROBE_EVERY * max(self._base_s, 1)))
             if wall_s // period_s != self._wall_s // period_s:
                 self._probes = 2
+            elif wall_s % period_s > 4 * max(self._allowed_s(), self._latency_s):
+                self._probes = 0  # Other teams' single calls can keep the queue from draining.
         self._wall_s = wall_s
         if self.in_flight:
             self._grow_in_silence(now_s, self._backlog_s)

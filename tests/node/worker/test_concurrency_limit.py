@@ -162,3 +162,27 @@ def test_a_single_refusal_counts_only_if_it_loses_work(is_final: bool) -> None:
     limit.sent("call", 0)
     limit.refused("call", "team", 0, is_final=is_final)
     assert (limit.cap < WINDOW_INITIAL) is is_final
+
+
+def test_a_large_window_does_not_delay_the_reaction_to_refusals() -> None:
+    limit = ConcurrencyLimit()
+    limit.window = 3000
+    for call in range(64):
+        limit.sent(call, 0)
+    for call in range(60):
+        limit.refused(call, "team", 0)
+    assert limit.room("team", 0) <= 2 * WINDOW_INITIAL
+
+
+def test_other_teams_single_calls_do_not_prolong_a_probe_for_ever() -> None:
+    network = Network(4, nodes=1)
+    network.burst(120, 0.1)
+    [limit], calls = network.limits, deque[object]()
+    for step in range(200):  # Two calls are always in flight, so the queue never drains.
+        now_s = 1023 + step / 20
+        limit.note_backlog(now_s, now_s)
+        calls.append(object())
+        limit.sent(calls[-1], now_s)
+        if len(calls) > 2:
+            limit.answered(calls.popleft(), now_s)
+    assert limit.room("team", now_s)
