@@ -44,7 +44,7 @@ def signed(secret: str = NEW, application: str = "app", age_s: float = 0, **args
     key = "whsec_" + base64.b64encode(signing_keys(application, secret)[0]).decode()
     body = json.dumps({"task": "remind", "arguments": {"customer": 1}} | args).encode()
     attempt = replace(assignment("http://app/horae", signing_secret=key), api_urls=("http://n1",), completion_token="t")
-    request = build_call(attempt.target, body).prepare().encode(attempt, time.time() - age_s, keep_alive=True)
+    request = build_call(attempt.target, body).prepare().encode(attempt, time.time() - age_s)
     return dict(line.split(": ", 1) for line in request.decode().partition("\r\n\r\n")[0].split("\r\n")[1:]), body
 
 
