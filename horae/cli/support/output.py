@@ -107,7 +107,9 @@ def format_next_run(job: Json) -> str:
 
 
 def format_error(reason: str | None, detail: str | None) -> str:
-    """Format a run's error. A reason is left out if the detail implies it."""
+    """Format a run's error. The reason or the detail is left out if the other implies it."""
+    if reason and detail and reason.endswith((f": {detail}", f"({detail})")):
+        return reason
     is_implied = detail and reason in ("failed", "timed_out", detail)
     return ": ".join(filter(None, (None if is_implied else reason, detail)))
 

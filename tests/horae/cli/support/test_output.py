@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 import pytest
 
-from horae.cli.support.output import cell, fields, fitted_table, table
+from horae.cli.support.output import cell, fields, fitted_table, format_error, table
 from tests.support.horae.cli import Horae
 
 
@@ -13,6 +13,12 @@ def test_cells_are_sanitized_and_truncated() -> None:
     text = table(["NAME"], [["\x1b[2Jgone\nnext"], ["x" * 100], [None], [["a", "b"]]])
     assert text.splitlines() == ["NAME", " [2Jgone next", "x" * 79 + "…", "-", "a,b"]
     assert cell("") == "-"
+
+
+def test_an_error_that_the_reason_quotes_is_not_repeated() -> None:
+    for reason in ("waiting: host a:80 is unavailable (HTTP 503)", "unavailable: HTTP 503"):
+        assert format_error(reason, "HTTP 503") == reason
+        assert format_error(reason, "HTTP 429") == f"{reason}: HTTP 429"
 
 
 def test_states_are_coloured_and_columns_still_align() -> None:
