@@ -70,12 +70,12 @@ async def call(assignment: Assignment, output: OutputSink, dialer: Dialer, conve
 
 
 def _never_connected(channel: grpc.aio.Channel, tunnel: Tunnel) -> bool:
-    """Return whether the channel's only connection never became ready. One that breaks later leaves the channel idle.
+    """Return whether no connection opened, or the only one never became ready. A later break leaves the channel idle.
 
     The status cannot tell, because a server may send UNAVAILABLE, with any text, after it has done the work.
     """
     states = (grpc.ChannelConnectivity.CONNECTING, grpc.ChannelConnectivity.TRANSIENT_FAILURE)
-    return tunnel.dials <= 1 and channel.get_state() in states
+    return (tunnel.dials > 0 and not tunnel.has_connected) or (tunnel.dials <= 1 and channel.get_state() in states)
 
 
 async def _send(assignment: Assignment, channel: grpc.aio.Channel, messages: _Messages) -> bytes:

@@ -34,6 +34,7 @@ class Tunnel:
         self.address = f"unix-abstract:{self._name}"
         self.dials = 0
         """The connections that gRPC has asked for, including those that failed."""
+        self.has_connected = False
         self.error: str | None = None
         """The error that prevented or closed the connection. gRPC sees only a closed connection."""
 
@@ -69,6 +70,7 @@ class Tunnel:
         except RequestFailed as error:
             self.error = str(error)
             return
+        self.has_connected = True
         with remote:
             remote.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             async with asyncio.TaskGroup() as group:

@@ -182,7 +182,8 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
             remedy = "Wait for the team's runs to finish, or have an admin raise the limit."
             return remedy, [f"horae team set {job.team} --max-concurrent {max(2 * wait.used, wait.used + 1)}"]
         case "destination_unavailable":
-            return "Bring the service back, or correct the job's address. Runs wait for up to a day.", []
+            remedy = "Bring the service back, or correct the job's address. Runs wait for up to a day."
+            return f"{remedy} If the service limits its rate, put the jobs in a group with max_per_s.", []
         case "group_paused":
             return "Resume the group.", [f"horae group resume {wait.about} --team {job.team}"]
         case "group_concurrency" | "group_rate":
