@@ -81,8 +81,8 @@ class Call:
 
     @property
     def is_unavailable(self) -> bool:
-        """True if the answer was a 503 that allows another attempt."""
-        return bool(self.retry_after_s) and not self.refuses_retry
+        """True if the answer was a 503 that allows another attempt, and no redirect came before it."""
+        return bool(self.retry_after_s) and not self.refuses_retry and len(self.requests) <= 1
 
     @property
     def output(self) -> str:

@@ -75,7 +75,8 @@ def _describe(view: Json, period: str) -> str:
             "Queued",
             "unknown: the cluster's queue is too long to count by team"
             if view["queued"] is None
-            else f"{view['queued']:,}",
+            else f"{view['queued']:,}"
+            + ", besides those that wait for a destination" * bool(view.get("unavailable_destinations")),
         ),
         ("Dead runs", _dead(view["dead"])),
         *(("Alerts", describe_failing_destination(item)) for item in view.get("failing_destinations", ())[:1]),
