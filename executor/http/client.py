@@ -92,7 +92,7 @@ class _Server:
         if not endpoint.is_tls:
             return UNACCEPTED_MAX
         recent = len(self.accepted_s) - bisect(self.accepted_s, now_s - 2 * STALL_S)
-        return min(UNACCEPTED_MIN + recent // 2 + self.size // 8, UNACCEPTED_MAX)
+        return min(UNACCEPTED_MIN + recent // 2 + self.size // UNACCEPTED_MAX, UNACCEPTED_MAX)
 
 
 @dataclass(slots=True, eq=False)
