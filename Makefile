@@ -50,7 +50,7 @@ check: $(DEV) site  ## Check lint rules, formatting, types and import layers, an
 test: $(DEV)  ## Run the fast tests and a real three-node failover (3 to 5 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
-test-all: test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
+test-all: test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 45 minutes)
 
 # Two of the three processes mostly wait for their clusters.
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests
