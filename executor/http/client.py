@@ -62,7 +62,7 @@ class Request:
 
 @dataclass(slots=True, eq=False)
 class _Server:
-    """What the pools of all teams share for one host, port and scheme. Handshakes with a plain port can hang."""
+    """The state that all teams share for one host, port and scheme. Handshakes with a plain port can hang."""
 
     pools: dict[_Pool, None] = field(default_factory=dict)
     size: int = 0
