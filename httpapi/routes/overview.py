@@ -194,7 +194,7 @@ async def verify_ticks(
     to_ms: Annotated[int | None, TICKS_TO],
     cursor: Annotated[str | None, parameters.CURSOR],
 ) -> web.Response:
-    """Check that every tick has exactly one run or recorded skip.
+    """Check that every tick has exactly one run or recorded skip, and count the results.
 
     Ticks are recomputed from the definitions of live and deleted jobs. Follow `next_cursor` and add up the pages. The
     request fails with 503 if a history file that it needs cannot be read.

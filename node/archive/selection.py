@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from statemachine.model.limits import TIME_MS_MAX
-from statemachine.model.records import Run, RunState
+from statemachine.model.records import FINAL_STATES, Run, RunState
 
 
 def bound_at(due_ms: int) -> str:
@@ -83,15 +83,20 @@ class TickEntry(Struct, gc=False):
     count: int
     job_version: int
     created_ms: int
+    retries: int
     state: str
     reason: str | None
+    """Why the run ended or, if it has not, what it waits for."""
     has_run: bool
 
     @classmethod
     def of(cls, run: Run) -> TickEntry:
         has_run = run.state in _STARTED or (run.state is not RunState.SKIPPED and run.has_executed)
-        last_ms = run.until_ms or run.due_ms
-        return cls(run.due_ms, last_ms, run.count, run.job_version, run.created_ms, run.state, run.reason, has_run)
+        reason = run.reason
+        if run.state not in FINAL_STATES:
+            reason = "destination_unavailable" if run.destination_wait else "retrying" if run.attempts else "waiting"
+        numbers = run.due_ms, run.until_ms or run.due_ms, run.count, run.job_version, run.created_ms, run.retries
+        return cls(*numbers, run.state, reason, has_run)
 
 
 _STARTED = (RunState.SUCCEEDED, RunState.RUNNING)

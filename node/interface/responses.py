@@ -35,6 +35,17 @@ class TickRangeResponse(ResponseBody, frozen=True, kw_only=True):
     ticks: Annotated[Count | None, doc("Number of ticks affected, or null if the schedule is no longer stored.")]
 
 
+class TickResultsResponse(ResponseBody, frozen=True, kw_only=True):
+    """Ticks by their present result. A redriven run counts once."""
+
+    succeeded: Annotated[Count, doc("Ticks whose run succeeded.")]
+    dead: Annotated[Count, doc("Ticks whose run is dead, even if it never started or was dismissed.")]
+    cancelled: Annotated[Count, doc("Ticks whose run was cancelled, before or after its start.")]
+    running: Annotated[Count, doc("Ticks whose run is running.")]
+    waiting: Annotated[Count, doc("Ticks that wait for their first or next attempt. `pending` has the reasons.")]
+    skipped: Annotated[Count, doc("Ticks that were skipped.")]
+
+
 class VerificationResponse(ResponseBody, frozen=True, kw_only=True):
     """One part of a verification. The result is the sum of all pages."""
 
@@ -42,8 +53,13 @@ class VerificationResponse(ResponseBody, frozen=True, kw_only=True):
     to_at: Annotated[Instant, doc("End of the whole check, exclusive.")]
     jobs: Annotated[Count, doc("Jobs whose check ended in this page.")]
     due: Annotated[Count, doc("Ticks that were due.")]
-    ran: Annotated[Count, doc("Ticks whose run has started, whatever its result.")]
-    skipped: Annotated[dict[str, Count], doc("Ticks that are recorded as not run, by reason.")]
+    results: Annotated[
+        TickResultsResponse, doc("The ticks of `ran`, `skipped` and `pending`, by result. Release 0.5.0 omits it.")
+    ]
+    ran: Annotated[Count, doc("Ticks whose run is running, or has ended after an attempt, whatever its result.")]
+    skipped: Annotated[
+        dict[str, Count], doc("Ticks that are recorded as not run, by skip reason, `dead` or `cancelled`.")
+    ]
     pending: Annotated[dict[str, Count], doc("Ticks that may still run, by reason.")]
     unverifiable: Annotated[dict[str, Count], doc("Ticks whose record may have been deleted, by reason.")]
     unaccounted: Annotated[Count, doc("Ticks without a record, and records too many.")]

@@ -10,9 +10,9 @@ from operator import attrgetter
 
 from node.archive.selection import TickEntry
 from node.base.clock import rfc3339
-from node.interface.responses import TickRangeResponse
+from node.interface.responses import TickRangeResponse, TickResultsResponse
 from node.verify.timeline import Cover, Period, Status, Timeline
-from statemachine.model.records import FINAL_STATES, SkipReason
+from statemachine.model.records import FINAL_STATES, RunState, SkipReason
 from statemachine.runs.lifecycle import reason_code
 
 LISTED_MAX = 1_000
@@ -27,8 +27,20 @@ class Tally:
 
     due: int = 0
     counts: defaultdict[Status, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
-    """Ticks by status and reason."""
+    """Ticks by status and reason. The reason of a tick that ran is the state of its run."""
     listed: defaultdict[Status, list[TickRangeResponse]] = field(default_factory=lambda: defaultdict(list))
+
+    def results(self) -> TickResultsResponse:
+        """Return the counts by result. A run can be dead or cancelled without having run."""
+        ran, not_run = self.counts["ran"], self.counts["skipped"]
+        return TickResultsResponse(
+            succeeded=ran["succeeded"],
+            dead=ran["dead"] + not_run["dead"],
+            cancelled=ran["cancelled"] + not_run["cancelled"],
+            running=ran["running"],
+            waiting=self.counts["pending"].total(),
+            skipped=not_run.total() - not_run["dead"] - not_run["cancelled"],
+        )
 
 
 class Reconciliation:
@@ -76,7 +88,7 @@ class Reconciliation:
                 older, self._records[entry.due_ms] = sorted((kept, entry), key=attrgetter("created_ms"))
                 if older.state != "skipped" or older.reason not in _REARMABLE or older.last_ms > older.due_ms:
                     doubles.add(entry.due_ms)
-            elif entry.has_run:
+            elif (entry.retries, entry.has_run) > (kept.retries, kept.has_run):  # Each redrive adds a retry.
                 self._records[entry.due_ms] = entry
             if number % STEP_RECORDS == 0:
                 yield None
@@ -127,7 +139,7 @@ class Reconciliation:
         if own is None or any(due_ms <= one.fired_until_ms and one.has_tick(due_ms) for one in periods):
             # It was fired ahead of a change, and counts only if it started before the change reached its node.
             if entry.has_run:
-                self._add(Cover(due_ms, due_ms, "ran", ""), 1)
+                self._add(Cover(due_ms, due_ms, *_status_of(entry)), 1)
             return
         tick_ms = own.ticks.counterpart(due_ms)
         other = self._records.get(tick_ms)
@@ -218,10 +230,10 @@ class Reconciliation:
 
 
 def _status_of(entry: TickEntry) -> tuple[Status, str]:
+    if entry.state not in FINAL_STATES and entry.state != RunState.RUNNING:
+        return "pending", str(entry.reason)
     if entry.has_run:
-        return "ran", ""
-    if entry.state not in FINAL_STATES:
-        return "pending", "waiting"
+        return "ran", str(entry.state)
     return "skipped", reason_code(entry.reason or "") if entry.state == "skipped" else str(entry.state)
 
 

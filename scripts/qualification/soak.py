@@ -219,7 +219,7 @@ class Soak:
         broken = [log.name for log in self._root.glob("*.log") if b"internal error in " in log.read_bytes()]
         checks = [
             (f"horae verify: {ticks['due']} due, {ticks['unaccounted']} unaccounted", done.returncode == 0),
-            (f"{ticks['ran']} ticks ran, of at least {expected}", ticks["ran"] >= expected),
+            (f"{ticks['ran']} ticks ran, of at least {expected}: {ticks['results']}", ticks["ran"] >= expected),
             (f"{archived:.0f} runs were archived", archived > expected / 2),
             (f"logs with internal errors: {broken}", not broken),
         ]

@@ -2292,6 +2292,23 @@ class TickRangeResponse(TypedDict):
     """Number of ticks affected, or null if the schedule is no longer stored."""
 
 
+class TickResultsResponse(TypedDict):
+    """Ticks by their present result. A redriven run counts once."""
+
+    succeeded: int
+    """Ticks whose run succeeded."""
+    dead: int
+    """Ticks whose run is dead, even if it never started or was dismissed."""
+    cancelled: int
+    """Ticks whose run was cancelled, before or after its start."""
+    running: int
+    """Ticks whose run is running."""
+    waiting: int
+    """Ticks that wait for their first or next attempt. `pending` has the reasons."""
+    skipped: int
+    """Ticks that were skipped."""
+
+
 class TokenCreatedResponse(TypedDict):
     """A new API token."""
 
@@ -2422,10 +2439,12 @@ class VerificationResponse(TypedDict):
     """Jobs whose check ended in this page."""
     due: int
     """Ticks that were due."""
+    results: TickResultsResponse
+    """The ticks of `ran`, `skipped` and `pending`, by result. Release 0.5.0 omits it."""
     ran: int
-    """Ticks whose run has started, whatever its result."""
+    """Ticks whose run is running, or has ended after an attempt, whatever its result."""
     skipped: dict[str, int]
-    """Ticks that are recorded as not run, by reason."""
+    """Ticks that are recorded as not run, by skip reason, `dead` or `cancelled`."""
     pending: dict[str, int]
     """Ticks that may still run, by reason."""
     unverifiable: dict[str, int]

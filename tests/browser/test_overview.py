@@ -60,6 +60,6 @@ def test_verify_lists_a_lost_tick(driver: Chrome) -> None:
         site.sign_in()
         screen.open("/ui")
         screen.press("Verify")
-        screen.see("2 due, 1 ran, 1 unaccounted")
+        screen.see("2 due, 1 succeeded, 1 unaccounted")
         screen.see("broken: 1 tick unaccounted (lost)")
         screen.screenshot(SCREENSHOTS / "overview-verify.png")

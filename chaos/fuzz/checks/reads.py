@@ -230,6 +230,9 @@ def check_verification(model: Model, token: Token, get: Get) -> Iterator[Finding
     while query:
         page = get(f"/v1/verification?{query}")
         yield from (Finding("verify", f"unaccounted: {item}") for item in page["unaccounted_ranges"])
+        counted = sum(page["results"].values()) + sum(page["unverifiable"].values())
+        if counted != page["due"] and not page["unaccounted"]:
+            yield Finding("verify", f"the results do not add up to the due ticks: {page}")
         for item in page["unverifiable_ranges"]:
             job = model.jobs.get(item["job_id"])
             may_expire = job is None or any(

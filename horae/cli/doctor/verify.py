@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -20,6 +21,9 @@ RANGES_MAX = 100_000
 """Ranges of each kind that are kept in memory. The counts include the others."""
 UNVERIFIABLE_SHOWN_MAX = 20
 _BY_REASON = ("skipped", "pending", "unverifiable")
+_MISSED = ("misfire", "deadline")
+"""The skip reasons of ticks that should have run, but could not start in time."""
+_NO_RESULTS = "a node of release 0.5.0 answered, which does not count results; upgrade it, or use another --server"
 _MEANINGS = {
     "lost": "the tick has neither a run nor a recorded skip",
     "doubled": "the tick has more than one record",
@@ -40,20 +44,30 @@ _MEANINGS = {
 @click.option("--since", "--from", "from_", type=TIME, help="Check ticks from this time on, such as 30d. [default: 1d]")
 @click.option("--until", "--to", "to", type=TIME, help="Check ticks before this time. [default: now]")
 @click.option("--team", shell_complete=complete_teams, help="Check only this team's jobs. [default: all your teams]")
+@click.option("--require-success", is_flag=True, help="Exit with status 1 unless all finished work succeeded.")
 @client_options
 def verify(
-    server: str, output: str | None, job: str | None, from_: str | None, to: str | None, team: str | None
+    server: str,
+    output: str | None,
+    job: str | None,
+    from_: str | None,
+    to: str | None,
+    team: str | None,
+    require_success: bool,
 ) -> None:
-    """Check that every tick has exactly one run or recorded skip.
+    """Check that every tick has exactly one run or recorded skip, and count the results.
 
     Ticks are recomputed from the jobs' past definitions and compared with the run history. Exits with status 1 if any
-    tick is unaccounted for.
+    tick is unaccounted for. Manual runs and backfills are not ticks.
+
+    With --require-success, the check also fails if a tick is dead, cancelled, unverifiable, or skipped for a misfire or
+    deadline, or if none has succeeded.
 
     \b
     Examples:
       horae verify --since 30d
       horae verify nightly-report --since 2026-11-01 --until 2026-12-01
-      horae verify --team billing -o json
+      horae verify --team billing --require-success -o json
     """
 
     async def work(client: AsyncClient) -> Json:
@@ -78,6 +92,8 @@ def verify(
     if team is not None and job is None and not total["jobs"]:  # A misspelled team must not pass a scheduled check.
         raise click.BadParameter(f"team {team} has no jobs to check; see `horae team list`", param_hint="--team")
     show(total, output, _as_text)
+    if require_success and (objections := [*_failures(total), *_doubts(total)]):
+        raise click.ClickException("\n  ".join(["--require-success is not met:", *objections]))
     if total["unaccounted"]:
         raise click.exceptions.Exit(1)
 
@@ -92,6 +108,11 @@ def _add(total: dict[str, Any], page: Json) -> None:
     total |= {name: page[name] for name in ("from_at", "to_at")}
     for name in ("jobs", "due", "ran", "unaccounted"):
         total[name] = total.get(name, 0) + page[name]
+    before, results = total.get("results", {}), page.get("results")
+    is_known = before is not None and results  # During an upgrade, any page can come from an old node.
+    total["results"] = (
+        {name: before.get(name, 0) + ticks for name, ticks in page["results"].items()} if is_known else None
+    )
     for name in _BY_REASON:
         total[name] = dict(Counter(total.get(name, {})) + Counter(page[name]))
     for name in ("unaccounted_ranges", "unverifiable_ranges"):
@@ -99,12 +120,40 @@ def _add(total: dict[str, Any], page: Json) -> None:
         ranges += page[name][: RANGES_MAX - len(ranges)]
 
 
+def _failures(total: Json) -> Iterator[str]:
+    """Describe the work that has ended without success."""
+    counts = Counter(total["skipped"] | (total["results"] or {}))
+    for state in ("dead", "cancelled"):
+        if counts[state]:
+            yield f"{plural(counts[state], f'{state} run')}; see `horae run list --state {state}`"
+    if missed := sum(counts[reason] for reason in _MISSED):
+        yield f"{plural(missed, 'tick')} could not start in time; see `horae run list --state skipped`"
+
+
+def _doubts(total: Json) -> Iterator[str]:
+    """Describe the evidence of success that is missing."""
+    if total["results"] is None:
+        yield _NO_RESULTS
+    elif not total["results"]["succeeded"]:
+        yield "no run of this period has succeeded; see `horae status`, or use an earlier --since"
+    if total["unverifiable_ranges"]:  # The counts leave out a range whose schedule is unknown.
+        yield "the results of unverifiable ticks are unknown; use a later --since, or keep the history for longer"
+
+
 def _summary(total: Json) -> str:
-    parts = [f"{total['due']:,} due", f"{total['ran']:,} ran"]
-    for name in _BY_REASON:
-        if counts := Counter[str](total[name]):
-            reasons = (reason if len(counts) == 1 else f"{ticks:,} {reason}" for reason, ticks in counts.most_common())
-            parts.append(f"{counts.total():,} {name} ({', '.join(reasons)})")
+    parts, results = [f"{total['due']:,} due"], total["results"] or {}
+    parts.append(f"{results['succeeded']:,} succeeded" if results else f"{total['ran']:,} ran (results unknown)")
+    parts += (f"{results[name]:,} {name}" for name in ("dead", "cancelled", "running") if results.get(name))
+    skipped = {reason: ticks for reason, ticks in total["skipped"].items() if reason not in results}
+    for name, by_reason in (
+        ("waiting", total["pending"]),
+        ("skipped", skipped),
+        ("unverifiable", total["unverifiable"]),
+    ):
+        if counts := Counter[str](by_reason):
+            named = (item for item in counts.most_common() if item[0] != name)
+            reasons = ", ".join(reason if len(counts) == 1 else f"{ticks:,} {reason}" for reason, ticks in named)
+            parts.append(f"{counts.total():,} {name}" + (reasons and f" ({reasons})"))
     return ", ".join([*parts, f"{total['unaccounted']:,} unaccounted"])
 
 
@@ -117,7 +166,9 @@ def _as_text(total: Json) -> str:
     lines += _section("Unaccounted", unaccounted)
     if unlisted := total["unaccounted"] - sum(item["ticks"] for item in unaccounted):
         lines.insert(-1, f"Narrow the check to see {unlisted:,} more.")
-    summary = click.style(_summary(total), fg="red" if total["unaccounted"] else "green", bold=True)
+    is_open = total["pending"] or any(_doubts(total))
+    color = "red" if total["unaccounted"] or any(_failures(total)) else "yellow" if is_open else "green"
+    summary = click.style(_summary(total), fg=color, bold=True)
     return "\n".join([*lines, f"Checked {plural(total['jobs'], 'job')} {period}", summary])
 
 

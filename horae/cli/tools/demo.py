@@ -184,6 +184,7 @@ class Demo:
             *([f'  export PATH={shlex.quote(str(programs))}:"$PATH"'] if needs_path else []),
             f"  export HORAE_URL={self._nodes.addresses}",
             "  horae job explain broken",
+            "  horae verify",
         ]
 
     def _node_to_kill(self) -> NodeProcess:

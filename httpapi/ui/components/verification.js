@@ -22,7 +22,7 @@ export function verificationPanel(page, filter) {
   async function verify() {
     const id = ++latest;
     const query = { ...filter(), from: new Date(now() - days.value * DAY_MS).toISOString() };
-    const total = { due: 0, ran: 0, unaccounted: 0, skipped: {}, pending: {}, unverifiable: {}, unaccounted_ranges: [], unverifiable_ranges: [] };
+    const total = { due: 0, results: {}, ran: 0, unaccounted: 0, skipped: {}, pending: {}, unverifiable: {}, unaccounted_ranges: [], unverifiable_ranges: [] };
     const bar = element("progress", { "aria-label": "Progress of the check" });
     result.hidden = false;
     result.replaceChildren(bar);
@@ -33,7 +33,7 @@ export function verificationPanel(page, filter) {
         add(total, body);
         [bar.value, query.cursor] = [body.progress, body.next_cursor];
       } while (query.cursor);
-      result.replaceChildren(element("p", { class: total.unaccounted ? "notice failure" : null }, summaryOf(total)), ...LISTED.flatMap((name) => rangesOf(total, name)));
+      result.replaceChildren(element("p", { class: hasFailures(total) ? "notice failure" : null }, summaryOf(total)), ...LISTED.flatMap((name) => rangesOf(total, name)));
     } catch (problem) {
       if (id === latest && !page.signal.aborted) result.replaceChildren(failure(problem, verify));
     }
@@ -45,7 +45,7 @@ export function verificationPanel(page, filter) {
     element("h2", {}, element("label", { for: "verify-days" }, "Verify ticks")),
     days,
     element("button", { type: "button", on: { click: verify } }, "Verify"),
-    element("span", { class: "soft" }, "Does every tick have exactly one run or recorded skip?"),
+    element("span", { class: "soft" }, "Does every tick have exactly one run or recorded skip, and did the runs succeed?"),
   );
   const reset = () => ([latest, result.hidden] = [latest + 1, true]);
   return { root: element("section", { class: "card question", "aria-label": "Verification" }, head, result), reset };
@@ -53,16 +53,30 @@ export function verificationPanel(page, filter) {
 
 function add(total, body) {
   for (const name of ["due", "ran", "unaccounted"]) total[name] += body[name];
-  for (const name of BY_REASON) {
+  if (!body.results) total.results = null; // A node of release 0.5.0 answered.
+  for (const name of total.results ? ["results", ...BY_REASON] : BY_REASON) {
     for (const [reason, ticks] of Object.entries(body[name])) total[name][reason] = (total[name][reason] ?? 0) + ticks;
   }
   for (const key of LISTED.map((name) => `${name}_ranges`)) total[key] = [...total[key], ...body[key]].slice(0, RANGES_SHOWN_MAX + 1);
 }
 
+function hasFailures({ unaccounted, results, skipped }) {
+  return Boolean(unaccounted || results?.dead || results?.cancelled || skipped.misfire || skipped.deadline);
+}
+
 function summaryOf(total) {
   const part = (ticks, name) => `${ticks.toLocaleString("en")} ${name}`;
-  const reasons = BY_REASON.flatMap((name) => Object.entries(total[name]).map(([reason, ticks]) => part(ticks, `${name} (${reason})`)));
-  return [part(total.due, "due"), part(total.ran, "ran"), ...reasons, part(total.unaccounted, "unaccounted")].join(", ");
+  const byReason = (name, counts) => counts.map(([reason, ticks]) => part(ticks, reason === name ? name : `${name} (${reason})`));
+  const results = total.results ?? {};
+  return [
+    part(total.due, "due"),
+    total.results ? part(results.succeeded, "succeeded") : part(total.ran, "ran (results unknown)"),
+    ...["dead", "cancelled", "running"].filter((name) => results[name]).map((name) => part(results[name], name)),
+    ...byReason("waiting", Object.entries(total.pending)),
+    ...byReason("skipped", Object.entries(total.skipped).filter(([reason]) => !(reason in results))),
+    ...byReason("unverifiable", Object.entries(total.unverifiable)),
+    part(total.unaccounted, "unaccounted"),
+  ].join(", ");
 }
 
 function rangesOf(total, name) {

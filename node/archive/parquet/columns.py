@@ -49,7 +49,10 @@ SCHEMA = pa.schema(
 KEY = ("job_id", "due_at", "id_suffix")
 """The columns that make up the run id, in the sort order of a file."""
 ENDED = ("due_at", "release_offset_ms", "start_delay_ms", "duration_ms", "until_offset_ms")
-TICK = (*KEY, "until_offset_ms", "ticks", "job_version", "created_offset_ms", "state", "reason", "outcome", "extra")
+TICK = (
+    *KEY,
+    *("until_offset_ms", "ticks", "job_version", "created_offset_ms", "retries", "state", "reason", "outcome", "extra"),
+)
 
 _FIELDS_WITH_COLUMNS = {
     *("run_id", "job_id", "due_ms", "team", "kind", "state", "reason", "job_version", "node", "attempt", "retries"),
@@ -101,7 +104,8 @@ def tick_entries_of(rows: pa.Table) -> list[TickEntry]:
     due_ms, states = rows["due_at"].cast(pa.int64()), rows["state"].cast(pa.string()).to_pylist()
     created_ms = pc.add(due_ms, rows["created_offset_ms"])
     numbers = [
-        one.to_pylist() for one in (due_ms, last_tick_ms_of(rows), rows["ticks"], rows["job_version"], created_ms)
+        one.to_pylist()
+        for one in (due_ms, last_tick_ms_of(rows), rows["ticks"], rows["job_version"], created_ms, rows["retries"])
     ]
 
     def has_executed(row: int) -> bool:

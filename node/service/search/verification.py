@@ -109,6 +109,7 @@ class Verification(BaseService):
             to_at=rfc3339(at.to_ms),
             jobs=len(timelines) if is_whole else 0,
             due=tally.due,
+            results=tally.results(),
             ran=tally.counts["ran"].total(),
             skipped=dict(tally.counts["skipped"]),
             pending=dict(tally.counts["pending"]),

@@ -81,6 +81,9 @@ class Cluster(MemoryCluster):
             query["cursor"] = page["next_cursor"]
         return dict(+total)
 
+    def results(self, job_id: str) -> dict[str, int]:
+        return dict(+Counter(self.send("GET", f"verification?job_id={job_id}")["results"]))
+
     def record(self, job_id: str, seconds: int) -> Run:
         with self.read_view() as view:
             return view.run(run_id_of(job_id, EPOCH_MS + seconds * 1000))
@@ -175,6 +178,25 @@ def test_every_kind_of_schedule_has_the_same_result_before_and_after_archiving(c
         for job_id, (fields, counts) in zip(jobs, cases, strict=True):
             assert cluster.verify(job_id=job_id, to=at(61)) == +Counter(counts, due=sum(counts.values())), fields
     assert cluster.record(jobs[0], 30) is None
+
+
+@pytest.mark.parametrize("all_nodes", [False, True])
+def test_a_redriven_one_off_has_its_last_result_in_both_tiers(cluster: Cluster, all_nodes: bool) -> None:
+    fails = {"target": {"type": "http", "url": "http://t/7"}, "timeout_s": 1, "max_retries": 0}
+    job_id = cluster.create(schedule=None, run_at=at(5), all_nodes=all_nodes, **fails)
+    cluster.until(10)
+    run_id = cluster.record(job_id, 5).run_id
+    assert cluster.results(job_id) == {"dead": 1}
+    cluster.until(130)
+    assert cluster.files() and cluster.results(job_id) == {"dead": 1}
+    cluster.send("PATCH", f"jobs/{job_id}", {"timeout_s": 10})
+    cluster.send("POST", f"runs/{run_id}:redrive")
+    cluster.run(4)
+    assert cluster.results(job_id) == {"running": 1}
+    for _ in range(12):
+        cluster.run(5)
+        assert cluster.results(job_id) == {"succeeded": 1}
+    assert cluster.record(job_id, 5) is None
 
 
 def test_edits_near_a_tick_and_pauses(cluster: Cluster, small_pages: None) -> None:

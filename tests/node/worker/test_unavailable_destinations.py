@@ -103,6 +103,17 @@ def test_excess_of_a_burst_is_delivered(site: Site, failure: Outcome, limit: int
     assert site.calls.total() < 4 * 120
 
 
+@pytest.mark.parametrize("failure", [DOWN, refusal(503)])
+def test_verification_does_not_count_refused_calls_as_done(site: Site, failure: Outcome) -> None:
+    site.answer = lambda _: failure
+    site.create(30)
+    site.create(10, "b", run_timeout_s=2)
+    site.cluster.run(8)
+    page, _ = site.cluster.wait_for(site.cluster.serving[0].node.service.verification.page())
+    assert (page.due, page.results.succeeded, page.results.dead, page.results.waiting) == (40, 0, 10, 30)
+    assert page.pending == {"destination_unavailable": 30}
+
+
 def test_broken_path_uses_its_retries_and_delays_no_other(site: Site) -> None:
     site.answer = lambda assignment: refusal(503) if assignment.job_id.startswith("a") else OK
     site.create(1, "b", expressions=("@every 1s",))
