@@ -62,7 +62,18 @@ from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_ta
 from statemachine.recovery.snapshot import StateCopy, clear_tables, is_complete, write_chunk
 from statemachine.repair.handler import repair
 from statemachine.runs.abort import QUARANTINED
-from statemachine.runs.attempts import OK, abandon, complete, detach, finish, finish_final, heartbeat, start, withdraw
+from statemachine.runs.attempts import (
+    OK,
+    abandon,
+    complete,
+    detach,
+    finish,
+    finish_final,
+    finish_unconfirmed,
+    heartbeat,
+    start,
+    withdraw,
+)
 from statemachine.runs.cancel import cancel_run
 from statemachine.runs.deadlines import deadline
 from statemachine.runs.overlap import promote_freed
@@ -116,6 +127,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Release: release,
     c.Start: start,
     c.Finish: finish,
+    c.FinishUnconfirmed: finish_unconfirmed,
     c.FinishFinal: finish_final,
     c.FinishUnsent: finish_unsent,
     c.FinishUnavailable: finish_unavailable,

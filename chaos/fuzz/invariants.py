@@ -168,7 +168,7 @@ def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     assert set(timers) == {run_id for run_id, run in runs.items() if run.state in timed and not is_held(run)}
     for run_id, value in claims.items():
         assert U64.unpack(value)[0] == runs[run_id].token
-    stopping = {run_id for run_id, run in runs.items() if run.stop is not None}
+    stopping = {run_id for run_id, run in runs.items() if run.stop is not None and run.ending is None}
     assert stopping <= set(claims), "a run with a stop request must be claimed"
     stops = {key for key in driver.table("claims") if key.split(b"\0", 1)[1][8:].decode() in stopping}
     assert driver.table("stops") == {key: driver.table("claims")[key] for key in stops}
@@ -425,6 +425,6 @@ def check_deadlines(driver: Driver, runs: dict[str, Run]) -> None:
             at_ms = min(
                 filter(None, (wait.since_ms + 86_400_000, run.end_by_ms, 0 if run.retries else run.start_by_ms))
             )
-        if at_ms is not None and run.state not in FINAL_STATES:
+        if at_ms is not None and run.state not in FINAL_STATES and run.ending is None:
             expected.add((at_ms, bucket_of(run.job_id), run_id))
     assert {split_due_key(key) for key in driver.table("deadlines")} == expected

@@ -95,6 +95,8 @@ class Outcome:
     """True if the attempt followed a redirect, so that its first request may have had an effect."""
     is_unsent: bool = False
     """True if this node could not reach the target, so that the attempt certainly had no effect."""
+    is_unconfirmed: bool = field(default=False, compare=False)
+    """True if the target may still be working: it got the request, and its own complete answer did not arrive."""
     finished_ms: int | None = field(default=None, compare=False)
     """When a DurableExecutor's attempt ended: its `started_ms` plus the elapsed time. None means now."""
     stalled_in: str | None = None

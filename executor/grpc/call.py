@@ -63,10 +63,16 @@ async def call(assignment: Assignment, output: OutputSink, dialer: Dialer, conve
             return Outcome.failure(tunnel.error or str(error), is_unsent=_never_connected(channel, tunnel))
         except grpc.aio.AioRpcError as error:
             is_unsent = _never_connected(channel, tunnel)
-            if tunnel.error is not None:
-                return Outcome.failure(tunnel.error, is_unsent=is_unsent)
-            return replace(await _failed(error, output), is_unsent=is_unsent)
+            is_unconfirmed = not is_unsent and _is_cut_off(channel, error.code())
+            outcome = await _failed(error, output) if tunnel.error is None else Outcome.failure(tunnel.error)
+            return replace(outcome, is_unsent=is_unsent, is_unconfirmed=is_unconfirmed)
         return await _succeeded(messages, response, output)
+
+
+def _is_cut_off(channel: grpc.aio.Channel, code: grpc.StatusCode) -> bool:
+    """Return whether a deadline, a reset stream or a broken connection ended the call, and not the method itself."""
+    is_broken = code is grpc.StatusCode.UNAVAILABLE and channel.get_state() is not grpc.ChannelConnectivity.READY
+    return is_broken or code in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 
 
 def _never_connected(channel: grpc.aio.Channel, tunnel: Tunnel) -> bool:

@@ -33,6 +33,8 @@ CONNECTIONS_MAX = 512
 """Default limit on connections, below the usual limit of 1,024 file descriptors."""
 TIMEOUT_SLACK_S = 0.01
 """Time by which a timeout may be late, so that those of a burst are found together."""
+_GATEWAY_TIMEOUTS = (504, 524)
+"""The statuses with which a proxy gives up waiting for the target. Cloudflare uses 524."""
 _PROXY_STATUSES = frozenset({400, 401, 403, 407, 408, 429, *range(500, 600)})
 """The statuses of a forward proxy's own error pages, which look like responses of the target."""
 
@@ -334,7 +336,10 @@ class _Attempt(Request):
         if self._is_accepted():  # losing the rest of the body must not cause a retry
             return self._outcome(OutcomeKind.ACCEPTED, None)
         return self._outcome(
-            OutcomeKind.FAILED, describe_error(error), is_unsent=isinstance(error, ConnectFailed) and self._is_unsent()
+            OutcomeKind.FAILED,
+            describe_error(error),
+            is_unsent=isinstance(error, ConnectFailed) and self._is_unsent(),
+            is_cut_off=True,
         )
 
     def timed_out(self) -> Outcome:
@@ -344,7 +349,10 @@ class _Attempt(Request):
         if self.credential is None and _needs_credential(self._assignment.target):
             part = "no OAuth2 token" if self._assignment.target.get("oauth2") else "no AWS credentials"
         return self._outcome(
-            OutcomeKind.TIMED_OUT, f"{part} within {self._assignment.timeout_s:g} s", is_unsent=self._is_unsent()
+            OutcomeKind.TIMED_OUT,
+            f"{part} within {self._assignment.timeout_s:g} s",
+            is_unsent=self._is_unsent(),
+            is_cut_off=True,
         )
 
     def _is_unsent(self) -> bool:
@@ -358,7 +366,9 @@ class _Attempt(Request):
         response = self.response
         return response.status == ACCEPTED and ACCEPTED in self._prepared.success and is_accepted(response.headers)
 
-    def _outcome(self, kind: OutcomeKind, detail: str | None, *, is_unsent: bool = False) -> Outcome:
+    def _outcome(
+        self, kind: OutcomeKind, detail: str | None, *, is_unsent: bool = False, is_cut_off: bool = False
+    ) -> Outcome:
         status, headers = self.response.status, self.response.headers
         return Outcome(
             kind=kind,
@@ -371,6 +381,7 @@ class _Attempt(Request):
             else bool(self._status),
             is_redirected=bool(self._redirects),
             is_unsent=is_unsent,
+            is_unconfirmed=(is_cut_off and self.response.is_requested) or status in _GATEWAY_TIMEOUTS,
         )
 
 

@@ -88,7 +88,7 @@ class JobAttempt:
                 self._note_once("api", problem := str(error))
             if self._now() > self._deadline_s + self._limits.unconfirmed_s:
                 detail = f"timed out, and Job {self._name} may still be running: {problem}"
-                return Outcome(kind=OutcomeKind.TIMED_OUT, detail=one_line(detail))
+                return Outcome(kind=OutcomeKind.TIMED_OUT, detail=one_line(detail), is_unconfirmed=True)
             longest_s = STREAMING_POLL_S_MAX if self._logs.is_streaming and not self._verdict else POLL_S_MAX
             delay_s = min(delay_s * 1.5, longest_s) if version == self._version else POLL_S_MIN
             await asyncio.sleep(POLL_S_MIN)

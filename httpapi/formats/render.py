@@ -179,6 +179,11 @@ def run_cancelled(cancelled: RunCancelled, job_name: str | None) -> Json:
     )
     if cancelled.run.fan_out is not None:
         stopping = "The cancellation is accepted. The run ends when all nodes have stopped their attempts."
+    elif (lease := cancelled.run.lease) is not None:
+        stopping = (
+            "The cancellation is accepted. The target may still be working, so the run keeps its lock until "
+            f"{rfc3339(lease.until_ms)}, or until its attempt is completed (`horae run complete`)."
+        )
     detail = "The run is cancelled." if cancelled.effective else stopping
     return run(cancelled.run, job_name) | {"effective": cancelled.effective, "detail": detail}
 

@@ -178,7 +178,8 @@ async def cancel(api: Scheduler, run_id: str, body: CancelBody, _key: Idempotenc
     """Cancel a run.
 
     A successful response means that the run will end as `cancelled` and will not be retried. `effective` is false if
-    its attempt has not stopped within a few seconds, for example during `kill_grace_s`. The request is safe to retry.
+    its attempt has not stopped within a few seconds, for example during `kill_grace_s`, or if it keeps a lock
+    because its target may still be working. The request is safe to retry.
     """
     cancelled = await api.runs.cancel(run_id, reason=checked_reason(body.reason))
     job_name = api.runs.job_names([cancelled.run]).get(cancelled.run.job_id)

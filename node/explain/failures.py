@@ -28,7 +28,10 @@ _VERBS = {
 _EGRESS_REMEDY = "Check that node's DNS, routes, firewall, proxy and egress rules."
 _UNANSWERED = ("no response within ", "the response was not complete within ")
 """The details of HTTP calls that timed out after the request was sent."""
-_STILL_WORKING = " The request was sent and the target may still be working, so a retry or redrive can overlap it."
+_STILL_WORKING = (
+    " The request was sent and the target may still be working. A group or an overlap policy keeps the next "
+    "attempt away for lease_s."
+)
 _ASYNC_REMEDY = (
     "For long work, have the target answer 202 with the header `Horae-Completion: async`, and report its result "
     "later to a URL in the request's `Horae-Callback-Urls` header."
@@ -122,7 +125,8 @@ def attempt_finding(evidence: Evidence, run: Run, attempt: Attempt) -> Finding:
     if attempt.outcome is AttemptOutcome.LOST:
         detail = detail.partition(": ")[2] or detail
     message = f"{what}: {detail.rstrip('.')}."
-    if code == "timeout" and _job_of(evidence, run).target_type == "http" and detail.startswith(_UNANSWERED):
+    is_unanswered = (code == "timeout" and detail.startswith(_UNANSWERED)) or attempt.status == 504
+    if is_unanswered and _job_of(evidence, run).target_type == "http":
         message, remedy = message + _STILL_WORKING, f"{remedy} {_ASYNC_REMEDY}"
     return Finding(
         code=code,
@@ -171,6 +175,8 @@ def _diagnose(evidence: Evidence, run: Run, attempt: Attempt) -> tuple[FindingCo
 def _http_remedy(status: int) -> str:
     if status in (401, 403):
         return "Check the credentials in the job's target."
+    if status == 504:
+        return "A proxy stopped waiting for the target; raise its timeout."
     if status == 429 or status >= 500:
         return "The target reported a problem of its own; fix it there."
     return "Check the job's URL, method, body and success codes."

@@ -8,7 +8,15 @@ from dataclasses import replace
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, sentence, worst
 from node.explain.failures import attempt_finding, why_dead
 from node.explain.interruptions import current_interruptions, interruptions_between
-from node.explain.waits import first_start_ms, jitter, overlap_finding, ready_at_ms, why_late, why_waiting
+from node.explain.waits import (
+    first_start_ms,
+    jitter,
+    overlap_finding,
+    ready_at_ms,
+    unconfirmed_finding,
+    why_late,
+    why_waiting,
+)
 from node.interface.explanations import Explanation, Finding, Severity
 from statemachine.model.records import GROUP_FULL, AttemptOutcome, Run, RunKind, RunState, SkipReason
 from statemachine.store.keys import is_tick, parse_run_id
@@ -67,6 +75,8 @@ def _describe(evidence: Evidence, run: Run, tick_ms: int) -> tuple[str, Severity
         else f"started {duration(start_ms - ready_ms)} late and "
     )
     match run.state:
+        case RunState.RUNNING if run.ending is not None:
+            return f"{late}keeps its lock", "warning", [unconfirmed_finding(evidence, run), *findings]
         case RunState.RUNNING:
             return f"{late}is running", "ok", [*_earlier_attempts(evidence, run), *findings, _running(evidence, run)]
         case RunState.RETRYING:

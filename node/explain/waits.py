@@ -162,10 +162,25 @@ def _is_disconnected(run: Run) -> bool:
 
 def _release(blocker: Run) -> tuple[str, list[str]]:
     """Return the remedy for an unfinished run that holds another one up."""
+    if blocker.ending is not None:
+        remedy = (
+            "Set lease_s to the longest time that the target goes on working without its caller. For long work, raise "
+            "timeout_s and any proxy's timeout, or have the target answer 202 and set heartbeat_s. If you know that "
+            "the work has stopped, report that to free the lock now."
+        )
+        return remedy, [f"horae run complete {blocker.run_id} --fence-token {blocker.token} --outcome failed"]
     if _is_disconnected(blocker) and not blocker.is_remote:
         remedy = f"Restart node {blocker.node}, or wait for the lease. If its machine is off, an admin can purge it."
         return remedy, [f"horae cluster purge {blocker.node}"]
     return "Wait for that run, or cancel it if it is stuck.", [f"horae run cancel {blocker.run_id}"]
+
+
+def unconfirmed_finding(evidence: Evidence, run: Run) -> Finding:
+    """Explain a run that is running only to keep its lock."""
+    message, (remedy, commands) = f"The run {_activity(evidence, run)}.", _release(run)
+    return Finding(
+        code="unconfirmed", severity="warning", message=message, remedy=remedy, commands=commands, run_id=run.run_id
+    )
 
 
 def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
@@ -232,6 +247,12 @@ def _activity(evidence: Evidence, run: Run) -> str:
         return f"ran on node {run.node} from {instant(start_ms)} to {instant(run.finished_ms)}"
     if run.state is RunState.RETRYING and run.retry_at_ms is not None:
         return f"failed and is retried at {instant(run.retry_at_ms)}"
+    if run.lease is not None and run.ending is not None:
+        attempt = run.ending.attempt
+        return (
+            f"keeps its lock until {instant(run.lease.until_ms)}, because the target may still be working on "
+            f"attempt {attempt.attempt} ({attempt.detail or attempt.outcome})"
+        )
     if run.started_ms is None:
         return f"is about to start on node {run.node}" if run.state is RunState.CLAIMED else "has not started yet"
     if _is_disconnected(run):

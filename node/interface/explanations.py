@@ -18,7 +18,7 @@ FindingCode = Literal[
     # Missed ticks
     "outage", "tick_overdue", "fired_late", "misfire", "start_deadline", "superseded", "history_expired", "no_record",
     # Waits
-    WaitCause, "node_run_limit", "started_late", "waiting", "retry_backoff", "running",
+    WaitCause, "node_run_limit", "started_late", "waiting", "retry_backoff", "running", "unconfirmed",
     # Results
     "cancelled", "replaced", "node_lost", "run_timeout", "node_runs_failed", "missing_secret", "target_not_granted",
     "dns_error", "connection_refused", "connection_error", "tls_error", "http_status", "exit_code", "timeout",

@@ -42,6 +42,8 @@ def with_waiting_cause(view: ReadView, error: JobError | None) -> JobError | Non
 
 
 def _pending_reason(view: ReadView, run: Run) -> str | None:
+    if run.ending is not None:
+        return f"the target may still be working, so the run keeps its lock ({run.ending.attempt.detail})"
     clock_ms = view.clock_ms()
     if clock_ms is not None and run.release_ms > clock_ms:
         return None

@@ -35,6 +35,8 @@ IDLE_STEP_EVERY_S = 0.5
 IDLE_AHEAD_MS = 60_000
 URGENT_MS = 1_500
 """Time before its due time from which a tick does not wait for the next batch."""
+ELECTION_GRACE_S = 5.0
+"""Time after an election in which no target's lease expires. The state machine sees only longer outages."""
 
 logger = logging.getLogger(__name__)
 
@@ -68,6 +70,7 @@ class TickLoop:
         self._tasks = Tasks()
         self._owned: Mapping[int, int] = {}
         self._owned_until_s = float("-inf")
+        self._term, self._elected_s = log.status.term, clock.monotonic()
         self.last_step_s = clock.monotonic()
         """Monotonic time of the last step, used to detect a stall."""
 
@@ -100,6 +103,7 @@ class TickLoop:
             self._read_owned(view)
             self._ticker.scheduling = view.scheduling()
             self._ticker.load = self._log.load
+            self._ticker.expires_leases = self._has_stable_leader()
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned)
@@ -113,6 +117,12 @@ class TickLoop:
         if self._is_batching:
             return self._sleep_s(step, until_next_batch_s(self._clock.wall_ms()))
         return self._sleep_s(step, until_next(IDLE_STEP_EVERY_S) if is_idle else self._config.step_every_s)
+
+    def _has_stable_leader(self) -> bool:
+        status = self._log.status
+        if not status.quorum or status.term != self._term:
+            self._term, self._elected_s = status.term, self.last_step_s
+        return self.last_step_s - self._elected_s >= ELECTION_GRACE_S
 
     def _is_idle(self, view: ReadView) -> bool:
         until_ms = self._clock.wall_ms() + IDLE_AHEAD_MS

@@ -187,6 +187,8 @@ class Ticker:
         """The cluster-wide pause state, which the caller sets before each step."""
         self.load = Load()
         """The load, which the caller sets before each step."""
+        self.expires_leases = True
+        """False while targets may not have been able to report. The caller sets it before each step."""
         self._rewind_ms: int | None = None
         self._next_reread_ms = 0
         self._rows_read = 0
@@ -553,6 +555,8 @@ class Ticker:
                 held_back.add(job_id)
             if is_held_back or timer.bucket not in owned or until is None or until > now_ms:
                 continue
+            if timer.kind == "lease" and not self.expires_leases:
+                continue
             if timer.at_ms > now_ms:
                 wake_ms = timer.at_ms
                 break
@@ -582,7 +586,7 @@ class Ticker:
             if self._bypassed[timer.team] < BYPASS_TEAM_MAX and timer.bucket in owned and key not in self._releasing:
                 if _job_of(timer.run_id) in held_back:
                     self._bypassed[timer.team] = BYPASS_TEAM_MAX  # later runs of that job must not overtake this one
-                else:
+                elif timer.kind != "lease" or self.expires_leases:
                     self._bypassed[timer.team] += 1
                     self._releasing[key] = None
                     releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))

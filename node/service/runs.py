@@ -151,11 +151,11 @@ class Runs(BaseService):
         return RunCancelled(run=run, effective=run.state in FINAL_STATES)
 
     async def _wait_finished(self, run_id: str) -> Run:
-        """Return the run once it has finished, or as it is after CANCELLED_WITHIN_S."""
+        """Return the run once it has finished or only keeps its lock, or as it is after CANCELLED_WITHIN_S."""
         deadline_s = self._clock.monotonic() + CANCELLED_WITHIN_S
         pause_s = CANCELLED_POLL_S
         run, _ = await self.get(run_id)
-        while run.state not in FINAL_STATES and self._clock.monotonic() < deadline_s:
+        while run.state not in FINAL_STATES and run.ending is None and self._clock.monotonic() < deadline_s:
             await asyncio.sleep(pause_s)
             pause_s *= CANCELLED_POLL_GROWTH
             run, _ = await self.get(run_id, consistency="local")

@@ -54,6 +54,7 @@ from node.worker.timers import ClaimKey
 from statemachine.access.grants import GrantKey, grant_key
 from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import Job
+from statemachine.model.targets import CALL_TYPES
 from statemachine.protocol.commands import AbandonCause
 from statemachine.protocol.events import RunClaimed
 
@@ -589,7 +590,9 @@ class Attempts:
         elif outcome is not None and outcome.kind is OutcomeKind.LOST:
             outcome, cause = None, "stale_connection"
         if running.is_stopping and outcome is None:
-            outcome = Outcome(kind=OutcomeKind.CANCELLED, detail="stopped on request")
+            outcome = Outcome(
+                kind=OutcomeKind.CANCELLED, detail="stopped on request", is_unconfirmed=attempt.kind in CALL_TYPES
+            )
         return outcome, cause
 
     def _remove(self, running: Running, outcome: Outcome | None) -> None:

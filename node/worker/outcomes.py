@@ -15,7 +15,14 @@ from node.worker.assignment import ClaimedAttempt
 from node.worker.buffered_log import BufferedLog
 from statemachine.model.limits import DETAIL_LENGTH_MAX, RETRY_AFTER_MAX_S
 from statemachine.model.records import AttemptOutcome
-from statemachine.protocol.commands import Detach, Finish, FinishFinal, FinishUnavailable, FinishUnsent
+from statemachine.protocol.commands import (
+    Detach,
+    Finish,
+    FinishFinal,
+    FinishUnavailable,
+    FinishUnconfirmed,
+    FinishUnsent,
+)
 from statemachine.protocol.events import RunClaimed
 
 INTERNAL_ERROR = Outcome(kind=OutcomeKind.FAILED, detail="internal error; see the node's log")
@@ -85,7 +92,7 @@ def report_of(
             log_bytes=log_bytes,
         )
     retries = outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT)
-    return (_failure_report(attempt, outcome) if retries else Finish)(
+    return (_failure_report(attempt, outcome) if retries or outcome.is_unconfirmed else Finish)(
         now_ms=finished_ms,
         run_id=attempt.claim.run_id,
         token=attempt.claim.token,
@@ -108,14 +115,21 @@ def report_of(
 
 
 def _failure_report(attempt: ClaimedAttempt, outcome: Outcome) -> Callable[..., Finish]:
-    """Return the constructor of the report for an attempt that failed or timed out."""
+    """Return the constructor of the report for an attempt that failed, timed out or was cut off."""
     if has_no_retry_code(attempt.definition.target, outcome):
-        return partial(FinishFinal, by="code")
+        return partial(FinishUnconfirmed, is_final=True) if outcome.is_unconfirmed else partial(FinishFinal, by="code")
     if outcome.refuses_retry:
         return partial(FinishFinal, by="header")
     if is_unavailable(attempt.definition.target, outcome):
         retry_after_ms = round(min(max(outcome.retry_after_s or 0, 0), RETRY_AFTER_MAX_S) * 1000)
-        return partial(FinishUnavailable, is_unsent=outcome.is_unsent, retry_after_ms=retry_after_ms)
+        return partial(
+            FinishUnavailable,
+            is_unsent=outcome.is_unsent,
+            retry_after_ms=retry_after_ms,
+            is_unconfirmed=outcome.is_unconfirmed,
+        )
+    if outcome.is_unconfirmed:
+        return FinishUnconfirmed
     return FinishUnsent if outcome.is_unsent else Finish
 
 

@@ -28,6 +28,7 @@ from statemachine.protocol.commands import (
     Detach,
     Finish,
     FinishUnavailable,
+    FinishUnconfirmed,
     ReportStall,
     Start,
     Withdraw,
@@ -253,7 +254,7 @@ class Reporter:
                 if isinstance(result, bytes):
                     self._failing = False
                     reply = decode_reply(result)
-                    if reply.code == "upgrade_required" and isinstance(report, FinishUnavailable):
+                    if reply.code == "upgrade_required" and isinstance(report, FinishUnavailable | FinishUnconfirmed):
                         self.report(report.as_version_5(), on_response)
                     else:
                         on_response(report, reply)

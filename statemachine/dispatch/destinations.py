@@ -65,6 +65,7 @@ from statemachine.runs.lifecycle import (
     with_attempt,
     with_wait,
 )
+from statemachine.runs.locks import holds_lock
 from statemachine.runs.misdated import is_unused_tick
 from statemachine.runs.supersede import definition_at, supersede
 from statemachine.store.apply_context import ApplyContext
@@ -83,6 +84,8 @@ def finish_unavailable(ctx: ApplyContext, command: FinishUnavailable) -> Reply:
     run = held_run(ctx, command, Transition.LOSE)
     if isinstance(run, Reply):
         return run
+    if command.is_unconfirmed and holds_lock(ctx, run):
+        return finish(ctx, command, is_confirmed=False)
     job = definition_at(ctx, run.job_id, run.job_version) or ctx.job(run.job_id)
     is_ending = run.stop is not None or run.lease is not None
     if job is None and command.is_unsent and not is_ending:

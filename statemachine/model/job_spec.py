@@ -21,6 +21,7 @@ from statemachine.model.limits import (
     KEEP_RUNS_MAX,
     LABEL_LENGTH_MAX,
     LABELS_MAX,
+    LEASE_S_DEFAULT,
     LEASE_S_MIN,
     NAME_LENGTH_MAX,
     RUN_ON_MAX,
@@ -200,12 +201,13 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
         float,
         doc(
             "Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is "
-            "then killed and counts as lost.",
+            "then killed and counts as lost. Also the time for which an attempt keeps its lock if its target may "
+            "still be working.",
             "Attempt lease (s)",
             ge=LEASE_S_MIN,
             le=DAY_S,
         ),
-    ] = 60.0
+    ] = LEASE_S_DEFAULT
     delivery: Annotated[
         DeliveryMode,
         doc(

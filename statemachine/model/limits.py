@@ -94,6 +94,9 @@ ATTEMPTS_KEPT_MAX = 50
 """The most recent attempts stored in a run."""
 DAY_S = 24 * 3600
 SLOTS_MAX = 1_000_000
+OUTAGE_GRACE_MS = 30_000
+"""The least time that a target has to report after an outage of the cluster, even beyond its attempt's timeout."""
+LEASE_S_DEFAULT = 60.0
 LEASE_S_MIN = 10
 """The shortest `lease_s`. It exceeds the session TTL, so a lease never ends an attempt that its session would keep."""
 

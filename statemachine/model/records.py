@@ -254,6 +254,16 @@ class AttemptClaim(NamedTuple):
     token: int
 
 
+@since(6)
+class Ending(Record, frozen=True, kw_only=True):
+    """The end of an attempt that holds a lock, while its target has not confirmed it (runs/locks.py)."""
+
+    attempt: Attempt
+    retry_at_ms: int = 0
+    refusal: str | None = None
+    """The reason why the run must not be retried."""
+
+
 class Lease(Record, frozen=True, kw_only=True):
     """The lease on an attempt that its target completes asynchronously. No session holds such an attempt."""
 
@@ -269,6 +279,8 @@ class Lease(Record, frozen=True, kw_only=True):
     """Progress text from the last heartbeat."""
     holder: Annotated[str | None, OMIT_DEFAULT] = None
     """The first of the target's processes that named itself in a heartbeat."""
+    ending: Annotated[Ending | None, since(6)] = None
+    """Set once the attempt is over for Horae. Heartbeats are then fenced."""
 
 
 class AttemptLease(Record, frozen=True, kw_only=True):
@@ -450,7 +462,7 @@ class Run(Record, frozen=True, kw_only=True):
     exclusive: bool = False
     """True if released under an overlap policy or concurrency limit. It is in `active_by_job` until it finishes."""
     lease: Lease | None = None
-    """Set while the target completes the attempt asynchronously."""
+    """Set while the target completes the attempt asynchronously, or may still be working under a lock."""
     lane: bytes = b""
     """The current or last lane in the ready queue (runs/lanes.py)."""
     run_on: dict[str, str] = {}
@@ -502,6 +514,11 @@ class Run(Record, frozen=True, kw_only=True):
     """Set from when the run first waits for its destination until an attempt has a result."""
     passed_over: Annotated[int, since(6)] = 0
     """Refusals in a row between which the destination served other calls, but none that it had refused."""
+
+    @property
+    def ending(self) -> Ending | None:
+        """Return the unconfirmed end of the current attempt, if the run is running only to keep its lock."""
+        return None if self.lease is None else self.lease.ending
 
     @property
     def waits_for_destination(self) -> bool:

@@ -429,3 +429,7 @@ def host_of(url: str) -> str:
     """Return the `host:port` of a URL. Never raises. Avoids urllib, whose results differ between Python versions."""
     authority = re.split("[/?#]", url.partition("://")[2], maxsplit=1)[0]
     return authority.rpartition("@")[2].lower()
+
+
+CALL_TYPES = ("http", "grpc")
+"""The target types whose work Horae cannot stop. It can only close the connection."""

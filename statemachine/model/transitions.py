@@ -37,7 +37,7 @@ class Transition(StrEnum):
     PROMOTE = "promote"  # the blocking run ended
     CLAIM = "claim"  # dispatch to a session
     START = "start"  # Start by the holder
-    DETACH = "detach"  # Detach by the holder: the target will complete the attempt
+    DETACH = "detach"  # Detach by the holder: the target will complete the attempt; or an unconfirmed end
     EXTEND = "extend"  # Heartbeat by the target
     SUCCEED = "succeed"  # Finish by the holder, Complete by the target
     RETRY = "retry"  # a failure, timeout or expired lease with retries left

@@ -578,6 +578,8 @@ class FinishUnavailable(Finish, frozen=True, kw_only=True, tag="finish_unavailab
 
     is_unsent: bool
     retry_after_ms: Annotated[int, Meta(ge=0, le=int(RETRY_AFTER_MAX_S * 1000))] = 0
+    is_unconfirmed: bool = False
+    """True if the connection broke during the call, as in FinishUnconfirmed."""
 
     def as_version_5(self) -> Finish:
         """Return the report for a cluster that cannot let runs wait yet."""
@@ -589,6 +591,19 @@ class FinishFinal(Finish, frozen=True, kw_only=True, tag="finish_final"):
     """Report a failed attempt whose target refused a retry, by a response header or a code in `no_retry_codes`."""
 
     by: Literal["header", "code"]
+
+
+@since(6)
+class FinishUnconfirmed(Finish, frozen=True, kw_only=True, tag="finish_unconfirmed"):
+    """Report an attempt whose target may still be working, as after a timeout. A run that holds a lock keeps it."""
+
+    is_final: bool = False
+    """True if `status` is in `no_retry_codes`."""
+
+    def as_version_5(self) -> Finish:
+        """Return the report for a cluster that frees every lock at once."""
+        fields = {name: getattr(self, name) for name in Finish.__struct_fields__}
+        return FinishFinal(**fields, by="code") if self.is_final else Finish(**fields)
 
 
 class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
@@ -1147,6 +1162,7 @@ AnyCommand = (
     | Finish
     | FinishUnsent
     | FinishUnavailable
+    | FinishUnconfirmed
     | FinishFinal
     | Withdraw
     | Abandon

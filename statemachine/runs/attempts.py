@@ -32,6 +32,7 @@ from statemachine.model.records import (
     SKIP_REASONS,
     Attempt,
     AttemptOutcome,
+    Ending,
     Job,
     Lease,
     Run,
@@ -46,6 +47,7 @@ from statemachine.protocol.commands import (
     Finish,
     FinishFinal,
     FinishUnavailable,
+    FinishUnconfirmed,
     FinishUnsent,
     Heartbeat,
     LeaseReply,
@@ -54,12 +56,13 @@ from statemachine.protocol.commands import (
     Start,
     Withdraw,
 )
-from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
+from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, stop_detached
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.early_release import release_next_tick
 from statemachine.runs.groups import return_start_time
 from statemachine.runs.lifecycle import allows, change, move_claim, next_token, reason_code, requeue, skip, with_attempt
-from statemachine.runs.losses import LossCause, lose_attempt
+from statemachine.runs.locks import holds_lock, keep_lock, outage_grace_until_ms
+from statemachine.runs.losses import LossCause, lose_attempt, record_loss
 from statemachine.runs.supersede import definition_at, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_key
@@ -105,11 +108,19 @@ def finish_final(ctx: ApplyContext, command: FinishFinal) -> Reply:
     """Record a failed attempt, and end the run although it may have retries left."""
     if command.outcome not in (AttemptOutcome.FAILED, _TIMED_OUT):
         return PlainReply(code="malformed", detail="outcome must be failed or timed_out")
-    by_code = f"{command.status} is in no_retry_codes"
-    return finish(ctx, command, "the target sent Horae-Retry: never" if command.by == "header" else by_code)
+    return finish(ctx, command, "the target sent Horae-Retry: never" if command.by == "header" else _by_code(command))
 
 
-def finish(ctx: ApplyContext, command: Finish, refusal: str | None = None) -> Reply:
+def finish_unconfirmed(ctx: ApplyContext, command: FinishUnconfirmed) -> Reply:
+    """End an attempt whose target may still be working."""
+    return finish(ctx, command, _by_code(command) if command.is_final else None, is_confirmed=False)
+
+
+def _by_code(command: Finish) -> str:
+    return f"{command.status} is in no_retry_codes"
+
+
+def finish(ctx: ApplyContext, command: Finish, refusal: str | None = None, *, is_confirmed: bool = True) -> Reply:
     """Record an attempt's result, then end the run or schedule a retry. `refusal` is as in `end_attempt`."""
     if command.outcome in _NOT_REPORTED:
         return PlainReply(code="malformed", detail=f"a node cannot report the outcome {command.outcome}")
@@ -124,14 +135,13 @@ def finish(ctx: ApplyContext, command: Finish, refusal: str | None = None) -> Re
             _note_reached(ctx, run, started_ms)
         if ctx.destinations.has_any and _has_response(command) and not isinstance(command, FinishUnavailable):
             _note_answer(ctx, run, started_ms if command.outcome is AttemptOutcome.SUCCEEDED else None)
+    attempt, at_ms = attempt_of(run, command, started_ms, finished_ms), retry_at_ms(ctx, command)
+    if not is_confirmed and holds_lock(ctx, run):
+        ending = Ending(attempt=attempt, retry_at_ms=at_ms, refusal=refusal)
+        keep_lock(ctx, run, ending, run.lease, started_ms=started_ms, log_bytes=command.log_bytes)
+        return OK
     end_attempt(
-        ctx,
-        run,
-        attempt_of(run, command, started_ms, finished_ms),
-        retry_at_ms=retry_at_ms(ctx, command),
-        refusal=refusal,
-        started_ms=started_ms,
-        log_bytes=command.log_bytes,
+        ctx, run, attempt, retry_at_ms=at_ms, refusal=refusal, started_ms=started_ms, log_bytes=command.log_bytes
     )
     if run.exclusive:
         release_next_tick(ctx, run.job_id)
@@ -189,7 +199,8 @@ def end_attempt(
     ctx: ApplyContext, run: Run, attempt: Attempt, *, retry_at_ms: int, refusal: str | None = None, **fields: Any
 ) -> None:
     """Append a finished attempt, then end the run or schedule a retry. `refusal` says how the target refused one."""
-    fields["attempts"], fields["finished_ms"] = with_attempt(run, attempt), attempt.finished_ms
+    fields["attempts"] = with_attempt(run, attempt)
+    fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
     if run.stop is not None:
         end_stopped(ctx, run, **fields)
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:
@@ -278,7 +289,7 @@ def held_run(ctx: ApplyContext, command: Start | Finish | Withdraw | Abandon | D
 def _is_claim_revoked(run: Run) -> bool:
     """Return whether the run's latest claim was revoked. Its token stays unchanged until the next claim."""
     if run.state in _IN_PROGRESS:
-        return run.fan_out is not None
+        return run.fan_out is not None or (run.lease is not None and run.lease.ending is not None)
     if run.state is RunState.QUEUED:
         return True
     return run.attempts[-1].outcome is AttemptOutcome.LOST if run.attempts else run.redelivered
@@ -313,19 +324,21 @@ def detach(ctx: ApplyContext, command: Detach) -> Reply:
     run = held_run(ctx, command, Transition.DETACH)
     if isinstance(run, Reply):
         return run
-    fields = {"started_ms": clamp_time(ctx, run, command.started_ms), "log_bytes": command.log_bytes}
+    if run.lease is not None:
+        return OK
+    started_ms, ends_ms = clamp_time(ctx, run, command.started_ms), min(ctx.now_ms + command.left_ms, TIME_MS_MAX)
+    lease = Lease(
+        until_ms=min(ctx.now_ms + command.heartbeat_ms, ends_ms),
+        ends_ms=ends_ms,
+        heartbeat_ms=command.heartbeat_ms,
+        backoff_ms=command.backoff_ms,
+    )
+    fields: dict[str, Any] = {"started_ms": started_ms, "log_bytes": command.log_bytes}
     if run.stop is not None:
-        end_stopped(ctx, run, in_progress=True, finished_ms=ctx.now_ms, **fields)
-    elif run.lease is None:
-        _note_reached(ctx, run, started_ms := clamp_time(ctx, run, command.started_ms))
+        stop_detached(ctx, replace(run, **fields), lease)
+    else:
+        _note_reached(ctx, run, started_ms)
         _note_answer(ctx, run, started_ms)
-        ends_ms = min(ctx.now_ms + command.left_ms, TIME_MS_MAX)
-        lease = Lease(
-            until_ms=min(ctx.now_ms + command.heartbeat_ms, ends_ms),
-            ends_ms=ends_ms,
-            heartbeat_ms=command.heartbeat_ms,
-            backoff_ms=command.backoff_ms,
-        )
         change(ctx, run, Transition.DETACH, lease=lease, session=None, ahead=False, **fields)
     return OK
 
@@ -339,9 +352,9 @@ def heartbeat(ctx: ApplyContext, command: Heartbeat) -> Reply:
         return LeaseReply()
     lease = run.lease
     holder = lease.holder or command.holder
-    if command.holder not in (None, holder):
+    if lease.ending is not None or command.holder not in (None, holder):
         ctx.count("fenced_writes")
-        return PlainReply(code="fenced", detail="running under another holder")
+        return PlainReply(code="fenced", detail="stopping" if lease.ending else "running under another holder")
     until_ms = max(lease.until_ms, min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms))
     progress = lease.progress if command.progress is None else command.progress[:DETAIL_LENGTH_MAX]
     extended = msgspec.structs.replace(lease, until_ms=until_ms, progress=progress, holder=holder)
@@ -364,22 +377,47 @@ def complete(ctx: ApplyContext, command: Complete) -> Reply:
     attempt = msgspec.structs.replace(attempt, log_bytes=command.log_bytes)
     log_bytes = run.log_bytes if command.log_bytes is None else command.log_bytes
     refusal = None if command.retry else "the target reported retry: false"
-    end_attempt(ctx, run, attempt, retry_at_ms=retry_at_ms(ctx, command), refusal=refusal, log_bytes=log_bytes)
+    if (ending := run.ending) is not None and command.outcome is AttemptOutcome.FAILED and command.retry:
+        # A target that was told to stop reports a failure, which must not hide the cause or use a retry after a loss.
+        _record_ending(ctx, run, replace(ending, attempt=replace(ending.attempt, token=command.token)))
+    else:
+        end_attempt(ctx, run, attempt, retry_at_ms=retry_at_ms(ctx, command), refusal=refusal, log_bytes=log_bytes)
     return OK
 
 
 def expire_lease(ctx: ApplyContext, run: Run) -> Reply:
-    """Time out a detached attempt if its lease has expired."""
+    """End a detached attempt if its lease has expired."""
     lease, clock_ms = run.lease, ctx.clock_ms
     assert lease is not None and clock_ms is not None, "a lease implies a session, so the clock is known"
     if clock_ms < lease.until_ms:
         return PlainReply(code="leased")
+    if clock_ms < (until_ms := outage_grace_until_ms(ctx, run, lease)):
+        change(ctx, run, Transition.EXTEND, lease=replace(lease, until_ms=until_ms))
+    elif lease.ending is not None:
+        _record_ending(ctx, run, lease.ending)
+    elif lease.until_ms >= lease.ends_ms and holds_lock(ctx, run):  # The timeout has cut the lease short.
+        keep_lock(ctx, run, _timeout(ctx, run, lease))
+    else:
+        _record_ending(ctx, run, _timeout(ctx, run, lease))
+    return OK
+
+
+def _timeout(ctx: ApplyContext, run: Run, lease: Lease) -> Ending:
     detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
     if (sender := ctx.nodes.get(str(run.node))) is not None and not sender.session.live:
         detail += f"; node {run.node} is down, so check that the target tries every URL in Horae-Callback-Urls"
     attempt = _detached_attempt(ctx, run, AttemptOutcome.TIMED_OUT, detail)
-    end_attempt(ctx, run, attempt, retry_at_ms=min(ctx.now_ms + lease.backoff_ms, TIME_MS_MAX))
-    return OK
+    return Ending(attempt=attempt, retry_at_ms=min(ctx.now_ms + lease.backoff_ms, TIME_MS_MAX))
+
+
+def _record_ending(ctx: ApplyContext, run: Run, ending: Ending) -> None:
+    attempt = ending.attempt
+    if attempt.outcome is not AttemptOutcome.LOST:
+        end_attempt(ctx, run, attempt, retry_at_ms=max(ending.retry_at_ms, ctx.now_ms), refusal=ending.refusal)
+    elif (attempt.started_ms is not None or run.has_started) and is_past_run_timeout(run, ctx.now_ms):
+        record_loss(ctx, replace(run, stop=run.stop or RUN_TIMEOUT), attempt)
+    else:
+        record_loss(ctx, run, attempt)
 
 
 def _attempted_run(ctx: ApplyContext, command: Heartbeat | Complete) -> Run | Reply:
@@ -398,7 +436,9 @@ def _attempted_run(ctx: ApplyContext, command: Heartbeat | Complete) -> Run | Re
 
 
 def is_repeated_completion(run: Run, command: Complete) -> bool:
-    return any((attempt.token, attempt.outcome) == (command.token, command.outcome) for attempt in run.attempts)
+    """Return whether the report is recorded. A failure may have confirmed another outcome, such as a timeout."""
+    report = command.token, command.outcome is AttemptOutcome.SUCCEEDED
+    return any((attempt.token, attempt.outcome is AttemptOutcome.SUCCEEDED) == report for attempt in run.attempts)
 
 
 def _detached_attempt(

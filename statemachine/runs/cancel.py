@@ -1,6 +1,7 @@
 """Stop an unfinished run because it was cancelled, replaced or timed out.
 
-A run that no session holds ends immediately. A held run is marked (`Run.stop`) and its holder is asked to kill the
+A run that no session holds ends immediately, unless it has to keep a lock (locks.py).
+A held run is marked (`Run.stop`) and its holder is asked to kill the
 attempt. The next result, withdrawal or session expiry then ends the run with that reason, without a retry. The mark is
 also indexed in `stops`, in case the holder misses the event. A running parent ends once its node runs have stopped.
 """
@@ -11,11 +12,12 @@ from typing import Any
 
 import msgspec
 
-from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
+from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Ending, Lease, Run, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import CancelRun, PlainReply, Reply
 from statemachine.protocol.events import StopRequested
 from statemachine.runs.lifecycle import change, claim_key, is_held, with_attempt
+from statemachine.runs.locks import holds_lock, keep_lock
 from statemachine.runs.node_runs import update_parent
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64
@@ -45,41 +47,52 @@ def stop(ctx: ApplyContext, run: Run, reason: str) -> None:
         if run.stop is None:
             update_parent(ctx, run, msgspec.structs.replace(run.fan_out, step="cancel", after=""), stop=reason)
         return
+    if run.stop is not None and _is_cancel(reason) <= _is_cancel(run.stop):
+        reason = run.stop
+    stopped = msgspec.structs.replace(run, stop=reason)
+    if run.lease is not None:
+        stop_detached(ctx, stopped, run.lease)
+        return
     if not is_held(run):
-        stopped = msgspec.structs.replace(run, stop=reason)
-        end_stopped(ctx, stopped, in_progress=run.lease is not None, finished_ms=ctx.now_ms)
+        end_stopped(ctx, stopped, finished_ms=ctx.now_ms)
         return
     assert run.node is not None
     if run.stop is None:
         ctx.transaction.put(claim_key(run), U64.pack(run.token), db=ctx.tables.stops)
-    if run.stop is None or _is_cancel(reason) > _is_cancel(run.stop):
-        ctx.put_run(msgspec.structs.replace(run, stop=reason))
+    if reason != run.stop:
+        ctx.put_run(stopped)
     ctx.emit(run.node, StopRequested(run_id=run.run_id, token=run.token))
 
 
-def end_stopped(ctx: ApplyContext, run: Run, *, in_progress: bool = False, **fields: Any) -> Run:
-    """End a run with its stop reason, and record a detached attempt in progress as cancelled.
+def stop_detached(ctx: ApplyContext, run: Run, lease: Lease) -> None:
+    """Cancel the attempt of a stopped run whose target has `lease`. The target finds out from its next report."""
+    ending = lease.ending or Ending(attempt=_cancelled_attempt(ctx, run))
+    if lease.ending is not None or holds_lock(ctx, run):
+        keep_lock(ctx, run, ending, lease)
+    else:
+        end_stopped(ctx, run, attempts=with_attempt(run, ending.attempt), finished_ms=ctx.now_ms)
+
+
+def end_stopped(ctx: ApplyContext, run: Run, **fields: Any) -> Run:
+    """End a run with its stop reason.
 
     An attempt that never started is not counted, so a redrive reuses its number.
     """
     move = Transition.EXHAUST if run.stop == RUN_TIMEOUT else Transition.CANCEL
     attempts = fields.pop("attempts", run.attempts)
-    if in_progress:
-        attempts = with_attempt(run, _cancelled_attempt(ctx, run, fields.get("started_ms", run.started_ms)))
     attempt = attempts[-1].attempt if attempts else run.attempt
     fields |= {"attempts": attempts, "attempt": attempt}
     return change(ctx, run, move, reason=run.stop, stop=None, retry_at_ms=None, **fields)
 
 
-def _cancelled_attempt(ctx: ApplyContext, run: Run, started_ms: int | None) -> Attempt:
-    """Return the record of a cancelled asynchronous attempt. The target may continue, but its reports are rejected."""
+def _cancelled_attempt(ctx: ApplyContext, run: Run) -> Attempt:
     assert run.node is not None
     return Attempt(
         attempt=run.attempt,
         node=run.node,
         outcome=AttemptOutcome.CANCELLED,
         detail=run.stop,
-        started_ms=started_ms,
+        started_ms=run.started_ms,
         finished_ms=ctx.now_ms,
     )
 

@@ -283,7 +283,7 @@ def deadline_ms(run: Run) -> int | None:
         return min(filter(None, (wait.since_ms + DESTINATION_WAIT_MS, start_by_ms, run.end_by_ms)))
     if run.start_by_ms is not None and is_unstarted(run):
         return run.start_by_ms
-    return None if run.end_by_ms is None or run.state in FINAL_STATES else run.end_by_ms
+    return None if run.end_by_ms is None or run.state in FINAL_STATES or run.ending else run.end_by_ms
 
 
 def is_unstarted(run: Run) -> bool:

@@ -9,11 +9,14 @@ from msgspec.structs import replace
 
 from statemachine.access.tokens import is_worker_token
 from statemachine.model.limits import LOSSES_MAX
-from statemachine.model.records import DISCONNECTED, Attempt, AttemptOutcome, Run, RunState
+from statemachine.model.records import DISCONNECTED, Attempt, AttemptOutcome, Ending, Run, RunState
+from statemachine.model.targets import CALL_TYPES
 from statemachine.model.transitions import Transition
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
-from statemachine.runs.lifecycle import change, requeue, with_attempt
+from statemachine.runs.lifecycle import change, reason_code, requeue, with_attempt
+from statemachine.runs.locks import holds_lock, keep_lock
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import kind_of_lane
 
 
 class LossCause(StrEnum):
@@ -46,7 +49,7 @@ _PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED)
 def revoke_claim(ctx: ApplyContext, run: Run) -> None:
     """Revoke the claim on a held run, then queue the run for redelivery or end it."""
     if _may_have_started(ctx, run):
-        lose_attempt(ctx, run, _cause(ctx, run))
+        lose_attempt(ctx, run, _cause(ctx, run), has_lease_ended=run.session == DISCONNECTED)
     elif _must_stop(run):
         end_stopped(ctx, run, finished_ms=ctx.now_ms)
     else:
@@ -67,10 +70,19 @@ def _must_stop(run: Run) -> bool:
     return run.stop is not None
 
 
-def lose_attempt(ctx: ApplyContext, run: Run, cause: LossCause) -> None:
-    """Record a held run's attempt as lost, then queue the run for redelivery or end it."""
-    losses = run.losses + (cause not in _PLANNED)
-    attempts = with_attempt(run, _lost_attempt(ctx, run, cause))
+def lose_attempt(ctx: ApplyContext, run: Run, cause: LossCause, *, has_lease_ended: bool = False) -> None:
+    """End a held run's attempt as lost. The target of a call may outlast its caller, so a lock is kept."""
+    attempt, stop = _lost_attempt(ctx, run, cause), run.stop if _must_stop(run) else None
+    if not has_lease_ended and holds_lock(ctx, run) and kind_of_lane(run.lane) in CALL_TYPES:
+        keep_lock(ctx, run, Ending(attempt=attempt), stop=stop)
+    else:
+        record_loss(ctx, run, attempt)
+
+
+def record_loss(ctx: ApplyContext, run: Run, attempt: Attempt) -> None:
+    """Append a lost attempt, then queue the run for redelivery or end it."""
+    losses = run.losses + (reason_code(attempt.detail or "") not in _PLANNED)
+    attempts = with_attempt(run, attempt)
     final: dict[str, Any] = {"attempts": attempts, "losses": losses, "finished_ms": ctx.now_ms}
     if _must_stop(run):
         end_stopped(ctx, run, **final)

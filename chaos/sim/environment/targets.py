@@ -26,7 +26,7 @@ QUEUED_ONE_IN, QUEUED_S = 8, 0.2
 LONG_OUTPUT = b"more\n" * 300_000
 """Output size that exceeds the run log limit of one attempt."""
 ACCEPTED = Outcome(kind=OutcomeKind.ACCEPTED, status=202)
-TIMED_OUT = Outcome(kind=OutcomeKind.TIMED_OUT, detail="no response before the timeout")
+TIMED_OUT = Outcome(kind=OutcomeKind.TIMED_OUT, detail="no response before the timeout", is_unconfirmed=True)
 
 BEFORE_CALL = "before the target call"
 AFTER_CALL = "after the target call"

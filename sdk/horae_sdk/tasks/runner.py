@@ -50,6 +50,7 @@ IDLE_S = 1.0
 """Threads and connections end this long after the last attempt."""
 DETAIL_LENGTH_MAX = 500
 TRACEBACK_LENGTH_MAX = 64 * 1024
+_STOPPED = {"outcome": "failed", "detail": "The task was stopped."}
 
 
 @dataclass(kw_only=True, eq=False)
@@ -71,6 +72,9 @@ class Attempt:
     """The time of the request, and then that of the last heartbeat that returned a lease."""
     has_lease: bool = False
     is_submitted: bool = False
+    has_started: bool = False
+    is_fenced: bool = False
+    """True once the cluster has ended the attempt. Its result then only confirms that the function has returned."""
     future: Future[None] | None = None
     result: dict[str, Any] | None = None
     retry_s: float = RETRY_S_MIN
@@ -159,7 +163,7 @@ class Runner:
             self._changed.wait_for(lambda: not self._attempts, FLUSH_S)
             self._is_draining = False
 
-    # Reports. Each attempt has one timer or one report in flight.
+    # Reports. Each attempt has one timer or one report in flight, unless it is fenced and still running.
 
     def _report_in(self, attempt: Attempt, delay_s: float) -> None:
         attempt.timer = next(self._numbers)
@@ -193,8 +197,12 @@ class Runner:
         except Exception as error:
             silent_s = time.monotonic() - attempt.confirmed_s
             is_fenced = isinstance(error, Conflict | NotFound)
+            if is_fenced and attempt.is_fenced:
+                return self._forget(attempt)
             if silent_s > SILENCE_S_MAX or (is_fenced and (attempt.has_lease or silent_s > EARLY_FENCE_S)):
                 log.warning("Stopping task %s, run %s: %s", attempt.task, attempt.run.run_id, error)
+                if is_fenced and attempt.has_lease and result is None:
+                    return self._stop_and_confirm(attempt)
                 _stop(attempt)
                 return self._forget(attempt)
             if not is_fenced and not attempt.has_warned:
@@ -205,6 +213,16 @@ class Runner:
             delay_s = attempt.retry_s = min(attempt.retry_s * 2, RETRY_S_MAX)
         with self._changed:
             return self._report_in(attempt, delay_s if attempt.result is result else 0)
+
+    def _stop_and_confirm(self, attempt: Attempt) -> None:
+        """Stop the function, and report once it has returned, which frees the run's lock."""
+        with self._changed:
+            attempt.is_fenced = True
+            _stop(attempt)
+            if attempt.result is not None:
+                self._report_in(attempt, 0)
+            elif not attempt.has_started:
+                self._finish(attempt, _STOPPED)
 
     def _heartbeat(self, attempt: Attempt) -> bool:
         """Return whether the attempt has a lease, and start it if so."""
@@ -244,7 +262,9 @@ class Runner:
         if time.monotonic() - attempt.confirmed_s > jobs.HEARTBEAT_S / 2:
             attempt.is_submitted = False  # The lease may have ended during the wait. The next heartbeat decides.
             return False
-        return not attempt.run.stop.is_set()
+        with self._changed:
+            attempt.has_started = not attempt.run.stop.is_set()
+            return attempt.has_started
 
     def _call(self, attempt: Attempt) -> None:
         if self._may_start(attempt):
@@ -271,8 +291,10 @@ class Runner:
 
     def _finish(self, attempt: Attempt, result: dict[str, Any]) -> None:
         with self._changed:
-            attempt.result = attempt.result or result
-            if attempt.timer is not None:
+            if attempt.result is not None:
+                return
+            attempt.result = _STOPPED if attempt.is_fenced else result  # It may have returned before its work was done.
+            if attempt.timer is not None or attempt.is_fenced:
                 self._report_in(attempt, 0)
 
 

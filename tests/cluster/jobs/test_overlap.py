@@ -54,7 +54,9 @@ async def test_runs_of_a_job_never_overlap_when_the_leader_is_killed(
     await until("the killed leader holds no runs", lambda: taken_over(api, list(held), leader), 25)
     gate.open.set()
     for job_id in policies:
-        await until("two runs succeed", partial(has_succeeded_twice, api, job_id), 15)
+        await until(
+            "two runs succeed", partial(has_succeeded_twice, api, job_id), 25
+        )  # A replaced call keeps its lock.
     await spread(list(policies), lambda job_id: api.call("POST", f"/v1/jobs/{job_id}:pause", json={}))
     for job_id, policy in policies.items():
         runs = await final_runs_of(api, job_id)

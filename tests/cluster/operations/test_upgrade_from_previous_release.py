@@ -60,7 +60,7 @@ async def test_rolling_upgrade_keeps_every_job_and_tick(
 ) -> None:
     assert await releases_of(api) == {PREVIOUS_RELEASE: 3}
     await start_worker(cluster, api, tmp_path, previous)
-    often = {"schedule": "@every 1s", "target": http_target(sink.url), "misfire_grace_s": 600}
+    often = {"schedule": "@every 1s", "target": http_target(sink.url), "misfire_grace_s": 600, "lease_s": 10}
     beats = {
         policy: (await create(api, policy, **often, overlap_policy=policy))["job_id"] for policy in OVERLAP_POLICIES
     }

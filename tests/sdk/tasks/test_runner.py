@@ -12,6 +12,7 @@ import httpx
 import pytest
 
 from horae_sdk.tasks import Run, jobs, runner
+from horae_sdk.tasks.context import CURRENT_RUN
 from horae_sdk.tasks.runner import Attempt, Runner
 from tests.support.applications import eventually
 
@@ -21,6 +22,7 @@ class Cluster:
 
     def __init__(self) -> None:
         self.status, self.lease = 200, "2035-01-01T00:00:00Z"
+        self.is_stopping = False
         self.heartbeats: list[str] = []
         self.completed: dict[str, str] = {}
         self.runner = Runner(threads=1, tls=None)
@@ -30,6 +32,8 @@ class Cluster:
         response = httpx.Response(self.status, json={"lease_until": self.lease})
         if verb == "heartbeat":
             self.heartbeats.append(run_id)
+            if self.is_stopping:
+                return httpx.Response(409, json={})
         elif response.is_success:
             self.completed[run_id] = json.loads(request.content)["outcome"]
         return response
@@ -57,6 +61,20 @@ def test_function_starts_once_and_only_with_a_lease(cluster: Cluster) -> None:
     cluster.lease = lease
     eventually(lambda: cluster.completed == {"a": "succeeded"})
     assert calls == [lease]
+
+
+def test_stop_is_confirmed_only_after_the_function_returns(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(runner, "HEARTBEATS_PER_LEASE", 1000)
+    started, stopped, release = threading.Event(), threading.Event(), threading.Event()
+    cluster.call("running", lambda: (started.set(), CURRENT_RUN.get().stop.wait(60), stopped.set(), release.wait(60)))
+    assert started.wait(60)
+    cluster.call("waiting", lambda: None)
+    eventually(lambda: cluster.heartbeats.count("waiting") > 1)
+    cluster.is_stopping = True
+    assert stopped.wait(60)
+    eventually(lambda: cluster.completed == {"waiting": "failed"})
+    release.set()
+    eventually(lambda: cluster.completed.get("running") == "failed")
 
 
 @pytest.mark.slow

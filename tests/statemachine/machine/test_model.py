@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.model.records import JobStats, Run, RunState, Session
+from statemachine.model.records import Attempt, JobStats, Run, RunState, Session
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_backfill, decode_run, decode_stats
@@ -143,11 +143,15 @@ def without_lane(run: Run) -> Run:
     The tests of the dead list cover the content of `death`.
     """
     assert (run.death is not None) == (run.state is RunState.DEAD)
-    attempts = tuple(
-        replace(attempt, detail=str(attempt.detail).partition(":")[0]) if attempt.outcome == "lost" else attempt
-        for attempt in run.attempts
-    )
+    attempts = tuple(map(without_explanation, run.attempts))
+    if run.lease is not None and run.ending is not None:
+        ending = replace(run.ending, attempt=without_explanation(run.ending.attempt))
+        run = replace(run, lease=replace(run.lease, ending=ending))
     return replace(run, lane=b"", run_on={}, attempts=attempts, waits=(), death=None)
+
+
+def without_explanation(attempt: Attempt) -> Attempt:
+    return replace(attempt, detail=str(attempt.detail).partition(":")[0]) if attempt.outcome == "lost" else attempt
 
 
 def state_of_model(model: Model) -> dict[str, Any]:

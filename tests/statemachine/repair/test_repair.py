@@ -277,8 +277,8 @@ def test_repairing_a_run_promotes_the_run_that_it_blocked(owned: Driver) -> None
     detach = {"left_ms": 60_000, "heartbeat_ms": 5_000, "backoff_ms": 0, "started_ms": NOW_MS}
     owned.apply(c.Detach(now_ms=NOW_MS, run_id=first, token=1, **detach))
     assert owned.run(second).parked
-    for renewal in range(1, 25):
-        owned.renew(renewal=renewal, now_ms=NOW_MS + HOUR_MS)
+    for at_ms in range(NOW_MS, NOW_MS + HOUR_MS + 1, 15_000):  # Longer steps would be outages.
+        owned.apply(c.SetClock(now_ms=at_ms, epoch=0))
     found_at = {item.table: code for item, code in repair_codes(owned, NOW_MS + HOUR_MS)}
     assert (found_at["timers"], found_at["parked"]) == (Defect.TIMER, HEALTHY)
     assert owned.run(second).state is RunState.CLAIMED

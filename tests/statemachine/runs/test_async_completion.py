@@ -61,6 +61,8 @@ def test_a_wrong_clock_cannot_end_a_lease_early(detached: Driver) -> None:
 
 
 def test_heartbeats_extend_the_lease_up_to_the_timeout(detached: Driver) -> None:
+    detached.apply(c.SetClock(now_ms=NOW_MS, epoch=0))
+    detached.put("A", version=2, first_due_ms=None)  # An overdue tick would make the idle time an outage.
     for step in range(1, 7):
         assert try_expire(detached, NOW_MS + 9 * step * SECOND, step).code == "leased"
         beat = c.Heartbeat(now_ms=NOW_MS + 9 * step * SECOND, run_id=RUN_ID, token=1)

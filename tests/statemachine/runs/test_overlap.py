@@ -46,7 +46,7 @@ ENDS: dict[str, list[c.Command]] = {
     "withdrawn": [c.Withdraw(now_ms=NOW_MS, run_id=manual("a"), token=1, reason="deadline: late")],
     "a lapsed lease": [
         c.Detach(
-            now_ms=NOW_MS, run_id=manual("a"), token=1, started_ms=NOW_MS, left_ms=5, heartbeat_ms=5, backoff_ms=0
+            now_ms=NOW_MS, run_id=manual("a"), token=1, started_ms=NOW_MS, left_ms=50, heartbeat_ms=5, backoff_ms=0
         ),
         c.RenewSession(now_ms=NOW_MS + 10, node="n1", incarnation=1, renewal=1),
         c.Release(now_ms=NOW_MS + 10, run_id=manual("a"), token=1),

@@ -80,6 +80,7 @@ def every_report(run_id: str, token: int, now_ms: int) -> list[c.Command]:
         c.Finish(**about, **times, outcome=AttemptOutcome.SUCCEEDED),
         c.FinishUnsent(**about, **times, outcome=AttemptOutcome.FAILED),
         c.FinishUnavailable(**about, **times, outcome=AttemptOutcome.FAILED, is_unsent=True),
+        c.FinishUnconfirmed(**about, **times, outcome=AttemptOutcome.TIMED_OUT),
         c.FinishFinal(**about, **times, outcome=AttemptOutcome.FAILED, by="header"),
         c.Withdraw(**about),
         c.Abandon(**about, cause="job_missing"),

@@ -244,6 +244,7 @@ _PARSERS = {
     "finish": _finish,
     "finish_final": _finish,
     "finish_unavailable": _finish,
+    "finish_unconfirmed": _finish,
     "finish_unsent": _finish,
     "start": _start,
     "expire_leases": _expire_leases,

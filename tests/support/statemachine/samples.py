@@ -55,6 +55,7 @@ COMMANDS: list[c.Command] = [
     c.FinishUnavailable(
         now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, started_ms=1, finished_ms=2, is_unsent=True
     ),
+    c.FinishUnconfirmed(now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, started_ms=1, finished_ms=2),
     c.FinishFinal(now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, started_ms=1, finished_ms=2, by="code"),
     c.Abandon(now_ms=1, run_id="r", token=1, cause="node_drained"),
     c.Detach(now_ms=1, run_id="r", token=1, started_ms=1, left_ms=9, heartbeat_ms=5, backoff_ms=3),

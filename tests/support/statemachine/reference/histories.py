@@ -12,6 +12,7 @@ from typing import Any
 
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
+from msgspec.structs import asdict
 
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptLease, AttemptOutcome, Calendar, Job, Run, RunState, Team
@@ -293,7 +294,7 @@ def abandon(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 def finish(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     run_id, token = _target(model, numbers, *HELD)
     outcomes = (AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT, AttemptOutcome.CANCELLED)
-    return c.Finish(
+    report = c.Finish(
         now_ms=now_ms,
         run_id=run_id,
         token=token,
@@ -304,6 +305,8 @@ def finish(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         retry_at_ms=now_ms + SECOND * numbers.below(3),
         log_bytes=numbers.pick((None, 7)),
     )
+    is_answered = report.status is not None or report.outcome is AttemptOutcome.SUCCEEDED
+    return report if is_answered else c.FinishUnconfirmed(**asdict(report))
 
 
 def withdraw(model: Model, numbers: Numbers, now_ms: int) -> c.Command:

@@ -16,12 +16,14 @@ from msgspec.structs import replace
 
 from statemachine.dead.causes import cause_of
 from statemachine.model.fair_share import headroom
+from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import (
     Attempt,
     AttemptClaim,
     AttemptOutcome,
     Backfill,
     Calendar,
+    Ending,
     Job,
     Lease,
     Run,
@@ -840,7 +842,7 @@ class Model:
         if run is None:
             return c.PlainReply(code="unknown_run")
         lost = run.attempts[-1].outcome is AttemptOutcome.LOST if run.attempts else run.redelivered
-        if run.token != token or run.state is RunState.QUEUED or (lost and run.state not in HELD):
+        if run.token != token or run.state is RunState.QUEUED or (lost and run.state not in HELD) or run.ending:
             self.counts["fenced_writes"] += 1
             return c.PlainReply(code="fenced")
         return run if run.state in states else c.PlainReply(code="illegal_state", detail=run.state.value)
@@ -882,10 +884,37 @@ class Model:
             run, command.outcome, started_ms, finished_ms, command.status, log_bytes=command.log_bytes or 0
         )
         run = self.set(run, log_bytes=command.log_bytes)
+        if isinstance(command, c.FinishUnconfirmed) and self.holds_lock(run):
+            self.keep_lock(run, self.retry_at(command), run.lease)
+            return c.PlainReply()
         self.after_attempt(run, command.outcome, self.retry_at(command))
         if run.exclusive and job is not None:
             self.release_next_tick(job)
         return c.PlainReply()
+
+    finish_unconfirmed = finish
+
+    def holds_lock(self, run: Run) -> bool:
+        if not run.exclusive or (job := self.jobs.get(run.job_id)) is None:
+            return False
+        is_limited = self.limit(job, job.overlap_policy) or run.overlap_policy not in (None, "allow")
+        return bool(is_limited) or str(run.stop).startswith("replaced")
+
+    def keep_lock(self, run: Run, retry_at_ms: int = 0, lease: Lease | None = None) -> None:
+        """Take the run's last attempt back, and keep it in a lease."""
+        lease = lease or Lease(until_ms=self.now_ms + MINUTE, ends_ms=TIME_MS_MAX, heartbeat_ms=MINUTE, backoff_ms=0)
+        lease = replace(lease, ending=Ending(attempt=run.attempts[-1], retry_at_ms=retry_at_ms))
+        run = self.set(run, attempts=run.attempts[:-1], finished_ms=None)
+        self.set(run, state=RunState.RUNNING, lease=lease, session=None, ahead=False)
+
+    def free_lock(self, run: Run, ending: Ending, token: int | None = None) -> None:
+        run = self.set(run, attempts=(*run.attempts, replace(ending.attempt, token=token)), finished_ms=self.now_ms)
+        if ending.attempt.outcome is not AttemptOutcome.LOST:
+            self.after_attempt(run, ending.attempt.outcome, max(ending.retry_at_ms, self.now_ms))
+            return
+        if run.stop is None and run.has_started and run.end_by_ms is not None and run.end_by_ms <= self.now_ms:
+            run = self.set(run, stop="run_timeout")
+        self.after_loss(run)
 
     def release_next_tick(self, job: Job) -> None:
         ticks = [run for run in self.runs_of(job.job_id) if run.kind is RunKind.SCHEDULED]
@@ -992,7 +1021,7 @@ class Model:
         self.revoke_claim(run, command.cause)
         return c.PlainReply()
 
-    def revoke_claim(self, run: Run, cause: str | None = None) -> None:
+    def revoke_claim(self, run: Run, cause: str | None = None, *, is_expired: bool = False) -> None:
         if run.stop == "run_timeout" and run.state is RunState.CLAIMED and not run.has_started:
             run = self.set(run, stop=None)
         if cause is None and run.started_ms is None and (run.commit_start or run.release_ms > self.now_ms):
@@ -1007,9 +1036,14 @@ class Model:
         cause = cause or ("node_shutdown" if session.draining else "session_expired")
         known_ms = run.started_ms if run.state is RunState.RUNNING or run.delivery == "at_most_once" else None
         lost = self.end_attempt(run, AttemptOutcome.LOST, known_ms, self.now_ms, detail=cause)
-        run = self.set(
-            lost, started_ms=run.started_ms, losses=run.losses + (cause not in ("node_shutdown", "node_drained"))
-        )
+        run = self.set(lost, started_ms=run.started_ms)
+        if not is_expired and self.need_of(run).kind == "http" and self.holds_lock(run):
+            self.keep_lock(run)
+        else:
+            self.after_loss(run)
+
+    def after_loss(self, run: Run) -> None:
+        run = self.set(run, losses=run.losses + (run.attempts[-1].detail not in ("node_shutdown", "node_drained")))
         if run.stop is not None:
             self.end_stopped(run)
         elif run.delivery == "at_most_once" or run.losses == 10:
@@ -1112,7 +1146,7 @@ class Model:
             return c.PlainReply(code="renewed")
         for run_id in command.run_ids:
             if (run := self.runs[run_id]) in self.claims(command.node, 0):
-                self.revoke_claim(run, "node_shutdown" if session.draining else "lease_expired")
+                self.revoke_claim(run, "node_shutdown" if session.draining else "lease_expired", is_expired=True)
         return c.PlainReply()
 
     def end(self, session: Session) -> None:
@@ -1152,10 +1186,7 @@ class Model:
         if isinstance(run, c.Reply):
             return run
         started_ms = self.clamp_time(run, command.started_ms)
-        if run.stop is not None:
-            started = self.set(run, started_ms=started_ms, log_bytes=command.log_bytes)
-            self.end_stopped(started, in_progress=True, finished_ms=self.now_ms)
-        elif run.lease is None:
+        if run.lease is None:
             ends_ms = self.now_ms + command.left_ms
             lease = Lease(
                 until_ms=min(self.now_ms + command.heartbeat_ms, ends_ms),
@@ -1164,7 +1195,10 @@ class Model:
                 backoff_ms=command.backoff_ms,
             )
             fields = {"started_ms": started_ms, "log_bytes": command.log_bytes}
-            self.set(run, state=RunState.RUNNING, lease=lease, session=None, ahead=False, **fields)
+            if run.stop is not None:
+                self.stop_detached(self.set(run, **fields), lease)
+            else:
+                self.set(run, state=RunState.RUNNING, lease=lease, session=None, ahead=False, **fields)
         return c.PlainReply()
 
     def in_progress(self, command: c.Heartbeat | c.Complete) -> Run | c.Reply:
@@ -1183,6 +1217,9 @@ class Model:
             return run
         if run.lease is None:
             return c.LeaseReply()
+        if run.ending is not None:
+            self.counts["fenced_writes"] += 1
+            return c.PlainReply(code="fenced", detail="stopping")
         extended_ms = min(self.now_ms + run.lease.heartbeat_ms, run.lease.ends_ms)
         until_ms = max(extended_ms, run.lease.until_ms)
         self.set(run, lease=replace(run.lease, until_ms=until_ms, progress=command.progress or run.lease.progress))
@@ -1190,11 +1227,15 @@ class Model:
 
     def complete(self, command: c.Complete) -> c.Reply:
         done = self.runs[command.run_id].attempts if command.run_id in self.runs else ()
-        if (command.token, command.outcome) in [(item.token, item.outcome) for item in done]:
+        has_succeeded = command.outcome == "succeeded"
+        if (command.token, has_succeeded) in [(item.token, item.outcome == "succeeded") for item in done]:
             return c.PlainReply()
         run = self.in_progress(command)
         if isinstance(run, c.Reply):
             return run
+        if run.ending is not None and not has_succeeded:
+            self.free_lock(run, run.ending, command.token)
+            return c.PlainReply()
         run = self.end_attempt(
             run,
             command.outcome,
@@ -1215,11 +1256,22 @@ class Model:
         assert lease is not None
         if self.clock_ms < lease.until_ms:
             return c.PlainReply(code="leased")
+        _, back_ms = self.absences.outage or (0, 0)
+        grace_ms = max(back_ms + 30 * SECOND, min(back_ms + lease.heartbeat_ms, lease.ends_ms))
+        if (run.claimed_ms or 0) < back_ms and self.clock_ms < grace_ms:
+            self.set(run, lease=replace(lease, until_ms=grace_ms))
+            return c.PlainReply()
+        if lease.ending is not None:
+            self.free_lock(run, lease.ending)
+            return c.PlainReply()
         detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
         if not self.sessions[run.node or ""].live:
             detail += f"; node {run.node} is down, so check that the target tries every URL in Horae-Callback-Urls"
         run = self.end_attempt(run, AttemptOutcome.TIMED_OUT, run.started_ms, self.now_ms, detail=detail)
-        self.after_attempt(run, AttemptOutcome.TIMED_OUT, self.now_ms + lease.backoff_ms)
+        if lease.until_ms >= lease.ends_ms and self.holds_lock(run):
+            self.keep_lock(run, self.now_ms + lease.backoff_ms)
+        else:
+            self.after_attempt(run, AttemptOutcome.TIMED_OUT, self.now_ms + lease.backoff_ms)
         return c.PlainReply()
 
     # Cancellation, redrive and deadlines
@@ -1273,7 +1325,7 @@ class Model:
             return c.PlainReply(code="unknown_run")
         waits = run.state in (RunState.SCHEDULED, RunState.QUEUED) and not run.has_started
         begins = waits and run.start_by_ms is not None
-        if run.state in FINAL or command.at_ms != (run.start_by_ms if begins else run.end_by_ms):
+        if run.state in FINAL or run.ending or command.at_ms != (run.start_by_ms if begins else run.end_by_ms):
             return c.PlainReply(code="no_deadline")
         if self.clock_ms < command.at_ms:
             return c.PlainReply(code="clock_off")
@@ -1284,25 +1336,23 @@ class Model:
         return c.PlainReply()
 
     def stop(self, run: Run, why: str) -> None:
-        if run.state not in HELD or run.lease is not None:
-            in_progress = run.lease is not None
-            self.end_stopped(self.set(run, stop=why, lease=None), in_progress=in_progress, finished_ms=self.now_ms)
-            return
         if run.stop is None or why.startswith("cancelled") > run.stop.startswith("cancelled"):
-            self.set(run, stop=why)
-        self.events.append((run.node or "", ev.StopRequested(run_id=run.run_id, token=run.token)))
+            run = self.set(run, stop=why)
+        if run.state not in HELD:
+            self.end_stopped(run, finished_ms=self.now_ms)
+        elif run.lease is None:
+            self.events.append((run.node or "", ev.StopRequested(run_id=run.run_id, token=run.token)))
+        elif run.ending is None:
+            self.stop_detached(run, run.lease)
 
-    def end_stopped(self, run: Run, *, in_progress: bool = False, **fields: Any) -> None:
-        if in_progress:
-            cut = Attempt(
-                attempt=run.attempt,
-                node=run.node or "",
-                outcome=AttemptOutcome.CANCELLED,
-                detail=run.stop,
-                started_ms=run.started_ms,
-                finished_ms=self.now_ms,
-            )
-            fields["attempts"] = (*run.attempts, cut)
+    def stop_detached(self, run: Run, lease: Lease) -> None:
+        run = self.end_attempt(run, AttemptOutcome.CANCELLED, run.started_ms, self.now_ms, detail=run.stop)
+        if self.holds_lock(run):
+            self.keep_lock(run, lease=lease)
+        else:
+            self.end_stopped(run)
+
+    def end_stopped(self, run: Run, **fields: Any) -> None:
         state = RunState.DEAD if run.stop == "run_timeout" else RunState.CANCELLED
         ended = self.set(run, stop=None, retry_at_ms=None, **fields)
         tried = [attempt.attempt for attempt in ended.attempts]

@@ -1,0 +1,109 @@
+"""The state of a run whose target has not confirmed the end of its attempt."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import asdict, replace
+
+from chaos.fuzz.invariants import check
+from statemachine.model.groups import GroupSpec
+from statemachine.model.records import AttemptOutcome, Run
+from statemachine.model.targets import CommandTarget, HttpTarget
+from statemachine.protocol import commands as c
+from tests.support.statemachine.driver import NOW_MS, Driver
+from tests.support.statemachine.runs import claims, finish, manual, run_now
+
+RUN, NEXT = manual("A", "1"), manual("A", "2")
+ABOUT: dict[str, Any] = {"now_ms": NOW_MS, "run_id": RUN, "token": 1}
+FAILED = asdict(finish(RUN, AttemptOutcome.FAILED))
+TIMEOUT = c.FinishUnconfirmed(**asdict(finish(RUN, AttemptOutcome.TIMED_OUT)))
+LOSS = c.Abandon(**ABOUT, cause="node_shutdown")
+DETACH = c.Detach(**ABOUT, started_ms=NOW_MS, left_ms=7_200_000, heartbeat_ms=10_000, backoff_ms=0)
+CANCEL = c.CancelRun(now_ms=NOW_MS, run_id=RUN)
+
+
+def begin(driver: Driver, limit: int | None = 1, **fields: Any) -> None:
+    """Start RUN, with NEXT behind it in their group."""
+    driver.apply(c.SetClock(now_ms=NOW_MS, epoch=0))
+    driver.apply(c.PutGroup(now_ms=NOW_MS, team="t", name="g", spec=GroupSpec(max_concurrent=limit)))
+    driver.put(**{"group": "g", "target": HttpTarget(url="http://a"), "lease_s": 10, "first_due_ms": None} | fields)
+    driver.apply(run_now("A", "1"), run_now("A", "2"))
+
+
+def release(driver: Driver, after_ms: int) -> Run:
+    driver.apply(c.SetClock(now_ms=NOW_MS + after_ms, epoch=0), c.Release(**ABOUT | {"now_ms": NOW_MS + after_ms}))
+    check(driver)
+    return driver.run(RUN)
+
+
+@pytest.mark.parametrize(
+    ("commands", "state", "outcome"),
+    [
+        ([TIMEOUT], "retrying", "timed_out"),
+        ([replace(TIMEOUT, is_final=True)], "dead", "timed_out"),
+        ([c.FinishUnavailable(**FAILED, is_unsent=False, is_unconfirmed=True)], "retrying", "failed"),
+        ([TIMEOUT, CANCEL], "cancelled", "timed_out"),
+        ([DETACH, CANCEL], "cancelled", "cancelled"),
+        ([CANCEL, DETACH], "cancelled", "cancelled"),
+        ([replace(DETACH, left_ms=0), c.Release(**ABOUT)], "retrying", "timed_out"),
+        ([LOSS], "claimed", "lost"),
+        ([c.DeleteJob(now_ms=NOW_MS, job_id="A"), TIMEOUT], "retrying", "timed_out"),
+    ],
+)
+def test_the_result_waits_for_the_lease(owned: Driver, commands: list[c.Command], state: str, outcome: str) -> None:
+    begin(owned)
+    assert not claims(owned.apply(*commands))
+    assert [reply.code for reply in owned.apply(c.Heartbeat(**ABOUT), finish(RUN), DETACH).replies] == 3 * ["fenced"]
+    assert release(owned, 9_999).state == "running"
+    run = release(owned, 10_000)
+    assert (run.state, [one.outcome for one in run.attempts], run.retries) == (state, [outcome], 0)
+
+
+@pytest.mark.parametrize(
+    "report", [c.Finish(**FAILED), c.FinishUnsent(**FAILED), c.FinishUnavailable(**FAILED, is_unsent=True)]
+)
+def test_an_answered_or_unsent_call_frees_the_lock_at_once(owned: Driver, report: c.Finish) -> None:
+    begin(owned)
+    assert claims(owned.apply(report)) == [("n1", NEXT)]
+
+
+def test_a_killed_command_frees_the_lock_at_once(owned: Driver) -> None:
+    begin(owned, target=CommandTarget(argv=("true",)))
+    assert claims(owned.apply(LOSS))
+
+
+@pytest.mark.parametrize("fields", [{}, {"misfire_policy": "catch_up"}])
+def test_a_run_without_a_lock_does_not_wait(owned: Driver, fields: dict[str, Any]) -> None:
+    begin(owned, None, **fields)
+    owned.apply(TIMEOUT)
+    assert owned.run(RUN).state == "retrying"
+
+
+@pytest.mark.parametrize(("reported", "recorded"), [("succeeded", "succeeded"), ("failed", "timed_out")])
+def test_a_report_from_the_target_frees_the_lock(owned: Driver, reported: str, recorded: str) -> None:
+    begin(owned)
+    report = c.Complete(**ABOUT, outcome=AttemptOutcome(reported))
+    assert claims(owned.apply(TIMEOUT, report)) == [("n1", NEXT)]
+    assert owned.apply(report).reply.code == "ok"
+    assert [one.outcome for one in owned.run(RUN).attempts] == [recorded]
+
+
+def test_a_lost_call_is_not_redelivered_after_its_run_timeout(owned: Driver) -> None:
+    begin(owned, run_timeout_s=5)
+    owned.apply(c.Start(**ABOUT, started_ms=NOW_MS), LOSS)
+    assert release(owned, 10_000).reason == "run_timeout"
+
+
+@pytest.mark.parametrize("report", [DETACH, TIMEOUT])
+def test_a_lease_is_extended_once_after_an_outage_or_restore(owned: Driver, report: c.Command) -> None:
+    begin(owned)
+    owned.apply(report)
+    states = [release(owned, after_ms).state for after_ms in (3_600_000, 3_615_000, 3_629_999, 3_630_000)]
+    assert states == ["running", "running", "running", "retrying"]
+
+
+def test_version_5_gets_the_report_that_it_knows() -> None:
+    assert c.FinishUnconfirmed(**FAILED).as_version_5() == c.Finish(**FAILED)
+    assert c.FinishUnconfirmed(**FAILED, is_final=True).as_version_5() == c.FinishFinal(**FAILED, by="code")
