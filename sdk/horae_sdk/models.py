@@ -749,6 +749,7 @@ class FindingResponse(TypedDict):
         "tick_overdue",
         "timeout",
         "tls_error",
+        "unconfirmed",
         "waiting",
         "wrong_next_tick",
     ]
@@ -1178,7 +1179,8 @@ class JobResponse(TypedDict):
     """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
     lease_s: float
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost."""
+    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    working."""
     delivery: Literal["at_least_once", "at_most_once"]
     """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
     run dead. A run that had not started is always reassigned."""
@@ -1329,7 +1331,8 @@ class JobChangedResponse(TypedDict):
     """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
     lease_s: float
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost."""
+    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    working."""
     delivery: Literal["at_least_once", "at_most_once"]
     """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
     run dead. A run that had not started is always reassigned."""
@@ -1534,7 +1537,8 @@ class JobRequest(TypedDict):
     """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
     lease_s: NotRequired[timedelta | float | str]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost."""
+    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    working."""
     delivery: NotRequired[Literal["at_least_once", "at_most_once"]]
     """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
     run dead. A run that had not started is always reassigned."""
@@ -1641,7 +1645,8 @@ class JobRequestPatch(TypedDict):
     """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
     lease_s: NotRequired[timedelta | float | str | None]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost."""
+    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    working."""
     delivery: NotRequired[Literal["at_least_once", "at_most_once"] | None]
     """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
     run dead. A run that had not started is always reassigned."""

@@ -157,6 +157,7 @@ async def test_error_status_is_reported_and_not_retried(executor: GrpcExecutor) 
     async with grpc_server(respond) as server:
         outcome, log = await attempt(executor, server.address)
     assert outcome == Outcome(kind=OutcomeKind.FAILED, status=14, detail="gRPC UNAVAILABLE: try later")
+    assert not outcome.is_unconfirmed
     assert (json.loads(log), len(server.calls)) == ({"code": "UNAVAILABLE", "message": "try\nlater"}, 1)
 
 
@@ -178,7 +179,9 @@ async def test_server_gets_the_deadline_and_the_cancellation(executor: GrpcExecu
         with pytest.raises(asyncio.CancelledError):
             await running
         await ended.wait()
-        assert (await attempt(executor, server.address, timeout_s=0.2))[0].kind == OutcomeKind.TIMED_OUT
+        outcome, _ = await attempt(executor, server.address, timeout_s=0.2)
+        assert outcome.kind == OutcomeKind.TIMED_OUT
+        assert outcome.is_unconfirmed or remaining_s.empty()  # On a busy machine, it may time out before the call.
 
 
 async def test_timeout_does_not_kill_a_starting_converter() -> None:
@@ -315,4 +318,4 @@ async def test_call_whose_connection_breaks_is_not_unsent(executor: GrpcExecutor
         running = asyncio.create_task(attempt(executor, server.address))
         await received.wait()
     outcome, _ = await running
-    assert (outcome.kind, outcome.is_unsent) == ("failed", False)
+    assert (outcome.kind, outcome.is_unsent, outcome.is_unconfirmed) == ("failed", False, True)

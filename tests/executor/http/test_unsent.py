@@ -24,6 +24,7 @@ async def is_unsent(url: str, rules: EgressRules | None = None, **fields: object
     outcome = await run(http, assignment(url, **fields))  # type: ignore[arg-type]
     await http.close()
     assert outcome.kind in ("failed", "timed_out")
+    assert not (outcome.is_unsent and outcome.is_unconfirmed)
     return outcome.is_unsent
 
 
@@ -60,6 +61,22 @@ async def test_closed_connection_is_not_unsent() -> None:
 
     async with serving_raw(hang_up) as url:
         assert not await is_unsent(url)
+
+
+@pytest.mark.parametrize(
+    ("status", "length", "expected"), [(0, 0, True), (200, 9, True), (504, 0, True), (500, 0, False)]
+)
+async def test_only_a_complete_answer_of_the_target_confirms_the_end(status: int, length: int, expected: bool) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if status:
+            writer.write(f"HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n".encode())
+        writer.close()
+
+    http = HttpExecutor()
+    async with serving_raw(respond) as url:
+        outcome = await run(http, assignment(url))
+    await http.close()
+    assert (outcome.kind, outcome.is_unconfirmed) == ("failed", expected)
 
 
 async def test_failure_after_a_redirect_is_not_unsent() -> None:
