@@ -56,7 +56,7 @@ class Driver:
             if (messages := self._node.skip_step()) is None:
                 break
             self._send(messages)
-        ready = self._node.step()
+        ready = self._node.step(self._standby)
         self._send(ready.immediate)
         self._node.commit(self._standby)
         self._send(ready.held)

@@ -1,4 +1,4 @@
-"""The thread that runs the Raft process's loop while the main thread waits for a slow commit.
+"""The thread that runs the Raft process's loop while the main thread is in a slow apply or commit.
 
 LMDB must commit on the thread that began the transaction, and releases the GIL meanwhile. Moving the loop instead of
 the commit also keeps thread switches out of fast commits, which cost only a lock release and acquisition.
@@ -13,11 +13,11 @@ from collections.abc import Callable
 from typing import Final
 
 TAKEOVER_S: Final = 0.04
-"""The thread takes over once a commit has lasted for one to two times this long."""
+"""The thread takes over once an apply or commit has lasted for one to two times this long."""
 
 
 class Standby:
-    """A context for a commit. If the commit is slow, a thread calls `turn` until it ends or `turn` returns False.
+    """A context for an apply or commit. If it is slow, a thread calls `turn` until it ends or `turn` returns False.
 
     `turn` must wait only in `selector`. It never runs outside the context, and its exception is raised on exit.
     """

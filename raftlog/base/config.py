@@ -67,7 +67,7 @@ class RaftConfig:
     """Maximum proposals in flight per lane. The load may allow fewer."""
     batch_bytes_max: int = 32 * 1024
     """Maximum size of a batch of several commands. An entry is applied without interruption, so a large one delays
-    heartbeats and urgent proposals.
+    urgent proposals.
     """
     client_linger_s: float = 0.02
     """Longest wait of client commands for the result of the previous batch, unless they fill half a batch.

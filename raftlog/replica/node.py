@@ -9,7 +9,7 @@ The driver runs each tick in this order, on input or at `next_deadline()`:
     send ready.held             (acknowledgements, votes and results, which are now durable)
     deliver ready.results, ready.read_states, ready.events and ready.status
 
-While a commit is slow, the driver keeps passing inputs, and calls `step_during_commit()` instead of `step()`.
+While an apply or a commit is slow, the driver keeps passing inputs, and calls `step_during_commit()`.
 
 Any exception other than RECOVERABLE_ERRORS aborts the open transaction and closes the node. Every later call raises
 LogFatalError, and the process must exit. The peer messages are in base/messages.py.
@@ -19,10 +19,11 @@ from __future__ import annotations
 
 import logging
 import random as random_module
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from math import inf
 from types import TracebackType
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -179,6 +180,8 @@ class RaftNode:
         self._commit_started_at: float | None = None
         """Set from a step until its commit has finished."""
         self._has_transaction = False
+        self._applying: AbstractContextManager[None] = nullcontext()
+        self._apply_started_at: float | None = None
         self._has_stepped_during_commit = False
         """True if the last step's status is outdated, and input from during its commit may need another step."""
         try:
@@ -352,9 +355,13 @@ class RaftNode:
         immediate, self._outbox.immediate = self._outbox.immediate, []
         return immediate
 
-    def step(self) -> Ready:
-        """Run elections, replication and apply. Must be followed by `commit()`."""
+    def step(self, applying: AbstractContextManager[None] | None = None) -> Ready:
+        """Run elections, replication and apply. Must be followed by `commit()`.
+
+        Each entry is applied inside `applying`, where another thread may use this node as during a commit.
+        """
         with self._call_guard:
+            self._applying = applying or nullcontext()
             if self._commit_started_at is not None:
                 raise LogFatalError("step() was called before the previous step was committed")
             self._commit_started_at, self._has_stepped_during_commit = self._clock(), False
@@ -380,9 +387,13 @@ class RaftNode:
     def step_during_commit(self) -> Ready:
         """Run the work that needs no disk: heartbeats, read indexes and forwarding. Handle the whole Ready at once."""
         with self._call_guard:
-            self._latency.commit_continues()
+            if self._apply_started_at is None:
+                self._latency.commit_continues()
+                waited_s = self._latency.waited_s
+            else:
+                waited_s = self._clock() - self._apply_started_at
             self._route_own()
-            self._core.tick_during_commit(self._latency.waited_s)
+            self._core.tick_during_commit(waited_s)
             self._run_leader_work()
             self._latency.step()
             held, self._outbox.held = self._outbox.held, []
@@ -442,7 +453,8 @@ class RaftNode:
         """Abort any open transaction and reject further calls. The caller remains responsible for closing the disk."""
         self._call_guard.is_closed = True
         self._core.snapshots_out.close()
-        self._disk.abort()
+        if self._apply_started_at is None:  # Otherwise the applying thread has the transaction, and will abort it.
+            self._disk.abort()
 
     def _on_founded(self) -> None:
         self._core.join_as_founder()
@@ -617,7 +629,8 @@ class RaftNode:
     def _apply_entry(self, entry: Entry) -> bool:
         payload, index, _ = entry
         proposal = proposal_in(payload)
-        applied = self._applier.apply(self._disk.transaction, index=index, proposal=proposal)
+        with self._step_suspended() as transaction, self._applying:
+            applied = self._applier.apply(transaction, index=index, proposal=proposal)
         if applied.needs_snapshot:
             logger.info("this release cannot replay entry %d; requesting a snapshot", index)
             return False
@@ -625,6 +638,21 @@ class RaftNode:
         if proposal is not None:
             self._settle(proposal, applied)
         return True
+
+    @contextmanager
+    def _step_suspended(self) -> Iterator[Any]:
+        """Yield the write transaction, and let the node be used without it. The step's outputs are not durable yet."""
+        transaction, results, events = self._disk.transaction, self._results, self._events
+        self._disk.seal()
+        self._apply_started_at, self._results, self._events = self._clock(), [], []
+        self._context.__exit__(None, None, None)
+        try:
+            yield transaction
+        finally:
+            self._context.__enter__()
+            self._apply_started_at, self._disk.is_sealed = None, False
+            results += self._results
+            self._results, self._events = results, events
 
     def _settle(self, proposal: Proposal, applied: Applied) -> None:
         """Deliver the replies to the local proposer, or to the node that forwarded the proposal to this leader."""

@@ -55,7 +55,7 @@ class Script:
         if name == self.failing:
             raise RuntimeError(name)
 
-    def step(self) -> Ready:
+    def step(self, applying: object) -> Ready:
         self.call("step")
         return Ready(**self.out, results=[], read_states=[], events=[], status=STATUS, status_changed=False)
 

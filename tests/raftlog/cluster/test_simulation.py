@@ -66,6 +66,17 @@ def test_no_acknowledged_write_is_lost_with_many_seeds(tmp_path: Path, first_see
         run(seed, tmp_path / str(seed))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 100), marks=pytest.mark.long)], ids=["few", "many"])
+def test_no_acknowledged_write_is_lost_while_applies_are_slow(tmp_path: Path, seeds: range) -> None:
+    slow_applies = 0
+    for seed in seeds:
+        plan = replace(Plan.draw(seed, 12.0), slow_apply_share=0.1)
+        plan = replace(plan, member_every_s=0.5) if seed % 2 else plan
+        slow_applies += run(seed, tmp_path / str(seed), plan).slow_applies
+    assert slow_applies > len(seeds)
+
+
 def with_changing_members(seed: int, root: Path) -> Simulator:
     plan = replace(Plan.draw(seed, 20.0), size=3 + seed % 3, member_every_s=(0.05, 0.5)[seed % 2], propose_every_s=0.1)
     return run(seed, root / str(seed), plan)

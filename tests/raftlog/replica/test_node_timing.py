@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raftlog.base.interface import Applied, Proposal, Role
+from raftlog.base.interface import STUCK_COMMIT_S, Applied, Proposal, Role
 from raftlog.consensus.core import Core
 from tests.support.raftlog.applier import ChainApplier
 from tests.support.raftlog.bench import Bench
@@ -245,3 +246,46 @@ def test_read_confirmed_during_a_slow_commit_completes_when_it_ends(bench: Bench
     follower.refreshed(ready)
     assert follower.next_deadline() <= bench.now
     assert bench.step("n2").read_states
+
+
+class During:
+    """A reusable context that runs `work` on entry."""
+
+    def __init__(self, work: Callable[[], None]) -> None:
+        self._work = work
+
+    def __enter__(self) -> None:
+        self._work()
+
+    def __exit__(self, *failure: object) -> None:
+        pass
+
+
+@pytest.mark.parametrize(("apply_s", "role"), [(3.0, Role.LEADER), (STUCK_COMMIT_S + 0.2, Role.FOLLOWER)])
+def test_leader_keeps_its_followers_during_a_slow_apply_unless_it_is_stuck(
+    bench: Bench, apply_s: float, role: Role
+) -> None:
+    def serve_followers() -> None:
+        for _ in range(round(apply_s * 10)):
+            bench.now += 0.1
+            ready = leader.step_during_commit()
+            assert not (ready.results or ready.events or ready.held), "the first entry's outputs are not durable"
+            assert not ready.status.slow_disks
+            for peer, message in ready.immediate:
+                bench.inject("n1", peer, message)
+            for name in ("n2", "n3"):
+                bench.step(name)
+                bench.deliver(name, "n1")
+
+    leader = bench.elect("n1")
+    bench.propose("n1", 1)
+    bench.propose("n1", 2)
+    bench.step("n1")
+    bench.deliver("n1", "n2")
+    bench.step("n2")
+    bench.deliver("n2", "n1")
+    work = iter([lambda: None, serve_followers])
+    ready = leader.step(During(lambda: next(work)()))
+    leader.commit()
+    assert ([result.seq for result in ready.results], ready.status.role) == ([1, 2], role)
+    assert {bench.nodes[name].status.leader for name in ("n2", "n3")} == {"n1"}

@@ -44,6 +44,7 @@ class Plan:
     keep_entries: int
     """Log retention. With a small value, nodes that were down need snapshots."""
     chunk_bytes: int
+    slow_apply_share: float = 0.0
     member_every_s: float | None = None
     """Mean interval between membership changes, or None for none."""
     stale_disks: bool = False

@@ -35,6 +35,35 @@ HEAL_S = 25.0
 """Time allowed for the cluster to converge after all faults heal."""
 
 
+class CrashedInApply(Exception):
+    """The machine was killed in the middle of a step."""
+
+
+class SlowApply:
+    """A context that lets the simulation run on, for the plan's share of applies, while the step is on the stack."""
+
+    def __init__(self, simulator: Simulator, machine: Machine) -> None:
+        self._simulator, self._machine = simulator, machine
+
+    def __enter__(self) -> None:
+        simulator, machine = self._simulator, self._machine
+        share, node = simulator.plan.slow_apply_share, machine.node
+        if not share or simulator.is_applying or simulator.healing or simulator.fault_rng.random() >= share:
+            return
+        simulator.slow_applies += 1
+        simulator.is_applying = machine.stepping = True
+        machine.takeover_at = simulator.now + 2 * TAKEOVER_S
+        simulator.schedule(machine, machine.takeover_at)
+        simulator.run_until(simulator.now + simulator.fault_rng.choice([0.1, 0.3, 2.0]))
+        simulator.is_applying = False
+        if machine.node is not node:
+            raise CrashedInApply
+        machine.stepping = False
+
+    def __exit__(self, *failure: object) -> None:
+        pass
+
+
 class Simulator:
     def __init__(self, seed: int, root: Path, *, duration_s: float = 12.0, plan: Plan | None = None) -> None:
         self.seed = seed
@@ -51,6 +80,8 @@ class Simulator:
         self.trace = blake2b(digest_size=16)
         self.traced = 0
         self.healing = False
+        self.is_applying = False
+        self.slow_applies = 0
         self._order = 0
         self._heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
         self.fault_rng = random.Random(f"faults {seed}")
@@ -79,7 +110,7 @@ class Simulator:
         while self._heap and self._heap[0][0] <= end:
             self.now, _, action, arguments = heapq.heappop(self._heap)
             action(*arguments)
-        self.now = end
+        self.now = max(self.now, end)
 
     def note(self, *facts: object) -> None:
         self.traced += 1
@@ -133,7 +164,11 @@ class Simulator:
         try:
             for source, number, message in self.take_inbox(machine):
                 machine.node.receive(source, message, connection=number)
-            ready = machine.node.step_during_commit() if machine.stepping else machine.node.step()
+            ready = (
+                machine.node.step_during_commit() if machine.stepping else machine.node.step(SlowApply(self, machine))
+            )
+        except CrashedInApply:
+            return
         except LogCorrupted as error:
             assert machine.is_suspect, f"{machine.name} has an intact disk but reported: {error}"
             self.crash(machine.name)
