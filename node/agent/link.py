@@ -33,6 +33,8 @@ from node.base.worker_protocol import (
     Members,
     Output,
     Pending,
+    Ping,
+    Pong,
     Propose,
     ProtocolError,
     Rejected,
@@ -72,6 +74,10 @@ SLOW_FAILOVER_S = 2 * FAILOVER_AFTER_S
 SEARCHES_PER_S = 25
 """The rate to which all workers together then slow down, as the senders of RTCP reports do (RFC 3550, 6.2)."""
 SEARCH_DELAY_S_MAX = 60.0
+WINDOW_BYTES = 512 * 1024
+"""Reports and output that the member may have yet to read. Renewals cannot overtake them, and sockets buffer more
+than a busy member reads within a lease.
+"""
 
 logger = logging.getLogger(__name__)
 
@@ -134,6 +140,8 @@ class Link:
         self._urgent: deque[int] = deque()
         self._queue: deque[int | AttemptOutput] = deque()
         """Reports and output in order, so that a log is complete on the member before its attempt is reported."""
+        self._unread_bytes: deque[int] = deque()
+        """The bytes before each unanswered Ping, and then those after the last. Empty if the member knows no Ping."""
         self._wakeup = Wakeup()
         self._is_slow = asyncio.Event()
         self._slow_timer: asyncio.TimerHandle | None = None
@@ -243,6 +251,7 @@ class Link:
         self._urgent = deque(key for key, (_, batch) in self._requests.items() if batch.is_urgent)
         reports = (key for key, (_, batch) in self._requests.items() if not batch.is_urgent)
         self._queue = deque([*self.output.rewind(), *reports])
+        self._unread_bytes = deque([0] if current.welcome.answers_pings else [])
         replacement = asyncio.create_task(self._replace_when_slow(current))
         tasks = [asyncio.create_task(self._send(current.channel)), asyncio.create_task(self._receive(current.channel))]
         try:
@@ -369,6 +378,9 @@ class Link:
             self._deliver(message)
         elif isinstance(message, Response):
             self._on_response(message)
+        elif isinstance(message, Pong):
+            self._unread_bytes.popleft()
+            self._wakeup.wake()
         elif not isinstance(message, Pending):
             self._deliver(message)
 
@@ -388,7 +400,7 @@ class Link:
         with suppress(ChannelClosed):
             await channel.send(encode_frame(self._next_messages()))  # Even if it is empty, it starts the connection.
             while True:
-                await self._wakeup.sleep(0 if self._urgent or self._queue else IDLE_S)
+                await self._wakeup.sleep(0 if self._next_queue() else IDLE_S)
                 if messages := self._next_messages():
                     await channel.send(encode_frame(messages))
 
@@ -396,9 +408,9 @@ class Link:
         """Take the messages for one frame. It is at most half full before the last one, which then always fits."""
         messages: list[WorkerMessage] = []
         size = 0
-        while len(messages) < WORKER_MESSAGES_MAX and size < WORKER_FRAME_BYTES_MAX // 2:
+        while len(messages) < WORKER_MESSAGES_MAX - 1 and size < WORKER_FRAME_BYTES_MAX // 2:
             message: WorkerMessage | None
-            if not (queue := self._urgent or self._queue):
+            if not (queue := self._next_queue()):
                 break
             if isinstance(item := queue[0], AttemptOutput):
                 message = item.next_piece()
@@ -410,7 +422,15 @@ class Link:
             if message is not None:
                 messages.append(message)
                 size += _size_max(message)
+        if self._unread_bytes:
+            self._unread_bytes[-1] += size
+            if self._unread_bytes[-1] >= WINDOW_BYTES // 4:
+                self._unread_bytes.append(0)
+                messages.append(Ping())
         return messages
+
+    def _next_queue(self) -> deque[int] | deque[int | AttemptOutput] | None:
+        return self._urgent or (self._queue if sum(self._unread_bytes) < WINDOW_BYTES else None)
 
 
 def _shows_progress(message: GatewayMessage) -> bool:

@@ -109,7 +109,11 @@ class Output(Message, frozen=True, kw_only=True, tag="output"):
     """True if an earlier connection may have received part of the output."""
 
 
-WorkerMessage = Propose | Renew | Output
+class Ping(Message, frozen=True, kw_only=True, tag="ping"):
+    """A request for a Pong, which shows that the member has read the earlier messages."""
+
+
+WorkerMessage = Propose | Renew | Output | Ping
 
 
 # From the gateway
@@ -132,6 +136,12 @@ class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
     """True if the operator chose `api_url` for targets, so that they must not be given the addresses in `Members`."""
     timeout_scale: int = 1
     """The member's timeout scale, which the worker uses for its next session."""
+    answers_pings: bool = False
+    """False before release 0.6.0."""
+
+
+class Pong(Message, frozen=True, kw_only=True, tag="pong"):
+    """The response to a Ping."""
 
 
 class Rejected(Message, frozen=True, kw_only=True, tag="rejected"):
@@ -207,7 +217,7 @@ class TakeBack(Message, frozen=True, kw_only=True, tag="take_back"):
     token: int
 
 
-GatewayMessage = Response | Pending | Update | Members | Drain | TakeBack
+GatewayMessage = Pong | Response | Pending | Update | Members | Drain | TakeBack
 
 encode_frame: Callable[[Any], bytes] = msgspec.msgpack.Encoder().encode
 

@@ -14,6 +14,8 @@ from node.base.worker_protocol import (
     GatewayMessage,
     Output,
     Pending,
+    Ping,
+    Pong,
     Propose,
     ProtocolError,
     Renew,
@@ -175,6 +177,8 @@ class Connection:
         match message:
             case Output():
                 await self._logs.write(message)
+            case Ping():
+                self.post(Pong())
             case Propose():
                 self._propose(message)
             case Renew() if self._admit_urgent(message.request_id):

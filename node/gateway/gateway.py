@@ -161,6 +161,7 @@ class Gateway:
             api_url=config.api_url,
             is_shared=config.callback_url is not None,
             timeout_scale=config.timeout_scale,
+            answers_pings=True,
         )
 
     def _valid_token(self, view: ReadView, token_id: str) -> Token | None:

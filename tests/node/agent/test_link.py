@@ -123,6 +123,24 @@ def test_worker_leaves_one_silent_member_after_another_without_being_fenced(scen
         assert scenario.agent.link.member not in (None, member)
 
 
+@pytest.mark.parametrize(("logs", "size"), [(300, 30_000), (20, 500_000), (20_000, 1)])
+def test_renewals_do_not_wait_behind_output_that_the_member_reads_slowly(
+    scenario: Scenario, logs: int, size: int
+) -> None:
+    async def write_logs() -> None:
+        for number in range(logs):
+            log = scenario.agent.link.output.open(f"run-{number}", 1)
+            log.write(bytes(size))
+            scenario.agent.link.output.close(log)
+
+    scenario.channels[-1].peer.read_s = 0.2
+    scenario.unreachable |= {"n2:80", "n3:80"}
+    scenario.spawn(write_logs())
+    report = scenario.report()
+    scenario.assert_never_fenced(25)
+    assert report.result()
+
+
 @pytest.mark.parametrize("ahead_s", [14, 60, 7200])
 def test_worker_ignores_the_clock_of_a_member_that_has_just_started(scenario: Scenario, ahead_s: int) -> None:
     cluster = scenario.cluster

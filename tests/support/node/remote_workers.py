@@ -33,6 +33,8 @@ class QueueChannel:
         self.is_backlogged = False
         self.backlog_s = 0.0
         """Time for which the next frame waits before it is read, as it does in a busy member's time slices."""
+        self.read_s = 0.0
+        """Time that reading each frame takes."""
         self.latency_s = 0.0
         """Time that each frame takes to arrive. Lowering it can reorder frames."""
         self.is_muted = False
@@ -63,6 +65,8 @@ class QueueChannel:
             self.is_backlogged = True
             await asyncio.sleep(self.backlog_s)
             self.is_backlogged, self.backlog_s = False, 0.0
+        if self.read_s:
+            await asyncio.sleep(self.read_s)
         self.received.append(frame)
         return frame
 
