@@ -12,15 +12,8 @@ from node.base.proposals import commit, until_next_batch_s
 from node.base.tasks import Tasks, Wakeup, until_next
 from node.scheduling.backfill_steps import BackfillSteps
 from node.scheduling.deadline_watch import DeadlineWatch
-from node.scheduling.ticker import (
-    BucketsReassigned,
-    DueAdded,
-    FireResult,
-    ReleaseResult,
-    Ticker,
-    TickerEvent,
-    TickerStep,
-)
+from node.scheduling.releases import ReleaseResult
+from node.scheduling.ticker import BucketsReassigned, DueAdded, FireResult, Ticker, TickerEvent, TickerStep
 from raftlog.base.errors import LogError
 from raftlog.base.interface import EXTRA_DELAY_MAX_S, Log
 from raftlog.base.load import BATCHES_MAX

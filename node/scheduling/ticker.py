@@ -12,52 +12,44 @@ from __future__ import annotations
 
 import heapq
 import logging
-from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from executor.base import watchdog
-from executor.base.fair_queue import FairQueue
 from node.base.config import COVER_MS, NodeConfig
 from node.base.isolation import contain
-from node.base.proposals import BATCH_EVERY_MS
 from node.cron.schedule import Schedule
 from node.policy.excluded_days import ExcludedDays
 from node.policy.misfire import Account, account_ticks, is_only_backlogged, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
+from node.scheduling.due_queue import (
+    FIRE_RECORDS_MAX,
+    REREAD_DELAY_MAX_MS,
+    REREAD_ROWS_PER_MS,
+    RETRY_MS,
+    SCAN_ROWS_MAX,
+    DueQueue,
+    settle_ms,
+)
 from node.scheduling.look_ahead import LookAhead
+from node.scheduling.releases import ReleaseResult, Releases
 from raftlog.base.load import BATCHES_MAX, Load
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.limits import OUTAGE_MIN_MS
 from statemachine.model.records import BUCKETS, Interruption, Scheduling, SkipReason
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
-from statemachine.queries.read_view import DuePlace, DueTick, ReadView, TimerDue
-from statemachine.store.keys import parse_run_id
+from statemachine.queries.read_view import DuePlace, DueTick, ReadView
 
-SETTLE_MS = 2_000
-"""Time, beyond its known lag, for which the local replica may still show a fired tick or a released timer."""
-RETRY_MS = 250
-"""Delay before a rejected or failed proposal is read again."""
 STEP_S = 0.02
 """Computation after which a step ends."""
-FIRE_RECORDS_MAX = 256
-"""Maximum runs and skips in one Fire command, and timers that one step releases."""
 FIRES_MAX = 3
 """Full Fires in flight, unless the load allows fewer. A renewal may wait for those of all nodes: 0.15 s of CPU."""
 RUN_COST_S = 0.000_05
 """Seconds of computation that use up as much of a team's turn as creating one run."""
-SCAN_ROWS_MAX = 4_096
-"""Rows of the `due` index that one step reads."""
 BURST_QUEUED_MAX = 40_000
 """A burst is read from when the queue runs low until it has this many ticks."""
-REREAD_ROWS_PER_MS = 25
-REREAD_DELAY_MAX_MS = 2_000
-"""A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
 RECHECK_EACH_MS = 2
 """Time per waiting tick between two checks of a backlog, so that their cost per second does not grow with its size."""
-BYPASS_EVERY_MS = 500
-BYPASS_TEAM_MAX = 256
-"""Timers per team that one bypass scan releases ahead of another team's backlog."""
 BACKLOG_RUNS = 10_000
 """Queued and claimed runs in the cluster from which ticks may be deferred."""
 WAITED_MS = 10_000
@@ -70,12 +62,6 @@ ERROR_DELAY_MS = 60_000
 """Delay for a job whose schedule cannot be computed. It stays in the index and counts as overdue."""
 CLOCK_STEP_MS = 1_000
 """A wall clock that moves back by more than this is treated as reset, not as gradually adjusted."""
-TIMER_AHEAD_MS = 2 * BATCH_EVERY_MS
-"""Timers due within this time are read early, so that the loop can wake exactly when one is due."""
-TEAM_TICKS_MAX = 50_000
-"""Ticks queued per team. The rest stay in the `due` index until a later scan."""
-TURN_COST = 64
-"""Work done for one team before the next team's turn, measured in runs created."""
 
 logger = logging.getLogger(__name__)
 
@@ -89,15 +75,6 @@ class FireResult:
 
     fire: Fire
     codes: Sequence[str] | None
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ReleaseResult:
-    """The result of a Release. `resolved` is False if the run may still need releasing."""
-
-    run_id: str
-    token: int
-    resolved: bool
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -128,46 +105,6 @@ class TickerStep:
     more: bool
 
 
-class _TickQueue:
-    """Per-team queues of due ticks, so that one team's backlog does not delay another team.
-
-    Teams take turns, and the earliest tick comes first within a team. Ticks of one instant are in order of job id,
-    like most of the rows that a Fire writes. In the order of the index, each would dirty pages of its own.
-    """
-
-    def __init__(self) -> None:
-        self._turns: FairQueue[str, list[tuple[int, str, DueTick]]] = FairQueue(TURN_COST)
-        """The heap of each team, once for every tick in it."""
-        self._queued: set[DueTick] = set()
-        self.has_overflowed = False
-        self.charge = self._turns.charge
-
-    def __len__(self) -> int:
-        return len(self._queued)
-
-    def add(self, tick: DueTick) -> None:
-        """Queue a tick, ignoring duplicates. If the team's queue is full, drop the tick unless it is the earliest."""
-        if tick in self._queued:
-            return
-        turns = self._turns.flows.get(tick.team)
-        heap = turns[0] if turns else []
-        if len(heap) < TEAM_TICKS_MAX:
-            self._turns.push(tick.team, heap)
-        else:
-            self.has_overflowed = True
-            if tick.due_ms >= heap[0][0]:
-                return
-            self._queued.remove(heap.pop()[2])
-        heapq.heappush(heap, (tick.due_ms, tick.job_id, tick))
-        self._queued.add(tick)
-
-    def pop(self) -> DueTick:
-        """Remove the next tick of the team whose turn it is. The caller must `charge` its cost."""
-        tick = heapq.heappop(self._turns.pop(0))[2]
-        self._queued.remove(tick)
-        return tick
-
-
 class Ticker:
     """One node's ticker. `on_deferred` is called each time that backpressure defers a job's tick."""
 
@@ -182,7 +119,7 @@ class Ticker:
         self._on_deferred = on_deferred
         self._has_backlog = False
         self._monotonic = monotonic
-        self._queue = _TickQueue()
+        self._queue = DueQueue[DueTick]()
         self.scheduling = Scheduling()
         """The cluster-wide pause state, which the caller sets before each step."""
         self.load = Load()
@@ -192,15 +129,10 @@ class Ticker:
         self._rewind_ms: int | None = None
         self._next_reread_ms = 0
         self._rows_read = 0
-        self._bypass_at: TimerDue | None = None
-        self._bypassed: Counter[str] = Counter()
-        self._next_bypass_ms = self._next_timers_ms = 0
-        self._added_ms: set[int] = set()
-        """The times of the ticks and timers that were added since the timers were last read."""
         self._node = config.node
         self._plans = plans
         self._look_ahead = LookAhead(config.cluster)
-        self._releases_max = config.releases_in_flight_max
+        self._releases = Releases(config.releases_in_flight_max)
         self._rescan_every_ms = round(config.rescan_every_s * 1000)
         self._read_to: DuePlace | None = None
         self._read_all = False
@@ -211,7 +143,7 @@ class Ticker:
         """The start of the current sample of the rate. Sampling lasts from when ticks queue until all are fired."""
         self._interruptions: Sequence[Interruption] | None = None
         """The cluster's outages and pauses, read at most once per step."""
-        self._rescanned_ms = self._next_cleanup_ms = 0
+        self._rescanned_ms = 0
         self._scan_rows = 0
         """The most rows that a scan has read since the last rescan began."""
         self._last_ms = 0
@@ -226,9 +158,6 @@ class Ticker:
         """The accepted items of each Fire that the local replica has yet to show, and the time of its result."""
         self._postponed: list[tuple[int, TickKey]] = []
         """A heap of the ticks to look up again, by the time for that."""
-        self._releasing: dict[tuple[str, int], int | None] = {}
-        self._rejected: set[tuple[str, int]] = set()
-        """The entries of `_releasing` whose last Release was rejected or failed."""
         self._catching_up: set[str] = set()
         """Jobs with a catch-up Fire in flight."""
 
@@ -249,20 +178,17 @@ class Ticker:
             self._handle(now_ms, event)
         clock_ms = view.clock_at_ms(now_ms)
         if is_clock_skewed(now_ms, clock_ms):
-            self._added_ms.clear()
             # This clock is wrong or the state predates an outage. The cluster would reject any command.
             return TickerStep(fires=(), releases=(), wake_ms=None, more=False)
         self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)
         self._maybe_rescan(now_ms)
-        if now_ms >= self._next_cleanup_ms:
-            self._forget_settled_releases(now_ms)
         firing = owned if self.scheduling.pause is None else {}
         fires = self._fires(now_ms, view, firing)
-        releases, wake_ms = self._releases(now_ms, view, owned)
+        releases, wake_ms = self._releases.step(now_ms, view, owned, self._catching_up, self.load)
         more = bool(firing) and (
             not self._read_all or self._is_reading_burst or (bool(self._queue) and self._may_fire())
         )
-        return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._bypass_at is not None)
+        return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more)
 
     def _may_fire(self) -> bool:
         """Count records instead of commands, because a node that is short of CPU time fills less of a Fire per step."""
@@ -282,12 +208,10 @@ class Ticker:
             case FireResult():
                 self._on_fired(now_ms, event)
             case ReleaseResult():
-                key = (event.run_id, event.token)
-                self._releasing[key] = now_ms + (self._settle_ms() if event.resolved else RETRY_MS)
-                self._rejected = self._rejected - {key} if event.resolved else self._rejected | {key}
+                self._releases.on_result(now_ms, event, self.load)
             case DueAdded():
                 self._read_from(event.at_ms)
-                self._added_ms.add(event.at_ms)
+                self._releases.on_added(event.at_ms)
             case BucketsReassigned():
                 self._read_to = None
 
@@ -306,9 +230,6 @@ class Ticker:
         if accepted:
             self._unapplied.append((now_ms, accepted))
 
-    def _settle_ms(self) -> int:
-        return SETTLE_MS + round(self.load.apply_lag_s * 1000)
-
     def _recheck_ms(self, ticks: int) -> int:
         """Return the time between two checks of this many waiting ticks. It grows with the load."""
         return ticks and ticks * RECHECK_EACH_MS * BATCHES_MAX // self.load.batches()
@@ -326,7 +247,7 @@ class Ticker:
         passed_ms = -1 if self._read_to is None else self._read_to[0]
         fires, self._unapplied = self._unapplied, []
         for at_ms, items in fires:
-            if abs(now_ms - at_ms) < self._settle_ms() and view.due_tick(items[0].job_id, items[0].expected_ms):
+            if abs(now_ms - at_ms) < settle_ms(self.load) and view.due_tick(items[0].job_id, items[0].expected_ms):
                 self._unapplied.append((at_ms, items))
             else:
                 self._pending -= {(item.job_id, item.version, item.expected_ms) for item in items}
@@ -337,10 +258,9 @@ class Ticker:
 
     def _on_clock_set_back(self) -> None:
         """Drop all stored wake-up times. Waiting for them would stall jobs for as long as the clock jumped."""
-        self._rescanned_ms = self._next_cleanup_ms = self._next_reread_ms = 0
-        self._next_bypass_ms = self._next_timers_ms = 0
+        self._rescanned_ms = self._next_reread_ms = 0
         self._postponed = sorted((0, key) for _, key in self._postponed)
-        self._releasing = {key: None for key, until in self._releasing.items() if until is None}
+        self._releases.on_clock_set_back()
         self._look_ahead.reset()
 
     def _read_from(self, at_ms: int) -> None:
@@ -360,11 +280,6 @@ class Ticker:
         if now_ms >= self._rescanned_ms + max(self._rescan_every_ms, self._recheck_ms(known)):
             self._rescanned_ms, self._read_to, self._scan_rows = now_ms, None, 0
             self._queue.has_overflowed = False
-
-    def _forget_settled_releases(self, now_ms: int) -> None:
-        self._next_cleanup_ms = now_ms + self._rescan_every_ms
-        self._releasing = {key: until for key, until in self._releasing.items() if until is None or until > now_ms}
-        self._rejected &= self._releasing.keys()
 
     def _fires(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> list[Fire]:
         self._look_ahead.advance(now_ms, view, owned, self.load.extra_delay_s)
@@ -529,72 +444,6 @@ class Ticker:
             job, release_ms=release_ms, now_ms=now_ms, interruptions=self._interruptions, previous=previous
         )
 
-    def _releases(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> tuple[list[Release], int | None]:
-        """Return the Release commands for due timers, and the time of the next timer.
-
-        A job's runs must start in order, so its timers are held back while an earlier release has failed or a catch-up
-        Fire is in flight.
-        """
-        if now_ms < self._next_timers_ms and self._bypass_at is None:
-            return [], self._next_timers_ms
-        added_ms, self._added_ms = self._added_ms, set()
-        rows, wake_ms = 0, None
-        releases: list[Release] = []
-        held_back = set(self._catching_up)
-        bypass_at, self._bypass_at = self._bypass_at, None
-        in_flight = sum(until is None for until in self._releasing.values())
-        for timer in view.timers_until(now_ms + TIMER_AHEAD_MS) if owned else ():
-            rows += 1
-            key = (timer.run_id, timer.token)
-            if timer.at_ms in added_ms and self._releasing.get(key) is not None and key not in self._rejected:
-                del self._releasing[key]  # An update rescheduled a run that was just released, under the same token.
-            until = self._releasing.get(key, 0)
-            job_id = _job_of(timer.run_id) if self._rejected or held_back else ""
-            is_held_back = job_id in held_back
-            if key in self._rejected:
-                held_back.add(job_id)
-            if is_held_back or timer.bucket not in owned or until is None or until > now_ms:
-                continue
-            if timer.kind == "lease" and not self.expires_leases:
-                continue
-            if timer.at_ms > now_ms:
-                wake_ms = timer.at_ms
-                break
-            size = self.load.batch_size(FIRE_RECORDS_MAX)
-            is_full = in_flight + len(releases) >= min(self.load.batches() * size, self._releases_max)
-            if is_full or len(releases) >= size:  # A Release is short but costly, so bytes do not limit its entry.
-                wake_ms = None if is_full else now_ms
-                if bypass_at is None and now_ms >= self._next_bypass_ms:
-                    bypass_at, self._bypassed = timer, Counter({timer.team: BYPASS_TEAM_MAX})
-                if bypass_at is not None and in_flight < 2 * self._releases_max:
-                    releases += self._bypass(now_ms, view.timers_until(now_ms, after=bypass_at[:3]), owned)
-                break
-            self._releasing[key] = None
-            releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
-        if rows:  # Those of other nodes and those in flight are read again each time.
-            delay_ms = (rows - len(releases)) // REREAD_ROWS_PER_MS * BATCHES_MAX // self.load.batches()
-            self._next_timers_ms = now_ms + min(delay_ms, BYPASS_EVERY_MS)
-        return releases, wake_ms
-
-    def _bypass(self, now_ms: int, timers: Iterable[TimerDue], owned: Mapping[int, int]) -> list[Release]:
-        """Skip past one team's backlog of timers and release the first timers of every other team."""
-        self._next_bypass_ms = now_ms + BYPASS_EVERY_MS
-        held_back = self._catching_up | {_job_of(run_id) for run_id, _ in self._rejected}
-        releases: list[Release] = []
-        for rows, timer in enumerate(timers, 1):
-            key = (timer.run_id, timer.token)
-            if self._bypassed[timer.team] < BYPASS_TEAM_MAX and timer.bucket in owned and key not in self._releasing:
-                if _job_of(timer.run_id) in held_back:
-                    self._bypassed[timer.team] = BYPASS_TEAM_MAX  # later runs of that job must not overtake this one
-                elif timer.kind != "lease" or self.expires_leases:
-                    self._bypassed[timer.team] += 1
-                    self._releasing[key] = None
-                    releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
-            if rows == SCAN_ROWS_MAX or len(releases) == self._releases_max:
-                self._bypass_at = timer
-                break
-        return releases
-
 
 def _cover_until_ms(tick: DueTick, horizon_ms: int) -> int:
     """Return the time up to which a job's ticks are fired together.
@@ -639,11 +488,6 @@ def _skip_missed(plan: Plan, due_ms: int, until_ms: int) -> Account:
     """Skip a job's ticks up to `until_ms`, as requested when the cluster was resumed."""
     skip = skip_range(plan.ticks, due_ms, until_ms, SkipReason.PAUSED)
     return Account(runs=(), skips=(skip,), next_ms=plan.ticks.next(skip.until_ms))
-
-
-def _job_of(run_id: str) -> str:
-    key = parse_run_id(run_id)
-    return run_id if key is None else key.job_id
 
 
 def _records(fire: Fire) -> int:

@@ -37,7 +37,7 @@ class Load(NamedTuple):
     def batch_size(self, full: int) -> int:
         """Return the size of a batch, which is `full` unless even a single one takes twice the target lag.
 
-        The nodes are then starved of CPU time. Heartbeats wait while an entry is applied, so large ones cost leases.
+        The nodes are then starved of CPU time. Urgent commands wait while an entry is applied.
         """
         excess = (self.commit_s - self.extra_delay_s) / (2 * TARGET_LAG_S)
         return full if excess <= 1 else ceil(full * max(1 / excess**2, BATCH_SHARE_MIN))

@@ -32,10 +32,14 @@ class WorkerRing:
         # Rings may share one of 256 positions, so that no row needs deleting when a pool goes away.
         self._name = LANE_END + bytes((crc32(b"".join(self._pool_ids), code) & 0xFF,))
         self._cursor = ctx.transaction.cursor(db=ctx.tables.free_workers)
+        self._full: set[bool] = set()
+        """The values of `ahead` for which no worker has room. A ring lasts for one dispatch, which frees none."""
 
     def candidates(self, *, ahead: bool, without: Set[str] = frozenset()) -> Iterator[WorkerState]:
         """Yield the next few workers of each `Room`, best room first, except the nodes and pools in `without`."""
-        position = self._ctx.workers.position(self._name)
+        if ahead in self._full:
+            return
+        position, worker = self._ctx.workers.position(self._name), None
         for room in Room:
             prefix = bytes((self._code, ahead, room))
             nodes = chain(self._nodes(prefix, position, LANE_END, without), self._nodes(prefix, b"", position, without))
@@ -43,6 +47,8 @@ class WorkerRing:
                 worker = self._ctx.workers.get(node)
                 assert worker is not None, "an indexed worker must exist"
                 yield worker
+        if worker is None and not without:
+            self._full.add(ahead)
 
     def advance(self, worker: WorkerState) -> None:
         """Continue after this worker, which has just got a claim."""

@@ -435,6 +435,11 @@ class ReadView(TableReader):
             entry = decode_timer(value)
             yield TimerDue(*place, entry.token, entry.team, entry.kind)
 
+    def has_timer(self, timer: TimerDue) -> bool:
+        """Return whether a timer from an earlier view is still set."""
+        entry = self._transaction.read(due_key(*timer[:3]), self._tables.timers, decode_timer)
+        return entry is not None and entry.token == timer.token
+
     def deadlines_until(self, horizon_ms: int) -> Iterator[DuePlace]:
         """Yield (at_ms, bucket, run id) for deadlines up to `horizon_ms` in time order."""
         for place, _ in self._until(self._tables.deadlines, horizon_ms, None, None):

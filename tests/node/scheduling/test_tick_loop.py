@@ -9,8 +9,8 @@ from typing import Any, cast
 
 import pytest
 
+from node.scheduling.due_queue import RETRY_MS, SETTLE_MS
 from node.scheduling.tick_loop import TickLoop
-from node.scheduling.ticker import RETRY_MS, SETTLE_MS
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Lane
 from raftlog.base.load import Load

@@ -15,18 +15,9 @@ from node.base.config import COVER_MS
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.policy.plans import Plan, PlanCache, make_plan
 from node.scheduling.backfill_steps import STEPS_IN_FLIGHT_MAX, BackfillSteps
-from node.scheduling.ticker import (
-    BACKLOG_RUNS,
-    FIRES_MAX,
-    RETRY_MS,
-    SETTLE_MS,
-    BucketsReassigned,
-    DueAdded,
-    FireResult,
-    ReleaseResult,
-    Ticker,
-    TickerStep,
-)
+from node.scheduling.due_queue import RETRY_MS, SETTLE_MS, TURN_COST
+from node.scheduling.releases import ReleaseResult
+from node.scheduling.ticker import BACKLOG_RUNS, FIRES_MAX, BucketsReassigned, DueAdded, FireResult, Ticker, TickerStep
 from raftlog.base.load import Load
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import Backfill, Job
@@ -134,7 +125,7 @@ def test_deferred_ticks_are_checked_at_a_bounded_rate() -> None:
 
 
 def test_ticks_that_overflowed_do_not_wait_for_deferred_ones(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.scheduling.ticker.TEAM_TICKS_MAX", 1_000)
+    monkeypatch.setattr("node.scheduling.due_queue.TEAM_TICKS_MAX", 1_000)
     state = backlog_of(1_000, "@every 1s", BEGIN_MS)
     state.add(job_of("last", "@every 1h"), BEGIN_MS)
     vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda job_id, _: job_id != "last")
@@ -335,8 +326,18 @@ def test_overdue_timers_of_other_nodes_are_not_read_in_every_step() -> None:
     state.timers = [TimerDue(BEGIN_MS, 7, f"r{number}", 1) for number in range(2_500)]
     one.step(BEGIN_MS, state, OWNED)
     state.timers.append(TimerDue(BEGIN_MS, 0, "own", 1))
-    assert one.step(BEGIN_MS + 1, state, OWNED).wake_ms == BEGIN_MS + 100
+    state.timers.append(TimerDue(BEGIN_MS + 1, 0, "next", 1))
+    assert released(one.step(BEGIN_MS + 1, state, OWNED)) == ["next"]
     assert released(one.step(BEGIN_MS + 100, state, OWNED)) == ["own"]
+
+
+@pytest.mark.parametrize("change", [{"at_ms": BEGIN_MS + 5_000}, {"token": 2, "at_ms": BEGIN_MS + 1}, {"bucket": 7}])
+def test_timer_that_changes_while_it_is_queued_is_not_released(change: dict[str, int]) -> None:
+    state, one = State(), ticker()
+    state.timers = [TimerDue(BEGIN_MS, 0, f"r{number:03}", 1) for number in range(17)]
+    one.step(BEGIN_MS, state, OWNED)
+    state.timers[16] = state.timers[16]._replace(**change)
+    assert not one.step(BEGIN_MS, state, OWNED, [ReleaseResult(run_id="r000", token=1, resolved=True)]).releases
 
 
 def test_a_burst_is_fired_in_order_of_job_id_and_yields_to_earlier_ticks() -> None:
@@ -449,9 +450,11 @@ def test_a_backlog_of_timers_does_not_delay_another_team() -> None:
     state.timers = [TimerDue(BEGIN_MS - 1, 0, f"r{number}", 1, "red") for number in range(6_000)]
     state.timers.append(TimerDue(BEGIN_MS, 0, "other", 1, "blue"))
     one = ticker()
-    assert one.step(BEGIN_MS, state, OWNED).more
-    step = one.step(BEGIN_MS, state, OWNED)
-    assert ([release.run_id for release in step.releases], step.more) == (["other"], False)
+    order: list[str] = []
+    while "other" not in order:
+        results = [ReleaseResult(run_id=run_id, token=1, resolved=True) for run_id in order[-16:]]
+        order += released(one.step(BEGIN_MS, state, OWNED, results))
+    assert order.index("other") <= 16 + TURN_COST
 
 
 def test_backfill_steps_are_bounded_and_alternate_between_teams() -> None:

@@ -9,9 +9,7 @@ from typing import Any
 
 from node.base.config import ClusterSettings, NodeConfig
 from node.policy.plans import PlanCache
-from node.scheduling.ticker import (
-    Ticker,
-)
+from node.scheduling.ticker import Ticker
 from statemachine.model.records import Calendar, Interruption, Job
 from statemachine.protocol.commands import Fire, FireRun, FireSkip
 from statemachine.queries.read_view import DuePlace, DueTick, TimerDue
@@ -89,6 +87,9 @@ class State:
 
     def timers_until(self, horizon_ms: int, after: DuePlace | None = None) -> list[TimerDue]:
         return sorted(timer for timer in self.timers if timer.at_ms <= horizon_ms and timer[:3] > (after or ()))
+
+    def has_timer(self, timer: TimerDue) -> bool:
+        return timer in self.timers
 
     def due_counts(self, from_ms: int, until_ms: int, owned: object) -> tuple[dict[int, int], int]:
         times_ms = sorted(tick.due_ms for tick in self.due.values() if from_ms <= tick.due_ms <= until_ms)
