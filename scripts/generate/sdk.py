@@ -21,6 +21,10 @@ Schema = dict[str, Any]
 
 PACKAGE = ROOT / "sdk" / "horae_sdk"
 _SCALARS = {"string": "str", "integer": "int", "number": "float", "boolean": "bool", "null": "None"}
+_NOT_TASK_OPTIONS = {
+    *("name", "team", "schedule", "run_at", "run_in", "target", "args", "source", "all_nodes", "run_on"),
+    *("idempotency_key", "runs_used", "finished"),
+}
 _TO_SYNC = {
     r"import asyncio\n": "import os\nimport threading\nimport time\n",
     r"asyncio\.sleep": "time.sleep",
@@ -50,7 +54,12 @@ def models() -> str:
     """Return a module with a TypedDict for each schema, except the bodies that the client builds from arguments."""
     with open_backend() as backend:
         schemas = document(described_routes(backend.app()), version="")["components"]["schemas"]
-    requests = set(_with_dependencies([name for name in schemas if "Request" in name], schemas))
+    job_fields = schemas["JobRequest"]["properties"]
+    schemas["TaskOptions"] = {
+        "description": "The job fields that a task may set.",
+        "properties": {name: field for name, field in job_fields.items() if name not in _NOT_TASK_OPTIONS},
+    }
+    requests = {"TaskOptions", *_with_dependencies([name for name in schemas if "Request" in name], schemas)}
     names = _with_dependencies([name for name in schemas if not name.endswith("Body")], schemas)
     return _formatted(
         "# Generated from the OpenAPI document by `make sdk`. Do not edit.\n"

@@ -2502,3 +2502,86 @@ class WorkerPageResponse(TypedDict):
     """Items on this page."""
     next_cursor: str | None
     """Cursor for the next page, or null on the last page."""
+
+
+class TaskOptions(TypedDict):
+    """The job fields that a task may set."""
+
+    description: NotRequired[str | None]
+    """Purpose of the job, as plain text. Shown on its page and in alerts."""
+    runbook_url: NotRequired[str | None]
+    """Link to instructions for when the job fails. Shown on its page and in alerts."""
+    tz: NotRequired[str | None]
+    """Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression or a
+    time without an offset. Otherwise, the default is UTC."""
+    timeout_s: NotRequired[timedelta | float | str]
+    """Timeout for each attempt, in seconds."""
+    kill_grace_s: NotRequired[timedelta | float | str]
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    lease_s: NotRequired[timedelta | float | str]
+    """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
+    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    working."""
+    delivery: NotRequired[Literal["at_least_once", "at_most_once"]]
+    """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
+    run dead. A run that had not started is always reassigned."""
+    max_retries: NotRequired[int | None]
+    """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    backoff_base_s: NotRequired[timedelta | float | str]
+    """Delay before the first retry, in seconds."""
+    backoff_multiplier: NotRequired[float]
+    """Factor by which the retry delay grows after each retry."""
+    backoff_max_s: NotRequired[timedelta | float | str]
+    """Maximum delay before a retry, in seconds."""
+    backoff_jitter: NotRequired[float]
+    """Add a random extra delay of up to this fraction to each retry delay."""
+    priority: NotRequired[int | Literal["high", "low", "normal"]]
+    """Priority within the team, from 0 (lowest) to 9 (highest), or `low` (2), `normal` (5) or `high` (8)."""
+    overlap_policy: NotRequired[Literal["allow", "queue_all", "queue_one", "replace", "skip"]]
+    """Policy for a run that is due while an earlier run of the job is unfinished."""
+    max_concurrent: NotRequired[int | None]
+    """Maximum concurrent runs of this job. Defaults to 1, or no limit if the overlap policy is `allow`."""
+    group: NotRequired[str | None]
+    """Concurrency group of the job's team. All jobs in a group share its limits."""
+    start_deadline_s: NotRequired[timedelta | float | str | None]
+    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    run_timeout_s: NotRequired[timedelta | float | str | None]
+    """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
+    is reassigned before it has started."""
+    misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
+    """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
+    misfire_grace_s: NotRequired[timedelta | float | str]
+    """Seconds a tick may be late before it counts as missed."""
+    misfire_window_s: NotRequired[timedelta | float | str | None]
+    """Skip missed ticks older than this many seconds, whatever the misfire policy."""
+    max_runs: NotRequired[int | None]
+    """Stop after this many ticks have run. Skipped ticks do not count."""
+    jitter_s: NotRequired[timedelta | float | str]
+    """Delay every run by a fixed per-job offset of up to this many seconds."""
+    interval_mode: NotRequired[Literal["anchored", "epoch"] | None]
+    """Timing of `@every`. `anchored` counts from `starts_at`, and days and weeks follow local time. `epoch` ticks
+    at multiples of the interval since 1970-01-01T00:00Z. Defaults to `anchored`, but an update that keeps
+    `schedule`, `tz` and `starts_at` keeps the mode. It is null where it makes no difference."""
+    dst_gap: NotRequired[Literal["after", "skip"]]
+    """If a daylight saving change skips the scheduled time: run `after` the change, or `skip` the tick."""
+    dst_fold: NotRequired[Literal["both", "default", "first", "last"]]
+    """Occurrence to run if a daylight saving change repeats the scheduled time. `default` means `first` for a fixed
+    time and `both` for a wildcard schedule."""
+    starts_at: NotRequired[datetime | str | None]
+    """Schedule no ticks before this time. `@every` counts from it."""
+    ends_at: NotRequired[datetime | str | None]
+    """Schedule no ticks after this time."""
+    exclude_calendars: NotRequired[list[str]]
+    """Skip ticks on the days in these calendars."""
+    labels: NotRequired[Mapping[str, str]]
+    """Labels for filtering jobs."""
+    notify: NotRequired[Notify | None]
+    """Notification settings. Defaults to the team's."""
+    pause_on_failure: NotRequired[int | None]
+    """Pause the job after this many consecutive dead runs."""
+    after_completion: NotRequired[Literal["delete", "keep"]]
+    """Keep or delete the job after its last run finishes. A run in the dead list keeps it."""
+    keep_runs: NotRequired[int | None]
+    """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
+    keep_days: NotRequired[timedelta | float | str | None]
+    """Days to keep finished runs. Defaults to the team's or the cluster's setting."""

@@ -118,6 +118,15 @@ job["next_run"]  # wrong
 async def main() -> None:
     async for job in AsyncClient().all_jobs():
         job["nmae"]  # wrong
+
+from horae_sdk.tasks import Tasks
+
+def declare(tasks: Tasks) -> None:
+    tasks.task(max_retries=5, timeout_s="10m", priority="high")
+    tasks.task(retries=5)  # wrong
+    tasks.task(max_retries="5")  # wrong
+    tasks.cron("@daily", tz="UTC", overlap_policy="skip")
+    tasks.cron("@daily", overlap_policy="never")  # wrong
 """
 
 

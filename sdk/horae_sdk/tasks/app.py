@@ -8,10 +8,11 @@ import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import cached_property, partial
-from typing import Any, overload
+from typing import Any, Unpack, overload
 
 from horae_sdk._sync.client import Client
 from horae_sdk.errors import BadArgument, ClientError, NoQuorum, RateLimited, Unreachable
+from horae_sdk.models import TaskOptions
 from horae_sdk.tasks.endpoint import Endpoint, Response
 from horae_sdk.tasks.jobs import Jobs, log
 from horae_sdk.tasks.runner import GRACE_S, Runner
@@ -59,9 +60,11 @@ class Tasks:
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
-    def task(self, /, *, name: str | None = None, **options: Any) -> Callable[[Callable[P, R]], Task[P, R]]: ...
+    def task(
+        self, /, *, name: str | None = None, **options: Unpack[TaskOptions]
+    ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
 
-    def task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
+    def task(self, function: Any = None, /, *, name: str | None = None, **options: Unpack[TaskOptions]) -> Any:
         """Declare a function as a task, to be run with `Task.schedule`.
 
         `name` defaults to the function's. `options` are job fields, such as `max_retries`; `timeout_s` defaults to
@@ -71,7 +74,7 @@ class Tasks:
         return declare if function is None else declare(function)
 
     def cron(
-        self, schedule: str | list[str], *, name: str | None = None, **options: Any
+        self, schedule: str | list[str], *, name: str | None = None, **options: Unpack[TaskOptions]
     ) -> Callable[[Callable[P, R]], Task[P, R]]:
         """Declare a task that `sync` puts on a schedule. A cron expression needs `tz`. See `task` for the options."""
         if callable(schedule):

@@ -16,17 +16,13 @@ from typing import Any, ClassVar, cast
 
 from horae_sdk._sync.client import Client
 from horae_sdk.errors import BadArgument, Conflict, Invalid, NotFound
-from horae_sdk.models import JobRequest, JobResponse, SecretResponse
+from horae_sdk.models import JobRequest, JobResponse, SecretResponse, TaskOptions
 
 HEARTBEAT_S = 30.0
 """The time after which Horae gives up on a silent process. It covers several elections."""
 TIMEOUT_S = 3600.0
 SCHEDULE_LABEL = "horae/schedule-of"
-OPTIONS = frozenset(JobRequest.__annotations__) - {
-    *("name", "team", "schedule", "run_at", "run_in", "target", "args", "source", "all_nodes"),
-    *("idempotency_key", "runs_used", "finished"),
-}
-"""The job fields that a task may set."""
+OPTIONS = frozenset(TaskOptions.__annotations__)
 
 log = logging.getLogger("horae_sdk.tasks")
 
