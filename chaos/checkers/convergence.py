@@ -63,7 +63,7 @@ def no_errors(history: History) -> Iterator[Violation]:
 
 
 def no_stuck_runs(history: History) -> Iterator[Violation]:
-    """Check that every run finishes, unless it waits for an active run of its job.
+    """Check that every run finishes, unless it waits for an active run of its job or for its resume.
 
     Redriven runs back off for longer, so `redriven_runs_finish` checks them.
     """
@@ -72,6 +72,8 @@ def no_stuck_runs(history: History) -> Iterator[Violation]:
         active = {run.job_id for run in state.runs.values() if run.exclusive and run.state not in FINAL_STATES}
         for run in state.runs.values():
             if run.state in FINAL_STATES or run.run_id in redriven or (run.parked and run.job_id in active):
+                continue
+            if run.waits_for_resume and (job := state.jobs[run.job_id]).paused_ms and not job.deleted_ms:
                 continue
             stuck_s = history.healthy_s_since(run.release_ms)
             if stuck_s > SETTLED_S:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from chaos.checkers.convergence import SETTLED_S
 from chaos.checkers.leases import KILL_NOTICE_S, RESUME_KILL_S
@@ -73,14 +73,14 @@ def _kill_deadline_s(history: History, cancel: Operation, call: TargetCall) -> f
 
 
 def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
-    """Check that after a pause, resume or update is effective, no run of an earlier definition has a first delivery.
+    """Check that after a pause, resume or update is effective, no attempt starts under an earlier definition.
 
     The version comes from the claim, because a run that is redelivered ends with a newer one. The run's final version
     applies if the node was suspended between its lease check and its call.
     """
     runs = latest_state(history).runs
     claims = claims_of(history)
-    for change, call in _first_deliveries_after(history):
+    for change, call in _calls_after_changes(history, history.calls):
         claim = claims.get((call.run_id, call.token))
         use_run = claim is None or history.is_preempted_start(call.node, call.at_s, claim.release_ms)
         started = runs.get(call.run_id) if use_run else claim
@@ -95,7 +95,7 @@ def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
 def paused_jobs_start_no_ticks(history: History) -> Iterator[Violation]:
     """Check that no scheduled run starts between an effective pause and the next change request."""
     runs = latest_state(history).runs
-    for change, call in _first_deliveries_after(history):
+    for change, call in _calls_after_changes(history, first_tries(history)):
         run = runs.get(call.run_id)
         if change.kind != "pause" or run is None or run.kind is not RunKind.SCHEDULED:
             continue
@@ -125,10 +125,10 @@ def deleted_jobs_start_nothing(history: History) -> Iterator[Violation]:
             yield Violation("effective-changes", message)
 
 
-def _first_deliveries_after(history: History) -> Iterator[tuple[Operation, TargetCall]]:
-    """Yield (change, call) for each run that first reached its target after a change to its job was effective."""
+def _calls_after_changes(history: History, calls: Iterable[TargetCall]) -> Iterator[tuple[Operation, TargetCall]]:
+    """Yield (change, call) for each of the calls that reached its target after a change to its job was effective."""
     effects: defaultdict[str, list[TargetCall]] = defaultdict(list)
-    for call in first_tries(history):
+    for call in calls:
         effects[call.job_id].append(call)
     for change in history.operations:
         if change.kind in CHANGES and change.result == "ok" and change.effective and change.subject is not None:

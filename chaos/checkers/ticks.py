@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -58,6 +59,11 @@ CALENDAR_LAG_S = 20.0
 """Time for which a replaced calendar may still apply, because a proposal that used it can be pending this long."""
 _DEFAULTED = ("tz", "misfire_policy", "interval_mode")
 """Fields that the server chooses when the request omits them."""
+
+_tick_fields = attrgetter(
+    "schedule", "run_at", "tz", "jitter_s", "starts_at", "ends_at", "exclude_calendars", "max_runs"
+)
+"""Only an update of these may withdraw a tick."""
 
 AUTO_ACTION_S = 15.0
 """Time allowed for an auto-delete or auto-pause after its cause or after healing. It waits for a session renewal."""
@@ -328,7 +334,7 @@ def _has_cause(run: Run, definitions: Sequence[JobRequest], operations: Sequence
         "deadline": any(definition.start_deadline_s for definition in definitions),
         "calendar": any(definition.exclude_calendars for definition in definitions),
         "paused": paused,
-        "superseded": paused or bool(kinds & {"update", "delete"}),
+        "superseded": "delete" in kinds or len({repr(_tick_fields(definition)) for definition in definitions}) > 1,
     }
     return causes.get((run.reason or "").partition(":")[0], False)
 

@@ -390,7 +390,7 @@ def check_health_and_labels(driver: Driver) -> None:
 
 def check_parked_runs(runs: dict[str, Run]) -> None:
     """Check that each parked run's job has an active run whose end will promote it (dkron#349)."""
-    parked = {overlap_scope(run) for run in runs.values() if run.parked and run.state is RunState.QUEUED}
+    parked = {overlap_scope(run) for run in runs.values() if run.parked and not run.waits_for_resume}
     active = {overlap_scope(run) for run in runs.values() if run.exclusive and run.state not in FINAL_STATES}
     assert parked <= active
 

@@ -221,7 +221,9 @@ class JobGenerator:
         return TeamRequest(max_concurrent=self._dice.choice(QUOTAS), weight=self._dice.choice([1, 5]))
 
     def changed(self, definition: JobRequest) -> JobRequest:
-        """Return an updated definition with the same ticks."""
+        """Return an updated definition with the same ticks. Half of the updates change nothing that a run reads."""
+        if self._dice.random() < 0.5:
+            return msgspec.structs.replace(definition, labels={"changed": str(self._dice.randrange(1000))})
         return msgspec.structs.replace(
             definition,
             priority=self._dice.choice([2, 5, 9]),

@@ -16,7 +16,7 @@ from node.interface.cluster import ClusterView
 from node.interface.dead_runs import DeadGroups
 from node.interface.edits import Step
 from node.interface.explanations import Explanation
-from node.interface.jobs import JobCreated, JobValidated, JobView, Preview, Upcoming, job_state
+from node.interface.jobs import JobChanged, JobCreated, JobDeleted, JobValidated, JobView, Preview, Upcoming, job_state
 from node.interface.runs import Heartbeat, RunCancelled
 from node.policy.resources import days_of
 from node.service.backfills import BackfillPlan, BackfillView
@@ -40,6 +40,8 @@ from statemachine.model.workers import WorkerSession
 from statemachine.store.keys import parent_id_of
 
 Json = dict[str, Any]
+EFFECTS = ("dropped_runs", "already_started")
+"""The response fields that appear only if a change affected due work."""
 
 
 def _fill(kind: type[msgspec.Struct], source: object, /, **given: Any) -> Json:
@@ -140,12 +142,15 @@ def _ended_run(run_id: str | None, at_ms: int | None) -> Json | None:
 
 
 def run(record: Run, job_name: str | None) -> Json:
+    versions = {record.attempt: record.job_version} | {
+        one.attempt: one.job_version for one in record.earlier_claims or ()
+    }
     body = _fill(
         responses.RunResponse,
         record,
         job_name=job_name,
         fence_token=record.token,
-        attempts=[_attempt(attempt) for attempt in record.attempts],
+        attempts=[_attempt(attempt, versions.get(attempt.attempt)) for attempt in record.attempts],
         log_url=f"/v1/runs/{record.run_id}/log",
     )
     if record.log_bytes is not None:
@@ -168,8 +173,14 @@ def run(record: Run, job_name: str | None) -> Json:
     return body
 
 
-def _attempt(record: Attempt) -> Json:
-    return _fill(responses.AttemptResponse, record) | ({} if record.detail is None else {"detail": record.detail})
+def _attempt(record: Attempt, version: int | None) -> Json:
+    optional = {"detail": record.detail, "job_version": version}
+    return _fill(responses.AttemptResponse, record) | {name: one for name, one in optional.items() if one is not None}
+
+
+def effects(result: JobChanged | JobCreated | JobDeleted) -> Json:
+    """Return what a change has done to the job's runs."""
+    return {"effective": result.effective} | {name: one for name in EFFECTS if (one := getattr(result, name, None))}
 
 
 def run_cancelled(cancelled: RunCancelled, job_name: str | None) -> Json:

@@ -44,6 +44,11 @@ DueAt = Annotated[Instant, doc("Scheduled time of the tick.")]
 StartedAt = Annotated[Instant | None, doc("Start time, or null if no start has been reported.")]
 FinishedAt = Annotated[Instant | None, doc("Finish time, or null if unfinished.")]
 NextRunAt = Annotated[Instant | None, doc("Time of the next run, or null if there is none.")]
+_DROPPED = doc("Due runs and ticks that will not run because of the change. Omitted if there are none.")
+_STARTED = doc(
+    "True if a one-off job got a new time after its run at the old time had started, and that run has succeeded or "
+    "still may. The job also runs at the new time. Omitted if false."
+)
 Effective = Annotated[
     bool,
     doc(
@@ -112,6 +117,8 @@ class ChangeResultResponse(ResponseBody, frozen=True, kw_only=True):
 
     problem: Annotated[Problem | UnsetType, doc("The error, if the change would be rejected.")] = UNSET
     job: Annotated[JobValidatedResponse | UnsetType, doc("The response to `validate_job`.")] = UNSET
+    dropped_runs: Annotated[int | UnsetType, _DROPPED] = UNSET
+    already_started: Annotated[bool | UnsetType, _STARTED] = UNSET
 
 
 class ChangesValidatedResponse(ResponseBody, frozen=True, kw_only=True):
@@ -281,6 +288,7 @@ class JobDeletionResponse(ResponseBody, frozen=True, kw_only=True):
     job_id: Annotated[str | UnsetType, doc("ID of the deleted job.")] = UNSET
     effective: Annotated[bool | UnsetType, doc("True if none of its runs can still start.")] = UNSET
     problem: Annotated[Problem | UnsetType, doc("The error, if the status is not 200.")] = UNSET
+    dropped_runs: Annotated[int | UnsetType, _DROPPED] = UNSET
 
 
 class JobBatchDeletedResponse(ResponseBody, frozen=True, kw_only=True):
@@ -293,6 +301,8 @@ class JobChangedResponse(JobResponse, frozen=True, kw_only=True):
     """A job after a change."""
 
     effective: Effective
+    dropped_runs: Annotated[int | UnsetType, _DROPPED] = UNSET
+    already_started: Annotated[bool | UnsetType, _STARTED] = UNSET
 
 
 class JobDeletedResponse(ResponseBody, frozen=True, kw_only=True):
@@ -300,6 +310,7 @@ class JobDeletedResponse(ResponseBody, frozen=True, kw_only=True):
 
     job_id: JobId
     effective: Effective
+    dropped_runs: Annotated[int | UnsetType, _DROPPED] = UNSET
 
 
 class JobPageResponse(PageResponse[JobResponse], frozen=True, kw_only=True):
@@ -374,6 +385,7 @@ class AttemptResponse(ResponseBody, frozen=True, kw_only=True):
     started_at: StartedAt
     finished_at: FinishedAt
     detail: Annotated[str | UnsetType, doc("Details of the result.")] = UNSET
+    job_version: Annotated[int | UnsetType, doc("Version of the job that the attempt used.")] = UNSET
 
 
 class NodeRunCounts(ResponseBody, frozen=True, kw_only=True):
@@ -404,7 +416,7 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     node: Annotated[str | None, doc("Node of the current or last attempt, or the node of a node run.")]
     fence_token: Annotated[int, doc("Fencing token, incremented by every claim. Results with an old one are rejected.")]
     reason: Annotated[str | None, doc("Reason for the current state.")]
-    job_version: Annotated[int, doc("Version of the job that created the run.")]
+    job_version: Annotated[int, doc("Version of the job for the current or last attempt.")]
     attempts: Annotated[list[AttemptResponse], doc("The last 50 finished attempts.")]
     log_url: Annotated[str, doc("URL of the run's log.")]
     log_bytes: Annotated[int | UnsetType, doc("Size of the last attempt's stored log.")] = UNSET
@@ -709,6 +721,7 @@ class ResumePreviewResponse(ResponseBody, frozen=True, kw_only=True):
     missed_to_skip: Annotated[int, doc("Total missed ticks that would be recorded as skipped.")]
     waiting_runs: Annotated[int, doc("Total existing runs that would start.")]
     jobs: Annotated[list[ResumePreviewJobResponse], doc("The jobs with the most runs to start.")]
+    due_ticks: Annotated[int, doc("Missed ticks, and ticks that are ready to start. `skip_missed` drops them.")]
 
 
 class DatabaseResponse(ResponseBody, frozen=True, kw_only=True):

@@ -254,4 +254,4 @@ def _result(number: int, outcome: JobCreated | HoraeError) -> Json:
     if isinstance(outcome, HoraeError):
         return {"line": number, "status": outcome.status, "problem": problem(outcome, write=True)}
     result = {"line": number, "status": 201 if outcome.created else 200, **render.job_created(outcome)}
-    return result if outcome.effective is None else result | {"effective": outcome.effective}
+    return result if outcome.effective is None else result | render.effects(outcome)

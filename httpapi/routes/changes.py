@@ -121,23 +121,25 @@ async def _try(dry_run: DryRun, change: ChangeRequest) -> dict[str, Any]:
             request = job_request(change.body)
             await api.jobs.create(request, idempotency_key=merge_idempotency_keys(None, request.idempotency_key))
         case _:
-            await _change_job(api, change)
+            body = await _change_job(api, change)
+            return {name: body[name] for name in render.EFFECTS if name in body}
     return {}
 
 
-async def _change_job(api: Scheduler, change: ChangeRequest) -> None:
+async def _change_job(api: Scheduler, change: ChangeRequest) -> dict[str, Any]:
     [name] = job_names(change.team, [change.name])
     job = (await api.jobs.get(name))[0].job
     match change.operation:
         case "update_job":
-            await api.jobs.update(job.job_id, job_request(change.body, name))
+            return render.effects(await api.jobs.update(job.job_id, job_request(change.body, name)))
         case "patch_job":
-            await api.jobs.update(job.job_id, job_request(merged(job, change.body)))
+            return render.effects(await api.jobs.update(job.job_id, job_request(merged(job, change.body))))
         case "rollback_job":
-            await jobs.rollback(api, job.job_id, build(jobs.RollbackBody, change.body), None, None)
+            response = await jobs.rollback(api, job.job_id, build(jobs.RollbackBody, change.body), None, None)
         case "pause_job":
-            await jobs.pause(api, job.job_id, build(jobs.PauseBody, change.body), None, None)
+            response = await jobs.pause(api, job.job_id, build(jobs.PauseBody, change.body), None, None)
         case "resume_job":
-            await jobs.resume(api, job.job_id, build(jobs.ResumeBody, change.body), None, None)
+            response = await jobs.resume(api, job.job_id, build(jobs.ResumeBody, change.body), None, None)
         case "delete_job":
-            await jobs.delete(api, job.job_id, None)
+            response = await jobs.delete(api, job.job_id, None)
+    return msgspec.json.decode(response.text or "", type=dict[str, Any])

@@ -560,7 +560,8 @@ async def _edit(
 )
 async def delete(api: Scheduler, job_id: JobRef, version: IfMatch) -> web.Response:
     """Delete a job."""
-    return json_response((await api.jobs.delete(job_id, expected_version=version))._asdict())
+    deleted = await api.jobs.delete(job_id, expected_version=version)
+    return json_response({"job_id": deleted.job_id, **render.effects(deleted)})
 
 
 @route(
@@ -598,6 +599,7 @@ async def pause(api: Scheduler, job_id: str, body: PauseBody, version: IfMatch, 
 async def resume(api: Scheduler, job_id: str, body: ResumeBody, version: IfMatch, key: IdempotencyKey) -> web.Response:
     """Resume a job.
 
+    From `now`, the ticks that are due are dropped, including those that were waiting before the pause.
     Resuming a job that is not paused has no effect.
     """
     return _changed(await api.jobs.resume(job_id, since=body.since, expected_version=version, idempotency_key=key))
@@ -619,7 +621,7 @@ async def release(api: Scheduler, job_id: str) -> web.Response:
 
 
 def _changed(changed: JobChanged) -> web.Response:
-    body = render.job(changed.view) | {"effective": changed.effective}
+    body = render.job(changed.view) | render.effects(changed)
     return json_response(body, status=201 if changed.created else 200, headers=etag(changed.view.job.version))
 
 
@@ -633,4 +635,4 @@ async def _name_of(api: Scheduler, job_id: str) -> JobName:
 def _deletion(result: JobDeleted | HoraeError) -> dict[str, Any]:
     if isinstance(result, HoraeError):
         return {"status": result.status, "problem": problem(result, write=True)}
-    return {"status": 200, **result._asdict()}
+    return {"status": 200, "job_id": result.job_id, **render.effects(result)}

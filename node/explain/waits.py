@@ -24,7 +24,7 @@ _STOP_EVERY_RUN = ("cluster_paused", "quarantined", "outage")
 
 def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
     """Explain a due run that is scheduled, queued or claimed."""
-    found = [one for one in current_interruptions(evidence) if one.code in _STOP_EVERY_RUN]
+    found = [one for one in current_interruptions(evidence) if one.code in _STOP_EVERY_RUN or run.waits_for_resume]
     if (wait := current_wait(evidence.view, run)) is not None:
         found.append(wait_finding(evidence, wait))
     elif run.fan_out is not None:

@@ -192,14 +192,17 @@ class JobCreated(msgspec.Struct, frozen=True, kw_only=True):
     next_run_ms: int | None
     created: bool
     effective: bool | None = None
-    """As in JobChanged. It is set only by `put_many`."""
+    dropped_runs: int = 0
+    already_started: bool = False
+    """These three are as in JobChanged. They are set only by `put_many`."""
 
 
 class JobDeleted(NamedTuple):
-    """The result of deleting a job. `effective` is as in JobChanged."""
+    """The result of deleting a job. The other fields are as in JobChanged."""
 
     job_id: str
     effective: bool
+    dropped_runs: int = 0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -210,6 +213,10 @@ class JobChanged:
     effective: bool
     """False if an unresponsive node may still start a run of the previous version, until its session expires."""
     created: bool = False
+    dropped_runs: int = 0
+    """The due runs and ticks that will not run because of the change."""
+    already_started: bool = False
+    """True if a one-off job got a new time too late to hold back its run at the old time."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

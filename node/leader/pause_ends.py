@@ -12,7 +12,7 @@ from itertools import islice, takewhile
 from executor.base.fair_queue import FairQueue
 from node.base.clock import Clock
 from node.base.isolation import contain
-from node.policy.resume_point import read_before, resume_point
+from node.policy.resume_point import read_before, resume_point, timed_resume_from
 from statemachine.protocol.commands import AnyReply, Command, ResumeJob
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
@@ -87,5 +87,13 @@ class PauseEnds:
             job = view.job(job_id)
             if job is None or job.paused_until_ms != until_ms or job.quarantine is not None:
                 return None
-            first_ms, skip = resume_point(read_before(view, job, rejected_ms), "now", now_ms)
-        return ResumeJob(now_ms=now_ms, job_id=job_id, expected_version=job.version, first_due_ms=first_ms, skip=skip)
+            before = read_before(view, job, rejected_ms)
+            first_ms, skip = resume_point(before, timed_resume_from(before), now_ms)
+        return ResumeJob(
+            now_ms=now_ms,
+            job_id=job_id,
+            expected_version=job.version,
+            first_due_ms=first_ms,
+            skip=skip,
+            keeps_backlog=before.can_keep_ticks,
+        )

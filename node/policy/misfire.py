@@ -97,8 +97,9 @@ def is_only_backlogged(
 ) -> bool:
     """Return whether a tick is beyond its grace period only because the cluster had other ticks to fire.
 
-    That is not so if the grace ran out during the cluster's `interruptions` or the job's own, before the job's last
-    change, or while the run of its `previous` tick was waiting. Nor is it after an hour, when a tick counts as stuck.
+    That is not so if the grace ran out during the cluster's `interruptions` or the job's own, before the job was
+    created, resumed or rescheduled, or while the run of its `previous` tick was waiting. Nor is it after an hour, when
+    a tick counts as stuck.
     """
     grace_ms = round(job.misfire_grace_s * 1000)
     interrupted_ms = sum(
@@ -108,7 +109,8 @@ def is_only_backlogged(
     )
     if previous is not None and previous.reason == SkipReason.PAUSED:
         previous = None  # A late resume wrote this record, which never waited.
-    blocked_until_ms = max(job.updated_ms, 0 if previous is None else _waited_until_ms(previous, now_ms))
+    changed_ms = job.created_ms if job.change in ("edit", "describe") else job.updated_ms
+    blocked_until_ms = max(changed_ms, 0 if previous is None else _waited_until_ms(previous, now_ms))
     is_stuck = now_ms - release_ms > grace_ms + REPAIR_UNFIRED_AFTER_MS
     return max(interrupted_ms, blocked_until_ms - release_ms) <= grace_ms and not is_stuck
 

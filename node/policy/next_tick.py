@@ -73,7 +73,7 @@ class _Check:
         self._found = list(misdated)
         self._times = _changed_times(job) if stored_ms is not None or job.run_at_ms is None else None
         plan = make_plan(job if self._times is None else replace(job, **asdict(self._times)))
-        self._ticks, self._jitter_ms = plan.ticks, plan.jitter_ms
+        self._ticks, self._jitter_ms = plan.due_ticks, plan.jitter_ms
         self._until_ms = now_ms if job.paused_ms is None else min(job.paused_ms, now_ms)
         """The present or, for a paused job, the time at which its schedule stopped."""
         self._is_job_misdated = is_future(max(job.updated_ms, job.ticks_after_ms), now_ms)
@@ -240,7 +240,7 @@ class _Check:
         job, stored_ms = self._job, self._stored_ms
         if stored_ms is None and (job.paused_ms is not None or self._is_used_up()):
             return None
-        if job.run_at_ms is not None and stored_ms is not None:
+        if job.run_at_ms is not None and stored_ms is not None and not job.earlier_schedules:
             return self._ticks.next(-1)
         last = self._past[-1] if self._past else None
         last_ms = 0 if last is None else self._end_ms(last)

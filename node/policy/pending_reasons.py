@@ -30,7 +30,7 @@ _HEADROOM = "the free slots are reserved for teams that use fewer"
 
 def with_pending_reason(view: ReadView, run: Run) -> Run:
     """Return the run, with a `reason` added if it is due but blocked, for example by a quota or a missing node tag."""
-    reason = _pending_reason(view, run) if run.reason is None else None
+    reason = _pending_reason(view, run) if run.reason is None or run.waits_for_resume else None
     return run if reason is None else msgspec.structs.replace(run, reason=f"waiting: {reason}")
 
 
@@ -44,6 +44,8 @@ def with_waiting_cause(view: ReadView, error: JobError | None) -> JobError | Non
 def _pending_reason(view: ReadView, run: Run) -> str | None:
     if run.ending is not None:
         return f"the target may still be working, so the run keeps its lock ({run.ending.attempt.detail})"
+    if run.waits_for_resume:
+        return "the job is paused"
     clock_ms = view.clock_ms()
     if clock_ms is not None and run.release_ms > clock_ms:
         return None
@@ -63,7 +65,7 @@ def current_wait(view: ReadView, run: Run) -> Wait | None:
         return Wait(cause="destination_unavailable", at_ms=view.clock_ms() or 0, about=run.destination_wait.name)
     if run.state is RunState.CLAIMED:
         return _node_queue(view, run)
-    if run.state is not RunState.QUEUED or run.fan_out is not None:
+    if run.state is not RunState.QUEUED or run.fan_out is not None or run.waits_for_resume:
         return None
     if run.parked:
         return Wait(cause="overlap", at_ms=view.clock_ms() or 0, about=view.blocking_run_id(run) or "")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 
-from msgspec import structs
+from msgspec import json, structs
 
 from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule, stable_jitter_ms
 from node.policy.excluded_days import ExcludedDays, excluded_days
+from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
 from statemachine.queries.read_view import ReadView
@@ -24,6 +27,41 @@ class Plan:
     jitter_ms: int
     excluded: ExcludedDays | None = None
     """Days that the job's calendars excluded when the plan was last refreshed."""
+
+    @property
+    def due_ticks(self) -> Schedule:
+        """The ticks to fire: those that were due under the job's earlier schedules, and then its own."""
+        return _SplicedSchedule(self.job, self.ticks) if self.job.earlier_schedules else self.ticks
+
+
+class _SplicedSchedule(Schedule):
+    """Several schedules, each with the period (after_ms, until_ms] in which it applies."""
+
+    def __init__(self, job: Job, own: Schedule) -> None:
+        vars(self).update(vars(own))
+        self._parts = [
+            (compile_schedule(json.decode(spec, type=ScheduleSpec), job.job_id), after_ms, until_ms)
+            for after_ms, until_ms, spec in job.earlier_schedules or ()
+        ]
+        if job.run_at_ms is None:
+            self._parts.append((own, self._parts[-1][2], TIME_MS_MAX))
+        elif self.next(job.run_at_ms - 1) != job.run_at_ms:  # A one-off time can lie among the earlier ticks.
+            self._parts.append((own, -1, TIME_MS_MAX))
+
+    def next(self, after_ms: int) -> int | None:
+        return min(self.between(after_ms, TIME_MS_MAX, 1), default=None)
+
+    def between(self, after_ms: int, until_ms: int, limit: int) -> Sequence[int]:
+        parts = (ticks.between(low, high, limit) for ticks, low, high in self._within(after_ms, until_ms))
+        return sorted(chain.from_iterable(parts))[:limit]
+
+    def count_between(self, after_ms: int, until_ms: int) -> int:
+        return sum(ticks.count_between(low, high) for ticks, low, high in self._within(after_ms, until_ms))
+
+    def _within(self, after_ms: int, until_ms: int) -> Iterator[tuple[Schedule, int, int]]:
+        for ticks, low_ms, high_ms in self._parts:
+            if max(after_ms, low_ms) < min(until_ms, high_ms):
+                yield ticks, max(after_ms, low_ms), min(until_ms, high_ms)
 
 
 def make_plan(job: Job) -> Plan:

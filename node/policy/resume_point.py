@@ -9,20 +9,24 @@ from __future__ import annotations
 from collections.abc import Set
 from itertools import zip_longest
 
+from msgspec import json
+from msgspec.structs import replace
+
 from node.base.durations import parse_duration, terms_of
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule, Schedule, instant_text, stable_jitter_ms
-from node.interface.errors import Invalid, Quarantined
+from node.interface.errors import Conflict, Invalid, Quarantined
 from node.interface.jobs import ResumeFrom
 from node.policy.misfire import skip_range, without_recorded
-from node.policy.plans import make_plan
-from node.policy.validation import Before
+from node.policy.plans import make_plan, spec_of
+from node.policy.validation import Before, has_same_ticks
 from statemachine.model.limits import ARCHIVE_AFTER_MS, BURST_AHEAD_MAX_MS, CLOCK_SKEW_MAX_MS, DAY_S
-from statemachine.model.records import Job, SkipReason
+from statemachine.model.records import EarlierSchedule, Job, SkipReason
 from statemachine.protocol.commands import FireSkip
 from statemachine.queries.read_view import ReadView
 
 PAUSE_DAYS_MAX = 3660
+EARLIER_SCHEDULES_MAX = 8
 
 
 def read_before(view: ReadView, job: Job, rejected_ms: int | None = None) -> Before:
@@ -35,7 +39,38 @@ def read_before(view: ReadView, job: Job, rejected_ms: int | None = None) -> Bef
         unrecorded_ms=first_ms,
         recorded_ms=frozenset() if first_ms is None else view.recorded_ticks(job.job_id, first_ms),
         settled_ms=None if rejected_ms is None else view.skipped_until_ms(job.job_id, rejected_ms),
+        can_keep_ticks=view.cluster_version() >= 6,
     )
+
+
+def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip | None]:
+    """Return an updated job that first fires the ticks that are already due, and the range to record as skipped.
+
+    The range is the old time of a moved one-off job. Raises Conflict if too many schedules still have due ticks.
+    """
+    old, first_ms = before.job, before.unrecorded_ms
+    if first_ms is None:
+        return job, None
+    earlier = [one for one in old.earlier_schedules or () if one.until_ms >= first_ms]
+    if not has_same_ticks(spec_of(job), old):
+        plan = make_plan(old)
+        until_ms = (now_ms if old.paused_ms is None else old.paused_ms) - plan.jitter_ms
+        if before.can_keep_ticks and None in (old.run_at_ms, job.run_at_ms):
+            after_ms, until_ms = earlier[-1].until_ms if earlier else first_ms - 1, max(until_ms, job.ticks_after_ms)
+            if after_ms < until_ms:
+                earlier.append(EarlierSchedule(after_ms, until_ms, json.encode(spec_of(old))))
+        elif not earlier:
+            # A one-off job can be due at one of these ticks, and then gets its own record.
+            recorded_ms = before.recorded_ms if job.run_at_ms is None else before.recorded_ms | {job.run_at_ms}
+            return job, skipped_range(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
+    if not earlier:
+        return job, None
+    if len(earlier) > EARLIER_SCHEDULES_MAX:
+        message = "too many earlier schedules still have due ticks; let them run, or pause and resume to drop them"
+        raise Conflict.of_field("schedule", message)
+    return replace(
+        job, earlier_schedules=tuple(earlier), first_due_ms=min(first_ms, job.first_due_ms or first_ms)
+    ), None
 
 
 def check_new_run_at(view: ReadView, before: Before, run_at_ms: int | None, now_ms: int) -> None:
@@ -87,6 +122,13 @@ def pause_end_ms(text: str, tz: str, now_ms: int) -> int:
     return until_ms
 
 
+def timed_resume_from(before: Before) -> ResumeFrom:
+    """Return where a job continues when its pause runs out. A job that was still catching up must lose no tick."""
+    job, first_ms = before.job, before.unrecorded_ms
+    is_behind = first_ms is not None and first_ms + job.jitter_s * 1000 < (job.paused_ms or 0)
+    return "paused_at" if is_behind and job.misfire_policy == "catch_up" else "now"
+
+
 def resume_point(before: Before, since: ResumeFrom, now_ms: int) -> tuple[int | None, FireSkip | None]:
     """Return a paused job's next tick, if it has one, and the range that is skipped to get there.
 
@@ -99,7 +141,7 @@ def resume_point(before: Before, since: ResumeFrom, now_ms: int) -> tuple[int | 
     if since == "now":
         until_ms = before.job.paused_until_ms
         released_ms = (now_ms if until_ms is None else min(now_ms, until_ms - 1)) - plan.jitter_ms
-        skip = skipped_range(plan.ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
+        skip = skipped_range(plan.due_ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
         return plan.ticks.next(max(released_ms, before.floor_ms)), skip
     first_ms = plan.ticks.next(before.since_ms(now_ms, plan.jitter_ms))
     return min((at_ms for at_ms in (first_ms, before.unrecorded_ms) if at_ms is not None), default=None), None

@@ -80,6 +80,8 @@ class Before:
     """End of a skipped range that the job must continue after. Set when a command that overlapped it was rejected."""
     recorded_ms: frozenset[int] = frozenset()
     """Due times from `unrecorded_ms` on that already have a run or skip record from an earlier job version."""
+    can_keep_ticks: bool = True
+    """False at cluster version 5, where a new schedule or a pause skips the ticks that are waiting."""
 
     @property
     def floor_ms(self) -> int:

@@ -410,7 +410,7 @@ class Ticker:
         skips = account.skips
         if skips and tick.version > 1:
             recorded_ms = view.recorded_ticks(tick.job_id, tick.due_ms)
-            skips = tuple([without_recorded(plan.ticks, skip, recorded_ms) for skip in skips])
+            skips = tuple([without_recorded(plan.due_ticks, skip, recorded_ms) for skip in skips])
         if any(run.catch_up for run in account.runs):
             self._catching_up.add(tick.job_id)
         return FireItem(
@@ -464,14 +464,14 @@ def _interruptions(view: ReadView, now_ms: int) -> list[Interruption]:
 
 def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, runs_max: int, memo: Memo) -> Account:
     """Return a job's runs and skips up to `until_ms`. Jobs with equal schedules and settings share one result."""
-    job = plan.job
+    job, ticks = plan.job, plan.due_ticks
     rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s)
-    key = (id(plan.ticks), id(plan.excluded), due_ms, until_ms, runs_max, *rules, plan.jitter_ms)
+    key = (id(ticks), id(plan.excluded), due_ms, until_ms, runs_max, *rules, plan.jitter_ms)
     known = memo.get(key)
     if known is not None:
         return known[2]
     account = account_ticks(
-        plan.ticks,
+        ticks,
         job,
         expected_ms=due_ms,
         now_ms=now_ms,
@@ -480,14 +480,14 @@ def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, runs_max: int,
         runs_max=runs_max,
         excluded=plan.excluded,
     )
-    memo[key] = (plan.ticks, plan.excluded, account)
+    memo[key] = (ticks, plan.excluded, account)
     return account
 
 
 def _skip_missed(plan: Plan, due_ms: int, until_ms: int) -> Account:
     """Skip a job's ticks up to `until_ms`, as requested when the cluster was resumed."""
-    skip = skip_range(plan.ticks, due_ms, until_ms, SkipReason.PAUSED)
-    return Account(runs=(), skips=(skip,), next_ms=plan.ticks.next(skip.until_ms))
+    skip = skip_range(plan.due_ticks, due_ms, until_ms, SkipReason.PAUSED)
+    return Account(runs=(), skips=(skip,), next_ms=plan.due_ticks.next(skip.until_ms))
 
 
 def _records(fire: Fire) -> int:

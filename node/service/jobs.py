@@ -7,9 +7,10 @@ resume and delete wait for that before they return.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+import dataclasses
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar, Unpack
+from typing import Any, NamedTuple, TypeVar, Unpack
 
 from msgspec.structs import replace
 
@@ -48,14 +49,20 @@ from node.interface.jobs import (
 from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.interface.responses import LabelListResponse
 from node.policy import previews
+from node.policy.change_effects import dropped_runs, had_started
 from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, make_plan, spec_of
-from node.policy.resume_point import check_new_run_at, pause_end_ms, read_before, resume_point, skipped_range
+from node.policy.resume_point import (
+    check_new_run_at,
+    pause_end_ms,
+    read_before,
+    resume_point,
+    with_due_ticks,
+)
 from node.policy.validation import (
     Before,
     admit,
-    has_same_ticks,
     local_times_of,
     parse_args,
     with_interval_mode,
@@ -80,9 +87,9 @@ from statemachine.model.records import (
     DISCONNECTED,
     IdempotencyEntry,
     Job,
+    JobChange,
     Run,
     RunState,
-    SkipReason,
     is_same_definition,
 )
 from statemachine.model.timekeeping import age_cutoff_ms
@@ -92,7 +99,6 @@ from statemachine.protocol.commands import (
     CreateJobs,
     CreateJobsReply,
     DeleteJob,
-    FireSkip,
     JobReply,
     PauseJob,
     PutJob,
@@ -102,6 +108,7 @@ from statemachine.protocol.commands import (
     RunReply,
 )
 from statemachine.queries.read_view import ReadView
+from statemachine.runs.supersede import follows_edits
 from statemachine.store.keys import job_id_of
 
 T = TypeVar("T")
@@ -122,6 +129,14 @@ RETRY_PAUSE_S = 0.02
 RETRY_CODES = ("version_conflict", "not_due")
 SHARED_ERRORS = (Unauthorized, Overloaded, Unavailable, DiskFull)
 """Errors of a group of creates that none of its jobs can have caused."""
+
+
+class _Effects(NamedTuple):
+    """The effects of a change on the job's runs. See JobChanged."""
+
+    effective: bool = True
+    dropped_runs: int = 0
+    already_started: bool = False
 
 
 class Jobs(BaseService):
@@ -418,8 +433,11 @@ class Jobs(BaseService):
 
         results = await in_slices(lambda number: _or_error(finish(number)), range(len(puts)))
         old = {item.job_id: item.version for item in results if isinstance(item, JobCreated) and not item.created}
-        pending = await self._not_effective(old)
-        return [r if isinstance(r, HoraeError) else replace(r, effective=r.job_id not in pending) for r in results]
+        effects = await self._batch_effects(old)
+        return [
+            r if isinstance(r, HoraeError) else replace(r, **effects.get(r.job_id, _Effects())._asdict())
+            for r in results
+        ]
 
     async def _put(self, put: JobPut) -> JobCreated:
         rejected_ms: int | None = None
@@ -456,14 +474,14 @@ class Jobs(BaseService):
         if is_same_definition(job, stored):
             return _unchanged(view, stored)
         check_new_run_at(view, before, job.run_at_ms, now_ms)
-        job = replace(job, restored_version=put.restored_version)
+        job, skip = with_due_ticks(replace(job, restored_version=put.restored_version), before, now_ms)
         return PutJob(
             now_ms=now_ms,
             job=self._put_by_name(job) if is_by_name or stored.is_put_by_name else job,
             expected_version=stored.version,
             idempotency_key=key,
             body_digest=digest,
-            skip=_superseded_ticks(job, before, now_ms),
+            skip=skip,
         )
 
     def _plan_create(self, view: ReadView, put: JobPut, digest: bytes, now_ms: int) -> PutJob | JobCreated:
@@ -513,7 +531,7 @@ class Jobs(BaseService):
         expected_version: int | None = None,
         idempotency_key: str | None = None,
     ) -> JobChanged:
-        """Pause a job's schedule and skip its runs that have not been attempted. See `pause_end_ms` for `until`."""
+        """Pause a job's schedule and hold its due ticks until the resume. See `pause_end_ms` for `until`."""
         digest = request_digest("pause", job_id=job_id, reason=reason or None, until=until)
 
         def command(before: Before) -> PauseJob:
@@ -536,7 +554,7 @@ class Jobs(BaseService):
                 entry = self._key_entry(view, job.team, idempotency_key)
             if entry is None or entry.digest != digest:
                 raise
-        return await read_after_commit("The job was paused", self._changed(job_id, job.version))
+        return await read_after_commit("The job was paused", self._changed(job_id, job.version, ("pause",)))
 
     async def resume(
         self,
@@ -546,7 +564,7 @@ class Jobs(BaseService):
         expected_version: int | None = None,
         idempotency_key: str | None = None,
     ) -> JobChanged:
-        """Resume a job from `now`, skipping ticks missed while paused, or `paused_at`, treating them as misfires."""
+        """Resume a job from `now`, dropping all due ticks, or `paused_at`, treating those of the pause as misfires."""
 
         def command(before: Before) -> ResumeJob:
             now_ms = self._clock.wall_ms()
@@ -557,6 +575,7 @@ class Jobs(BaseService):
                 expected_version=before.job.version if expected_version is None else expected_version,
                 first_due_ms=first_due_ms,
                 skip=skip,
+                keeps_backlog=since == "paused_at" and before.can_keep_ticks,
                 idempotency_key=idempotency_key,
                 body_digest=request_digest("resume", job_id=job_id, since=None if since == "now" else since),
             )
@@ -573,14 +592,14 @@ class Jobs(BaseService):
     async def delete(self, ref: JobRef, *, expected_version: int | None = None) -> JobDeleted:
         """Delete a job. The result is effective if none of its runs can still start."""
         job_id = await self._delete(ref, expected_version)
-        pending, _ = await read_after_commit("The job was deleted", self._wait_effective({job_id: EVERY_VERSION}))
-        return JobDeleted(job_id, not pending)
+        effects, _ = await read_after_commit("The job was deleted", self._effects({job_id: EVERY_VERSION}))
+        return JobDeleted(job_id, *effects[job_id][:2])
 
     async def delete_many(self, names: Sequence[JobName]) -> Sequence[JobDeleted | HoraeError]:
         """Delete jobs independently of each other. Return what `delete` would return or raise for each."""
         ids = await in_slices(lambda name: _or_error(self._delete(name, None)), names)
-        pending = await self._not_effective({job_id: EVERY_VERSION for job_id in ids if isinstance(job_id, str)})
-        return [JobDeleted(item, item not in pending) if isinstance(item, str) else item for item in ids]
+        effects = await self._batch_effects({job_id: EVERY_VERSION for job_id in ids if isinstance(job_id, str)})
+        return [JobDeleted(item, *effects[item][:2]) if isinstance(item, str) else item for item in ids]
 
     async def _delete(self, ref: JobRef, expected_version: int | None) -> str:
         """Delete a job and return its ID. By name, only the version that had the name is deleted."""
@@ -618,7 +637,10 @@ class Jobs(BaseService):
             if reply.code == "version_conflict" and expected_version is not None:
                 raise PreconditionFailed
             if reply.code not in RETRY_CODES:
-                return await read_after_commit(done, self._changed(job_id, _new_version(job_id, reply)))
+                version = _new_version(job_id, reply)
+                is_news = version != before.job.version or reply.code == "existing"
+                changed = await read_after_commit(done, self._changed(job_id, version, ("pause", "resume")))
+                return changed if is_news else dataclasses.replace(changed, dropped_runs=0)
             rejected_ms = command.first_due_ms if isinstance(command, ResumeJob) else None
         raise _contended()
 
@@ -629,16 +651,35 @@ class Jobs(BaseService):
                 await asyncio.sleep(self._deps.random() * number * RETRY_PAUSE_S)
             yield number
 
-    async def _changed(self, job_id: str, version: int) -> JobChanged:
-        pending, index = await self._wait_effective({job_id: version})
-        return JobChanged(view=await self._read_back(job_id, index), effective=not pending)
+    async def _changed(self, job_id: str, version: int, kinds: Container[JobChange] = ("edit",)) -> JobChanged:
+        effects, index = await self._effects({job_id: version}, kinds)
+        return JobChanged(view=await self._read_back(job_id, index), **effects[job_id]._asdict())
 
-    async def _not_effective(self, versions: Mapping[str, int]) -> set[str]:
-        """Like `_wait_effective`, but count a failed read as unconfirmed, so that a batch still reports its writes."""
+    async def _batch_effects(self, versions: Mapping[str, int]) -> dict[str, _Effects]:
+        """Like `_effects`, but count a failed read as unconfirmed, so that a batch still reports its writes."""
         try:
-            return (await self._wait_effective(versions))[0] if versions else set()
+            return (await self._effects(versions))[0] if versions else {}
         except HoraeError:
-            return set(versions)
+            return dict.fromkeys(versions, _Effects(effective=False))
+
+    async def _effects(
+        self, versions: Mapping[str, int], kinds: Container[JobChange] = ("edit",)
+    ) -> tuple[dict[str, _Effects], int]:
+        """Wait until the jobs' versions are effective. Return their effects by job ID, and the read index used.
+
+        A request that changed nothing may be a repeat. It reports the last change again, if that is one of `kinds`.
+        """
+        pending, index = await self._wait_effective(versions)
+        effects = {job_id: _Effects(job_id not in pending) for job_id in versions}
+        async with self._reads.scan_at(index) as (view, _):
+            async for job_id, version in in_turns(versions.items()):
+                is_delete = version == EVERY_VERSION
+                job = view.job(job_id) if is_delete else view.job_version(job_id, version)
+                if job is not None and (is_delete or (job.change and job.change in kinds)):
+                    counts = dropped_runs(view, job if is_delete else replace(job, deleted_ms=None))
+                    dropped = sum([count async for count in in_turns(counts)])
+                    effects[job_id] = _Effects(job_id not in pending, dropped, had_started(view, job))
+        return effects, index
 
     async def _wait_effective(self, versions: Mapping[str, int]) -> tuple[set[str], int]:
         """Wait until no run from before its job's version in `versions` is claimed but unstarted.
@@ -661,7 +702,7 @@ class Jobs(BaseService):
         async with self._reads.scan_at(index) as (view, _):
             for number, run_id in enumerate(view.claims_of_jobs(versions), start=1):
                 run = None if run_id is None else view.run(run_id)
-                if run is not None and _is_unstarted(run) and _is_affected(run, versions[run.job_id]):
+                if run is not None and _is_unstarted(run) and _is_affected(view, run, versions[run.job_id]):
                     claims[run.run_id] = run.token
                 if number % SLICE_MAX == 0:
                     await asyncio.sleep(0)
@@ -712,9 +753,8 @@ def _is_unstarted(run: Run) -> bool:
     return run.state is RunState.CLAIMED and run.session != DISCONNECTED
 
 
-def _is_affected(run: Run, version: int) -> bool:
-    """Return whether a change affects a run. Retries keep their original version, unless the job is deleted."""
-    return version == EVERY_VERSION or (run.job_version < version and not run.retries)
+def _is_affected(view: ReadView, run: Run, version: int) -> bool:
+    return version == EVERY_VERSION or (run.job_version < version and follows_edits(run, view.cluster_version()))
 
 
 def _check_preconditions(put: JobPut, stored: Job | None) -> None:
@@ -751,19 +791,6 @@ async def _or_error(work: Awaitable[T]) -> T | HoraeError:
         return await work
     except HoraeError as error:
         return error
-
-
-def _superseded_ticks(job: Job, before: Before, now_ms: int) -> FireSkip | None:
-    """Return the old schedule's past ticks that have no run, if the schedule changes."""
-    first_ms = before.unrecorded_ms
-    if first_ms is None or has_same_ticks(spec_of(job), before.job):
-        return None
-    plan = make_plan(before.job)
-    paused_ms = before.job.paused_ms
-    until_ms = (now_ms if paused_ms is None else paused_ms) - plan.jitter_ms
-    # A one-off job can be due at one of these ticks, and then gets its own record.
-    recorded_ms = before.recorded_ms if job.run_at_ms is None else before.recorded_ms | {job.run_at_ms}
-    return skipped_range(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
 
 
 def _check_reply(job_id: str, reply: AnyReply) -> None:

@@ -43,7 +43,7 @@ from statemachine.model.records import (
 from statemachine.protocol import commands
 from statemachine.protocol.commands import AnyReply, CancelRun, Complete, LeaseReply, PlainReply, Redrive, RestoreRun
 from statemachine.runs.attempts import is_repeated_completion
-from statemachine.runs.redrive import PARENT_ENDED
+from statemachine.runs.redrive import MOVED, PARENT_ENDED
 from statemachine.store.keys import parent_id_of
 
 CANCELLED_WITHIN_S = 3.0
@@ -188,6 +188,8 @@ class Runs(BaseService):
             raise Conflict(f"Run {run_id} cannot be redriven: its job is deleted.")
         if reply.code == "backlog":
             raise Conflict(f"Run {run_id} cannot be redriven now: its job has too many waiting runs. Retry later.")
+        if reply.detail == MOVED:
+            raise Conflict(f"Run {run_id} cannot be redriven: its job was moved to another time. Dismiss the run.")
         if reply.detail == PARENT_ENDED:
             raise Conflict(
                 f"Run {run_id} cannot be redriven: its parent was cancelled or has expired. Run the job again."

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise, zip_longest
 from typing import Literal, NamedTuple
 
@@ -117,7 +117,10 @@ class Timeline:
 
     def period_of(self, version: int) -> Period | None:
         """Return the period of a job version, or None if that version is no longer stored."""
-        return next((period for period in reversed(self.periods) if period.first.version <= version), None)
+        period = next((period for period in reversed(self.periods) if period.first.version <= version), None)
+        if period is None or not period.first.earlier_schedules:
+            return period
+        return replace(period, ticks=make_plan(period.first).due_ticks)
 
     def counts(self, first_ms: int, last_ms: int) -> Iterator[int]:
         """Yield the number of ticks between two times, inclusive, for each period."""
@@ -145,7 +148,7 @@ def _unfired(view: ReadView, job: Job, now_ms: int) -> Iterator[Cover]:
     if job.deleted_ms is not None or (next_ms := view.tick_index().stored_ms(job)) is None:
         return
     with suppress(InvalidSchedule):
-        next_ms = min(next_ms, make_plan(job).ticks.counterpart(next_ms))
+        next_ms = min(next_ms, make_plan(job).due_ticks.counterpart(next_ms))
     if job.paused_ms is not None:
         reason = "paused"
     elif job.quarantine is not None:

@@ -56,6 +56,8 @@ class AttemptResponse(TypedDict):
     """Finish time, or null if unfinished."""
     detail: NotRequired[str]
     """Details of the result."""
+    job_version: NotRequired[int]
+    """Version of the job that the attempt used."""
 
 
 class AuditResponse(TypedDict):
@@ -295,6 +297,11 @@ class ChangeResultResponse(TypedDict):
     """The error, if the change would be rejected."""
     job: NotRequired[JobValidatedResponse]
     """The response to `validate_job`."""
+    dropped_runs: NotRequired[int]
+    """Due runs and ticks that will not run because of the change. Omitted if there are none."""
+    already_started: NotRequired[bool]
+    """True if a one-off job got a new time after its run at the old time had started, and that run has succeeded or
+    still may. The job also runs at the new time. Omitted if false."""
 
 
 class ChangesValidatedResponse(TypedDict):
@@ -1017,6 +1024,8 @@ class JobDeletionResponse(TypedDict):
     """True if none of its runs can still start."""
     problem: NotRequired[Problem]
     """The error, if the status is not 200."""
+    dropped_runs: NotRequired[int]
+    """Due runs and ticks that will not run because of the change. Omitted if there are none."""
 
 
 class JobBatchDeletedResponse(TypedDict):
@@ -1442,6 +1451,11 @@ class JobChangedResponse(TypedDict):
     effective: bool
     """True if the change is in effect on every node. If false, an unresponsive node may still act on the old state
     until its session expires a few seconds later."""
+    dropped_runs: NotRequired[int]
+    """Due runs and ticks that will not run because of the change. Omitted if there are none."""
+    already_started: NotRequired[bool]
+    """True if a one-off job got a new time after its run at the old time had started, and that run has succeeded or
+    still may. The job also runs at the new time. Omitted if false."""
 
 
 class JobCountsResponse(TypedDict):
@@ -1482,6 +1496,8 @@ class JobDeletedResponse(TypedDict):
     effective: bool
     """True if the change is in effect on every node. If false, an unresponsive node may still act on the old state
     until its session expires a few seconds later."""
+    dropped_runs: NotRequired[int]
+    """Due runs and ticks that will not run because of the change. Omitted if there are none."""
 
 
 class JobDiffResponse(TypedDict):
@@ -1874,7 +1890,7 @@ class RunResponse(TypedDict):
     reason: str | None
     """Reason for the current state."""
     job_version: int
-    """Version of the job that created the run."""
+    """Version of the job for the current or last attempt."""
     attempts: list[AttemptResponse]
     """The last 50 finished attempts."""
     log_url: str
@@ -2034,6 +2050,8 @@ class ResumePreviewResponse(TypedDict):
     """Total existing runs that would start."""
     jobs: list[ResumePreviewJobResponse]
     """The jobs with the most runs to start."""
+    due_ticks: int
+    """Missed ticks, and ticks that are ready to start. `skip_missed` drops them."""
 
 
 class TokenResponse(TypedDict):
@@ -2102,7 +2120,7 @@ class RunCancelledResponse(TypedDict):
     reason: str | None
     """Reason for the current state."""
     job_version: int
-    """Version of the job that created the run."""
+    """Version of the job for the current or last attempt."""
     attempts: list[AttemptResponse]
     """The last 50 finished attempts."""
     log_url: str

@@ -67,7 +67,8 @@ from statemachine.runs.lifecycle import (
 )
 from statemachine.runs.locks import holds_lock
 from statemachine.runs.misdated import is_unused_tick
-from statemachine.runs.supersede import definition_at, supersede
+from statemachine.runs.supersede import supersede
+from statemachine.runs.ticks import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import BY_TIME, IN_ORDER, destination_key
 from statemachine.store.keys import TAGS_BYTES, U64
@@ -202,7 +203,7 @@ def hold_back(ctx: ApplyContext, run: Run) -> bool:
     job = ctx.job(run.job_id)
     assert job is not None, "the runs of a deleted job are superseded"
     known = ctx.destinations.get(destination_key(run.team, target_name(job)))
-    if known is None or job.version != run.job_version or not _is_bound_to_fail(ctx, known, job, run):
+    if known is None or not _is_bound_to_fail(ctx, known, job, run):
         return False
     if run.ready_ms > ctx.now_ms + DESTINATION_PROBE_MS_MIN and is_unused_tick(run):
         reschedule(ctx, run)  # The destination may be back when the tick is due.
@@ -284,7 +285,7 @@ def _release(ctx: ApplyContext, known: Destination, run: Run | None) -> bool:
     if (until_ms := _failing_until_ms(known, job, run) or 0) > ctx.now_ms:
         move_times(ctx, run, replace(run, destination_wait=replace(run.destination_wait, next_ms=until_ms)))
         return False
-    release_waiting(ctx, run, job)
+    release_waiting(ctx, run)
     return True
 
 
@@ -301,7 +302,7 @@ def _listed_run(ctx: ApplyContext, run_id: str, table: Any, row: bytes) -> Run |
 
 
 def _check_waiting(ctx: ApplyContext, run: Run) -> Job | None:
-    """Return the job of a run that may go on waiting. Otherwise end the run, or release it to its job's new version."""
+    """Return the job of a run that may go on waiting. Otherwise end the run, or move it to its job's new version."""
     job = ctx.job(run.job_id)
     if job is None or job.version != run.job_version:
         supersede(ctx, run)
@@ -315,7 +316,7 @@ def _check_waiting(ctx: ApplyContext, run: Run) -> Job | None:
 
 
 def revisit_changed_jobs(ctx: ApplyContext) -> None:
-    """Release or end the waiting runs of changed jobs, whose address may have been corrected."""
+    """Update the waiting runs of changed jobs, whose address may have been corrected."""
     table = ctx.tables.destination_queue_by_job
     for row in outdated_rows(ctx, ctx.tables.destination_timers, table):
         if (run := _listed_run(ctx, RUN_ID_AT["destination_queue_by_job"](row), table, row)) is not None:

@@ -42,10 +42,12 @@ from statemachine.store.keys import (
     is_tick,
     need_of,
     queue_of,
+    row_prefix,
+    row_run_id,
     split_waiting_key,
     waiting_key,
 )
-from statemachine.store.schedule_cursor import newest_run_ids
+from statemachine.store.schedule_cursor import newest_run_ids, rows_before
 from statemachine.store.sessions import NodeState
 from statemachine.successes import previous_success_ms
 
@@ -159,7 +161,7 @@ class _Dispatcher:
         """Supersede the newest waiting runs of just-changed jobs, because the queue scan may never reach them."""
         ctx = self._ctx
         job_ids = (job_id for job_id in sorted(ctx.redefined) if not ctx.is_quarantined(job_id))
-        run_ids = chain.from_iterable(newest_run_ids(ctx, job_id, REDEFINED_ROWS_MAX) for job_id in job_ids)
+        run_ids = chain.from_iterable(_recent_run_ids(ctx, job_id) for job_id in job_ids)
         for run_id in ctx.each(list(islice(run_ids, DISPATCH_MAX // 2))):
             run = self._ctx.listed_run(run_id)
             if run.state is RunState.QUEUED and not run.parked and is_superseded(ctx, run):
@@ -344,8 +346,23 @@ class _Dispatcher:
         heapify(team.heads)
 
 
+def _recent_run_ids(ctx: ApplyContext, job_id: str) -> Iterator[str]:
+    """Yield a job's newest runs, and its older ones while they are queued, so that they change lanes together."""
+    if ctx.version < 6:
+        yield from newest_run_ids(ctx, job_id, REDEFINED_ROWS_MAX)
+        return
+    for scheduled in (True, False):
+        others = 0
+        for key, _ in rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=scheduled), None):
+            if (run := ctx.run(row_run_id(job_id, key))) is not None:
+                yield run.run_id
+            others += run is None or run.state is not RunState.QUEUED or run.parked or not is_superseded(ctx, run)
+            if others == REDEFINED_ROWS_MAX:
+                break
+
+
 def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:
-    """Skip or re-arm a queued run that must not start as it is. Return whether it has left the queue."""
+    """Skip or update a queued run that must not start as it is. Return whether it has changed."""
     if is_superseded(ctx, run):
         supersede(ctx, run)
     elif run.due_ms <= ctx.scheduling.skip_until_ms and _is_skipped_by_resume(ctx, run):

@@ -126,7 +126,7 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
         if end_if_unmatched(ctx, run) or end_if_unavailable(ctx, job, run):
             return
     elif run.run_on != job.run_on and not _has_live_node(ctx, run):
-        # A retry keeps its old job version, but no live node has that version's tags. Use the job's current tags.
+        # At cluster version 5, a retry keeps its job version, but no live node has that version's tags.
         moved = replace(run, job_version=job.version, run_on=job.run_on)
         move_lane(ctx, moved, lane_of(ctx, replace(job, priority=run.priority)))
         return

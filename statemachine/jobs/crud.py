@@ -22,6 +22,7 @@ from statemachine.model.records import (
     PAUSE_FIELDS,
     IdempotencyEntry,
     Job,
+    RunState,
     has_concurrency_limit,
     is_same_definition,
     is_same_for_runs,
@@ -30,15 +31,16 @@ from statemachine.protocol.codec import encode_all
 from statemachine.protocol.commands import CreateJobs, CreateJobsReply, DeleteJob, JobReply, PutJob
 from statemachine.protocol.events import JobDeleted, JobUpdated
 from statemachine.recovery.quarantine import clear_quarantine
+from statemachine.runs.cutoffs import next_cutoffs
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import delete_budget, start_budget
 from statemachine.runs.overlap import has_active_runs, mark_active_runs
-from statemachine.runs.supersede import supersede_reserved
+from statemachine.runs.supersede import has_moved, supersede, supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.errors import best_effort
 from statemachine.store.job_health import forget_health, index_health, read_health
-from statemachine.store.keys import pack_row, prefixes_in
+from statemachine.store.keys import pack_row, prefixes_in, run_id_of
 from statemachine.store.schedule_cursor import (
     clear_next_due,
     first_unrecorded,
@@ -270,6 +272,7 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
     change = "describe" if is_same_for_runs(job, before) and not is_same_definition(job, before) else "edit"
     pause = {name: getattr(before, name) for name in PAUSE_FIELDS}
     job = msgspec.structs.replace(job, change=change, updated_by=ctx.caller, **pause)
+    job = msgspec.structs.replace(job, cutoffs=next_cutoffs(before, job))
     if job.max_runs is None:
         delete_budget(ctx, before)
     if before.uses_previous_success and not job.uses_previous_success:
@@ -283,6 +286,7 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
     if next_ms is not None:
         set_next_due(ctx, job, next_ms)
         notify_bucket_owner(ctx, job.job_id, next_ms)
+    _skip_moved_run(ctx, before, job)
     if job.max_runs is not None:
         supersede_reserved(ctx, job)
     maybe_request_completion_check(ctx, job)
@@ -291,6 +295,15 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
     store_idempotency_key(ctx, job, command)
     ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=job.version))
     return JobReply(job_id=job.job_id, version=job.version, next_ms=next_ms)
+
+
+def _skip_moved_run(ctx: ApplyContext, before: Job, job: Job) -> None:
+    """End the waiting run of a one-off job that has a new time, so that it cannot block the new run."""
+    if ctx.version < 6:
+        return
+    run = None if before.run_at_ms is None else ctx.run(run_id_of(job.job_id, before.run_at_ms))
+    if run and run.state in (RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING) and has_moved(ctx, job, run):
+        supersede(ctx, run)
 
 
 def _is_accounted_for(ctx: ApplyContext, before: Job, command: PutJob) -> bool:

@@ -32,7 +32,8 @@ from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, create, is_
 from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.misdated import is_unused_tick
 from statemachine.runs.overlap import apply_overlap_policy, parked_keys_of_job
-from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
+from statemachine.runs.supersede import is_rearmed_by
+from statemachine.runs.ticks import rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import ticks_prefix
 from statemachine.store.job_health import watch_overdue
@@ -180,7 +181,7 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> No
         else:
             early = replace(run, state=RunState.QUEUED, lane=lane_of(ctx, job), rearm_release_ms=run.release_ms)
             activate(ctx, create(ctx, early))
-    elif is_rearmed_by(before, job):
+    elif is_rearmed_by(ctx, before, job):
         rearmed = rearm(ctx, before, run)
         if run.state is RunState.QUEUED:
             change(ctx, rearmed, Transition.RELEASE)

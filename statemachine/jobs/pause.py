@@ -1,10 +1,11 @@
 """Pause and resume a job's schedule.
 
-Each creates a new job version, which supersedes unstarted scheduled runs like any update. Manual and backfill runs
-continue under the new version.
+Each creates a new job version. Due ticks wait for the resume, while retries, manual runs and backfills continue.
 """
 
 from __future__ import annotations
+
+from typing import Any
 
 import msgspec
 
@@ -12,14 +13,16 @@ from statemachine.access.grants import missing_grant
 from statemachine.jobs.indexes import index_pause, unindex_pause
 from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
-from statemachine.model.records import FINAL_STATES, PAUSE_FIELDS, Job, JobChange, Run
+from statemachine.model.records import PAUSE_FIELDS, Job, JobChange
 from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
 from statemachine.protocol.events import JobUpdated
+from statemachine.runs import supersede_v5
+from statemachine.runs.cutoffs import next_cutoffs
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health
-from statemachine.store.keys import pack_row, run_id_of
+from statemachine.store.keys import pack_row
 from statemachine.store.schedule_cursor import clear_next_due, next_tick, notify_bucket_owner, set_next_due
 
 
@@ -78,19 +81,15 @@ def pause(
     """Pause an active job, on request or automatically, and return its new version."""
     next_ms = next_tick(ctx.transaction, ctx.tables, job)
     clear_next_due(ctx, job)
-    if job.run_at_ms is not None and (job.group is not None or ctx.destinations.has_any):
-        run = ctx.run(run_id_of(job.job_id, job.run_at_ms))
-        if run is not None and _is_waiting(job, run):
-            next_ms = job.run_at_ms  # The pause skips the job's only run, so a resume must be able to restore it.
-    fields = {"paused_ms": ctx.now_ms, "pause_reason": reason, "paused_by": by, "paused_until_ms": until_ms}
+    if ctx.version < 6:
+        next_ms = supersede_v5.next_tick_at_pause(ctx, job, next_ms)
+    fields: dict[str, Any] = {
+        "paused_ms": ctx.now_ms,
+        "pause_reason": reason,
+        "paused_by": by,
+        "paused_until_ms": until_ms,
+    }
     return put_next_version(ctx, job, "pause", by, first_due_ms=next_ms, **fields)
-
-
-def _is_waiting(job: Job, run: Run) -> bool:
-    """Return whether the run's first try waits for its destination, or may wait for its group."""
-    if run.waits_for_destination:
-        return not run.retries
-    return job.group is not None and run.state not in FINAL_STATES and not run.has_started
 
 
 def _end_ms(ctx: ApplyContext, job: Job) -> int | None:
@@ -112,7 +111,7 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
         reason=job.pause_reason,
     )
     fields = dict.fromkeys(PAUSE_FIELDS) | {"interruptions": past, "first_due_ms": due_ms, "updated_ms": at_ms}
-    resumed = put_next_version(ctx, job, "resume", ctx.caller, **fields)
+    resumed = put_next_version(ctx, job, "resume", ctx.caller, drops_backlog=not command.keeps_backlog, **fields)
     if command.skip is not None:
         record_skip(ctx, resumed, command.skip, pack_row(resumed.version, due_ms))
     if due_ms is not None:
@@ -122,13 +121,16 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
     return resumed
 
 
-def put_next_version(ctx: ApplyContext, job: Job, change: JobChange, by: str | None, **fields: object) -> Job:
+def put_next_version(
+    ctx: ApplyContext, job: Job, change: JobChange, by: str | None, *, drops_backlog: bool = False, **fields: Any
+) -> Job:
     """Store and return a new version of the job with these fields. The caller updates the `due` index."""
     archive(ctx, job)
     stamp = {"change": change, "updated_by": by, "updated_ms": ctx.now_ms, "restored_version": None}
     changed = msgspec.structs.replace(job, version=job.version + 1, **(stamp | fields))
     if job.stopped_ms is not None and changed.first_due_ms is not None:
         changed = msgspec.structs.replace(changed, stopped_ms=None)
+    changed = msgspec.structs.replace(changed, cutoffs=next_cutoffs(job, changed, drops_backlog=drops_backlog))
     ctx.put_job(changed)
     unindex_pause(ctx, job)
     if changed.paused_ms is not None:

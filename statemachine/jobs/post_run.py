@@ -18,6 +18,7 @@ from statemachine.jobs.pause import pause
 from statemachine.model.health import AUTOMATIC_PAUSE
 from statemachine.model.limits import COMPLETED_SCAN_MAX, FEW_RUNS
 from statemachine.model.records import FINAL_STATES, Job, JobStats
+from statemachine.runs.ticks import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR, job_backfill_key, row_run_id
 from statemachine.store.schedule_cursor import (
@@ -62,8 +63,18 @@ def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats
     if job.paused_ms is None:
         if stats.consecutive_failures - stats.failures_answered < failures_max:
             return stats
-        pause(ctx, job, f"{AUTOMATIC_PAUSE} {stats.consecutive_failures} dead runs in a row")
+        if not _is_repaired(ctx, job, stats):
+            pause(ctx, job, f"{AUTOMATIC_PAUSE} {stats.consecutive_failures} dead runs in a row")
     return replace(stats, failures_answered=stats.consecutive_failures)
+
+
+def _is_repaired(ctx: ApplyContext, job: Job, stats: JobStats) -> bool:
+    """Return whether the job's target or args were edited after the last attempt of its last dead run began."""
+    if ctx.version < 6:
+        return False
+    run = ctx.run(str(stats.last_failure_run_id))
+    failed = None if run is None else definition_at(ctx, job.job_id, run.job_version)
+    return failed is not None and (failed.target, failed.args) != (job.target, job.args)
 
 
 def _has_ended(ctx: ApplyContext, job: Job) -> bool:

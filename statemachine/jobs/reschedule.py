@@ -6,6 +6,7 @@ The leader evaluates the schedules (node/policy/next_tick.py). See "Next ticks" 
 from __future__ import annotations
 
 from operator import attrgetter
+from typing import Any
 
 from msgspec.structs import asdict, replace
 
@@ -88,7 +89,7 @@ def _correct(ctx: ApplyContext, job: Job, item: RescheduleItem) -> Job:
     row = None if job.paused_ms is not None else tick_row(ctx.transaction, ctx.tables, job)
     if item.action == "rewind":
         stamps = {name: getattr(job, name) for name in ("created_ms", "paused_ms", "ticks_after_ms", "stopped_ms")}
-        fields = {name: ctx.now_ms for name, at_ms in stamps.items() if (at_ms or 0) > ctx.now_ms}
+        fields: dict[str, Any] = {name: ctx.now_ms for name, at_ms in stamps.items() if (at_ms or 0) > ctx.now_ms}
         times = {} if item.times is None else asdict(item.times)
         job = put_next_version(ctx, job, "reschedule", None, first_due_ms=item.next_ms, **fields, **times)
     elif row is None:

@@ -175,6 +175,8 @@ OLDER_EDITS_KEPT_MAX = 50
 OLDER_PAUSES_KEPT_MAX = 100
 OLDER_VERSIONS_BYTES_MAX = 256 * 1024
 """Limits of the versions before those, which make up the job's history. A resume counts as a pause."""
+CUTOFFS_KEPT_MAX = 16
+"""Cutoffs per job. A withdrawn tick runs after all if its run is not visited during this many further ones."""
 JOB_VERSIONS_KEPT_MS = 400 * 86_400_000
 """Time for which a replaced version is kept: as long as `keep_days` can keep its runs."""
 OVERLAP_SCAN_MAX = 1000

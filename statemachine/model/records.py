@@ -104,6 +104,24 @@ TimeField = Literal["run_at_ms", "starts_at_ms", "ends_at_ms"]
 LocalTime = Annotated[str, msgspec.Meta(max_length=WORD_LENGTH_MAX)]
 
 
+class Cutoff(NamedTuple):
+    """A job change that withdraws the unstarted ticks of earlier versions that lie after both times."""
+
+    version: int
+    reason: str
+    released_after_ms: int = -1
+    due_after_ms: int = -1
+
+
+class EarlierSchedule(NamedTuple):
+    """A replaced schedule whose ticks t with `after_ms` < t <= `until_ms` were due, but had not been fired."""
+
+    after_ms: int
+    until_ms: int
+    spec: bytes
+    """The schedule's fields as JSON. Only nodes evaluate them (node/policy/plans.py)."""
+
+
 class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """A stored job: its spec, its parsed times and its status. Ticks never rewrite it.
 
@@ -151,6 +169,10 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The version whose definition this edit restored, if it was a rollback."""
     paused_until_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The time at which the pause ends by itself."""
+    cutoffs: Annotated[tuple[Cutoff, ...] | None, since(6)] = None
+    """The latest changes that withdrew fired ticks, oldest first (runs/cutoffs.py)."""
+    earlier_schedules: Annotated[tuple[EarlierSchedule, ...] | None, since(6)] = None
+    """The ticks to fire before those of the job's own schedule, oldest first."""
 
     @property
     def target_type(self) -> str:
@@ -181,6 +203,8 @@ _SERVER_FIELDS = (
     "updated_by",
     "change",
     "restored_version",
+    "cutoffs",
+    "earlier_schedules",
     *PAUSE_FIELDS,
 )
 """Job fields that a request cannot set."""
@@ -299,7 +323,7 @@ class GroupTurn(Record, frozen=True, kw_only=True):
 
     group: str
     job_version: int
-    """The job's version when the run joined. A retry may have an older one of its own."""
+    """The job's version when the run joined."""
     ready_ms: int
     """The run's release time when it joined. Once it leaves the group's queue, `release_ms` is its start time."""
     is_waiting: bool = True
@@ -435,7 +459,8 @@ class Run(Record, frozen=True, kw_only=True):
     priority: int
     state: RunState
     reason: str | None = None
-    """The reason for a skipped, dead or cancelled state, optionally followed by ": detail"."""
+    """The reason for a skipped, dead or cancelled state, optionally followed by ": detail". See also
+    `waits_for_resume`."""
     attempt: int = 1
     attempts_max: int = 1
     """The number of the last attempt allowed. Each lost or unreachable attempt raises it by one."""
@@ -524,6 +549,11 @@ class Run(Record, frozen=True, kw_only=True):
     def waits_for_destination(self) -> bool:
         """Return whether the run is in the queue of an unavailable destination."""
         return self.destination_wait is not None and self.destination_wait.released_ms is None
+
+    @property
+    def waits_for_resume(self) -> bool:
+        """Return whether the run is a tick that was already due when its job was paused."""
+        return self.parked and self.reason == SkipReason.PAUSED
 
     @property
     def waits_for_group(self) -> bool:

@@ -45,7 +45,7 @@ class Transition(StrEnum):
     CANCEL = "cancel"  # CancelRun; for a held run, the holder's next report or the end of its session
     LOSE = "lose"  # ExpireSession, ExpireLeases, Abandon, FinishUnsent, FinishUnavailable or Repair: a redelivery
     WITHDRAW = "withdraw"  # Withdraw without a reason, by the holder
-    SKIP = "skip"  # overlap, a deleted job, Withdraw with a reason
+    SKIP = "skip"  # overlap, a deleted job, a moved one-off job, Withdraw with a reason
     REDRIVE = "redrive"  # Redrive of a dead run
     FAN_OUT = "fan_out"  # a parent gets its first node run, or a dead one is redriven
     REARM = "rearm"  # a new job version takes over the tick, or an early release is taken back
@@ -88,6 +88,7 @@ TRANSITIONS: dict[tuple[RunState, Transition], RunState] = {
     (_S.RUNNING, Transition.SKIP): _S.SKIPPED,
     (_S.RUNNING, Transition.LOSE): _S.QUEUED,
     (_S.RETRYING, Transition.RELEASE): _S.QUEUED,
+    (_S.RETRYING, Transition.SKIP): _S.SKIPPED,
     (_S.RETRYING, Transition.CANCEL): _S.CANCELLED,
     (_S.RETRYING, Transition.EXHAUST): _S.DEAD,
     (_S.SKIPPED, Transition.REARM): _S.SCHEDULED,

@@ -280,7 +280,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="delete_job"):
 class PauseJob(Command, frozen=True, kw_only=True, tag="pause_job"):
     """Pause a job by creating a version without a next tick. `expected_version` None matches any version.
 
-    Unstarted scheduled runs are skipped as `paused`; manual and backfill runs continue. Idempotent.
+    Future ticks are skipped as `paused`, and due ones wait for the resume. Other runs continue. Idempotent.
     """
 
     job_id: JobId
@@ -304,6 +304,8 @@ class ResumeJob(Command, frozen=True, kw_only=True, tag="resume_job"):
     skip: FireSkip | None = None
     idempotency_key: IdempotencyKey | None = None
     body_digest: Digest = b""
+    keeps_backlog: Annotated[bool, since(6)] = False
+    """True if the ticks that were waiting when the job was paused still run."""
 
 
 class ReleaseQuarantine(Command, frozen=True, kw_only=True, tag="release_quarantine"):

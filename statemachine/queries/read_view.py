@@ -490,6 +490,10 @@ class ReadView(TableReader):
                 items.append(run)
         return RunsPage(items, None)
 
+    def stored_runs_of_job(self, job_id: str) -> Iterator[Run]:
+        """Yield the job's runs that have not been archived, newest first."""
+        return filter(None, map(self.run, self._run_ids(job_id, None, None)))
+
     def blocking_run_id(self, run: Run) -> str | None:
         """Return the oldest active run in the scope of a parked run."""
         prefix = parked_prefix(overlap_scope(run))

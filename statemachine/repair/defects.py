@@ -150,6 +150,9 @@ def _definition_of(ctx: ApplyContext, run: Run) -> Job | None:
 
 
 def _needlessly_parked(ctx: ApplyContext, run: Run) -> Defect | None:
+    if run.waits_for_resume:
+        job = _job(ctx, run.job_id)
+        return Defect.PARKED if job is None or job.paused_ms is None else None
     is_blocked = ctx.transaction.has_prefix(parked_prefix(overlap_scope(run)), db=ctx.tables.active_by_job)
     return None if is_blocked else Defect.PARKED
 

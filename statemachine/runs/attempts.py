@@ -56,6 +56,7 @@ from statemachine.protocol.commands import (
     Start,
     Withdraw,
 )
+from statemachine.runs import supersede_v5
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, stop_detached
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.early_release import release_next_tick
@@ -63,7 +64,7 @@ from statemachine.runs.groups import return_start_time
 from statemachine.runs.lifecycle import allows, change, move_claim, next_token, reason_code, requeue, skip, with_attempt
 from statemachine.runs.locks import holds_lock, keep_lock, outage_grace_until_ms
 from statemachine.runs.losses import LossCause, lose_attempt, record_loss
-from statemachine.runs.supersede import definition_at, is_superseded, supersede
+from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_key
 from statemachine.store.keys import KIND_MASK
@@ -233,7 +234,9 @@ def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:
     elif command.reason is None or _may_still_run(ctx, run, command):
         if command.reason is None:
             ctx.returned_by[run.run_id] = run.node
-        requeue(ctx, _with_kept_definition(ctx, run), Transition.WITHDRAW)
+        if ctx.version < 6:
+            run = supersede_v5.with_kept_definition(ctx, run)
+        requeue(ctx, run, Transition.WITHDRAW)
     elif command.reason == SkipReason.SUPERSEDED:
         supersede(ctx, run)
     else:
@@ -255,21 +258,8 @@ def abandon(ctx: ApplyContext, command: Abandon) -> Reply:
     return OK
 
 
-def _with_kept_definition(ctx: ApplyContext, run: Run) -> Run:
-    """Switch a retry to the current job version if its own version is no longer stored, so that it can start."""
-    job = ctx.job(run.job_id)
-    if job is None or not run.retries or definition_at(ctx, run.job_id, run.job_version) is not None:
-        return run
-    return replace(run, job_version=job.version)
-
-
 def _may_still_run(ctx: ApplyContext, run: Run, command: Withdraw) -> bool:
-    """Return whether to requeue a withdrawn run although its holder asked to skip it.
-
-    This applies to a retry whose job was updated, and to a run whose start deadline has not actually passed.
-    """
-    if command.reason == SkipReason.SUPERSEDED:
-        return run.retries > 0 and ctx.job(run.job_id) is not None
+    """Return whether the holder asked to skip a run for a start deadline that has not actually passed."""
     return command.reason == SkipReason.DEADLINE and not missed_start_deadline_at(ctx, run, command.now_ms)
 
 

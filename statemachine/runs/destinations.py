@@ -1,4 +1,4 @@
-"""End the wait of a run for its destination: at its deadline, by its misfire policy, or because its job has changed."""
+"""End the wait of a run for its destination: to try it, at its deadline, or by its misfire policy."""
 
 from __future__ import annotations
 
@@ -8,46 +8,20 @@ from msgspec.structs import replace
 
 from statemachine.misfires import is_outdated
 from statemachine.model.limits import LATER_TICKS_SCAN_MAX
-from statemachine.model.records import DESTINATION_MISFIRE, UNAVAILABLE, Job, Run, RunKind
+from statemachine.model.records import DESTINATION_MISFIRE, UNAVAILABLE, Job, Run
 from statemachine.model.transitions import Transition
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lanes import waiting_fields
-from statemachine.runs.lifecycle import attempt_policy, change, is_held, move_times, requeue, skip
+from statemachine.runs.lifecycle import change, move_times, skip
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_key, prefix_by_job
-from statemachine.store.keys import is_tick
 
 
-def release_waiting(ctx: ApplyContext, run: Run, job: Job) -> None:
-    """Queue a run that has waited for its destination, at its old place and under the job's current version."""
+def release_waiting(ctx: ApplyContext, run: Run) -> None:
+    """Queue a run that has waited for its destination, at its old place."""
     assert run.destination_wait is not None
     moved = replace(run, destination_wait=replace(run.destination_wait, released_ms=ctx.now_ms))
-    if job.version != run.job_version:
-        moved = _with_definition(moved, job)
-    if is_held(run):
-        requeue(ctx, moved, Transition.WITHDRAW)
-    else:
-        move_times(ctx, run, with_turn(ctx, replace(moved, **waiting_fields(ctx, moved))))
-
-
-def _with_definition(run: Run, job: Job) -> Run:
-    """Return an unstarted attempt's run under the job's current version. A retry keeps the retries that it has left."""
-    policy = attempt_policy(job, run.attempt)
-    policy["commit_start"] |= run.commit_start
-    if run.retries:
-        policy["attempts_max"] = run.attempts_max
-    return replace(run, job_version=job.version, priority=job.priority, **policy)
-
-
-def outlasts_change(job: Job, run: Run) -> bool:
-    """Return whether a waiting run continues under the job's new version, instead of being superseded.
-
-    A pause stops a tick, and a one-off job that was given another time runs only then.
-    """
-    if run.retries:
-        return True
-    is_dropped = is_tick(run) and (job.paused_ms is not None or job.run_at_ms not in (None, run.due_ms))
-    return not is_dropped and job.all_nodes == (run.kind is RunKind.NODE)
+    move_times(ctx, run, with_turn(ctx, replace(moved, **waiting_fields(ctx, moved))))
 
 
 def give_up(ctx: ApplyContext, run: Run) -> None:

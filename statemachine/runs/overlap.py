@@ -10,7 +10,7 @@ For an `all_nodes` job, all this applies to each node separately: a *scope* is a
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
@@ -56,6 +56,8 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.job_health import late_after_ms, mark_late, read_stats
 from statemachine.store.keys import (
+    AFTER_SEPARATOR,
+    PAUSED_SCOPE,
     SEPARATOR,
     U64,
     is_backfill_id,
@@ -77,7 +79,8 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
     """Queue, park or skip a run that is due."""
     job = ctx.job(run.job_id)
     if job is None or is_superseded(ctx, run):
-        supersede(ctx, run)
+        if supersede(ctx, run):
+            apply_overlap_policy(ctx, ctx.listed_run(run.run_id))
         return
     if missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
@@ -173,12 +176,19 @@ def promote_freed(ctx: ApplyContext) -> None:
         return
     for job_id in sorted(ctx.freed & ctx.redefined):
         ctx.freed.update(_node_scopes(ctx, job_id))
-    for scope in ctx.each(sorted(ctx.freed), _job_id_of):
+    # The ticks of a resumed job return to their scopes first, so that no later run overtakes them.
+    paused = [scope for scope in ctx.freed if scope.endswith(PAUSED_SCOPE)]
+    _promote_all(ctx, paused)
+    _promote_all(ctx, ctx.freed.difference(paused))
+    ctx.freed.clear()
+
+
+def _promote_all(ctx: ApplyContext, scopes: Iterable[str]) -> None:
+    for scope in ctx.each(sorted(scopes), _job_id_of):
         if ctx.is_quarantined(_job_id_of(scope)):
             abort_parked(ctx, _job_id_of(scope))
         else:
             _promote(ctx, scope)
-    ctx.freed.clear()
 
 
 def resume_postponed(ctx: ApplyContext) -> None:
@@ -198,14 +208,17 @@ def _job_id_of(scope: str) -> str:
 
 
 def _node_scopes(ctx: ApplyContext, job_id: str) -> Iterator[str]:
-    """Yield the scopes of the job's parked node runs."""
-    for key, _ in _scan_prefix(ctx, ctx.tables.parked, node_scopes_prefix(job_id)):
-        yield key.partition(SEPARATOR)[0].decode()
+    """Yield the scopes of the job's parked node runs, and of its ticks that wait for a resume."""
+    start = prefix = node_scopes_prefix(job_id)
+    while row := next(ctx.transaction.rows(prefix, start, db=ctx.tables.parked), None):
+        scope = row[0].partition(SEPARATOR)[0]
+        yield scope.decode()
+        start = scope + AFTER_SEPARATOR
 
 
 def abort_parked(ctx: ApplyContext, job_id: str) -> None:
     """Abort the parked runs of a quarantined job."""
-    for key in list(parked_keys_of_job(ctx, job_id)):
+    for key in list(islice(parked_keys_of_job(ctx, job_id), _scan_limit(ctx))):
         run_id = key.partition(SEPARATOR)[2][U64.size :].decode()
         if (run := ctx.run(run_id)) is not None:
             if not ctx.has_bulk_budget(run.team):
@@ -292,7 +305,12 @@ def _is_in_order(ctx: ApplyContext, run: Run, job: Job, blockers: _Blockers) -> 
 def _awaits_catching_up(ctx: ApplyContext, run: Run) -> bool:
     """Return whether any parked run in the run's scope, not only the first, is a catch-up run."""
     rows = _scan_prefix(ctx, ctx.tables.parked, parked_prefix(overlap_scope(run)))
-    return any(value == CATCHING_UP for _, value in rows)
+    return any(value == CATCHING_UP for _, value in islice(rows, _scan_limit(ctx)))
+
+
+def _scan_limit(ctx: ApplyContext) -> int | None:
+    """Return how many parked runs one run may visit. An edit that adds a limit parks any number of waiting runs."""
+    return None if ctx.version < 6 else 2 * PARKED_MAX
 
 
 def _may_start(run: Run, limit: int | None, blockers: _Blockers) -> bool:
@@ -325,7 +343,7 @@ def _park(ctx: ApplyContext, run: Run, blockers: _Blockers) -> None:
 
 def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None:
     """Skip the parked runs, stop enough active runs to free a slot, and park the new run until they end."""
-    for run_id in list(parked_ids(ctx, overlap_scope(run))):
+    for run_id in list(islice(parked_ids(ctx, overlap_scope(run)), _scan_limit(ctx))):
         ctx.charge_bulk(job.team, parked := ctx.listed_run(run_id))
         skip(ctx, parked, f"{SkipReason.OVERLAP.value}: {run.run_id}")
     remaining = [run_id for run_id in map(_active_id, blockers.active) if not ctx.is_stopping(run_id)]
@@ -348,6 +366,8 @@ def _promote(ctx: ApplyContext, scope: str) -> None:
             supersede(ctx, run)
             ctx.charge_bulk(run.team, run)
             continue
+        if run.waits_for_resume:
+            return
         if apply_misfire_policy(ctx, job, run):
             ctx.charge_bulk(run.team, run)
             continue

@@ -16,11 +16,14 @@ from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change
 from statemachine.runs.misdated import ready_ms
 from statemachine.runs.overlap import apply_overlap_policy, is_backlog_full
+from statemachine.runs.supersede import has_moved
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import overlap_scope, parent_id_of
 
 PARENT_ENDED = "parent_ended"
 """The detail of the reply for a node run whose parent was cancelled or is no longer stored."""
+MOVED = "moved"
+"""The detail of the reply for the run of a one-off job that has since been given another time."""
 
 
 def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
@@ -35,6 +38,8 @@ def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
         return PlainReply(code="unknown_job")
     if denial := missing_grant(ctx.transaction, ctx.tables, job):
         return PlainReply(code="target_not_granted", detail=denial)
+    if ctx.version >= 6 and has_moved(ctx, job, run):
+        return PlainReply(code="illegal_state", detail=MOVED)
     if is_backlog_full(ctx, overlap_scope(run)):
         return PlainReply(code="backlog")
     if run.fan_out is not None and run.fan_out.total:

@@ -16,6 +16,7 @@ from statemachine.runs.early_release import is_out_of_order
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, create, timer_ms
 from statemachine.runs.misdated import ready_ms
 from statemachine.runs.overlap import apply_overlap_policy
+from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import watch_overdue
 from statemachine.store.keys import NONCE_PATTERN, RunKey, row_key, run_id_of
@@ -85,7 +86,9 @@ def _store_key(ctx: ApplyContext, job: Job, run_id: str, command: RunNow) -> Non
 def _retry(ctx: ApplyContext, run: Run) -> None:
     fields = UNCLAIMED | {"attempt": run.attempt + 1, "finished_ms": None, "retry_at_ms": None}
     fields["release_ms"] = ready_ms(ctx, run)
-    change(ctx, run, Transition.RELEASE, retries=run.retries + 1, **fields)
+    run = change(ctx, run, Transition.RELEASE, retries=run.retries + 1, **fields)
+    if ctx.job(run.job_id) is not None and is_superseded(ctx, run):  # No node may serve its old lane.
+        supersede(ctx, run)
 
 
 def _manual_run(job: Job, run_id: str, command: RunNow) -> Run:

@@ -16,7 +16,6 @@ from chaos.fuzz.model import AHEAD_MS, FINAL, PROMPT_MS, Finding, JobModel, Mode
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
 from node.base.clock import unix_ms
-from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX
 
 PROBE_EVERY_MS = 15_000
 PASSED_OVER_MAX = 3
@@ -88,7 +87,15 @@ class _JobOracle:
         due_ms = unix_ms(run["due_at"])
         if "until_at" not in run:
             return {due_ms}
-        return {due_ms} | (self._revision_of(run).ticks(due_ms, unix_ms(run["until_at"])) - self.records.keys())
+        # A revision also fires the ticks that were due, but not fired, when it replaced an earlier schedule.
+        ticks: set[int] = set()
+        until_ms: float = unix_ms(run["until_at"])
+        for one in reversed(self.job.revisions[: run["job_version"]]):
+            ticks |= one.ticks(max(due_ms, one.ticks_after.first_ms + 1), until_ms)
+            until_ms = min(
+                until_ms, (one.paused or one.started).first_ms if one["run_at"] else one.ticks_after.first_ms
+            )
+        return {due_ms} | (ticks - self.records.keys())
 
     def _possible_ticks(self, revision: Revision) -> set[int]:
         return revision.ticks(revision.ticks_after.first_ms, min(revision.ended.last_ms, self.model.end_ms) + AHEAD_MS)
@@ -135,13 +142,13 @@ class _JobOracle:
     def _executed(self, first: Revision, last: Revision) -> int:
         """Count the ticks that certainly started from revision `first` to `last`.
 
-        Older ticks are not counted if they may have been redelivered after a node loss, or already had node runs.
+        Ticks that were already due are not counted, because a new limit drops no waiting run.
         """
         since_ms = 0 if first.version == 1 else self.job.revisions[first.version - 2].fenced_ms
         return sum(
             since_ms < min(starts) < last.ended.first_ms
             for tick, run in self.records.items()
-            if tick > first.started.last_ms or not self._is_disturbed(run)
+            if tick > first.started.last_ms or first.version == 1
             if run["job_version"] >= first.version or not self._is_parent(run)
             if (starts := self._first_starts(run))
         )
@@ -244,10 +251,9 @@ class _JobOracle:
                 yield Finding("overlap", f"started at {second(call.at_ms)} beside {len(active)} runs on {call.node}")
 
     def _may_withdraw_node_run(self, run: Json, reason: str) -> bool:
-        """Return True if the job was paused, or stopped matching the node, before the node run ended."""
-        is_tick = self._parent_of(run)["kind"] == "scheduled"
-        return reason in ("paused", "superseded") and any(
-            (one.paused and is_tick) or run["node"] not in one.nodes
+        """Return True if the job stopped matching the node before the node run ended."""
+        return reason == "superseded" and any(
+            run["node"] not in one.nodes
             for one in self.job.revisions[run["job_version"] :]
             if one.started.first_ms <= self._end_ms(run) + PROMPT_MS
         )
@@ -265,6 +271,9 @@ class _JobOracle:
         for call in self._first_attempt(run):
             if not any(self._permits(revision, run, call) for revision in self.job.revisions):
                 yield Finding("unrequested-start", f"started at {second(call.at_ms)}, which no definition permits")
+        for call in calls:
+            if not any(self._is_current(revision, call) for revision in self.job.revisions):
+                yield Finding("old-definition", f"was called at {second(call.at_ms)} under a replaced definition")
         if run["kind"] == "node" and any(call.node != run["node"] for call in calls):
             yield Finding("wrong-node", f"belongs to {run['node']}, but ran on {[call.node for call in calls]}")
         cancelled_ms = min(self.model.cancelled_ms.get(one["run_id"], inf) for one in (run, self._parent_of(run)))
@@ -284,28 +293,32 @@ class _JobOracle:
         if any(call.refuses_retry for call in calls[:-1]):
             yield Finding("refused-retry", "was retried, although its target refused that")
 
+    def _is_current(self, revision: Revision, call: Call) -> bool:
+        """Return True if the call matches the revision, and no later one was effective when it started."""
+        seen, args = call.assignment, [revision["args"], *(body.get("args", ()) for body in self.job.overrides)]
+        is_alike = seen.target["type"] == revision["target"]["type"] and seen.timeout_s <= revision["timeout_s"]
+        return (
+            is_alike and json.loads(seen.args) in args and revision.started.first_ms <= call.at_ms <= revision.fenced_ms
+        )
+
     def _permits(self, revision: Revision, run: Json, call: Call) -> bool:
         seen, tick = call.assignment, unix_ms(call.assignment.due_at)
-        if not revision.started.first_ms <= call.at_ms <= revision.fenced_ms:
-            return False
-        if seen.target["type"] != revision["target"]["type"] or seen.timeout_s > revision["timeout_s"]:
+        if not self._is_current(revision, call):
             return False
         is_node_run = run["kind"] == "node"
         if call.node not in revision.nodes or (revision["all_nodes"] and not is_node_run):
             return False
         if self._parent_of(run)["kind"] != "scheduled":
-            return json.loads(seen.args) in [revision["args"], *(body.get("args", ()) for body in self.job.overrides)]
-        # A tick that was due on a lost node before an update is redelivered under the new definition.
-        # An update also applies to the node runs of earlier ticks.
+            return True
+        # A tick that was due before an update runs under the new definition, unless a one-off job is moved.
         overdue = [
             one for one in self.active if one.started.first_ms < revision.started.first_ms and tick <= one.ended.last_ms
         ]
-        # A tick that waits for a group outlives its schedule, unless a one-off job is moved.
-        grouped = [one for one in overdue if one["group"] and one["run_at"] == revision["run_at"]]
+        overdue = [one for one in overdue if not one["run_at"] or revision["run_at"] in (None, one["run_at"])]
         is_due = any(
             tick in one.ticks(tick, call.at_ms - one.jitter_ms)
             and False in self.model.exclusions(one, tick, tick - AHEAD_MS, call.at_ms)
-            for one in (revision, *(overdue if is_node_run or self._is_disturbed(run) else grouped))
+            for one in (revision, *overdue)
         )
         return is_due and revision.paused is None and json.loads(seen.args) == revision["args"]
 
@@ -364,7 +377,9 @@ class _JobOracle:
         revision, end_ms = self._revision_of(run), self._end_ms(run)
         if self.job.deleted and reason == "superseded" and end_ms >= self.job.current.ended.first_ms - PROMPT_MS:
             return True
-        if run["run_id"] in self.refusals and self._may_stop_waiting(run, tick, reason):
+        if self._is_dropped_on_request(run, tick, reason):
+            return True
+        if reason == "misfire" and run["run_id"] in self.refusals and self._may_stop_waiting(run, tick):
             return True
         is_replaced = reason == "overlap" and "replace" in self.job.ever("overlap_policy") and self._redrives(run)
         if self.calls[run["run_id"]] and not (self._is_disturbed(run) or is_replaced):
@@ -386,21 +401,13 @@ class _JobOracle:
         if reason == "calendar" and True not in self.model.exclusions(revision, tick, tick - AHEAD_MS, end_ms + 100):
             return False
         is_withdrawn = run["kind"] == "scheduled" and reason in ("paused", "superseded", "calendar")
-        if is_withdrawn and reason == "paused" and self._is_lost_during_pause(run):
-            return True
-        return is_withdrawn and not any(self._owes(one, tick, end_ms) for one in self.active)
+        return is_withdrawn and not any(self._owes(one, tick) for one in self.active)
 
-    def _may_stop_waiting(self, run: Json, tick: int, reason: str) -> bool:
-        """Return True if a tick that waited for its destination was paused, moved, or left to the misfire policy."""
+    def _may_stop_waiting(self, run: Json, tick: int) -> bool:
+        """Return True if a tick that waited for its destination was left to the misfire policy."""
         revision, end_ms = self._revision_of(run), self._end_ms(run)
         if self._parent_of(run)["kind"] != "scheduled":
             return False
-        if reason != "misfire":
-            return reason in ("paused", "superseded") and any(
-                one.paused or (one["run_at"], one["all_nodes"]) != (revision["run_at"], revision["all_nodes"])
-                for one in self.job.revisions[revision.version :]
-                if one.started.first_ms <= end_ms + PROMPT_MS
-            )
         window_s, is_late = revision["misfire_window_s"], end_ms >= tick + 1000 * revision["misfire_grace_s"]
         if is_late and window_s is not None and end_ms >= tick + 1000 * window_s:
             return True
@@ -409,20 +416,22 @@ class _JobOracle:
             has_newer and revision["misfire_policy"] != "catch_up" and (is_late or revision["overlap_policy"] == "skip")
         )
 
-    def _is_lost_during_pause(self, run: Json) -> bool:
-        """Return True if every call may have been lost with its node, and a later pause prevented the redelivery."""
-        calls = self.calls[run["run_id"]]
-        return (
-            bool(calls)
-            and all(self.model.has_fault(call.at_ms, call.at_ms + call.duration_ms + PROMPT_MS) for call in calls)
-            and any(
-                one.paused and one.paused.meets(calls[-1].at_ms - PROMPT_MS, self._end_ms(run) + PROMPT_MS)
-                for one in self.job.revisions
+    def _is_dropped_on_request(self, run: Json, tick: int, reason: str) -> bool:
+        """Return True if the client resumed the job from now, or gave its one-off work another time."""
+        return self._parent_of(run)["kind"] == "scheduled" and any(
+            (reason == "paused" and new.resumed_from == "now" and not new.is_automatic and tick <= new.started.last_ms)
+            or (
+                reason == "superseded"
+                and old["run_at"]
+                and old.ticks(tick, tick)
+                and new["run_at"] not in (None, old["run_at"])
             )
+            for old, new in pairwise(self.job.revisions)
+            if new.version >= run["job_version"] and new.started.first_ms <= self._end_ms(run) + PROMPT_MS
         )
 
-    def _owes(self, revision: Revision, tick: int, skipped_ms: int) -> bool:
-        """Return True if the revision should have run the tick, so skipping it at `skipped_ms` was wrong."""
+    def _owes(self, revision: Revision, tick: int) -> bool:
+        """Return True if the revision should have run the tick, so skipping it was wrong."""
         release_ms = tick + revision.jitter_ms
         if tick <= revision.ticks_after.last_ms or not revision.ticks(tick, tick):
             return False
@@ -438,14 +447,13 @@ class _JobOracle:
             return False
         if True in self.model.exclusions(revision, tick, tick - AHEAD_MS, start_ms):
             return False
-        if self._is_catching_up(revision) or self._may_be_exhausted(revision, tick):
-            return False
-        is_ended_by_change = skipped_ms >= revision.ended.first_ms - PROMPT_MS
-        return not (is_ended_by_change and self.model.may_wait(self.job, revision, release_ms, start_ms))
+        return not self._may_be_exhausted(revision, tick)
 
     def _may_be_unfinished(self, run: Json) -> bool:
         """Return True if the run may still be waiting for a timer, its target or another run when the scenario ends."""
         recent_ms = self.model.end_ms - 2 * PROMPT_MS
+        if run["reason"] == "waiting: the job is paused":
+            return bool(self.job.current.paused) and not self.job.deleted
         if run.get("parked"):
             return any(other["state"] not in FINAL and not other.get("parked") for other in self._rivals(run))
         times = [unix_ms(run[name]) for name in ("release_at", "retry_at", "lease_until") if name in run]
@@ -472,20 +480,9 @@ class _JobOracle:
         ) or self._is_disturbed(run)
 
     def _origins(self, run: Json) -> list[Revision]:
-        """Return the revisions from which a run may have taken its retry limit.
-
-        A run reports a later `job_version` if its original definition was discarded, `run_on` has changed, or it
-        waited for its destination.
-        """
-        shown = self._revision_of(run)
-        return [
-            one
-            for one in self.job.revisions[: shown.version]
-            if one is shown
-            or shown.version - one.version >= JOB_VERSIONS_KEPT_MAX
-            or one["run_on"] != shown["run_on"]
-            or run["run_id"] in self.refusals
-        ]
+        """Return the revisions under which the run may have had an attempt."""
+        shown, due_ms = self._revision_of(run), unix_ms(run["due_at"])
+        return [one for one in self.job.revisions[: shown.version] if one is shown or one.fenced_ms >= due_ms]
 
     def _retry_limits(self, run: Json) -> list[int]:
         return [revision["max_retries"] for revision in self._origins(run)]

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from horae.cli.support.api import CommandFailed, call, client_options, own_team
+from horae.cli.support.effects import format_effects
 from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json, combined, sanitize, show
 from node.base.wording import plural
@@ -292,6 +293,7 @@ def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry
         word = "would be rejected" if item.result == "refused" else word
         colored = click.style(word, fg=RESULT_COLORS[item.result]) if item.result in RESULT_COLORS else word
         later = "" if item.effective else " (not effective yet: a run may still start in the next few seconds)"
+        later += format_effects(item.effects)
         later += f" ({COMPLETED})" if item.result == "completed" else ""
         later += f" ({SKIPPED})" if item.result == "skipped" else ""
         kind = "" if item.kind == "Job" else f"{item.kind.lower()} "
@@ -336,6 +338,7 @@ def _as_json(item: ApplyResult) -> Json:
         "job_id": item.job_id,
         "version": item.version,
         "effective": item.effective,
+        **item.effects,
     }
     if item.document is not None:
         result |= {"file": item.document.file, "document": item.document.place}

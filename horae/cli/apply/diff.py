@@ -41,6 +41,8 @@ SERVER_FIELDS = frozenset(
         "stats",
         "notification_failures",
         "effective",
+        "dropped_runs",
+        "already_started",
     }
 )
 """Fields set by the server. They appear in `-o yaml` exports and are ignored on apply."""

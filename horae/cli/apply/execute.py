@@ -28,6 +28,7 @@ from horae.cli.apply.writes import (
     validate_new_job,
 )
 from horae.cli.support.api import FORBIDDEN, for_each, if_found
+from horae.cli.support.effects import effects_of
 from horae.cli.support.manifests import STANDARD_INPUT, Document
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, progress
 from horae_sdk import AsyncClient, NoQuorum, Refused
@@ -63,6 +64,7 @@ class ApplyResult:
     changes: Sequence[Change] = ()
     errors: Sequence[FieldError] = ()
     effective: bool = True
+    effects: Json = field(default_factory=dict)
 
 
 @dataclass(kw_only=True)
@@ -196,6 +198,7 @@ class Applier:
                 version=after.get("version"),
                 changes=() if result == "completed" else diff_job(desired, current),
                 effective=after.get("effective", True),
+                effects=effects_of(after) if result == "updated" else {},
             )
         raise Invalid.of_field("", "the job keeps being modified concurrently; try again")
 
@@ -206,7 +209,7 @@ class Applier:
         if current is not None and self.dry_run:
             changes = diff_job(desired, current)
             try:
-                await update_job(client, desired, current, self.dry_run)
+                current = await update_job(client, desired, current, self.dry_run)
             except Refused as rejected:
                 # A job with a masked secret is always written. A viewer must still be able to find it unchanged.
                 if changes or rejected.status != FORBIDDEN or rejected.errors:
@@ -324,14 +327,14 @@ async def prune(client: AsyncClient, jobs: Sequence[Mapping[str, Any]]) -> list[
     done = []
     for job in jobs:
         errors: Sequence[FieldError] = ()
-        effective = True
+        response: Json = {}
         try:
-            effective = (await client.delete_job_by_id(job["job_id"], version=job["version"]))["effective"]
+            response = await client.delete_job_by_id(job["job_id"], version=job["version"])
         except NoQuorum:
             raise
         except Refused as rejected:
             errors = () if rejected.status == 404 else errors_of(rejected)
-        done.append(pruned(job, errors=errors, effective=effective))
+        done.append(pruned(job, response, errors=errors))
     return done
 
 
@@ -340,12 +343,12 @@ async def try_prune(client: AsyncClient, jobs: Sequence[Json]) -> list[ApplyResu
     results = await try_steps(client, [step("delete_job", job) for job in jobs])
     problems = [result.get("problem") for result in results]
     return [
-        pruned(job, errors=errors_of(Refused(problem)) if problem and problem["status"] != 404 else ())
-        for job, problem in zip(jobs, problems, strict=True)
+        pruned(job, result, errors=errors_of(Refused(problem)) if problem and problem["status"] != 404 else ())
+        for job, result, problem in zip(jobs, results, problems, strict=True)
     ]
 
 
-def pruned(job: Mapping[str, Any], *, errors: Sequence[FieldError] = (), effective: bool = True) -> ApplyResult:
+def pruned(job: Mapping[str, Any], response: Json, *, errors: Sequence[FieldError] = ()) -> ApplyResult:
     return ApplyResult(
         document=None,
         team=job["team"],
@@ -353,7 +356,8 @@ def pruned(job: Mapping[str, Any], *, errors: Sequence[FieldError] = (), effecti
         result="refused" if errors else "pruned",
         job_id=job["job_id"],
         errors=errors,
-        effective=effective,
+        effective=response.get("effective", True),
+        effects=effects_of(response),
     )
 
 

@@ -22,6 +22,7 @@ from horae.cli.apply.diff import (
     without_masks,
 )
 from horae.cli.apply.resources import Resource
+from horae.cli.support.effects import effects_of
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, Refused
 from horae_sdk.errors import from_problem
@@ -47,10 +48,10 @@ class DryRun:
     async def check(self, client: AsyncClient, desired: DesiredJob, steps: Sequence[Json]) -> Json:
         """Try a job's steps after writing the resources that it uses. Return the last result. Raises Refused."""
         before = [resource.step for resource in self.resources if steps and resource.is_used_by(desired.definition)]
-        result: Json = {}
-        for result in await try_steps(client, [*before, *steps]):
+        results = await try_steps(client, [*before, *steps])
+        for result in results:
             raise_problem(result)
-        return result
+        return {**results[-1], **effects_of(*results)} if results else {}
 
 
 async def try_steps(client: AsyncClient, steps: Sequence[Json]) -> list[Json]:
@@ -75,10 +76,10 @@ def step(operation: str, job: Json, body: Json | None = None) -> Json:
 async def write(
     client: AsyncClient, desired: DesiredJob, job: Json, steps: Sequence[Json], dry_run: DryRun | None
 ) -> Json:
-    """Send the steps and return the job after them, or try them and return `job`. Raises Refused."""
+    """Send or try the steps. Return their effects in the changed job or, in a dry run, in `job`. Raises Refused."""
     if dry_run is not None:
-        await dry_run.check(client, desired, steps)
-        return job
+        return {**job, **effects_of(await dry_run.check(client, desired, steps))}
+    effects: Json = {}
     for item in steps:
         send, body = getattr(client, item["operation"]), item["body"]
         if item["operation"] == "create_job":
@@ -87,7 +88,8 @@ async def write(
             job = await send(job["job_id"], **body, version=job["version"])
         else:
             job = await send(job["job_id"], body, version=job["version"])
-    return job
+        effects = effects_of(effects, job)
+    return {**job, **effects}
 
 
 async def update_job(client: AsyncClient, desired: DesiredJob, current: Json, dry_run: DryRun | None = None) -> Json:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from horae.cli.support.api import CommandFailed, call, client_options
+from horae.cli.support.effects import format_effects
 from horae.cli.support.output import Json, format_time, sanitize, show, table
 from node.base.wording import plural
 
@@ -49,13 +50,17 @@ def resume(server: str, output: str | None, dry_run: bool, skip_missed: bool, li
       horae cluster resume
       horae cluster resume --skip-missed
     """
-    if dry_run and skip_missed:
-        raise click.UsageError("--dry-run previews a normal resume; with --skip-missed, no missed tick runs.")
-    if dry_run:
+    if dry_run and not skip_missed:
         show(call(server, lambda client: client.preview_resume(limit=limit)), output, _preview)
         return
-    call(server, lambda client: client.resume_cluster(skip_missed=skip_missed))
-    show({"paused": False}, output, lambda _: "the cluster is running")
+    result: Json = {"paused": False}
+    note = ""
+    if skip_missed and (due := call(server, lambda client: client.preview_resume(limit=1)))["pause"] is not None:
+        result = {"paused": dry_run, "dropped_runs": due.get("due_ticks", 0), "complete": due["complete"]}
+        note = format_effects(result) + ("" if due["complete"] else "; more were due than could be counted")
+    if not dry_run:
+        call(server, lambda client: client.resume_cluster(skip_missed=skip_missed))
+    show(result, output, lambda _: f"the cluster {'would be' if dry_run else 'is'} running{note}")
 
 
 def describe_pause(pause: Json) -> str:

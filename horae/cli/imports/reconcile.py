@@ -26,6 +26,7 @@ from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge
 from horae.cli.imports.options import ImportOptions
 from horae.cli.support.api import for_each
+from horae.cli.support.effects import effects_of
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, NoQuorum, Refused
 from node.interface.errors import FieldError, Invalid
@@ -142,10 +143,11 @@ class Reconciler:
         async def delete(item: Outcome) -> None:
             assert item.job is not None
             if self.options.dry_run:
-                raise_problem(*await try_steps(self.client, [step("delete_job", item.job)]))
+                [result] = await try_steps(self.client, [step("delete_job", item.job)])
+                raise_problem(result)
             else:
-                await self.client.delete_job_by_id(item.job["job_id"], version=item.job["version"])
-            item.result = "pruned"
+                result = await self.client.delete_job_by_id(item.job["job_id"], version=item.job["version"])
+            item.result, item.job = "pruned", {**item.job, **effects_of(result)}
 
         await _for_each(outcomes, delete)
 

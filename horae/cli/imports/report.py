@@ -14,6 +14,7 @@ from horae.cli.apply.diff import format_diff
 from horae.cli.imports.entry import Imported, Outcome, Result
 from horae.cli.imports.options import ImportOptions
 from horae.cli.imports.reconcile import manifest_of
+from horae.cli.support.effects import effects_of, format_effects
 from horae.cli.support.manifests import dump_yaml
 from horae.cli.support.output import Json, cell, sanitize, show, table, wants_table
 from httpapi.formats.job_definition import changes_as_json
@@ -81,7 +82,7 @@ def _results(outcomes: Sequence[Outcome], counts: dict[str, int], *, is_dry_run:
         if item.result in ("refused", "not_tried"):
             continue
         word = f"would be {item.result}" if is_dry_run and item.result in RESULT_COLORS else item.result
-        yield f"{click.style(word, fg=COLORS.get(item.result))} {_name(item)}"
+        yield f"{click.style(word, fg=COLORS.get(item.result))} {_name(item)}{format_effects(item.job or {})}"
         if item.result != "created":
             yield from format_diff(item.conflicts or item.changes)
         if item.kept:
@@ -121,6 +122,7 @@ def _as_json(item: Outcome) -> Json:
         "job_id": job.get("job_id"),
         "version": job.get("version"),
         "effective": job.get("effective", True),
+        **effects_of(job),
         "changes": changes_as_json(item.changes),
         "kept": list(item.kept),
         "conflicts": changes_as_json(item.conflicts),

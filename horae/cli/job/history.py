@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from horae.cli.support.api import call, client_options, find_job, find_job_id
+from horae.cli.support.effects import effects_of
 from horae.cli.support.options import job_argument, team_option
 from horae.cli.support.output import Json, fitted_table, format_time, show
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
@@ -121,7 +122,9 @@ def rollback(server: str, output: str | None, team: str | None, job: str, number
         wanted = number or (await client.diff_job(job_id, to_version=current))["from_version"]
         changes = _changes(await client.diff_job(job_id, from_version=current, to_version=wanted))
         if dry_run:
-            raise_problem(*await try_steps(client, [step("rollback_job", found, {"to_version": wanted})]))
+            [result] = await try_steps(client, [step("rollback_job", found, {"to_version": wanted})])
+            raise_problem(result)
+            found = {**found, **effects_of(result)}
         else:
             found = await client.rollback_job(job_id, to_version=wanted, version=current)
         return wanted, Outcome(found, changes, dry_run)

@@ -13,6 +13,7 @@ from horae.cli.apply.diff import SECRET_FIELDS, diff_job, format_diff, has_maske
 from horae.cli.apply.file_set import is_from_files, is_original
 from horae.cli.apply.writes import DryRun, update_job
 from horae.cli.job.state import warn_not_effective
+from horae.cli.support.effects import effects_of, format_effects
 from horae.cli.support.job_options import job_flags
 from horae.cli.support.output import Json, format_next_run, sanitize, show
 from horae_sdk import AsyncClient
@@ -105,8 +106,7 @@ async def change_job(client: AsyncClient, current: Json, manifest: Any, *, is_dr
         if (current[part] or {}).get("signing_secret") == SECRET_MASK
     ]
     if is_dry_run:
-        await update_job(client, desired, current, DryRun())
-        return Outcome(current, changes, is_dry_run)
+        return Outcome(await update_job(client, desired, current, DryRun()), changes, is_dry_run)
     after = await update_job(client, desired, current)
     return Outcome(after, () if after["version"] == current["version"] else changes, is_dry_run)
 
@@ -116,6 +116,8 @@ def show_outcome(outcome: Outcome, output: str | None, *, note: str = "") -> Non
     job = outcome.job
     result = "updated" if outcome.changes else "unchanged"
     would = "would be " if outcome.is_dry_run and outcome.changes else ""
+    effects = effects_of(job) if outcome.changes else {}
+    note += format_effects(effects)
     lines = [f"{would}{result} {sanitize(job['team'])}/{sanitize(job['name'])}{note}", *format_diff(outcome.changes)]
     if outcome.changes and not outcome.is_dry_run:
         lines.append(format_next_run(job))
@@ -124,6 +126,7 @@ def show_outcome(outcome: Outcome, output: str | None, *, note: str = "") -> Non
         "dry_run": outcome.is_dry_run,
         **{name: job[name] for name in ("team", "name", "job_id", "version", "next_run_at")},
         "effective": job.get("effective", True),
+        **effects,
         "changes": changes_as_json(outcome.changes),
     }
     show(value, output, lambda _: "\n".join(lines))

@@ -20,6 +20,7 @@ from horae.cli.support.api import (
     for_each,
     format_rejection,
 )
+from horae.cli.support.effects import effects_of, format_effects
 from horae.cli.support.options import job_argument, key_option, team_option, version_option
 from horae.cli.support.output import (
     PROGRESS_MIN_ITEMS,
@@ -70,8 +71,8 @@ def _parse_until(context: click.Context, parameter: click.Parameter, text: str |
 def pause(server: str, output: str | None, selection: Selection, dry_run: bool, **options: Any) -> None:
     """Pause jobs.
 
-    Runs that have not started will not start, and no ticks run until `horae job resume`. If one of several jobs fails,
-    the others are still paused and the command exits with 1.
+    No tick starts until `horae job resume`. Ticks that are already due wait for it. If one of several jobs fails, the
+    others are still paused and the command exits with 1.
 
     Pausing a paused job by name sets or removes the end of its pause. With -l or --all, a pause is never shortened.
 
@@ -105,8 +106,8 @@ def pause(server: str, output: str | None, selection: Selection, dry_run: bool, 
     type=click.Choice(["now", "paused_at"]),
     default="now",
     show_default=True,
-    help="Time from which to resume. 'now' skips the ticks missed while paused; 'paused_at' applies the job's "
-    "misfire policy to them.",
+    help="Time from which to resume. 'now' drops every tick that is due. 'paused_at' keeps those that were waiting "
+    "before the pause, and applies the job's misfire policy to the others.",
 )
 @_dry_run_option
 @version_option
@@ -125,6 +126,7 @@ def resume(server: str, output: str | None, selection: Selection, dry_run: bool,
         result="resumed",
         change=lambda client, job: client.resume_job(job["job_id"], **options),
         is_needed=lambda job: job["paused_at"] is not None,
+        trial=("resume_job", {"from": options["from_"]}),
     )
     _change_state(server, output, selection, operation, options, is_dry_run=dry_run)
 
@@ -177,6 +179,7 @@ def delete(
             result="deleted",
             change=lambda client, job: client.delete_job_by_id(job["job_id"], version=job["version"]),
             question=None if yes else "Delete",
+            trial=("delete_job", {}),
         ).run(server, selection, output, is_dry_run=dry_run)
         return
 
@@ -187,7 +190,7 @@ def delete(
     found, deleted = call(server, work)
     if output in ("json", "yaml"):
         show(deleted, output, str)
-    click.echo(f"deleted {cell(found['name'])} ({found['job_id']})", err=True)
+    click.echo(f"deleted {cell(found['name'])} ({found['job_id']}){format_effects(deleted)}", err=True)
     if not deleted["effective"]:
         warn_not_effective()
 
@@ -222,7 +225,7 @@ def _change_state(
         return await operation.change(client, found)
 
     changed = call(server, work)
-    show(changed, output, lambda job: f"{operation.result} {cell(job['name'])}, {_outlook(job)}")
+    show(changed, output, lambda job: f"{operation.result} {cell(job['name'])}, {_outlook(job)}{format_effects(job)}")
     if not changed["effective"]:
         warn_not_effective()
 
@@ -236,6 +239,8 @@ class BulkOperation:
     is_needed: Callable[[Json], bool] = lambda job: True
     question: str | None = None
     """The verb with which to ask for confirmation, such as "Delete"."""
+    trial: tuple[str, Json] | None = None
+    """The operation and body with which a dry run counts the runs that would be dropped."""
     _items: list[Json] = field(default_factory=list)
 
     def run(self, server: str, selection: Selection, output: str | None, *, is_dry_run: bool) -> None:
@@ -254,7 +259,7 @@ class BulkOperation:
             _confirm(self.question, jobs)
         try:
             if is_dry_run:
-                self._items += [_item(job, self.result) for job in jobs]
+                call(server, lambda client: self._try_all(client, jobs))
             else:
                 call(server, lambda client: self._change_all(client, jobs))
         finally:
@@ -262,13 +267,22 @@ class BulkOperation:
         if any(item["result"] == "failed" for item in self._items):
             raise SystemExit(CommandFailed.exit_code)
 
+    async def _try_all(self, client: AsyncClient, jobs: Sequence[Json]) -> None:
+        from horae.cli.apply.writes import step, try_steps
+
+        results: list[Json] = [{}] * len(jobs)
+        if self.trial is not None:
+            operation, body = self.trial
+            results = await try_steps(client, [step(operation, job, body) for job in jobs])
+        self._items += [{**_item(job, self.result), **effects_of(one)} for job, one in zip(jobs, results, strict=True)]
+
     async def _change_all(self, client: AsyncClient, jobs: Sequence[Json]) -> None:
         from horae_sdk import NoQuorum, Refused
 
         async def change(job: Json) -> None:
             try:
                 changed = await self.change(client, job)
-                self._items.append(_item(job, self.result, effective=changed["effective"]))
+                self._items.append({**_item(job, self.result, effective=changed["effective"]), **effects_of(changed)})
             except Refused as rejection:
                 if isinstance(rejection, NoQuorum) or rejection.status == UNAUTHORIZED:
                     raise
@@ -312,9 +326,9 @@ def _lines(done: Json) -> Iterator[str]:
 
     for item in done["items"]:
         if item["result"] != "failed":
-            yield f"{label(item['result'])} {_name(item)}"
+            yield f"{label(item['result'])} {_name(item)}{format_effects(item)}"
     counts = ", ".join(f"{count} {label(name)}" for name, count in done["summary"].items() if count)
-    yield ("dry run: " if done["dry_run"] else "") + counts
+    yield ("dry run: " if done["dry_run"] else "") + counts + format_effects(effects_of(*done["items"]))
 
 
 def _confirm(verb: str, jobs: Sequence[Json]) -> None:

@@ -7,6 +7,7 @@ import { count } from "../lib/format.js";
 import { jobUrl } from "../lib/urls.js";
 import { toast } from "../components/dialogs.js";
 import { errorNotice } from "../components/problems.js";
+import { warningsOf } from "./job_actions.js";
 
 const CONCURRENCY = 4;
 const NAMES_SHOWN_MAX = 5;
@@ -29,7 +30,7 @@ export const ACTIONS = [
     verb: "Resume",
     done: "resumed",
     role: "operator",
-    message: "Each job continues with its next tick. Ticks that were missed during the pause are skipped.",
+    message: "Each job continues with its next tick. Ticks that are already due are dropped.",
     skips: (job) => job.state !== "paused",
     skipped: "not paused",
     send: (id, key) => write("POST", jobPath(id, ":resume"), {}, { key }),
@@ -66,6 +67,7 @@ class BulkDialog {
   #work = new AbortController();
   #reason = null;
   #succeeded = 0;
+  #dropped = 0;
   #isEffective = true;
 
   constructor(action) {
@@ -170,6 +172,7 @@ class BulkDialog {
     try {
       const response = await this.action.send(job.job_id, `${this.#key}-${job.job_id}`, this.#reason);
       this.#succeeded += 1;
+      this.#dropped += response.dropped_runs ?? 0;
       this.#isEffective &&= response.effective !== false;
     } catch (problem) {
       if (problem.status !== 429) throw problem;
@@ -184,7 +187,7 @@ class BulkDialog {
     if (failures.length) parts.push(`${failures.length} failed`);
     if (untouched.length) parts.push(`${untouched.length} not attempted`);
     const [summary, rest] = [parts.join(", "), [...failures.map(({ job }) => job), ...untouched]];
-    const warning = this.#isEffective ? "" : " An unreachable node may still start claimed runs for a few seconds.";
+    const warning = warningsOf({ effective: this.#isEffective, dropped_runs: this.#dropped });
     if (rest.length === 0 || !this.root.open) {
       toast(`${summary}.${warning}`, rest.length || warning ? "warn" : "good");
       this.root.close();

@@ -1,6 +1,7 @@
 // Job action buttons: run, pause, resume, edit, release and delete.
 
 import { element } from "../lib/dom.js";
+import { count } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { fromLocalTime, displayZone } from "../lib/timezone.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
@@ -47,6 +48,7 @@ export function jobActions(job, { changed, go }) {
       title: `Delete ${job.name}?`,
       message: "No further runs will start. The job's history is kept until its retention period ends.",
       verb: "Delete job",
+      fields: [dropPreview(job)],
       danger: true,
       act: async () => {
         showResult("Deleted", await write("DELETE", jobPath(job.job_id), undefined));
@@ -73,6 +75,25 @@ export async function release(jobId, changed) {
 }
 
 export function showResult(done, response) {
-  if (response.effective) toast(`${done}.`);
-  else toast(`${done}. An unreachable node may still start claimed runs for a few seconds.`, "warn");
+  const warnings = warningsOf(response);
+  toast(`${done}.${warnings}`, warnings ? "warn" : "good");
+}
+
+/** Return sentences, each with a leading space, on what a change has done to runs. */
+export function warningsOf({ effective, dropped_runs, already_started }) {
+  const sentences = [
+    dropped_runs && ` ${count(dropped_runs, "due run was", "due runs were")} dropped.`,
+    already_started && " The run at the old time had already started.",
+    !effective && " An unreachable node may still start claimed runs for a few seconds.",
+  ];
+  return sentences.filter(Boolean).join("");
+}
+
+/** Return a paragraph that a dry run fills with the number of runs that deleting the job would drop. */
+function dropPreview({ team, name }) {
+  const note = element("p", { role: "status" });
+  const show = ({ results: [{ dropped_runs }] }) => dropped_runs && note.append(`This drops ${count(dropped_runs, "due run")}.`);
+  // If the dry run fails, the delete itself reports the error or the number.
+  write("POST", "/v1/changes:validate", { changes: [{ operation: "delete_job", team, name }] }).then(show, () => {});
+  return note;
 }

@@ -6,6 +6,7 @@ import { displayZone } from "../lib/timezone.js";
 import { jobUrl } from "../lib/urls.js";
 import { newIdempotencyKey, jobPath, loadOpenApi, Problem, read, write } from "../lib/api.js";
 import { toast } from "../components/dialogs.js";
+import { showResult } from "../jobs/job_actions.js";
 import { hasInnerNull, patchOf } from "../form/body.js";
 import { jobFields } from "../form/job_fields.js";
 import { JobForm } from "../form/job_form.js";
@@ -88,7 +89,7 @@ function editForm(page, specs, job, version) {
       toast("No changes to save.", "calm");
     } else {
       try {
-        showResult(await write("PATCH", jobPath(page.id), patch, { version }));
+        showResult("Saved", await write("PATCH", jobPath(page.id), patch, { version }));
       } catch (problem) {
         if (problem.status !== 412) throw problem;
         throw new Problem({ status: 412, detail: "The job was modified after you opened it. Reload the page and make your change again." });
@@ -112,9 +113,4 @@ function changes(before, after) {
   }
   if (patch.team === null) patch.team = defaultTeam() ?? "default";
   return patch;
-}
-
-function showResult(response) {
-  if (response.effective) toast("Saved.");
-  else toast("Saved. An unreachable node may still start runs of the old definition for a few seconds.", "warn");
 }

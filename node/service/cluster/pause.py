@@ -18,6 +18,7 @@ from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.jobs import EFFECTIVE_POLL_MAX_S, EFFECTIVE_TIMEOUT_S
 from node.service.search.upcoming import JOBS_MAX, RUNS_MAX
 from raftlog.base.interface import Lane
+from statemachine.misfires import may_misfire
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.records import DISCONNECTED, ClusterPause, Job, Run, RunState
 from statemachine.protocol.commands import FIRE_RUNS_MAX, PauseCluster, ResumeCluster
@@ -35,6 +36,7 @@ class ResumePreview:
     jobs_affected: int
     missed_to_run: int
     missed_to_skip: int
+    due_ticks: int
     waiting_runs: int
     jobs: Sequence[ResumePreviewJobResponse]
 
@@ -117,6 +119,7 @@ async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
                     waiting_runs=waiting[job_id],
                 )
             )
+    ticks = [run for run in runs if run and _may_start(run, is_restored) and may_misfire(run) and run.due_ms <= now_ms]
     jobs.sort(key=lambda job: (-job.missed_to_run - job.waiting_runs, job.team, job.name))
     return ResumePreview(
         pause=view.scheduling().pause,
@@ -126,6 +129,7 @@ async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
         missed_to_skip=sum(job.missed_to_skip for job in jobs),
         waiting_runs=sum(job.waiting_runs for job in jobs),
         jobs=jobs[:limit],
+        due_ticks=sum(job.missed_to_run + job.missed_to_skip for job in jobs) + len(ticks),
     )
 
 
@@ -141,7 +145,7 @@ def _count_missed(view: ReadView, job: Job, first_ms: int, now_ms: int) -> tuple
     except InvalidSchedule:
         return 0, 0  # written by another version, so it cannot be evaluated
     account = account_ticks(
-        plan.ticks,
+        plan.due_ticks,
         job,
         expected_ms=first_ms,
         now_ms=now_ms,
@@ -150,4 +154,4 @@ def _count_missed(view: ReadView, job: Job, first_ms: int, now_ms: int) -> tuple
         runs_max=FIRE_RUNS_MAX,
         excluded=excluded_days_of(view, job),
     )
-    return 1 + plan.ticks.count_between(first_ms, now_ms), sum(skip.count for skip in account.skips)
+    return 1 + plan.due_ticks.count_between(first_ms, now_ms), sum(skip.count for skip in account.skips)

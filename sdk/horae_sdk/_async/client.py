@@ -131,9 +131,10 @@ class AsyncClient:
         """Return the job with this name. Raises NotFound."""
         return await self._get(path_of("jobs", name), team=team or OWN_TEAM)
 
-    async def delete_job(self, name: str, team: str | None = None, *, version: int | None = None) -> None:
-        """Delete the job with this name. Raises NotFound."""
-        await self._delete(path_of("jobs", name), version, team=team or OWN_TEAM)
+    async def delete_job(self, name: str, team: str | None = None, *, version: int | None = None) -> int:
+        """Delete the job with this name, and return the number of due runs that this dropped. Raises NotFound."""
+        response = await self._delete(path_of("jobs", name), version, team=team or OWN_TEAM)
+        return int(self._decode(response, read_only=False).get("dropped_runs", 0)) if response else 0
 
     async def put_jobs(
         self, specs: Sequence[models.JobRequest | models.JobResponse], *, idempotency_key: str | None = None
@@ -255,7 +256,7 @@ class AsyncClient:
         return await self._json("POST", path_of("jobs", job_id, ":rollback"), headers=headers, body=body)
 
     async def delete_job_by_id(self, job_id: str, *, version: int | None = None) -> models.JobDeletedResponse:
-        """Delete a job and return `job_id` and `effective`."""
+        """Delete a job and return `job_id`, `effective` and, if it had due work, `dropped_runs`."""
         response = await self._delete(path_of("jobs", job_id), version)
         # An empty body means that an earlier try deleted the job and its response was lost.
         return self._decode(response, read_only=False) if response else {"job_id": job_id, "effective": False}

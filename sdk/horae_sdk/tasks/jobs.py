@@ -137,8 +137,9 @@ class Jobs:
                 log.info("Saved the schedule %s", name)
         for name, job in stored.items():
             with suppress(NotFound, Conflict):  # Another replica was faster.
-                self.client.delete_job_by_id(job["job_id"], version=job["version"])
-                log.warning("Deleted the schedule %s, which the application no longer declares", name)
+                dropped = self.client.delete_job_by_id(job["job_id"], version=job["version"]).get("dropped_runs", 0)
+                message = "Deleted the schedule %s, which the application no longer declares; due runs dropped: %d"
+                log.warning(message, name, dropped)
 
     def _is_own_schedule(self, job: JobResponse) -> bool:
         """Check the name too, because a copy that someone made of a schedule has its labels."""

@@ -81,12 +81,14 @@ class Task(Generic[P, R]):
         return Scheduled(key=str(key), at=_run_at(job), arguments=self.parameters.decode(job["args"]["arguments"]))
 
     def reschedule(self, key: Key, when: When) -> bool:
-        """Move a one-off and keep its arguments. Return False if there is none or it is already due."""
+        """Move a one-off and keep its arguments. Return False if there is none or it is already due.
+
+        If it starts during this call, the result is False too, and it also runs at the new time unless it is cancelled.
+        """
         patch = cast(JobRequestPatch, {"run_at": None, **_time(when)})
         if (job := self._pending(key)) is not None:
             with suppress(NotFound):
-                self.jobs.client.patch_job(job["job_id"], patch)
-                return True
+                return not self.jobs.client.patch_job(job["job_id"], patch).get("already_started")
         return False
 
     def cancel(self, key: Key) -> bool:

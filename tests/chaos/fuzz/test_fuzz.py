@@ -96,9 +96,8 @@ def test_a_dry_run_that_misses_a_rejection_is_found(monkeypatch: pytest.MonkeyPa
     assert [finding.check for finding in run_scenario(parse_scenario(f"4 POST /v1/jobs {job}"))] == ["dry-run"]
 
 
-def test_a_pause_excuses_only_the_redeliveries_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("statemachine.runs.supersede._is_still_needed", lambda *_: False)
-    monkeypatch.setattr("statemachine.runs.supersede._reason", lambda *_: SkipReason.PAUSED)
+def test_a_redelivery_that_an_edit_drops_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.runs.supersede.cutoff_reason", lambda *_: SkipReason.PAUSED)
     create, update, _pause, kill = parse_scenario((SCENARIOS / "node_lost_while_paused.txt").read_text())
     findings = run_scenario([create, update, kill])
     assert any(check == "unjustified-skipped-paused" and "due at 5.000" in detail for check, detail in findings)
@@ -108,7 +107,7 @@ def test_a_loss_is_excused_only_by_a_fault_before_it_is_recorded() -> None:
     model = Model()
     run_scenario(parse_scenario((SCENARIOS / "attempts_lost_in_a_long_outage.txt").read_text()), model)
     model.faults = [Span(EPOCH_MS + 32_000, fault.last_ms) for fault in model.faults]  # The outage ends at 30.
-    assert {"unjustified-dead", "unjustified-skipped-paused"} <= {finding.check for finding in check_model(model)}
+    assert "unjustified-dead" in {finding.check for finding in check_model(model)}
 
 
 def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.MonkeyPatch) -> None:

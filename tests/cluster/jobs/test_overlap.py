@@ -115,7 +115,7 @@ def check_policy(policy: str, runs: list[Json]) -> None:
     ids = {run["run_id"] for run in runs}
     skipped = [run for run in runs if run["state"] == "skipped" and run["reason"] != "paused"]
     replaced = [run for run in runs if run["state"] == "cancelled"]
-    others = {run["state"] for run in runs} - {"skipped", "cancelled"}
+    others = {run["state"] for run in runs if not run.get("parked")} - {"skipped", "cancelled"}
     assert others == {"succeeded"}
     assert all(run["reason"].partition(": ")[2] in ids for run in skipped)
     if policy == "replace":

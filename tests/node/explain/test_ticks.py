@@ -174,14 +174,14 @@ def test_jitter_and_daylight_saving_time(cluster: ExplainedCluster) -> None:
     assert "dst" not in codes(cluster.explain(job, at_ms=gap_ms + DAY_MS))
 
 
-def test_update_and_delete_supersede_a_waiting_tick(cluster: ExplainedCluster) -> None:
+def test_a_delete_supersedes_a_waiting_tick_but_an_update_does_not(cluster: ExplainedCluster) -> None:
     updated, deleted = (cluster.create(name, run_on={"host": "mars"}) for name in "ab")
     cluster.run(4)
     cluster.ask(lambda api: api.jobs.update(updated, job_request(schedule="@every 1s")))
     cluster.ask(lambda api: api.jobs.delete(deleted))
     cluster.run(2)
     found = cluster.explain(updated, at_ms=EPOCH_MS + 6500)  # Only the new schedule has a tick at 6 s.
-    assert (found.tick_ms, codes(found)) == (EPOCH_MS + 5000, ["superseded"])
+    assert found.tick_ms == EPOCH_MS + 5000 and "superseded" not in codes(found)
     assert codes(cluster.explain(deleted, run_id=cluster.runs(deleted)[0].run_id)) == ["job_deleted"]
 
 

@@ -255,7 +255,7 @@ async def test_one_off_can_be_moved_to_an_unused_past_time(idle: LiveNode, is_pa
             await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms)))
         assert "may already have run" in rejected.value.errors[0].message
     changed = await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms + offset_ms)))
-    assert changed.view.job.first_due_ms == due_ms + offset_ms
+    assert changed.view.job.run_at_ms == due_ms + offset_ms >= changed.view.job.first_due_ms  # A due tick goes first.
 
 
 @pytest.mark.parametrize(
@@ -284,15 +284,15 @@ async def test_one_off_cannot_be_moved_before_its_skipped_tick(idle: LiveNode) -
     assert [error.path for error in rejected.value.errors] == ["run_at"]
 
 
-async def test_update_keeps_or_records_unfired_past_ticks(idle: LiveNode) -> None:
-    """No ticks are fired here. A label change keeps the overdue tick; a schedule change records one skip."""
+async def test_update_keeps_unfired_past_ticks(idle: LiveNode) -> None:
+    """No ticks are fired here. The overdue ticks outlast a new label and a new schedule."""
     created = await idle.service.jobs.create(job_request(schedule="@every 1m"))
     advance_clock(idle, 300)
     kept = await idle.service.jobs.update(created.job_id, job_request(schedule="@every 1m", labels={"a": "b"}))
     assert kept.view.next_run_ms == created.next_run_ms
     moved = await idle.service.jobs.update(created.job_id, job_request(schedule="@every 1h"))
-    assert moved.view.next_run_ms is not None and moved.view.next_run_ms > idle.clock.wall_ms()
-    assert await skips_of(idle, created.job_id) == [(SkipReason.SUPERSEDED, 5)]
+    assert moved.view.next_run_ms == created.next_run_ms
+    assert await skips_of(idle, created.job_id) == []
 
 
 async def test_overdue_one_off_can_be_updated(idle: LiveNode) -> None:

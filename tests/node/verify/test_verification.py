@@ -130,7 +130,7 @@ def test_ticks_that_wait_for_a_group_survive_changes_of_their_jobs(cluster: Clus
         (once, [{"tz": "Asia/Tokyo"}], {"ran": 1}),
         (once, [{"run_at": at(900)}], {"skipped superseded": 1}),
         (once | {"after_completion": "delete"}, ["pause", {"timeout_s": 5}, "paused_at"], {"ran": 1}),
-        (once | {"misfire_policy": "skip", "misfire_grace_s": 5}, ["pause", "paused_at"], {"skipped paused": 1}),
+        (once | {"misfire_policy": "skip", "misfire_grace_s": 5}, ["pause", "paused_at"], {"ran": 1}),
         (once, ["pause", "now", "pause", "paused_at"], {"skipped paused": 1}),
         ({}, [{"schedule": "@every 7s"}], {"ran": 3}),
         (queue, [{"description": "new"}], {"ran": 3}),

@@ -12,6 +12,7 @@ from statemachine.protocol.commands import DeleteJob, Release, RenewSession, Wit
 from statemachine.runs.lifecycle import create
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import kind_of_lane, run_id_of
+from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 from tests.support.statemachine.runs import SECOND, claims, finish, manual, open_node, run_now
 
@@ -95,6 +96,7 @@ def test_an_unmatched_run_waits_for_a_node_and_blocks_no_other(driver: Driver) -
     assert claims(open_node(driver, "n2", tags={"zone": "mars"})) == [("n2", manual("A", "a"))]
 
 
+@at_version_5
 def test_a_retry_keeps_the_requirements_of_its_job_version(driver: Driver) -> None:
     open_node(driver, "n1", tags={"zone": "eu"})
     driver.own_all()

@@ -276,11 +276,12 @@ def test_corrected_address_is_called_at_once(outage: Outage, stage: str) -> None
 
 
 def test_operations_that_end_a_waiting_run(outage: Outage) -> None:
-    runs = outage.add(*"ABCDE")
+    runs = outage.add(*"ABCDE", run_at_ms=NOW_MS)
     outage.fail()
     outage.send(c.CancelRun, run_id=runs[0])
     outage.send(c.DeleteJob, job_id="B")
     outage.send(c.PauseJob, job_id="C")
+    outage.send(c.ResumeJob, job_id="C", expected_version=2, first_due_ms=None)
     outage.edit("D", run_at_ms=NOW_MS + 99_000, first_due_ms=NOW_MS + 99_000)
     outage.send(c.ReportStall, run_id=runs[4], reason="x")
     outage.wait(0)
@@ -288,15 +289,16 @@ def test_operations_that_end_a_waiting_run(outage: Outage) -> None:
 
 
 @pytest.mark.parametrize("status", [None, 503])
-def test_a_resume_can_restore_a_one_off_that_was_paused_while_it_waited(outage: Outage, status: int | None) -> None:
-    outage.add("A", run_at_ms=NOW_MS)
+@pytest.mark.parametrize("is_probing", [False, True])
+def test_a_waiting_one_off_outlasts_a_pause(outage: Outage, status: int | None, is_probing: bool) -> None:
+    [run_id] = outage.add("A", run_at_ms=NOW_MS)
     outage.fail(status)
+    outage.wait(2 * is_probing)
+    assert bool(outage.claimed()) is is_probing
     outage.send(c.PauseJob, job_id="A")
-    outage.wait(2)
-    with outage.driver.read_view() as view:
-        assert view.job("A").first_due_ms == NOW_MS
-    outage.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=NOW_MS)
-    outage.driver.apply(fire(tick(NOW_MS, job_id="A", version=3), now_ms=outage.now_ms))
+    outage.send(c.Withdraw, run_id=run_id, token=2, reason="superseded")
+    assert outage.recover() == []
+    outage.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=None, keeps_backlog=True)
     assert outage.recover() == [run_id_of("A", NOW_MS)]
 
 

@@ -183,7 +183,8 @@ def test_runs_of_a_deleted_job_do_not_use_up_the_budget_of_others(
     assert teams_of(driver, open_node(driver)) == ["b"] * 3
 
 
-def test_unmatched_runs_of_a_deleted_job_are_removed(driver: Driver) -> None:
+def test_unmatched_runs_of_a_deleted_job_are_removed(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dispatcher, "DISPATCH_MAX", 2 * REDEFINED_ROWS_MAX)
     open_node(driver)
     flood(driver, "a", REDEFINED_ROWS_MAX + 5, run_on={"zone": "typo"})
     driver.apply(DeleteJob(now_ms=NOW_MS, job_id="a"))

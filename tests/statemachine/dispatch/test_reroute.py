@@ -19,6 +19,7 @@ from statemachine.model.limits import (
 from statemachine.model.records import AttemptOutcome, Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
+from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, open_session
 from tests.support.statemachine.runs import claims, manual, run_now
 from tests.support.statemachine.workers import open_worker, worker_token
@@ -248,6 +249,7 @@ def test_each_worker_of_the_only_pool_tries_once(driver: Driver) -> None:
     assert cluster.nodes_tried({"w1", "w2"}) == ["w1", "w2"]
 
 
+@at_version_5
 def test_retry_of_an_earlier_version_ignores_the_current_target(cluster: Cluster) -> None:
     cluster.put(max_retries=1)
     run_id = cluster.trigger()

@@ -14,7 +14,7 @@ from statemachine.model.limits import ALONE_RENEWALS, MEMBER_RENEWALS_FACTOR
 from statemachine.model.records import AttemptOutcome, Notification, RunState, Team
 from statemachine.protocol import commands as c
 from statemachine.store.tables import LATE_KEY
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, tick
 from tests.support.statemachine.workers import open_worker, worker_token
 
 NOTIFY = Notify(on=("late",), url="http://u", late_s=60)
@@ -64,13 +64,13 @@ def test_a_late_run_is_reported_once_while_it_waits(full: Driver) -> None:
     assert len(notifications(full)) == 1
 
 
-def test_unsubscribed_deleted_and_superseded_runs_are_not_reported(full: Driver) -> None:
+def test_unsubscribed_deleted_and_paused_runs_are_not_reported(full: Driver) -> None:
     waiting(full, "A", notify=Notify(on=("dead",), url="http://u", late_s=0))
     waiting(full, "B", notify=None)
     waiting(full, "C")
     full.apply(c.DeleteJob(now_ms=NOW_MS, job_id="C"))
     waiting(full, "D")
-    full.apply(put_job("D", version=2, notify=NOTIFY, first_due_ms=None))
+    full.apply(c.PauseJob(now_ms=NOW_MS, job_id="D"))
     for renewal in range(1, 4):
         renew(full, renewal)
     assert notifications(full) == []

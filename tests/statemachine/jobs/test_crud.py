@@ -261,7 +261,7 @@ def test_an_unstarted_tick_of_an_older_version_is_superseded(owned: Driver) -> N
     owned.put("A")
     owned.apply(*(RunNow(now_ms=NOW_MS, job_id="A", nonce=f"n{number}") for number in range(20)))
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
-    owned.put("A", version=2)
+    owned.put("A", version=2, expressions=("@daily",))
     owned.open("n1", 2, slots=100)
     run = owned.run(run_id_of("A", NOW_MS + SECOND))
     assert (run.state, run.reason) == (RunState.SKIPPED, "superseded")
@@ -273,8 +273,7 @@ def test_a_manual_run_moves_to_the_new_version(driver: Driver) -> None:
     driver.put("A", version=2, priority=7, max_retries=0)
     driver.open("n1")
     run_id = run_id_of("A", NOW_MS, RunKind.MANUAL, "x")
-    assert driver.run(run_id).state is RunState.SCHEDULED
-    driver.apply(Release(now_ms=NOW_MS, run_id=run_id, token=0))
+    driver.renew(renewal=1)
     run = driver.run(run_id)
     assert (run.state, run.kind, run.args) == (RunState.CLAIMED, RunKind.MANUAL, b"7")
     assert (run.job_version, run.priority, run.attempts_max) == (2, 7, 1)
@@ -344,7 +343,7 @@ def test_a_skipped_range_starts_after_existing_records(owned: Driver) -> None:
 def test_a_scheduled_run_of_an_older_version_is_superseded_at_release(owned: Driver) -> None:
     owned.put("A", misfire_policy="catch_up")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
-    owned.put("A", version=2, misfire_policy="catch_up", first_due_ms=NOW_MS + SECOND)
+    owned.put("A", version=2, expressions=("@daily",), misfire_policy="catch_up", first_due_ms=NOW_MS + SECOND)
     first = run_id_of("A", NOW_MS + SECOND)
     owned.apply(Release(now_ms=NOW_MS + SECOND, run_id=first, token=0))
     assert owned.run(first).reason == "superseded"

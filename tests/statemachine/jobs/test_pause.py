@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from statemachine.history.retention import RetentionRule
-from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX, OLDER_EDITS_KEPT_MAX, REDEFINED_ROWS_MAX
+from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX, OLDER_EDITS_KEPT_MAX
 from statemachine.model.records import AttemptOutcome, RunKind, RunState
 from statemachine.protocol.commands import (
     CancelRun,
@@ -17,6 +17,7 @@ from statemachine.protocol.commands import (
     Withdraw,
 )
 from statemachine.store.keys import run_id_of
+from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, skipped, tick
 
 SECOND = 1000
@@ -47,6 +48,7 @@ def test_a_scheduled_run_is_skipped_as_paused_at_release(owned: Driver) -> None:
     assert owned.run(run_id).reason == "paused"
 
 
+@at_version_5
 def test_the_skip_reason_stays_paused_while_the_paused_version_is_kept(owned: Driver) -> None:
     owned.put("A", misfire_policy="catch_up")
     owned.apply(fire(tick(NOW_MS + SECOND, None, runs=(*tick(NOW_MS + SECOND).runs, *tick(NOW_MS + 2 * SECOND).runs))))
@@ -138,6 +140,7 @@ def test_claims_of_job_ignores_similar_ids(owned: Driver) -> None:
     assert {run_id for run_id in found if run_id is not None} == mine
 
 
+@at_version_5
 def test_a_current_run_withdrawn_as_superseded_is_skipped(owned: Driver) -> None:
     """A holder reports this when it cannot find the job version."""
     owned.put("A")
@@ -157,7 +160,6 @@ def test_a_pause_and_a_resume_drop_a_backlog(owned: Driver) -> None:
     pause(owned)
     resume = ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=due[-1] + SECOND)
     assert owned.apply(resume).reply.code == "ok"
-    assert len(owned.table("waiting")) == 60 - REDEFINED_ROWS_MAX
     owned.open("n1", 3, slots=1, ahead=1)
     assert {owned.run(run_id_of("A", due_ms)).reason for due_ms in due} == {"paused"}
     assert owned.table("waiting") == {} and owned.table("claims") == {}

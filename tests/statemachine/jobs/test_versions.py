@@ -14,6 +14,7 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from statemachine.store.keys import run_id_of
+from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 RECENT = limits.JOB_VERSIONS_KEPT_MAX + 1
@@ -89,6 +90,7 @@ def test_large_versions_are_limited_by_size(owned: Driver, monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize(("other", "is_kept"), [({}, True), ({"priority": 9}, False)])
+@at_version_5
 def test_parked_runs_survive_only_new_descriptions(owned: Driver, other: dict[str, Any], is_kept: bool) -> None:
     owned.put(overlap_policy="queue_all", first_due_ms=NOW_MS - 3)
     first, *parked = (run_id_of("A", NOW_MS - n) for n in (3, 2, 1))

@@ -108,8 +108,8 @@ def state_of(driver: Driver) -> dict[str, Any]:
             "sessions": {session.node: session for session in view.sessions()},
             "ended": set(view.ended_sessions()),
             "due": {tick.job_id: tick.due_ms for tick in view.due_until(2**47 - 1)},
-            # Interruptions decide nothing, and the explain tests cover them.
-            "jobs": {job.job_id: replace(job, interruptions=()) for job in view.jobs(limit=100)},
+            # Interruptions decide nothing, and the explain tests cover them. The model replays versions for cutoffs.
+            "jobs": {job.job_id: replace(job, interruptions=(), cutoffs=None) for job in view.jobs(limit=100)},
             "teams": {name: team for name in view.team_names() if (team := view.team(name))},
             "buckets": {
                 bucket: (owner.node, owner.epoch) for bucket, owner in enumerate(view.buckets()) if owner.epoch

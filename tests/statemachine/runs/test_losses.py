@@ -11,6 +11,7 @@ from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import AttemptOutcome, Run
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
+from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 RUN_ID = run_id_of("A", NOW_MS)
@@ -131,6 +132,7 @@ def test_a_start_is_rejected_once_the_session_has_ended(owned: Driver) -> None:
         ([DELETE], "superseded"),
     ],
 )
+@at_version_5
 def test_a_pause_or_delete_stops_a_redelivery(
     owned: Driver, commands: list[c.Command], reason: str, started: bool
 ) -> None:
@@ -157,6 +159,7 @@ def test_an_update_moves_a_redelivery_to_the_new_definition(owned: Driver, deliv
     ("update", "expected"),
     [(put_job(version=2, args=b"2"), ("claimed", 2)), (put_job(version=2, expressions=("@every 7h",)), ("skipped", 1))],
 )
+@at_version_5
 def test_a_due_claim_survives_an_update_that_keeps_the_schedule(
     owned: Driver, update: c.PutJob, expected: tuple[str, int]
 ) -> None:
@@ -176,9 +179,10 @@ def test_a_waiting_tick_runs_after_its_selector_is_corrected(owned: Driver) -> N
 
 def test_an_update_drops_a_later_tick_that_the_new_schedule_lacks(owned: Driver) -> None:
     claim(owned)
-    assert lose(owned, put_job(version=2, updated_ms=NOW_MS - 1)).reason == "superseded"
+    assert lose(owned, put_job(version=2, updated_ms=NOW_MS - 1, expressions=("@daily",))).reason == "superseded"
 
 
+@at_version_5
 def test_a_retry_withdrawn_because_of_an_update_still_runs(owned: Driver) -> None:
     claim(owned, max_retries=1)
     fail(owned, token=1)

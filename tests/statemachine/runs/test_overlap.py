@@ -11,6 +11,7 @@ from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.records import FINAL_STATES, AttemptOutcome, Run, RunKind, RunState
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
+from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 from tests.support.statemachine.reference.histories import PROPOSALS, SLOW, commands, initial_commands
 from tests.support.statemachine.reference.model import Model
@@ -175,6 +176,7 @@ def test_parked_runs_per_job_are_limited(owned: Driver, monkeypatch: pytest.Monk
     assert owned.run(manual("d")).reason == f"overlap: {manual('a')}"
 
 
+@at_version_5
 def test_an_update_or_delete_removes_parked_runs(owned: Driver) -> None:
     for change in (put_job("A", version=2), c.DeleteJob(now_ms=NOW_MS, job_id="A")):
         owned.put("A", overlap_policy="queue_all") if isinstance(change, c.PutJob) else None

@@ -11,6 +11,7 @@ from statemachine.model.records import AttemptOutcome
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget
 from statemachine.protocol.commands import DeleteJob, Finish, Release, RenewSession
 from statemachine.store.keys import LANE_SLOW
+from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome
 from tests.support.statemachine.runs import claims, finish, manual, run_now
 
@@ -160,6 +161,7 @@ def test_a_slow_target_gets_at_least_one_slot(driver: Driver) -> None:
     assert len(claims(driver.apply(ended("a", AttemptOutcome.TIMED_OUT)))) == 1
 
 
+@at_version_5
 def test_a_retry_of_a_changed_job_stays_in_the_slow_lane(driver: Driver) -> None:
     set_up(driver)
     make_slow(driver)

@@ -77,11 +77,12 @@ async def runs_of(api: Api, job_id: str, query: str = "") -> list[Json]:
 
 
 async def final_runs_of(api: Api, job_id: str, query: str = "", timeout_s: float = 30.0) -> list[Json]:
-    """Wait until a job has runs and all of them are finished, and return them."""
+    """Wait until a job has runs and all of them are finished or wait for its resume, and return them."""
 
     async def poll() -> list[Json] | None:
         runs = await runs_of(api, job_id, query)
-        return runs if all(run["state"] in jobs.FINAL for run in runs) else None
+        unfinished = {run["reason"] for run in runs if run["state"] not in jobs.FINAL}
+        return runs if unfinished <= {"waiting: the job is paused"} else None
 
     return await until(f"final runs of {job_id}", poll, timeout_s)
 

@@ -7,7 +7,8 @@
     cancel_run A@5000/n2                       the node run of A@5000 on n2
 
 A STEP is DUE or DUE/RELEASE, followed by "!" for a catch-up run, or FROM-UNTIL*COUNT!REASON for a skipped range.
-Lists are written as `a,b` and maps as `key:value,key:value`. A target is `noop`, `http` or `kubernetes:NAMESPACE`.
+Lists are written as `a,b` and maps as `key:value,key:value`. A target is `noop`, `http`, `other_http` or
+`kubernetes:NAMESPACE`.
 """
 
 from __future__ import annotations
@@ -126,7 +127,7 @@ def _target(text: str) -> Target:
     kind, _, namespace = text.partition(":")
     if kind == "kubernetes":
         return KubernetesTarget(namespace=namespace, job_template={"spec": {}})
-    return {"noop": NoopTarget(), "http": HttpTarget(url="http://a")}[kind]
+    return {"noop": NoopTarget(), "http": HttpTarget(url="http://a"), "other_http": HttpTarget(url="http://b")}[kind]
 
 
 def _put_team(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:

@@ -151,6 +151,7 @@ def resume_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         expected_version=(1 if job is None else job.version) + (1 if numbers.rarely() else 0),
         first_due_ms=None if numbers.rarely() else first_due_ms,
         skip=skip,
+        keeps_backlog=skip is None,
         **_key(numbers),
     )
 

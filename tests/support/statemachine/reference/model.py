@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from hashlib import blake2b
+from operator import attrgetter
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -74,6 +75,7 @@ class Model:
         self.buckets: dict[int, tuple[str | None, int]] = {}
         self.fired_by: dict[str, int] = {}
         self.keys: dict[tuple[str, str], tuple[bytes, str]] = {}
+        self.dropped_backlogs: set[tuple[str, int]] = set()
         self.redefined: set[str] = set()
         self.returned_by: dict[str, str | None] = {}
         self.reviewed: dict[str, Job] = {}
@@ -152,35 +154,76 @@ class Model:
     def takes_claims(self, session: Session) -> bool:
         return session.live and not (session.draining or session.suspect or session.off_at_ms)
 
-    def supersede(self, run: Run) -> None:
+    def supersede(self, run: Run) -> bool:
+        """Return whether the run has kept its place."""
         job = self.jobs.get(run.job_id)
-        is_manual_or_backfill = run.kind is not RunKind.SCHEDULED
-        if job is None or run.retries or run.job_version == job.version:
-            self.skip(run, self.skip_reason(run))
-        elif is_manual_or_backfill or self.fired_by.get(run.run_id) == job.version or self.survives_update(run, job):
+        if job is None:
+            self.skip(run, "superseded")
+        elif not self.withdrawal(run, run.job_version):
+            if run.state in HELD:
+                self.requeue(run)
+            return self.follow(self.runs[run.run_id], job)
+        elif reason := self.withdrawal(run, max(self.fired_by[run.run_id], run.job_version)):
+            self.skip(run, reason)
+        else:
             release_ms = run.rearm_release_ms or run.release_ms
             self.rearm(run, job, release_ms, catch_up=run.catch_up)
+            self.follow(self.runs[run.run_id], job)
             self.notify_bucket_owner(run.job_id, release_ms)
-        else:
-            self.skip(run, self.skip_reason(run))
+        return False
 
-    def survives_update(self, run: Run, job: Job) -> bool:
-        """Return whether the tick was due before the job changed, and was either redelivered or ready to start."""
-        after = self.versions[job.job_id, self.fired_by[run.run_id] + 1]
-        before = self.versions.get((job.job_id, run.job_version))
-        names = (
-            "expressions",
-            "run_at_ms",
-            "tz",
-            "starts_at_ms",
-            "ends_at_ms",
-            "jitter_s",
-            "exclude_calendars",
-            "max_runs",
+    def withdrawal(self, run: Run, version: int) -> str | None:
+        """Replay the job's changes since `version`, and return the reason of the first that removes the tick."""
+        if run.kind is not RunKind.SCHEDULED or run.retries:
+            return None
+        times = attrgetter("expressions", "run_at_ms", "tz", "ends_at_ms", "jitter_s", "exclude_calendars", "max_runs")
+        for number in range(version, self.jobs[run.job_id].version):
+            old, new = self.versions[run.job_id, number], self.versions[run.job_id, number + 1]
+            is_future = run.release_ms > new.updated_ms
+            if (run.job_id, new.version) in self.dropped_backlogs or (is_future and new.change == "pause"):
+                return "paused"
+            if is_future and times(old) != times(new):
+                return "superseded"
+        return None
+
+    def follow(self, run: Run, job: Job) -> bool:
+        """Give a waiting run the current definition, and return whether it has kept its place."""
+        old, was_held = self.definition_of(run), run.reason == "paused"
+        left = run.attempts_max - run.attempt - old.max_retries if run.retries else 0
+        run = self.set(
+            run,
+            job_version=job.version,
+            priority=job.priority,
+            delivery=job.delivery,
+            attempts_max=run.attempt + max(left + job.max_retries, 0),
+            commit_start=self.commits_start(job) or (run.commit_start and bool(run.attempts)),
+            end_by_ms=run.end_by_ms if old.run_timeout_s == job.run_timeout_s else None,
+            created_ms=run.created_ms
+            if (old.run_on, old.target_type) == (job.run_on, job.target_type)
+            else self.now_ms,
         )
-        is_same = before is not None and all(getattr(before, name) == getattr(job, name) for name in names)
-        is_kept = run.redelivered or (not run.parked and is_same)
-        return is_kept and job.paused_ms is after.paused_ms is None and run.release_ms <= after.updated_ms
+        if old.start_deadline_s != job.start_deadline_s and (run.start_by_ms or run.kind is not RunKind.BACKFILL):
+            run = self.set(run, start_by_ms=self.start_by_ms(job, max(run.release_ms, job.updated_ms)))
+        self.needs[run.run_id] = self.need_now(run)
+        is_held = job.paused_ms is not None and run.kind is RunKind.SCHEDULED and not run.retries
+        has_new_limit = (old.overlap_policy, old.max_concurrent) != (job.overlap_policy, job.max_concurrent)
+        if not (is_held or was_held or (has_new_limit and run.state is RunState.QUEUED)):
+            return True
+        self.reviewed.pop(run.job_id, None)
+        if run.kind is RunKind.SCHEDULED and not (is_held or run.parked or self.is_due(run)):
+            self.reschedule(run)
+            return False
+        is_limited = self.has_concurrency_limit(job) or run.catch_up or run.overlap_policy not in (None, "allow")
+        self.set(
+            run,
+            state=RunState.QUEUED,
+            parked=is_held or is_limited,
+            reason="paused" if is_held else None,
+            exclusive=False,
+            release_ms=run.due_ms if run.exclusive else run.release_ms,
+            end_by_ms=run.end_by_ms if run.has_started else None,
+        )
+        return False
 
     def refund(self, run: Run) -> None:
         if self.budget_ids.get(run.job_id) != run.budget_id:
@@ -195,15 +238,6 @@ class Model:
             if job.paused_ms is None:
                 self.due[job.job_id] = due_ms
                 self.notify_bucket_owner(job.job_id, due_ms)
-
-    def skip_reason(self, run: Run) -> str:
-        """Return the skip reason, given the version that followed the run's."""
-        if run.redelivered and run.job_id in self.jobs and self.jobs[run.job_id].paused_ms is not None:
-            return "paused"
-        after = self.versions.get((run.job_id, run.job_version + 1), self.jobs.get(run.job_id))
-        return (
-            "paused" if after is not None and after.paused_ms is not None and run.job_id in self.jobs else "superseded"
-        )
 
     def rearm(self, run: Run, job: Job, release_ms: int, *, catch_up: bool) -> None:
         fresh = self.new_run(job, run.run_id, run.kind, run.due_ms)
@@ -326,7 +360,7 @@ class Model:
 
     def must_supersede(self, run: Run) -> bool:
         job = self.jobs.get(run.job_id)
-        return job is None or (job.version != run.job_version and not run.retries)
+        return job is None or job.version != run.job_version
 
     def need_now(self, run: Run) -> Need:
         """Return the run's current need. A run of an older job version keeps its slow flag."""
@@ -504,6 +538,8 @@ class Model:
         if self.is_clock_skewed(command.now_ms):
             return c.JobReply(code="clock_off")
         self.next_version(job, {"paused_ms": None, "pause_reason": None, "first_due_ms": command.first_due_ms})
+        if not command.keeps_backlog:
+            self.dropped_backlogs.add((job.job_id, job.version + 1))
         if command.skip is not None:
             self.fire_skip(self.jobs[job.job_id], command.skip)
         self.history.job_changed(self.jobs[job.job_id])
@@ -543,7 +579,8 @@ class Model:
         return c.JobReply(job_id=job.job_id, version=job.version)
 
     def can_rearm(self, run: Run, job: Job) -> bool:
-        loose = run.reason in ("superseded", "paused") or run.state in (RunState.SCHEDULED, RunState.QUEUED)
+        waits = run.state in (RunState.SCHEDULED, RunState.QUEUED)
+        loose = bool(self.withdrawal(run, run.job_version)) if waits else run.reason in ("superseded", "paused")
         return loose and run.job_version != job.version and not run.retries and run.until_ms is None
 
     def collides(self, job_id: str, ticks: c.FireSkip | None) -> bool:
@@ -830,7 +867,9 @@ class Model:
             self.apply_overlap_policy(run)
         elif run.state is RunState.RETRYING:
             fields = FREE | {"attempt": run.attempt + 1, "retry_at_ms": None, "finished_ms": None}
-            self.set(run, state=RunState.QUEUED, retries=run.retries + 1, **fields)
+            run = self.set(run, state=RunState.QUEUED, retries=run.retries + 1, **fields)
+            if run.job_id in self.jobs and self.must_supersede(run):
+                self.supersede(run)
         else:
             return c.PlainReply(code="illegal_state", detail=run.state.value)
         return c.PlainReply()
@@ -864,7 +903,7 @@ class Model:
             return c.PlainReply(code="unknown_session")
         if run.stop is not None:
             return c.PlainReply(code="illegal_state", detail="stopping")
-        if job is None or (job.version != run.job_version and not run.retries):
+        if job is None or job.version != run.job_version:
             return c.PlainReply(code="stale_version")
         if run.started_ms is None:
             self.set(run, started_ms=self.clamp_time(run, command.started_ms), attempt_lease=command.lease)
@@ -985,14 +1024,7 @@ class Model:
         run = self.set(run, started_ms=None)
         if run.stop is not None:
             self.end_stopped(run, finished_ms=self.now_ms)
-        elif (
-            command.reason is None
-            or (command.reason == "deadline" and not self.must_not_start(run, command))
-            or (command.reason == "superseded" and run.retries and run.job_id in self.jobs)
-        ):
-            job = self.jobs.get(run.job_id)
-            if job is not None and run.retries and job.version - run.job_version > 16:
-                run = self.set(run, job_version=job.version)
+        elif command.reason is None or (command.reason == "deadline" and not self.must_not_start(run, command)):
             if command.reason is None:
                 self.returned_by[run.run_id] = run.node
             self.requeue(run)
@@ -1365,8 +1397,9 @@ class Model:
 
     def apply_overlap_policy(self, run: Run) -> None:
         job = self.jobs.get(run.job_id)
-        if job is None or (job.version != run.job_version and not run.retries):
-            self.supersede(run)
+        if job is None or job.version != run.job_version:
+            if self.supersede(run):
+                self.apply_overlap_policy(self.runs[run.run_id])
             return
         if self.is_late(run):
             self.skip(run, "deadline")
@@ -1439,18 +1472,25 @@ class Model:
     def promote(self) -> None:
         """Promote parked runs until none can start. Time alone does not apply the misfire policy to a parked run."""
         for job_id in sorted({run.job_id for run in self.runs.values() if run.parked}):
+            held = [run for run in self.runs_of(job_id) if run.parked and run.reason == "paused"]
+            for run in sorted(held, key=lambda run: (run.release_ms, run.run_id)):
+                if not self.must_supersede(run):
+                    break
+                self.supersede(run)
+                if self.runs[run.run_id].waits_for_resume:
+                    break
             has_changed = self.reviewed.get(job_id) is not self.jobs.get(job_id)
             while self.promote_one(job_id, has_changed=has_changed):
                 pass
         self.reviewed = dict(self.jobs)
 
     def promote_one(self, job_id: str, *, has_changed: bool) -> bool:
-        parked = [run for run in self.runs_of(job_id) if run.parked and run.state is RunState.QUEUED]
+        parked = [run for run in self.runs_of(job_id) if run.parked and run.reason is None]
         if not parked:
             return False
         run = min(parked, key=lambda run: (run.release_ms, run.run_id))
         job = self.jobs.get(job_id)
-        if job is None or (job.version != run.job_version and not run.retries):
+        if job is None or job.version != run.job_version:
             self.supersede(run)
         elif has_changed and self.misfires(run):
             pass
@@ -1479,7 +1519,7 @@ class Model:
         return sorted([run for run in active if run is not without], key=lambda run: run.run_id)
 
     def parked(self, job: Job) -> list[Run]:
-        parked = [run for run in self.runs_of(job.job_id) if run.parked and run.state is RunState.QUEUED]
+        parked = [run for run in self.runs_of(job.job_id) if run.parked and run.reason is None]
         return sorted(parked, key=lambda run: (run.release_ms, run.run_id))
 
     # Teams
@@ -1712,11 +1752,6 @@ class Model:
             if late_ms >= 1000 and self.must_supersede(run):
                 self.supersede(run)
                 continue
-            tags = self.definition_of(run).run_on
-            has_node = any(session.live and tags.items() <= session.tags.items() for session in self.sessions.values())
-            if late_ms >= 1000 and tags != job.run_on and not has_node:
-                self.needs[run.run_id] = self.need_now(self.set(run, job_version=job.version))
-                continue
             if late_ms >= 1000 and self.misfires(run):
                 continue
             if job is None or job.notify is None or "late" not in job.notify.on or run.late_noted or run.has_started:
@@ -1729,7 +1764,9 @@ class Model:
         stats = self.history.stats_of(job.job_id)
         failures = stats.consecutive_failures
         too_many = failures - stats.failures_answered >= failures_max
-        if job.paused_ms is None and too_many:
+        last = self.runs.get(stats.last_failure_run_id or "")
+        failed = job if last is None else self.definition_of(last)
+        if job.paused_ms is None and too_many and (failed.target, failed.args) == (job.target, job.args):
             reason = f"pause_on_failure: {failures} dead runs in a row"
             self.paused(job, c.PauseJob(now_ms=0, job_id=job.job_id, reason=reason))
         if job.paused_ms is not None or too_many:

@@ -1,0 +1,23 @@
+"""Report what a job change has done, or would do, to work that is already due."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from horae.cli.support.output import Json
+from node.base.wording import plural
+
+
+def effects_of(*responses: Json) -> dict[str, Any]:
+    """Return the combined `dropped_runs` and `already_started` of responses or dry-run results, if they have any."""
+    effects = {
+        "dropped_runs": sum(response.get("dropped_runs", 0) for response in responses),
+        "already_started": any(response.get("already_started") for response in responses),
+    }
+    return {name: value for name, value in effects.items() if value}
+
+
+def format_effects(response: Json) -> str:
+    """Return a suffix for the line that reports a change, or "" if the change affects no due work."""
+    text = f" (drops {plural(response['dropped_runs'], 'due run')})" if response.get("dropped_runs") else ""
+    return text + (" (its run at the old time has already started)" if response.get("already_started") else "")

@@ -1,0 +1,41 @@
+"""Record which fired ticks a job change withdraws, so that the change need not visit their runs."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from statemachine.model.limits import CUTOFFS_KEPT_MAX
+from statemachine.model.records import Cutoff, Job, Run, RunKind, SkipReason
+from statemachine.store.keys import is_tick
+
+_times = attrgetter("expressions", "run_at_ms", "tz", "dst_gap", "dst_fold", "interval_mode", "jitter_s")
+_bounds = attrgetter("starts_at_ms", "ends_at_ms", "exclude_calendars", "max_runs")
+
+
+def next_cutoffs(before: Job, job: Job, *, drops_backlog: bool = False) -> tuple[Cutoff, ...]:
+    """Return the cutoffs of `job`, the version that replaces `before`."""
+    if drops_backlog:
+        new = Cutoff(job.version, SkipReason.PAUSED.value)
+    elif job.paused_ms is not None and before.paused_ms is None:
+        new = Cutoff(job.version, SkipReason.PAUSED.value, job.paused_ms)
+    elif job.change == "reschedule" or (_times(before), _bounds(before)) != (_times(job), _bounds(job)):
+        new = Cutoff(job.version, SkipReason.SUPERSEDED.value, job.updated_ms, job.ticks_after_ms)
+    else:
+        return _cutoffs(before)
+    return (*_cutoffs(before), new)[-CUTOFFS_KEPT_MAX:]
+
+
+def cutoff_reason(job: Job, run: Run, version: int) -> str | None:
+    """Return the skip reason if a change after `version` has withdrawn the run's tick, or else None."""
+    release_ms = run.due_ms if run.kind is RunKind.NODE else run.ready_ms  # That of a node run moves with each claim.
+    for cutoff in _cutoffs(job) if is_tick(run) and not run.retries else ():
+        if version < cutoff.version and release_ms > cutoff.released_after_ms and run.due_ms > cutoff.due_after_ms:
+            return cutoff.reason
+    return None
+
+
+def _cutoffs(job: Job) -> tuple[Cutoff, ...]:
+    if job.cutoffs is None and job.version > 1:  # At cluster version 5, every change withdrew the future ticks.
+        reason = SkipReason.SUPERSEDED if job.paused_ms is None else SkipReason.PAUSED
+        return (Cutoff(job.version, reason.value, job.paused_ms or job.updated_ms),)
+    return job.cutoffs or ()

@@ -1,0 +1,80 @@
+"""Build the run of a tick, or *re-arm* the one that an earlier job version built.
+
+A re-armed run is scheduled again and keeps its fencing token. Each tick therefore has one run, and tokens never
+decrease.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from statemachine.model.records import Job, Run, RunKind, RunState, has_concurrency_limit
+from statemachine.model.transitions import Transition
+from statemachine.protocol.codec import decode_job
+from statemachine.runs.deadlines import start_by_ms
+from statemachine.runs.groups import is_queue_full
+from statemachine.runs.lanes import lane_of
+from statemachine.runs.lifecycle import attempt_policy, change, deactivate
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import archive_key
+
+_TICK, _QUEUED = RunKind.SCHEDULED, RunState.QUEUED  # see lifecycle.py
+_KEPT_ON_REARM = (
+    "token",
+    "attempt",
+    "attempts",
+    "losses",
+    "redelivered",
+    "budget_id",
+    "waits",
+    "previous_success_ms",
+    "earlier_claims",
+)
+
+
+def scheduled_run(
+    ctx: ApplyContext, job: Job, run_id: str, due_ms: int, release_ms: int, *, catch_up: bool = False
+) -> Run:
+    """Return a new run for a tick."""
+    must_wait = catch_up or job.all_nodes or has_concurrency_limit(job)
+    if job.group is not None and is_queue_full(ctx, job):
+        must_wait = True  # Whether the tick is skipped is decided when it is due.
+    policy = attempt_policy(job)
+    run = Run(  # Python passes at most 15 keywords without building a dict, which takes three times as long.
+        run_id=run_id,
+        job_id=job.job_id,
+        job_version=job.version,
+        team=job.team,
+        kind=_TICK,
+        due_ms=due_ms,
+        release_ms=release_ms,
+        priority=job.priority,
+        state=RunState.SCHEDULED if must_wait else _QUEUED,
+        attempts_max=policy["attempts_max"],
+        delivery=policy["delivery"],
+        commit_start=policy["commit_start"],
+        created_ms=ctx.now_ms,
+        lane=b"" if must_wait else lane_of(ctx, job),
+        run_on=job.run_on,
+    )
+    if catch_up or job.start_deadline_s is not None:
+        return msgspec.structs.replace(run, catch_up=catch_up, start_by_ms=start_by_ms(job, release_ms))
+    return run
+
+
+def rearm(ctx: ApplyContext, before: Run, run: Run) -> Run:
+    """Replace `before` with `run` in state `scheduled`, keeping its token and attempts."""
+    deactivate(ctx, before)
+    fields = msgspec.structs.asdict(run) | {name: getattr(before, name) for name in _KEPT_ON_REARM}
+    fields["attempts_max"] += before.attempt - 1
+    fields["commit_start"] |= bool(before.attempts)
+    del fields["state"]
+    return change(ctx, before, Transition.REARM, **fields)
+
+
+def definition_at(ctx: ApplyContext, job_id: str, version: int) -> Job | None:
+    """Return a version of a live job, or None if it is no longer kept. A future version gives the current one."""
+    job = ctx.job(job_id)
+    if job is None or version >= job.version:
+        return job
+    return ctx.transaction.read(archive_key(job_id, version), ctx.tables.job_archive, decode_job)

@@ -1,0 +1,224 @@
+"""An edit changes how waiting work runs, never whether it runs. The receiver is the judge."""
+
+from __future__ import annotations
+
+from asyncio import gather, sleep
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from node.base.clock import rfc3339
+from tests.support.marks import long_cases
+from tests.support.node.edits import Site, play
+
+CATCH_UP = {"schedule": "@every 1s", "misfire_policy": "catch_up", "misfire_grace_s": 1}
+LABEL = {"labels": {"a": "b"}}
+FROM_PAUSE = {"from": "paused_at"}
+
+
+async def catching_up(site: Site, name: str) -> tuple[str, list[int]]:
+    """Return a job that has just begun to work through its missed ticks, and those ticks."""
+    first_ms = site.now_ms() // 1000 * 1000 + 3000
+    job = await site.create(name, "300", starts_at=rfc3339(first_ms), **CATCH_UP)
+    await site.send("POST", f"{job}:pause")
+    await sleep(23)
+    await site.send("POST", f"{job}:resume", FROM_PAUSE)
+    await sleep(0.5)
+    return job, list(range(first_ms, first_ms + 20_000, 1000))
+
+
+def due_times(site: Site, job: str) -> list[int]:
+    return [call.due_ms for call in site.calls(job)]
+
+
+async def label_during_catch_up(site: Site) -> None:
+    job, missed = await catching_up(site, "label")
+    assert "dropped_runs" not in await site.send("PATCH", job, LABEL)
+    await sleep(12)
+    assert due_times(site, job)[:20] == missed
+
+
+async def pause_during_catch_up(site: Site, until: str | None = None) -> None:
+    job, missed = await catching_up(site, f"pause-{until}")
+    await site.send("POST", f"{job}:pause", {"until": until})
+    await sleep(2)
+    assert len(site.calls(job)) < 10
+    assert "waiting: the job is paused" in [run["reason"] for run in (await site.send("GET", f"{job}/runs"))["items"]]
+    assert until or "dropped_runs" not in await site.send("POST", f"{job}:resume", FROM_PAUSE)
+    await sleep(13)
+    assert due_times(site, job)[:20] == missed
+
+
+async def new_schedules_before_due_ticks_are_fired(site: Site, policy: str = "catch_up") -> None:
+    first_ms = site.now_ms() // 1000 * 1000 + 2000
+    await site.send("POST", "/v1/cluster:pause")
+    job = await site.create(
+        f"unfired-{policy}", starts_at=rfc3339(first_ms), ends_at=rfc3339(first_ms + 4000), **CATCH_UP
+    )
+    await sleep(8)
+    yearly = {"schedule": "0 0 1 6 *", "tz": "UTC", "starts_at": None, "ends_at": None}
+    for edit in (yearly, LABEL, {"schedule": None, "run_at": rfc3339(first_ms + 9500)}):
+        assert "dropped_runs" not in await site.send("PATCH", job, edit)
+    dropped = (await site.send("PATCH", job, {"misfire_policy": policy})).get("dropped_runs", 0)
+    await site.send("POST", "/v1/cluster:resume", status=204)
+    await sleep(6)
+    assert dropped == (5 if policy == "skip" else 0)
+    assert due_times(site, job) == [*range(first_ms, first_ms + 5000, 1000), first_ms + 9500][dropped:]
+    receipt = await site.send("GET", f"/v1/verification?job_id={job.rpartition('/')[2]}")
+    assert (receipt["due"], bool(receipt["unaccounted"])) == (6, False)
+
+
+async def label_behind_a_paused_group(site: Site) -> None:
+    await site.send("PUT", "/v1/groups/g", {"paused": True})
+    first_ms = site.now_ms() // 1000 * 1000 + 3000
+    fields = {"schedule": "@every 1s", "starts_at": rfc3339(first_ms), "overlap_policy": "queue_all", "group": "g"}
+    job = await site.create("grouped", **fields)
+    await sleep(9)
+    await site.send("PATCH", job, LABEL)
+    await site.send("POST", "/v1/groups/g:resume")
+    await sleep(4)
+    assert due_times(site, job)[:8] == list(range(first_ms, first_ms + 8000, 1000))
+
+
+async def corrected_url(site: Site, is_rollback: bool = False) -> None:
+    fields = {"schedule": "@every 5s", "overlap_policy": "skip", "pause_on_failure": 1}
+    job = await site.create(f"url-{is_rollback}", **fields)
+    await site.send("PATCH", job, {"target": site.target("fail")})
+    await sleep(6)
+    fix = ("POST", f"{job}:rollback") if is_rollback else ("PATCH", job, {"target": site.target("0")})
+    assert (await site.send(*fix))["effective"]
+    await sleep(12)
+    assert [call.path for call in site.calls(job)].count("fail") == 1
+    [run] = [run for run in (await site.send("GET", f"{job}/runs"))["items"] if run["attempt"] > 1]
+    assert [(one["job_version"], one["status"]) for one in run["attempts"]] == [(2, 500), (3, 200)]
+    assert (await site.send("GET", job))["state"] == "active"
+
+
+async def replaced_one_off(site: Site, max_retries: int = 3) -> None:
+    """Its run waits for a retry, or is dead."""
+    name = f"replaced-{max_retries}"
+    job = await site.create(name, "fail", run_in=0, args="old", max_retries=max_retries)
+    await sleep(3)
+    [run] = (await site.send("GET", f"{job}/runs"))["items"]
+    new = {"name": name, "target": site.target("0"), "run_in": 12, "args": "new"}
+    assert "already_started" not in await site.send("PUT", job, new)
+    await site.send("POST", f"/v1/runs/{run['run_id']}:redrive", status=409)
+    await sleep(15)
+    assert [call.args for call in site.calls(job)] == ["old", "new"]
+
+
+async def one_offs_moved_around_their_time(site: Site, count: int = 13) -> list[bool]:
+    due_ms = site.now_ms() + 5000
+
+    async def move(number: int) -> bool:
+        job = await site.create(f"moved-{number}", "300", run_at=rfc3339(due_ms))
+        await sleep((due_ms - site.now_ms()) / 1000 - 1.5 + 3 * number / (count - 1))
+        is_told = "already_started" in await site.send("PATCH", job, {"run_at": rfc3339(due_ms + 5000)})
+        await sleep(9)
+        assert due_times(site, job) == [due_ms] * is_told + [due_ms + 5000]
+        return is_told
+
+    told = await gather(*map(move, range(count)))
+    assert set(told) == {True, False}
+    return told
+
+
+async def dropped_runs_are_counted(site: Site, operation: str = "delete_job") -> None:
+    first_ms = site.now_ms() // 1000 * 1000 + 3000
+    period = {"starts_at": rfc3339(first_ms), "ends_at": rfc3339(first_ms + 4000)}
+    job = await site.create(operation, schedule="@every 1s", run_on={"zone": "none"}, **period)
+    await sleep(5)
+    if operation == "resume_job":
+        await site.send("POST", f"{job}:pause")
+    await sleep(3)
+    tried = await site.send("POST", "/v1/changes:validate", {"changes": [{"operation": operation, "name": operation}]})
+    done = await site.send(*(("DELETE", job) if operation == "delete_job" else ("POST", f"{job}:resume")))
+    skipped = [run for run in (await site.send("GET", f"{job}/runs"))["items"] if run["state"] == "skipped"]
+    assert tried["results"][0]["dropped_runs"] == done["dropped_runs"] == sum(r.get("count", 1) for r in skipped) == 5
+
+
+INPUTS = [
+    label_during_catch_up,
+    pause_during_catch_up,
+    partial(pause_during_catch_up, until="4s"),
+    new_schedules_before_due_ticks_are_fired,
+    partial(new_schedules_before_due_ticks_are_fired, policy="skip"),
+    label_behind_a_paused_group,
+    corrected_url,
+    partial(corrected_url, is_rollback=True),
+    replaced_one_off,
+    partial(replaced_one_off, max_retries=0),
+    one_offs_moved_around_their_time,
+    dropped_runs_are_counted,
+    partial(dropped_runs_are_counted, operation="resume_job"),
+]
+
+
+@pytest.mark.parametrize("scenario", INPUTS, ids=lambda one: getattr(one, "func", one).__name__)
+def test_input(tmp_path: Path, scenario: Any) -> None:
+    play(tmp_path, scenario)
+
+
+async def deliveries(site: Site, seed: int, is_edited: bool) -> list[tuple[bool, list[int]]]:
+    """Play a generated scenario. Return, for each job, whether it runs in order, and the ticks that were delivered.
+
+    No job has a policy that skips by timing, so the deliveries do not depend on the milliseconds that an edit takes.
+    """
+    draw, first_ms = Random(seed), site.now_ms() // 1000 * 1000 + 2000
+    period = {"schedule": "@every 1s", "starts_at": rfc3339(first_ms), "ends_at": rfc3339(first_ms + 7000)}
+    await site.send("PUT", "/v1/groups/g", {"max_concurrent": 3})
+    await site.send("PUT", "/v1/teams/default", {"max_concurrent": draw.choice([None, 4])})
+    jobs = {}
+    for name in "abcd":
+        times = draw.choice([period, period, period | {"max_runs": 5}, {"run_at": rfc3339(first_ms + 2000)}])
+        policy = draw.choice([{}, {"overlap_policy": "queue_all"}, {"max_concurrent": 2}])
+        misfire = draw.choice([{}, {"misfire_policy": "catch_up", "misfire_grace_s": 1}])
+        others = {"group": draw.choice([None, "g"]), "jitter_s": draw.choice([0, 0, 2]), "backoff_base_s": 1}
+        job = await site.create(name, draw.choice(["0", "1700", "flaky"]), **times, **policy, **misfire, **others)
+        jobs[job] = "overlap_policy" in policy
+
+    async def interrupt(path: str, at_s: float, for_s: float) -> None:
+        await sleep(at_s)
+        if path == "n3":
+            site.cluster.crash(path, for_s)
+            return
+        await site.send("POST", f"{path}:pause")
+        await sleep(for_s)
+        await site.send(
+            "POST", f"{path}:resume", FROM_PAUSE if path in jobs else None, status=204 if "cluster" in path else 200
+        )
+
+    async def edit(job: str, at_ms: int, number: int) -> None:
+        await sleep((at_ms - site.now_ms()) / 1000)
+        harmless = [{"labels": {"at": str(at_ms)}}, {"priority": at_ms % 9}, {"timeout_s": 99}, {"args": at_ms}]
+        assert "dropped_runs" not in await site.send("PATCH", job, harmless[number])
+
+    paths = draw.sample(["/v1/groups/g", "/v1/cluster", "n3", *jobs], 3)
+    steps = [interrupt(path, draw.uniform(0, 8), draw.uniform(0.1, 5)) for path in paths]
+    for job in [*jobs] * 3 * is_edited:
+        at_ms = first_ms + 1000 * draw.randrange(14) + draw.choice([draw.randrange(-9, 9), draw.randrange(1000)])
+        steps.append(edit(job, at_ms, draw.randrange(4)))
+    await gather(sleep(50), *steps)
+    return [(is_ordered, list(dict.fromkeys(due_times(site, job)))) for job, is_ordered in jobs.items()]
+
+
+def compare(root: Path, seed: int, version: int) -> None:
+    plain, edited = (play(root / str(one), partial(deliveries, seed=seed, is_edited=one), version) for one in (0, 1))
+    for (is_ordered, expected), (_, found) in zip(plain, edited, strict=True):
+        assert sorted(found) == sorted(expected), "a delivery was lost or added"
+        assert found == expected or not is_ordered
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [*range(3), *long_cases(*range(3, 200))])
+def test_harmless_edits_lose_no_delivery(tmp_path: Path, seed: int) -> None:
+    compare(tmp_path, seed, 6)
+
+
+@pytest.mark.slow
+def test_harmless_edits_lose_deliveries_at_cluster_version_5(tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match="a delivery was lost"):
+        compare(tmp_path, 1, 5)

@@ -1,0 +1,194 @@
+"""An edit changes how waiting work runs, never whether it runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from chaos.fuzz import invariants
+from statemachine.model.limits import REDEFINED_ROWS_MAX
+from statemachine.model.records import AttemptOutcome, Run
+from statemachine.model.targets import HttpTarget
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_run
+from statemachine.store.keys import run_id_of
+from statemachine.store.version_history import write_version
+from tests.support.marks import at_version_5
+from tests.support.statemachine.damage import find_stuck
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
+from tests.support.statemachine.runs import finish, manual, run_now
+
+FIRST_MS = NOW_MS - 5000
+FIRST = run_id_of("A", FIRST_MS)
+FAILED = AttemptOutcome.FAILED
+PAUSE = c.PauseJob(now_ms=NOW_MS, job_id="A")
+
+
+class Backlog:
+    """A job with due ticks, and a node that reports as a real one would."""
+
+    def __init__(self, driver: Driver) -> None:
+        self.driver = driver
+        self.most_at_once = 0
+
+    def fill(self, count: int, *, catch_up: bool = False, **fields: Any) -> list[int]:
+        self.driver.put("A", first_due_ms=FIRST_MS, **fields)
+        ticks = list(range(FIRST_MS, FIRST_MS + count))
+        for due_ms in ticks:
+            run = c.FireRun(due_ms=due_ms, release_ms=due_ms, catch_up=catch_up)
+            release = c.Release(now_ms=NOW_MS, run_id=run_id_of("A", due_ms), token=0)
+            self.driver.apply(fire(tick(due_ms, due_ms + 1 if due_ms < ticks[-1] else None, runs=(run,))), release)
+        return ticks
+
+    def runs(self, *states: str) -> list[Run]:
+        return [run for run in map(decode_run, self.driver.table("runs").values()) if run.state in states]
+
+    def change(self, command: c.Command, *, withdraws: bool = True) -> None:
+        held = self.runs("claimed") if withdraws else ()
+        assert self.driver.apply(command).reply.code == "ok"
+        self.driver.apply(
+            *(c.Withdraw(now_ms=NOW_MS, run_id=r.run_id, token=r.token, reason="superseded") for r in held)
+        )
+
+    def edit(self, *, withdraws: bool = True, **fields: Any) -> None:
+        with self.driver.read_view() as view:
+            old = view.job("A")
+        job = replace(old, version=old.version + 1, first_due_ms=None, cutoffs=None, **fields)
+        job = replace(job, paused_ms=None, change=None)
+        self.change(c.PutJob(now_ms=NOW_MS, job=job, expected_version=old.version), withdraws=withdraws)
+
+    def resume(self, version: int = 2, *, keeps: bool = True) -> None:
+        self.change(
+            c.ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=version, first_due_ms=None, keeps_backlog=keeps)
+        )
+
+    def drain(self, outcome: AttemptOutcome = AttemptOutcome.SUCCEEDED) -> list[tuple[int, int]]:
+        """Return the due time and the job version of each attempt, in order."""
+        attempts: list[tuple[int, int]] = []
+        while True:
+            timers = self.runs("scheduled", "retrying")
+            self.driver.apply(
+                c.WakeGroups(now_ms=NOW_MS), *(c.Release(now_ms=NOW_MS, run_id=r.run_id, token=r.token) for r in timers)
+            )
+            if not (held := self.runs("claimed")) and not timers:
+                return attempts
+            self.most_at_once = max(self.most_at_once, len(held))
+            attempts += [(run.due_ms, run.job_version) for run in held]
+            self.driver.apply(*(finish(run.run_id, outcome, token=run.token) for run in held))
+
+
+@pytest.fixture
+def backlog(owned: Driver) -> Iterator[Backlog]:
+    yield Backlog(owned)
+    invariants.check(owned)
+    with owned.read_view() as view:
+        assert not view.counters().commands_failed and not list(find_stuck(view))
+
+
+LINES = [{"overlap_policy": "queue_all"}, {"misfire_policy": "catch_up", "catch_up": True}, {}]
+
+
+@pytest.mark.parametrize("line", LINES, ids=str)
+@pytest.mark.parametrize(
+    "edit",
+    [
+        {"labels": {"a": "b"}},
+        {"target": HttpTarget(url="http://b")},
+        {"overlap_policy": "skip"},
+        {"overlap_policy": "allow", "misfire_policy": "skip"},
+        {"expressions": ("@daily",), "jitter_s": 9, "max_runs": 1},
+        {"run_at_ms": NOW_MS + 9000},
+        {"start_deadline_s": 1, "run_timeout_s": 1},
+    ],
+    ids=",".join,
+)
+def test_due_ticks_run_in_order_under_the_new_version(backlog: Backlog, line: Any, edit: Any) -> None:
+    ticks = backlog.fill(4, **line)
+    backlog.edit(**edit)
+    assert backlog.drain() == [(due_ms, 2) for due_ms in ticks]
+    assert backlog.most_at_once == 1 or edit.get("overlap_policy") != "skip"
+
+
+def test_a_long_queue_changes_its_lane_together(backlog: Backlog) -> None:
+    ticks = backlog.fill(REDEFINED_ROWS_MAX + 9, run_on={"zone": "typo"})
+    backlog.edit(run_on={}, priority=9)
+    assert backlog.drain() == [(due_ms, 2) for due_ms in ticks]
+    backlog.edit(run_on={"zone": "typo"})
+    backlog.driver.apply(run_now("A", "x"))
+    backlog.edit(run_on={})
+    assert backlog.drain() == [(NOW_MS, 4)]
+
+
+def test_waiting_ticks_follow_all_nodes(backlog: Backlog) -> None:
+    ticks = backlog.fill(2)
+    backlog.edit(all_nodes=True)
+    assert backlog.drain() == [(due_ms, 2) for due_ms in ticks]
+    assert sum(run.kind == "node" for run in backlog.runs("succeeded")) == 2
+
+
+@pytest.mark.parametrize("line", [*LINES, {"all_nodes": True, "overlap_policy": "queue_all"}], ids=str)
+@pytest.mark.parametrize("keeps", [True, False])
+def test_due_ticks_wait_for_the_resume_and_block_no_manual_run(backlog: Backlog, line: Any, keeps: bool) -> None:
+    ticks = backlog.fill(3, **line)
+    backlog.change(PAUSE)
+    backlog.driver.apply(replace(run_now("A", "x"), args=b"7"))
+    backlog.edit(args=b"8")
+    assert backlog.drain() == [(NOW_MS, 3)] and backlog.driver.run(manual("A", "x")).args == b"7"
+    with backlog.driver.read_view() as view:
+        assert not list(find_stuck(view))
+    backlog.resume(3, keeps=keeps)
+    assert backlog.drain() == [(due_ms, 4) for due_ms in ticks if keeps]
+
+
+def test_a_resume_moves_a_bounded_number_of_runs(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> None:
+    ticks = backlog.fill(8, overlap_policy="queue_all")
+    backlog.change(PAUSE)
+    monkeypatch.setattr("statemachine.store.apply_context.BULK_RUNS_MAX", 5)
+    backlog.resume()
+    assert sum(run.waits_for_resume for run in backlog.runs("queued")) == 3
+    backlog.driver.renew(renewal=1)
+    assert backlog.drain() == [(due_ms, 3) for due_ms in ticks]
+
+
+@pytest.mark.parametrize(("max_retries", "left"), [(0, 1), (2, 2), (4, 4)])
+def test_retries_use_the_new_definition(backlog: Backlog, max_retries: int, left: int) -> None:
+    backlog.fill(1, max_retries=2)
+    backlog.driver.apply(finish(FIRST, FAILED))
+    backlog.edit(max_retries=max_retries)
+    assert backlog.drain(FAILED) == [(FIRST_MS, 2)] * left
+    assert backlog.driver.run(FIRST).earlier_claims[0].job_version == 1
+
+
+@pytest.mark.parametrize(("edit", "pauses"), [({"args": b"1"}, False), ({"priority": 1}, True)])
+def test_the_failure_of_a_corrected_definition_pauses_nothing(backlog: Backlog, edit: Any, pauses: bool) -> None:
+    backlog.fill(1, max_retries=0, pause_on_failure=1)
+    backlog.edit(withdraws=False, **edit)
+    backlog.drain(FAILED)
+    backlog.driver.renew(renewal=1)
+    with backlog.driver.read_view() as view:
+        assert (view.job("A").paused_ms is not None) is pauses
+
+
+@pytest.mark.parametrize("state", ["claimed", "started", "retrying", "dead"])
+def test_a_moved_one_off_does_not_start_again_at_its_old_time(backlog: Backlog, state: str) -> None:
+    backlog.fill(1, run_at_ms=FIRST_MS, max_retries=int(state != "dead"))
+    if state in ("retrying", "dead"):
+        backlog.driver.apply(finish(FIRST, FAILED))
+    backlog.edit(withdraws=state == "claimed", run_at_ms=NOW_MS + 9000)
+    backlog.driver.apply(finish(FIRST, FAILED))
+    assert backlog.driver.apply(c.Redrive(now_ms=NOW_MS, run_id=FIRST)).reply.code == "illegal_state"
+    assert backlog.drain() == []
+
+
+@at_version_5
+def test_a_tick_that_version_5_withdrew_stays_withdrawn(backlog: Backlog) -> None:
+    backlog.driver.put("A", misfire_policy="catch_up")
+    backlog.driver.apply(fire(tick(NOW_MS + 1000)))
+    backlog.edit(expressions=("@daily",))
+    with backlog.driver.machine.begin(write=True) as transaction:
+        write_version(transaction, transaction.tables, 6, index=backlog.driver.index)
+    backlog.edit(priority=1)
+    assert backlog.drain() == []
