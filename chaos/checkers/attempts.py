@@ -82,7 +82,7 @@ def stale_completions_are_fenced(history: History) -> Iterator[Violation]:
         match entry:
             case Claimed(run_id=run_id, token=token):
                 current[run_id] = token
-            case Finished(code="ok"):
+            case Finished(code="ok", is_unconfirmed=False):
                 outcomes[entry.run_id, entry.token] = "reported by its node"
             case Completed(code="ok", outcome=outcome):
                 key = (entry.run_id, entry.token)
@@ -173,7 +173,9 @@ def _had_timed_out(run: Run, acknowledged_ms: int) -> bool:
 
 
 def _matches(attempt: Attempt, completion: Operation) -> bool:
-    return (attempt.token, attempt.outcome.value) == (completion.token, completion.outcome)
+    """Return whether the attempt records the completion. A failure may confirm an end that a lock was waiting for."""
+    confirms = completion.outcome == "failed" and attempt.outcome in ("timed_out", "cancelled", "lost")
+    return attempt.token == completion.token and (attempt.outcome.value == completion.outcome or confirms)
 
 
 def silent_targets_time_out(history: History) -> Iterator[Violation]:

@@ -19,7 +19,7 @@ from chaos.history.events import (
 from chaos.history.queries import latest_state, redriven_runs
 from chaos.workload.hostile import STALL_TIMEOUT_S
 from chaos.workload.requests import REQUEST_TIMEOUT_S, RETRIES_MAX, RETRY_DELAY_S
-from statemachine.model.records import FINAL_STATES
+from statemachine.model.records import FINAL_STATES, Run
 
 SETTLED_S = 35.0
 """Time for a run to finish after its release or after healing.
@@ -76,9 +76,17 @@ def no_stuck_runs(history: History) -> Iterator[Violation]:
             if run.waits_for_resume and (job := state.jobs[run.job_id]).paused_ms and not job.deleted_ms:
                 continue
             stuck_s = history.healthy_s_since(run.release_ms)
-            if stuck_s > SETTLED_S:
+            if stuck_s > SETTLED_S + _lock_kept_s(state, run):
                 message = f"{state.node}: run {run.run_id} is stuck in {run.state.value} for {stuck_s:.0f} s"
                 yield Violation("at-least-once", message)
+
+
+def _lock_kept_s(state: FinalState, run: Run) -> float:
+    """Return the time for which the run had to keep a lock: one lease for each call that got no answer."""
+    job = state.jobs.get(run.job_id)
+    if job is None or job.target_type != "http" or not (run.exclusive or job.group):
+        return 0
+    return job.lease_s * (sum(one.outcome in ("timed_out", "lost") for one in run.attempts) + (run.ending is not None))
 
 
 def acknowledged_writes_are_durable(history: History) -> Iterator[Violation]:

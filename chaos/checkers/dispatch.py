@@ -68,18 +68,10 @@ def calls_do_not_overlap(history: History) -> Iterator[Violation]:
 
     Calls from a suspended or killed node, and asynchronously completed calls, have their own checkers.
     """
-    exclusive = {
-        job.job_id
-        for job in jobs_with_constant(history, "overlap_policy", "max_concurrent")
-        if job.overlap_policy != "allow" and job.max_concurrent in (None, 1)
-    }
-    allowed = _allowed(history)
     ends_s = {(end.run_id, end.token): end.at_s for end in history.call_ends}
     completed = {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed)}
     previous: dict[str, TargetCall] = {}
-    for call in sorted(history.calls, key=lambda call: call.at_s):
-        if call.job_id not in exclusive or call.run_id in allowed:
-            continue
+    for call in exclusive_calls(history):
         other, previous[call.job_id] = previous.get(call.job_id), call
         if other is None or (other.run_id, other.token) in completed:
             continue
@@ -93,6 +85,18 @@ def calls_do_not_overlap(history: History) -> Iterator[Violation]:
         if ends_s.get((other.run_id, other.token), 0.0) > call.at_s + KILL_NOTICE_S and not is_exempt:
             message = f"run {call.run_id} reached its target at {call.at_s:.3f}, during the call of {other.run_id}"
             yield Violation("concurrency-limits", message)
+
+
+def exclusive_calls(history: History) -> list[TargetCall]:
+    """Return the calls that may not overlap another of their job, in order of time."""
+    exclusive = {
+        job.job_id
+        for job in jobs_with_constant(history, "overlap_policy", "max_concurrent")
+        if job.overlap_policy != "allow" and job.max_concurrent in (None, 1)
+    }
+    allowed = _allowed(history)
+    calls = (call for call in history.calls if call.job_id in exclusive and call.run_id not in allowed)
+    return sorted(calls, key=lambda call: call.at_s)
 
 
 class Span(NamedTuple):

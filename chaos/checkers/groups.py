@@ -14,9 +14,8 @@ from typing import NamedTuple
 from chaos.checkers.leases import KILL_NOTICE_S
 from chaos.checkers.timing import BOUND_MS
 from chaos.history.events import Detached, History, TargetCall, Violation
-from chaos.history.queries import accepted_claims, claims_of, latest_state, requested_definitions
+from chaos.history.queries import accepted_claims, claims_of, requested_definitions
 from statemachine.model.groups import GroupSpec
-from statemachine.model.records import RunState
 
 JITTER_S = 0.3
 """Variation in the time that a call takes to reach its target, plus the difference between correct clocks."""
@@ -92,8 +91,6 @@ def attempts_by_group(history: History) -> dict[str, list[Attempt]]:
     claims, detached = claims_of(history), accepted_claims(history, Detached)
     ends_s = {(end.run_id, end.token): end.at_s for end in history.call_ends}
     completed_s = {(op.subject, op.token): op.invoked_s for op in reversed(history.operations) if op.kind == "complete"}
-    runs = latest_state(history).runs.values()
-    cancelled = {(run.run_id, run.token) for run in runs if run.state is RunState.CANCELLED}
     faults_from_s = min((fault.at_s for fault in history.faults), default=inf)
     skewed_from_s = min((fault.at_s for fault in history.faults if fault.kind in CLOCK_FAULTS), default=inf)
     attempts = defaultdict(list)
@@ -103,7 +100,7 @@ def attempts_by_group(history: History) -> dict[str, list[Attempt]]:
         if key in claims and faults_from_s <= call.at_s and claims[key].at_s <= history.healed_s:
             admitted_s = min(admitted_s, claims[key].at_s)  # A fault can hold up a claim on its way to the target.
         skew_s = BOUND_MS / 1000 if call.at_s + job.timeout_s >= skewed_from_s else 0.0
-        if key in detached and key not in cancelled:  # Only the fencing token stops a cancelled asynchronous attempt.
+        if key in detached:
             until_s = admitted_s + job.timeout_s - skew_s
         else:
             until_s = min([ends_s.get(key, call.at_s), *_outages_s(history, call)])
@@ -114,7 +111,7 @@ def attempts_by_group(history: History) -> dict[str, list[Attempt]]:
 
 
 def _outages_s(history: History, call: TargetCall) -> Iterator[float]:
-    """Yield the times from which the caller could not have stopped the call. The fencing token covers these cases."""
+    """Yield the times from which the caller could not have stopped the call. locks.py covers these cases."""
     for outage in history.outages:
         if outage.node == call.node and outage.process != "log" and outage.until_s > call.at_s and not call.supervised:
             yield outage.from_s

@@ -282,6 +282,8 @@ class Finished:
     at_s: float | None = None
     is_unsent: bool = False
     """True if the node reported that it could not reach the target."""
+    is_unconfirmed: bool = False
+    """True if the target may still have been working, and so may report a result of its own."""
     may_wait: bool = False
     """True if the node reported the destination as unavailable."""
     status: int | None = None

@@ -217,6 +217,7 @@ def _of_command(
                 outcome=outcome,
                 code=reply.code,
                 is_unsent=getattr(command, "is_unsent", isinstance(command, c.FinishUnsent)),
+                is_unconfirmed=isinstance(command, c.FinishUnconfirmed | c.Abandon),
                 may_wait=isinstance(command, c.FinishUnavailable),
                 status=command.status if isinstance(command, c.Finish) else None,
             )

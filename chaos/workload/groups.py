@@ -21,7 +21,7 @@ from statemachine.model.targets import CommandTarget, HttpTarget
 
 COMMAND = "command"
 GROUPS: dict[str, tuple[Sequence[GroupSpec], Sequence[str]]] = {
-    "lock": ([GroupSpec(max_concurrent=1)], ("failing", LATER, COMMAND)),
+    "lock": ([GroupSpec(max_concurrent=1)], ("failing", LATER, COMMAND, "hang")),
     "pool": ([GroupSpec(max_concurrent=2), GroupSpec(max_concurrent=3, max_per_s=3)], ("slow", "hang", LATER, COMMAND)),
     "paced": ([GroupSpec(max_per_s=rate) for rate in (2, 0.5, 5)], ("quick", "quick", "failing", "deadly")),
     BYSTANDER_GROUP: ([GroupSpec(max_concurrent=100)], ("quick",)),

@@ -105,6 +105,8 @@ def _check_retries(model: Model, run: _Run) -> Iterator[Finding]:
             before.at_ms + before.duration_ms + 1000 * max(delay_s, before.retry_after_s)
             for delay_s in (backoff_s, backoff_s * (1 + job["backoff_jitter"]))
         )
+        if before.reported == "timed_out" and before.requests and "allow" not in run.job.ever("overlap_policy"):
+            first_ms = max(first_ms, before.at_ms + before.duration_ms + 1000 * min(run.job.ever("lease_s")))
         is_late = call.at_ms > last_ms + PROMPT_MS and not model.may_wait(run.job, job, before.at_ms, call.at_ms)
         if is_late or call.at_ms < first_ms - ROUNDING_MS:
             yield Finding(

@@ -12,11 +12,14 @@ from chaos.checkers.groups import groups_stay_within_rate as rate
 from chaos.checkers.groups import lock_tokens_increase as tokens
 from chaos.checkers.groups import paused_groups_start_nothing as pause
 from chaos.checkers.isolation import bystander_ticks_are_on_time
+from chaos.checkers.locks import unanswered_calls_keep_their_lock as lease
 from chaos.checkers.verdict import Checker
 from chaos.history.events import BYSTANDER_GROUP, Fault, History, Operation
 from statemachine.model.groups import GroupSpec
+from statemachine.model.targets import HttpTarget
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, change_op, detached, params, paused
 from tests.support.chaos.histories import GOOD, JOB, claimed, create, target_call, target_call_end
+from tests.support.statemachine.driver import a_job
 
 JOBS = (JOB, "other")
 
@@ -48,7 +51,16 @@ APART, TOGETHER = [(10.0, 11.0), (12.0, 13.0)], [(10.0, 14.0), (12.0, 13.0)]
 COMPLETE = change_op("complete", 11.5, 11.6, subject=detached().run_id, token=1)
 FAULT = Fault(at_s=3.0, description="pause n1")
 
+
+def unanswered(next_s: float, *reports: Any) -> History:
+    """Return a history in which the lock's first call has no result, and its second arrives at `next_s`."""
+    jobs = {JOB: a_job(JOB, target=HttpTarget(url="http://a"), lease_s=30)}
+    truth = [claimed(2), *reports, replace(claimed(3), token=2)]
+    return calls([(10, 11), (next_s, next_s)], LOCK, truth=truth, states=[replace(GOOD.states[0], jobs=jobs)])
+
+
 INVALID: list[InvalidCase] = [
+    ("call within a lease", lease, unanswered(13), "within the lease"),
     ("two jobs hold a lock", concurrency, calls(TOGETHER, LOCK), "concurrency-limits"),
     ("third of two", concurrency, calls([*TOGETHER, (12.5, 13)], put(max_concurrent=2)), "concurrency-limits"),
     ("lowered limit", concurrency, calls(TOGETHER, put(), put(10.1, 2, max_concurrent=1)), "allows 1"),
@@ -69,6 +81,8 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("call after a lease", lease, unanswered(41)),
+    ("answered call", lease, unanswered(13, detached())),
     ("turns", concurrency, calls(APART, LOCK)),
     ("raise without a response", concurrency, calls(TOGETHER, LOCK, put(5, 2, "info"))),
     ("completed attempt", concurrency, calls(APART, LOCK, COMPLETE, truth=[detached()])),

@@ -1,0 +1,51 @@
+"""The checker for locks whose holder did not confirm its end. The other limits are in groups.py and dispatch.py."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import pairwise
+
+from chaos.checkers.dispatch import exclusive_calls
+from chaos.checkers.groups import CLOCK_FAULTS, attempts_by_group
+from chaos.checkers.timing import BOUND_MS
+from chaos.history.events import Completed, Detached, Finished, History, TargetCall, Violation
+from chaos.history.queries import accepted_claims, claims_of, latest_state
+
+RENEWAL_S = 2.0
+"""A node's leases count from its last renewal, which can precede a call by this much."""
+UNANSWERED = ("timed_out", "cancelled", "lost")
+
+
+def unanswered_calls_keep_their_lock(history: History) -> Iterator[Violation]:
+    """Check that a target could work on an unanswered call for `lease_s` before the lock's next call reached it."""
+    claims, jobs = claims_of(history), latest_state(history).jobs
+    answered = accepted_claims(history, Completed) | accepted_claims(history, Detached)
+    results = (entry for entry in history.truth if isinstance(entry, Finished) and entry.code == "ok")
+    answered |= {(entry.run_id, entry.token) for entry in results if entry.outcome not in UNANSWERED}
+    slack_s = RENEWAL_S + BOUND_MS / 1000 * any(fault.kind in CLOCK_FAULTS for fault in history.faults)
+    for before, call in _handovers(history):
+        key, job = (before.run_id, before.token), jobs.get(before.job_id)
+        if key in answered or job is None or job.target_type != "http":
+            continue
+        claim, later = claims.get(key), claims.get((call.run_id, call.token))
+        if claim is None or later is None or later.index < claim.index:
+            continue  # The fencing checkers judge these.
+        # A suspended node may send its call long after the lease began.
+        from_s = min(before.at_s, max(claim.at_s, (claim.release_ms - history.epoch_ms) / 1000))
+        if call.at_s < from_s + job.lease_s - slack_s:
+            message = f"run {call.run_id} reached its target at {call.at_s:.3f}, within the lease of {before.run_id}"
+            yield Violation("concurrency-limits", message)
+
+
+def _handovers(history: History) -> Iterator[tuple[TargetCall, TargetCall]]:
+    """Yield the consecutive calls of each job and group that allows one at a time."""
+    by_job = defaultdict(list)
+    for call in exclusive_calls(history):
+        by_job[call.job_id].append(call)
+    for calls in by_job.values():
+        yield from pairwise(calls)
+    for attempts in attempts_by_group(history).values():
+        for before, attempt in pairwise(attempts):
+            if all(one.max_concurrent == 1 for one in (*before.settings, *attempt.settings)):
+                yield before.call, attempt.call
