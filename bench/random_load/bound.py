@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from bench.random_load.server import Server
-from bench.random_load.workload import TICK_EVERY_S, Host, Job, Workload
+from bench.random_load.workload import LEASE_S, TICK_EVERY_S, Host, Job, Workload
 from node.base.clock import cpu_time_s
 
 CONNECTIONS, PASSES = 16, 8
@@ -38,7 +38,8 @@ def lower_bound(workload: Workload, costs: Mapping[str, Sequence[Cost]]) -> tupl
             slowest = f"the slowest job of host {index}"
             needs[slowest] = max(needs[slowest], _job_end_s(job, host))
             if job.grouped:
-                needs[f"the group of team {job.team}"] += len(ticks) * job.busy_s / workload.groups[job.team]
+                held_s = job.busy_s + job.leases * LEASE_S
+                needs[f"the group of team {job.team}"] += len(ticks) * held_s / workload.groups[job.team]
         if host.workers and work_s:
             # Calls that started before an outage continue into it.
             end_s, idle_from_s = work_s / host.workers, max(host.down_from_s + longest_s, 0)
@@ -53,7 +54,7 @@ def _job_end_s(job: Job, host: Host) -> float:
         start_s = max(tick * TICK_EVERY_S, 0 if job.overlap == "allow" else end_s)
         if host.down_from_s <= start_s < host.down_until_s:
             start_s = host.down_until_s
-        end_s = start_s + job.busy_s + (job.attempts - 1) * job.backoff_s
+        end_s = start_s + job.busy_s + max((job.attempts - 1) * job.backoff_s, job.leases * LEASE_S)
     return max(end_s, (job.ticks - 1) * TICK_EVERY_S)
 
 

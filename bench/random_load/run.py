@@ -21,7 +21,7 @@ from bench.harness.stats import unix_s
 from bench.random_load.bound import lower_bound, measure_costs
 from bench.random_load.checks import SESSION_METRICS, Call, check_calls, check_log, check_metrics, deadline_s
 from bench.random_load.server import Server
-from bench.random_load.workload import TICK_EVERY_S, Job, Workload
+from bench.random_load.workload import LEASE_S, TICK_EVERY_S, Job, Workload
 from bench.run import explain
 from node.base.clock import SystemClock, cpu_time_s, rfc3339
 from node.launcher.cluster import LocalCluster
@@ -139,6 +139,7 @@ def job_fields(job: Job, url: str, due_s: int) -> Json:
         "backoff_base_s": job.backoff_s,
         "backoff_multiplier": 1,
         "timeout_s": job.timeout_s,
+        "lease_s": LEASE_S,
         "overlap_policy": job.overlap,
         "priority": job.priority,
         "group": "bench" if job.grouped else None,

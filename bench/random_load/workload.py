@@ -12,6 +12,7 @@ Kind = Literal["large", "queue", "sync", "shed"]
 TICK_EVERY_S = 2
 RESPONSE_BYTES_MAX = 100_000_000
 """The approximate limit on all responses of a workload together."""
+LEASE_S = 10
 GROUP_TURNS_MAX = 20
 """Calls per slot of a group. Each turn needs a Raft commit, which the lower bound treats as free."""
 
@@ -81,6 +82,11 @@ class Job:
         """The total duration of those requests."""
         timeouts = min(self.errors, self.attempts) if self.hangs else 0
         return timeouts * self.timeout_s + (self.attempts - timeouts) * self.latency_s
+
+    @property
+    def leases(self) -> int:
+        """The number of those requests that time out under a lock, and so keep it for LEASE_S more."""
+        return min(self.errors, self.attempts) if self.hangs and (self.grouped or self.overlap != "allow") else 0
 
     @property
     def required_ticks(self) -> list[int]:
