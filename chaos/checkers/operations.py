@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
+from chaos.checkers.attempts import LEASE_EXPIRY_S
 from chaos.checkers.convergence import SETTLED_S
 from chaos.checkers.leases import KILL_NOTICE_S, RESUME_KILL_S
 from chaos.history.events import (
@@ -33,10 +34,17 @@ def cancels_are_durable(history: History) -> Iterator[Violation]:
     for cancel in acknowledged(history, "cancel"):
         for state in history.states:
             run = state.runs.get(cancel.subject or "")
-            if run is None or run.state is not RunState.CANCELLED:
+            if run is None or (run.state is not RunState.CANCELLED and not _awaits_lease(history, run)):
                 found = "unknown" if run is None else run.state.value
                 message = f"{state.node}: run {cancel.subject} is {found}, but was cancelled at {cancel.ended_s:.3f}"
                 yield Violation("effective-changes", message)
+
+
+def _awaits_lease(history: History, run: Run) -> bool:
+    """Return whether a cancelled run still had to keep its lock when the test ended."""
+    if run.lease is None or run.ending is None or not (run.stop or "").startswith("cancelled"):
+        return False
+    return history.healthy_s_since(run.lease.until_ms) <= LEASE_EXPIRY_S
 
 
 def cancelled_runs_stop(history: History) -> Iterator[Violation]:

@@ -26,9 +26,10 @@ from node.worker.concurrency_limit import ConcurrencyLimit
 from node.worker.target_secrets import ResolvedTarget, SecretMissing, StepSecrets
 from node.worker.timers import ClaimKey
 from node.worker.view import WorkerView
-from statemachine.model.job_spec import Notify
+from statemachine.model.job_spec import Notify, concurrency_limit
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, RunKind
+from statemachine.model.targets import CALL_TYPES
 from statemachine.protocol.codec import encode
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import parse_run_id, run_id_of
@@ -124,6 +125,13 @@ class ClaimedAttempt:
     def log_fields(self) -> dict[str, object]:
         """Structured logging fields for this attempt."""
         return {"run_id": self.claim.run_id, "job_id": self.claim.job_id, "attempt": self.claim.attempt}
+
+    @property
+    def is_call_under_lock(self) -> bool:
+        """Whether this is an HTTP or gRPC call that a group or its job's overlap policy makes others wait for."""
+        job, turn = self.definition.job, self.claim.turn
+        is_limited = concurrency_limit(job, job.overlap_policy) is not None or (turn is not None and turn.is_awaited)
+        return is_limited and self.kind in CALL_TYPES
 
     def tick_gap_ms(self) -> int:
         """Return the time from this run's tick to the job's next, or TIME_MS_MAX if it has none. Cached."""

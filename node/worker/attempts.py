@@ -122,6 +122,7 @@ class Running(msgspec.Struct):
     secrets: ResolvedTarget | None = None
     """Set until the outcome is masked."""
     masked: MaskedOutput | None = None
+    is_in_grace: bool = False
     is_stopping: bool = False
     killed_by: AbandonCause | None = None
 
@@ -363,15 +364,23 @@ class Attempts:
         """Stop the attempts of these claims, and return those that had not started.
 
         Running attempts are reported as cancelled once they exit. A repeated call does not interrupt their cleanup.
+        A call under a lock first gets `kill_grace_s` to answer, because hanging up would keep the lock for a lease.
         """
         for key in sorted(keys & self._running.keys()):  # The simulator needs the same order in every process.
             running = self._running[key]
             if running.attempt.remote is not None:
                 running.attempt.remote.stop.set()
-                continue
+            elif not running.attempt.is_call_under_lock:
+                self._stop_now(running)
+            elif not running.is_in_grace:
+                running.is_in_grace = True
+                self._loop.call_later(running.attempt.definition.job.kill_grace_s, self._stop_now, running)
+        return self.remove_waiting(lambda attempt: attempt.key in keys)
+
+    def _stop_now(self, running: Running) -> None:
+        if self._running.get(running.attempt.key) is running:
             self._cancel(running)
             running.is_stopping = True
-        return self.remove_waiting(lambda attempt: attempt.key in keys)
 
     def _cancel(self, running: Running) -> bool:
         """Cancel an attempt, unless that was done before: a second cancellation cuts its grace period short."""

@@ -191,7 +191,8 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     kill_grace_s: Annotated[
         float,
         doc(
-            "Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out.",
+            "Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out. A stopped call "
+            "that holds a lock gets this long to answer.",
             "Kill grace period (s)",
             ge=0,
             le=1800,

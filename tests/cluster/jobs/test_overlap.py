@@ -72,6 +72,7 @@ def job_fields(policy: str, sink: Sink) -> Json:
         "overlap_policy": policy,
         "timeout_s": 60,
         "lease_s": 10,
+        "kill_grace_s": 1,
         "backoff_base_s": 0.5,
         "target": target,
     }

@@ -121,7 +121,7 @@ def overlap_s(receiver: Receiver, kind: str, ending: str, rng: random.Random, de
     locks: list[dict[str, Any]] = [{"group": "g"}, {"overlap_policy": "queue_all"}, {"max_concurrent": 1}]
     lock = {"replace": {"overlap_policy": "replace"}, "delete": locks[0]}.get(ending, rng.choice(locks))
     limit = {"timeout": {"timeout_s": 3}, "delete": {"timeout_s": 3}, "run_timeout": {"run_timeout_s": 3}}
-    fields = lock | limit.get(ending, {}) | {"max_retries": rng.randrange(2)}
+    fields = lock | limit.get(ending, {}) | {"max_retries": rng.randrange(2), "kill_grace_s": 1}
     fields["delivery"] = rng.choice(["at_least_once", "at_most_once"])
     receiver.apply(c.PutGroup(now_ms=cluster.now_ms, team="t", name="g", spec=GroupSpec(max_concurrent=1)))
     for job_id in "AB":
@@ -178,6 +178,16 @@ def test_an_outage_does_not_count_against_a_holder(tmp_path: Path, outage_s: flo
         with cluster.read_view() as view:
             results = [[one.outcome for one in view.run(work.run_id).attempts] for work in receiver.work]
         assert results == 6 * [["succeeded"]]
+
+
+def test_a_replaced_call_that_answers_within_its_grace_frees_the_lock(tmp_path: Path) -> None:
+    with started(tmp_path) as receiver:
+        receiver.create("A", "call", overlap_policy="replace")
+        for _ in range(2):
+            receiver.start("A")
+            receiver.cluster.run(5)
+        first, second = receiver.work
+        assert 0 <= second.from_s - first.until_s < 0.1
 
 
 def test_explain_says_why_the_lock_is_kept_and_how_to_free_it(tmp_path: Path) -> None:

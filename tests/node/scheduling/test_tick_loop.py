@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -74,6 +75,7 @@ class ScriptedLog:
     """A fake log that returns or raises the next of `responses` for each proposal."""
 
     load = Load()
+    status = SimpleNamespace(term=1, quorum=True)
 
     def __init__(self, *responses: PlainReply | NoQuorum) -> None:
         self.responses = list(responses)
