@@ -42,6 +42,8 @@ class Releases:
 
     def __init__(self, in_flight_max: int) -> None:
         self._in_flight_max = in_flight_max
+        self.expires_leases = True
+        """False while targets may not have been able to report. The caller sets it before each step."""
         self._queue = DueQueue[TimerDue]()
         self._read_to: DuePlace | None = None
         self._rows_read = 0
@@ -92,6 +94,7 @@ class Releases:
             self._queue.charge(timer.team, 1)
             job_id, key = job_id_of(timer.run_id), (timer.run_id, timer.token)
             is_held_back = job_id in catching_up or first_rejected.get(job_id, timer) < timer or key in self._in_flight
+            is_held_back |= timer.kind == "lease" and not self.expires_leases
             if not is_held_back and timer.bucket in owned and view.has_timer(timer):
                 self._in_flight[key] = timer
                 releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))

@@ -184,6 +184,7 @@ class Ticker:
         self._maybe_rescan(now_ms)
         firing = owned if self.scheduling.pause is None else {}
         fires = self._fires(now_ms, view, firing)
+        self._releases.expires_leases = self.expires_leases
         releases, wake_ms = self._releases.step(now_ms, view, owned, self._catching_up, self.load)
         more = bool(firing) and (
             not self._read_all or self._is_reading_burst or (bool(self._queue) and self._may_fire())

@@ -1185,7 +1185,8 @@ class JobResponse(TypedDict):
     timeout_s: float
     """Timeout for each attempt, in seconds."""
     kill_grace_s: float
-    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out. A stopped call that
+    holds a lock gets this long to answer."""
     lease_s: float
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
     killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
@@ -1337,7 +1338,8 @@ class JobChangedResponse(TypedDict):
     timeout_s: float
     """Timeout for each attempt, in seconds."""
     kill_grace_s: float
-    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out. A stopped call that
+    holds a lock gets this long to answer."""
     lease_s: float
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
     killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
@@ -1550,7 +1552,8 @@ class JobRequest(TypedDict):
     timeout_s: NotRequired[timedelta | float | str]
     """Timeout for each attempt, in seconds."""
     kill_grace_s: NotRequired[timedelta | float | str]
-    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out. A stopped call that
+    holds a lock gets this long to answer."""
     lease_s: NotRequired[timedelta | float | str]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
     killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
@@ -1658,7 +1661,8 @@ class JobRequestPatch(TypedDict):
     timeout_s: NotRequired[timedelta | float | str | None]
     """Timeout for each attempt, in seconds."""
     kill_grace_s: NotRequired[timedelta | float | str | None]
-    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out. A stopped call that
+    holds a lock gets this long to answer."""
     lease_s: NotRequired[timedelta | float | str | None]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
     killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
@@ -2535,7 +2539,8 @@ class TaskOptions(TypedDict):
     timeout_s: NotRequired[timedelta | float | str]
     """Timeout for each attempt, in seconds."""
     kill_grace_s: NotRequired[timedelta | float | str]
-    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out."""
+    """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out. A stopped call that
+    holds a lock gets this long to answer."""
     lease_s: NotRequired[timedelta | float | str]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
     killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
