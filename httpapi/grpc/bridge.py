@@ -105,6 +105,9 @@ class Call(AbstractStreamWriter):
     def transport(self) -> Any:
         return self
 
+    def is_closing(self) -> bool:
+        return self.is_aborted
+
     def abort(self) -> None:
         self.is_aborted = True
 

@@ -16,7 +16,7 @@ from httpapi.framework.time_slices import TimeSlices
 from httpapi.middleware.connections import CONNECTIONS
 from node.base.clock import cpu_time_s
 from node.base.worker_protocol import CONNECT_PATH
-from node.interface.access import CALLER
+from node.interface.access import CALLER, HAS_CLIENT_LEFT
 from node.interface.errors import NotFound, Overloaded
 from node.interface.shared_limit import TENANT, UNAUTHENTICATED, Hold, SharedLimit, Tenant
 from node.service.scheduler import Scheduler
@@ -35,16 +35,18 @@ UNCOUNTED_PATHS = frozenset({"/healthz", "/readyz", "/metrics"})
 
 
 def with_tenant(scheduler: Scheduler) -> Middleware:
-    """Return middleware that sets TENANT, the party that the request is charged to. Install it after authentication."""
+    """Return middleware that sets TENANT, which is charged for the request, and HAS_CLIENT_LEFT. It needs CALLER."""
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         tenant = await _tenant_of(request, scheduler)
         request.app[CONNECTIONS].assign(request.transport, tenant)
         previous = TENANT.set(tenant)
+        previous_check = HAS_CLIENT_LEFT.set(lambda: request.transport is None or request.transport.is_closing())
         try:
             return await handler(request)
         finally:
+            HAS_CLIENT_LEFT.reset(previous_check)
             TENANT.reset(previous)
 
     return middleware

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, get_args
@@ -76,6 +76,8 @@ class Caller:
 
 CALLER: ContextVar[Caller | None] = ContextVar("caller", default=None)
 """The caller of the current request, inherited by the tasks that it starts. None for a node's own work."""
+HAS_CLIENT_LEFT: ContextVar[Callable[[], bool]] = ContextVar("has_client_left", default=lambda: False)
+"""A function that returns whether the connection of the current request is closed."""
 
 
 AuditAction = Literal[

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar, Unpack
 from msgspec.structs import replace
 
 from node.base.isolation import contain
+from node.interface.access import HAS_CLIENT_LEFT
 from node.interface.edits import Step, find_pair
 from node.interface.errors import (
     AlreadyDeleted,
@@ -446,6 +447,7 @@ class Jobs(BaseService):
                 plan = self._plan(view, put, rejected_ms)
             if isinstance(plan, JobCreated):
                 return plan
+            _require_waiting_client()
             reply = None if plan.expected_version else await self._in_group(plan)
             if result := await self._put_result(put, plan, reply):
                 return result
@@ -609,6 +611,7 @@ class Jobs(BaseService):
                     job = live_job(view, ref)
                 if expected_version not in (None, job.version):
                     raise PreconditionFailed
+                _require_waiting_client()
                 command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=job.job_id, expected_version=job.version)
             else:
                 command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=ref, expected_version=expected_version)
@@ -632,6 +635,7 @@ class Jobs(BaseService):
         async for _ in self._tries():
             with await self._reads.open() as (view, _):
                 before = read_before(view, live_job(view, job_id), rejected_ms)
+            _require_waiting_client()
             command = build(before)
             reply = await self._proposer.propose(command)
             if reply.code == "version_conflict" and expected_version is not None:
@@ -780,6 +784,15 @@ def _repeated(view: ReadView, job_id: str, *, has_completed: bool = False) -> Jo
     if job is None or not (job.deleted_ms is None or has_completed or view.has_completed(job)):
         raise AlreadyDeleted
     return _unchanged(view, job)
+
+
+def _require_waiting_client() -> None:
+    """Raise Unavailable if the client has left. Call it between the read and the compare-and-set of a change.
+
+    The client may have repeated the request on another node and made further changes, which this one would undo.
+    """
+    if HAS_CLIENT_LEFT.get()():
+        raise Unavailable("Nothing was changed, because the client closed the connection.")
 
 
 def _contended() -> Unavailable:

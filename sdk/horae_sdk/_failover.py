@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import random
 import ssl
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
@@ -25,6 +26,11 @@ from horae_sdk.errors import (
     from_problem,
 )
 
+CONNECT_TIMEOUT_S = 3.0
+SILENCE_S = 1.5
+"""A node that is silent for this long is left. It outlasts an election, and the repetition of a lost SYN packet."""
+TIMEOUT_S_MIN = 0.001
+"""A socket takes a timeout of 0 to mean non-blocking."""
 BACKOFF_S = 0.1
 BACKOFF_S_MAX = 2.0
 DETAIL_LENGTH_MAX = 200
@@ -33,18 +39,48 @@ PROXY_DENIALS = ("401", "403", "407")
 """The statuses with which a proxy refuses a client. Repeating a wrong password could lock the account."""
 
 
+class Timeouts(Mapping[str, float]):
+    """httpx's timeouts for one try. Each is cut to the time left before `deadline` when its step starts."""
+
+    def __init__(self, connect_s: float, silence_s: float, deadline: float) -> None:
+        self._limits_s = {"connect": min(connect_s, silence_s), "read": silence_s, "write": silence_s}
+        self.deadline = deadline
+        self.silence_s = round(self["read"], 2)
+
+    def __getitem__(self, step: str) -> float:
+        return max(min(self._limits_s[step], self.deadline - time.monotonic()), TIMEOUT_S_MIN)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._limits_s)
+
+    def __len__(self) -> int:
+        return len(self._limits_s)
+
+
 class Tries:
     """The tries of one request. Iterating yields each address to try, and the seconds to wait before it.
 
     A round tries every address. Further rounds start for up to `retry_s` seconds. A request that is not `repeatable`
-    is sent again only while no try may have been applied.
+    is sent again only while no try may have been applied. Everything ends after `deadline_s`.
     """
 
-    def __init__(self, addresses: Sequence[str], *, read_only: bool, repeatable: bool, retry_s: float) -> None:
+    def __init__(
+        self,
+        addresses: Sequence[str],
+        *,
+        read_only: bool,
+        repeatable: bool,
+        retry_s: float,
+        deadline_s: float = math.inf,
+    ) -> None:
         self._addresses = addresses
         self._read_only = read_only
         self._repeatable = repeatable
-        self._deadline = time.monotonic() + retry_s
+        self._has_retries = retry_s > 0
+        self._retry_until = time.monotonic() + min(retry_s, deadline_s)
+        self._deadline = time.monotonic() + deadline_s
+        self.silent: set[str] = set()
+        """The addresses at which a try has timed out."""
         self._round: dict[str, ClientError] = {}
         self._broken = False
         self._hopeless: set[str] = set()
@@ -55,12 +91,12 @@ class Tries:
         wait_s, backoff_s = 0.0, BACKOFF_S
         while True:
             self._round, self._hopeless = {}, set()
-            for address in self._addresses:
+            for address in sorted(self._addresses, key=self.silent.__contains__):
                 yield address, wait_s
                 wait_s = 0.0
                 if self._broken and self._repeatable:  # The node may just have closed an idle connection.
                     yield address, 0.0
-                if not (self.definite or self._repeatable):
+                if not (self.definite or self._repeatable) or time.monotonic() >= self._deadline:
                     return
                 if isinstance(self._round[address], RateLimited):  # Another node would be a way around the limit.
                     break
@@ -68,8 +104,18 @@ class Tries:
             wait_s = min((error.retry_after_s for error in failures if isinstance(error, Refused)), default=0.0)
             wait_s += random.uniform(backoff_s / 2, backoff_s)
             backoff_s = min(backoff_s * 2, BACKOFF_S_MAX)
-            if self._hopeless.issuperset(self._round) or time.monotonic() + wait_s > self._deadline:
+            if self._hopeless.issuperset(self._round) or time.monotonic() + wait_s > self._retry_until:
                 return
+
+    def timeouts(self, timeout_s: float, expected_s: float | None = None) -> Timeouts:
+        """Return the limits of the next try. `expected_s` is the time in which a healthy node responds, if known.
+
+        Once most addresses have been silent, the cluster or the network is slow, and leaving a node would not help.
+        """
+        if not self._has_retries or len(self.silent) > len(set(self._addresses)) / 2:
+            return Timeouts(CONNECT_TIMEOUT_S, timeout_s, self._deadline)
+        silence_s = timeout_s if expected_s is None else min(timeout_s, expected_s + SILENCE_S)
+        return Timeouts(SILENCE_S, silence_s, self._deadline)
 
     def failed(self, address: str, error: httpx.RequestError, timeout_s: float) -> None:
         """Record a try that got no complete response."""
@@ -78,6 +124,8 @@ class Tries:
         error = error.error if isinstance(error, ProxiedError) else error
         if failure.certificate_rejected or _proxy_status(error) in PROXY_DENIALS:
             self._hopeless.add(address)
+        if isinstance(error, httpx.TimeoutException):
+            self.silent.add(address)
         self._broken = isinstance(error, httpx.ReadError | httpx.WriteError | httpx.RemoteProtocolError)
 
     def rejected(self, address: str, response: httpx.Response, content: bytes) -> Refused | None:

@@ -76,7 +76,7 @@ class ProxyProgress:
             request = details["request"]
             self.stage = "tunnel" if request.method == b"CONNECT" else "sent"
             if self.stage == "tunnel":  # A silent node must not delay failover by the whole read timeout.
-                timeouts = self._timeouts | {"read": self._timeouts["connect"]}
+                timeouts = {**self._timeouts, "read": self._timeouts["connect"]}
                 request.extensions = request.extensions | {"timeout": timeouts}
             if b":" in self._host:  # httpcore omits the brackets of an IPv6 address.
                 bare_host = re.compile(b"^(http://)?(%b)" % re.escape(self._host))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 import subprocess
 import sys
@@ -58,6 +59,20 @@ async def test_silent_server_times_out(client_of: Any, response: bytes) -> None:
         with pytest.raises(Unreachable, match=r"no response within 0\.2 s") as failure:
             await (await client_of(server.address, timeout_s=0.2))("delete_job", "a")
     assert (failure.value.connected, failure.value.definite) == (True, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("blocks", [True, False])
+async def test_silent_servers_are_left(blocks: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("horae_sdk._failover.SILENCE_S", 0.2)
+    # Linux drops the SYN packets for a listener whose backlog is full.
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
+        async with scripted(OK[:20]) as half_head, scripted(OK[:-1]) as half_body, scripted(OK) as healthy:
+            for silent in (f"127.0.0.1:{full.getsockname()[1]}", half_head.address, half_body.address):
+                addresses = f"{silent},{healthy.address}"
+                with Client(addresses, deadline_s=3) as blocking:
+                    async with AsyncClient(addresses, deadline_s=3) as client:
+                        assert await (asyncio.to_thread(blocking.cluster) if blocks else client.cluster()) == {"a": 1}
 
 
 async def test_refused_connection_is_definite_and_hides_the_password(client_of: Any) -> None:

@@ -168,7 +168,7 @@ async def test_the_clusters_ca_does_not_vouch_for_the_proxy(client_of: Any, tmp_
 
 
 async def test_unanswered_tunnel_gets_the_connect_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("horae_sdk._async.transport.CONNECT_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("horae_sdk._failover.CONNECT_TIMEOUT_S", 0.2)
     async with scripted(b"") as silent, asyncio.timeout(10):
         os.environ["HTTPS_PROXY"] = silent.address
         error = await failed_write(lambda _, name: AsyncClient("https://horae.invalid", retry_s=0).delete_job(name))

@@ -23,12 +23,14 @@ from horae_sdk import (
     Refused,
     Unreachable,
 )
-from horae_sdk._async.client import RETRY_S
-from horae_sdk._failover import BACKOFF_S_MAX
+from horae_sdk._async.client import RETRY_S, TIMEOUT_S
+from horae_sdk._failover import BACKOFF_S_MAX, SILENCE_S
 
 JOB: Any = {"name": "a", "run_in": 60, "target": {"type": "noop"}}
 OK = httpx.Response(200, json={})
 DOWN, LOST = httpx.ConnectError("down"), httpx.ReadTimeout("lost")
+FROZEN, BLACK_HOLE = httpx.ReadTimeout(""), httpx.ConnectTimeout("")
+"""Failures that take as long as the client waits."""
 
 
 def problem(status: int, outcome: str = "definite", retry_after: str = "") -> httpx.Response:
@@ -47,16 +49,18 @@ class Script:
     def sleep(self, seconds: float) -> None:
         self.now_s += seconds
 
-    def client(self, *responses: httpx.Response | Exception) -> Client:
+    def client(self, *responses: httpx.Response | Exception, **options: Any) -> Client:
         def respond(request: httpx.Request) -> httpx.Response:
             response = responses[min(len(self.requests), len(responses) - 1)]
             self.requests.append(request)
             self.times_s.append(self.now_s)
+            if response in (FROZEN, BLACK_HOLE):
+                self.sleep(request.extensions["timeout"]["read" if response is FROZEN else "connect"])
             if isinstance(response, Exception):
                 raise response
             return response
 
-        return Client("a,b", transport=httpx.MockTransport(respond))
+        return Client(**{"addresses": "a,b", **options}, transport=httpx.MockTransport(respond))
 
 
 @pytest.fixture
@@ -86,7 +90,48 @@ def test_write_outlasts_an_election_with_one_key(script: Script, write: Callable
     write(client)
     keys = [request.headers["Idempotency-Key"] for request in script.requests]
     assert [key == keys[0] for key in keys] == [True] * 5 + [False]
-    assert [request.url.host for request in script.requests] == list("ababaa")
+    assert [request.url.host for request in script.requests] == list("abbabb")
+
+
+@pytest.mark.parametrize("failure", [FROZEN, BLACK_HOLE, DOWN, problem(503)])
+@pytest.mark.parametrize("deadline_s", [0.5, 2, 5])
+def test_deadline_limits_all_tries(script: Script, failure: Any, deadline_s: float) -> None:
+    with pytest.raises(ClientError):
+        script.client(failure, deadline_s=deadline_s).put_job(JOB)
+    assert 0 < script.now_s <= deadline_s
+
+
+def test_next_call_avoids_the_node_that_used_up_the_deadline(script: Script) -> None:
+    client = script.client(FROZEN, OK, deadline_s=1)
+    with pytest.raises(Unreachable):
+        client.put_job(JOB)
+    client.put_job(JOB)
+    assert [request.url.host for request in script.requests] == ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    ("call", "waited_s"),
+    [
+        (lambda client: client.put_job(JOB), SILENCE_S),
+        (lambda client: client.patch_job("a", {}), SILENCE_S),
+        (lambda client: client.get_job("a"), SILENCE_S),
+        (lambda client: client.delete_job("a"), SILENCE_S),
+        (lambda client: client.put_jobs([JOB]), TIMEOUT_S),
+        (lambda client: client.put_secret("a", "b"), TIMEOUT_S),
+        (lambda client: client.verify_ticks(), TIMEOUT_S),
+        (lambda client: list(client.backup()), 45),
+    ],
+)
+def test_silent_node_is_left_unless_the_request_may_be_slow(script: Script, call: Any, waited_s: float) -> None:
+    call(script.client(BLACK_HOLE, FROZEN, OK, addresses="a,b,c"))
+    assert script.times_s == [0, SILENCE_S, SILENCE_S + waited_s]
+
+
+@pytest.mark.parametrize(("options", "short_tries"), [({"retry_s": 0}, 0), ({"addresses": "a"}, 1), ({}, 2)])
+def test_slow_cluster_gets_the_whole_timeout(script: Script, options: Any, short_tries: int) -> None:
+    script.client(*[FROZEN] * short_tries, OK, **options).put_job(JOB)
+    waits_s = [request.extensions["timeout"]["read"] for request in script.requests]
+    assert waits_s == [SILENCE_S] * short_tries + [TIMEOUT_S]
 
 
 def test_backoff_is_bounded(script: Script) -> None:

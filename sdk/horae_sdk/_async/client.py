@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -31,7 +32,7 @@ from horae_sdk._requests import (
     without_none,
     without_password,
 )
-from horae_sdk.errors import NoQuorum, Refused, Unreachable
+from horae_sdk.errors import BadArgument, NoQuorum, Refused, Unreachable
 
 if TYPE_CHECKING:
     from horae_sdk import models
@@ -69,6 +70,7 @@ class AsyncClient:
         tls: ssl.SSLContext | None = None,
         timeout_s: float = TIMEOUT_S,
         retry_s: float = RETRY_S,
+        deadline_s: float = math.inf,
         transport: httpx.AsyncBaseTransport | None = None,
     ) -> None:
         """Configure the client without connecting. Raises BadArgument.
@@ -76,14 +78,23 @@ class AsyncClient:
         `addresses` is a comma-separated list of node URLs (default: HORAE_URL, or a local node). `token` defaults to
         HORAE_TOKEN, and "" sends none. `tls` verifies https:// nodes (default: HORAE_CACERT, or the system's CAs).
         `timeout_s` limits the wait for each response. After every address has failed, retries start for up to
-        `retry_s` seconds from the call. `transport` replaces the client's own connections, and the caller closes it.
+        `retry_s` seconds from the call. `deadline_s` limits a request with all its tries, but not a stream.
+        `transport` replaces the client's own connections, and the caller closes it.
         """
+        if not (isinstance(deadline_s, int | float) and deadline_s > 0):
+            raise BadArgument("deadline_s must be a positive number of seconds.")
         if addresses is None:
             addresses = os.environ.get("HORAE_URL") or DEFAULT_ADDRESS
         if token is None:
             token = os.environ.get("HORAE_TOKEN", "").strip()
         self._transport = AsyncTransport(
-            parse_addresses(addresses), timeout_s=timeout_s, retry_s=retry_s, token=token, tls=tls, custom=transport
+            parse_addresses(addresses),
+            timeout_s=timeout_s,
+            retry_s=retry_s,
+            deadline_s=deadline_s,
+            token=token,
+            tls=tls,
+            custom=transport,
         )
 
     @classmethod
@@ -125,7 +136,7 @@ class AsyncClient:
         """Create the job with the spec's team and name, or replace its definition, and return the job."""
         path = with_query(path_of("jobs", name_of(spec)), {"team": spec.get("team") or OWN_TEAM})
         headers = idempotency_header(idempotency_key, spec) | if_match(version)
-        return await self._json("PUT", path, headers=headers, body=spec)
+        return await self._json("PUT", path, headers=headers, body=spec, expected_s=0)
 
     async def get_job(self, name: str, team: str | None = None) -> models.JobResponse:
         """Return the job with this name. Raises NotFound."""
@@ -133,7 +144,7 @@ class AsyncClient:
 
     async def delete_job(self, name: str, team: str | None = None, *, version: int | None = None) -> int:
         """Delete the job with this name, and return the number of due runs that this dropped. Raises NotFound."""
-        response = await self._delete(path_of("jobs", name), version, team=team or OWN_TEAM)
+        response = await self._delete(path_of("jobs", name), version, expected_s=0, team=team or OWN_TEAM)
         return int(self._decode(response, read_only=False).get("dropped_runs", 0)) if response else 0
 
     async def put_jobs(
@@ -147,7 +158,9 @@ class AsyncClient:
         jobs = []
         for remaining in batches_of(names):
             while remaining:
-                page = await self._json("POST", "/v1/jobs:batchGet", body=without_none(team=team, names=remaining))
+                page = await self._json(
+                    "POST", "/v1/jobs:batchGet", body=without_none(team=team, names=remaining), expected_s=0
+                )
                 jobs += page["items"]
                 remaining = page["remaining"]
         return jobs
@@ -170,7 +183,7 @@ class AsyncClient:
         Repeating the request with the same key and spec returns the original job.
         """
         headers = idempotency_header(idempotency_key, spec)
-        return await self._json("POST", "/v1/jobs", headers=headers, body=spec)
+        return await self._json("POST", "/v1/jobs", headers=headers, body=spec, expected_s=0)
 
     async def validate_changes(self, changes: Sequence[models.ChangeRequest]) -> models.ChangesValidatedResponse:
         """Try changes in order without storing them. The result of one that would be rejected has a `problem`."""
@@ -178,7 +191,7 @@ class AsyncClient:
 
     async def validate_job(self, spec: models.JobRequest, *, job_id: str | None = None) -> models.JobValidatedResponse:
         """Raise the error that creating the job, or replacing the job `job_id`, would raise. Changes nothing."""
-        return await self._json("POST", with_query("/v1/jobs:validate", {"job_id": job_id}), body=spec)
+        return await self._json("POST", with_query("/v1/jobs:validate", {"job_id": job_id}), body=spec, expected_s=0)
 
     async def create_jobs(
         self, specs: Sequence[models.JobRequest | bytes], *, idempotency_key: str | None = None
@@ -257,7 +270,7 @@ class AsyncClient:
 
     async def delete_job_by_id(self, job_id: str, *, version: int | None = None) -> models.JobDeletedResponse:
         """Delete a job and return `job_id`, `effective` and, if it had due work, `dropped_runs`."""
-        response = await self._delete(path_of("jobs", job_id), version)
+        response = await self._delete(path_of("jobs", job_id), version, expected_s=0)
         # An empty body means that an earlier try deleted the job and its response was lost.
         return self._decode(response, read_only=False) if response else {"job_id": job_id, "effective": False}
 
@@ -398,7 +411,9 @@ class AsyncClient:
 
     async def run_log(self, run_id: str, *, attempt: int | None = None) -> bytes:
         """Return the stored output of an attempt (default: the latest), from whichever node has it."""
-        return await self._transport.send("GET", with_query(path_of("runs", run_id, "/log"), {"attempt": attempt}), {})
+        return await self._transport.send(
+            "GET", with_query(path_of("runs", run_id, "/log"), {"attempt": attempt}), {}, expected_s=0
+        )
 
     async def follow_log(
         self,
@@ -525,7 +540,7 @@ class AsyncClient:
         The request fails with 409 if the fencing token is no longer current.
         """
         body = without_none(fence_token=fence_token, outcome=outcome, detail=detail, output=output, retry=retry)
-        return await self._json("POST", path_of("runs", run_id, ":complete"), body=body)
+        return await self._json("POST", path_of("runs", run_id, ":complete"), body=body, expected_s=0)
 
     async def heartbeat_run(
         self, run_id: str, *, fence_token: int, progress: str | None = None, holder: str | None = None
@@ -535,7 +550,7 @@ class AsyncClient:
         The request fails with 409 if the fencing token is no longer current, or if another `holder` has the lease.
         """
         body = without_none(fence_token=fence_token, progress=progress, holder=holder)
-        return await self._json("POST", path_of("runs", run_id, ":heartbeat"), body=body)
+        return await self._json("POST", path_of("runs", run_id, ":heartbeat"), body=body, expected_s=0)
 
     # Backfills
 
@@ -776,7 +791,7 @@ class AsyncClient:
 
     async def forecast(self, *, team: str | None = None, consistency: str | None = None) -> models.ForecastResponse:
         """Return the runs per minute and the load peaks of the next 24 hours."""
-        return await self._get("/v1/forecast", team=team, consistency=consistency)
+        return await self._get_report("/v1/forecast", team=team, consistency=consistency)
 
     async def verify_ticks(
         self,
@@ -788,7 +803,9 @@ class AsyncClient:
         cursor: str | None = None,
     ) -> models.VerificationResponse:
         """Return one page of the check that every tick has one run or skip. Add up the pages for the result."""
-        return await self._get("/v1/verification", team=team, job_id=job_id, to=to, cursor=cursor, **{"from": from_})
+        return await self._get_report(
+            "/v1/verification", team=team, job_id=job_id, to=to, cursor=cursor, **{"from": from_}
+        )
 
     async def cluster(self, *, consistency: str | None = None) -> models.ClusterResponse:
         """Return the cluster's leader, term and nodes."""
@@ -802,7 +819,7 @@ class AsyncClient:
 
     async def diagnostics(self) -> models.DiagnosticsResponse:
         """Return every node's own view of the cluster, as collected by one node. Works without a quorum."""
-        return await self._get("/v1/cluster/diagnostics")
+        return await self._get_report("/v1/cluster/diagnostics")
 
     async def metrics(self) -> str:
         """Return one node's metrics in the Prometheus text format."""
@@ -851,7 +868,7 @@ class AsyncClient:
 
     async def preview_resume(self, *, limit: int | None = None) -> models.ResumePreviewResponse:
         """Return the missed ticks and waiting runs that a resume would start, with up to `limit` jobs."""
-        return await self._get("/v1/cluster/resume-preview", limit=limit)
+        return await self._get_report("/v1/cluster/resume-preview", limit=limit)
 
     async def add_member(self, node: str, *, raft: str) -> models.MembersResponse:
         """Promote a running, caught-up node with the Raft address `raft` to a voter, and return the `members`."""
@@ -878,10 +895,18 @@ class AsyncClient:
         await self._transport.send("GET", "/readyz", {}, retry=False)
 
     async def _get(self, path: str, **parameters: Any) -> Any:
+        return await self._json("GET", with_query(path, parameters), expected_s=0)
+
+    async def _get_report(self, path: str, **parameters: Any) -> Any:
+        """Read something that a node may need many seconds to compute."""
         return await self._json("GET", with_query(path, parameters))
 
-    async def _delete(self, path: str, version: int | None = None, **parameters: Any) -> bytes:
-        return await self._transport.send("DELETE", with_query(path, parameters), if_match(version))
+    async def _delete(
+        self, path: str, version: int | None = None, *, expected_s: float | None = None, **parameters: Any
+    ) -> bytes:
+        return await self._transport.send(
+            "DELETE", with_query(path, parameters), if_match(version), expected_s=expected_s
+        )
 
     async def _json(
         self,
@@ -891,10 +916,15 @@ class AsyncClient:
         headers: Mapping[str, str] | None = None,
         body: Any = None,
         repeatable: bool = True,
+        expected_s: float | None = None,
     ) -> Any:
         content = None if body is None else encode_json(body)
         sent = {**({} if body is None else {"Content-Type": "application/json"}), **(headers or {})}
-        response = await self._transport.send(method, target, sent, content, repeatable=repeatable)
+        if "Idempotency-Key" in sent:
+            expected_s = expected_s or 0
+        response = await self._transport.send(
+            method, target, sent, content, repeatable=repeatable, expected_s=expected_s
+        )
         return self._decode(response, read_only=method == "GET")
 
     async def _batch(self, method: str, path: str, lines: Sequence[Any], idempotency_key: str | None) -> list[Any]:

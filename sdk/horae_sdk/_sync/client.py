@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import ssl
 import time
@@ -32,7 +33,7 @@ from horae_sdk._requests import (
     without_password,
 )
 from horae_sdk._sync.transport import Transport
-from horae_sdk.errors import NoQuorum, Refused, Unreachable
+from horae_sdk.errors import BadArgument, NoQuorum, Refused, Unreachable
 
 if TYPE_CHECKING:
     from horae_sdk import models
@@ -70,6 +71,7 @@ class Client:
         tls: ssl.SSLContext | None = None,
         timeout_s: float = TIMEOUT_S,
         retry_s: float = RETRY_S,
+        deadline_s: float = math.inf,
         transport: httpx.BaseTransport | None = None,
     ) -> None:
         """Configure the client without connecting. Raises BadArgument.
@@ -77,14 +79,23 @@ class Client:
         `addresses` is a comma-separated list of node URLs (default: HORAE_URL, or a local node). `token` defaults to
         HORAE_TOKEN, and "" sends none. `tls` verifies https:// nodes (default: HORAE_CACERT, or the system's CAs).
         `timeout_s` limits the wait for each response. After every address has failed, retries start for up to
-        `retry_s` seconds from the call. `transport` replaces the client's own connections, and the caller closes it.
+        `retry_s` seconds from the call. `deadline_s` limits a request with all its tries, but not a stream.
+        `transport` replaces the client's own connections, and the caller closes it.
         """
+        if not (isinstance(deadline_s, int | float) and deadline_s > 0):
+            raise BadArgument("deadline_s must be a positive number of seconds.")
         if addresses is None:
             addresses = os.environ.get("HORAE_URL") or DEFAULT_ADDRESS
         if token is None:
             token = os.environ.get("HORAE_TOKEN", "").strip()
         self._transport = Transport(
-            parse_addresses(addresses), timeout_s=timeout_s, retry_s=retry_s, token=token, tls=tls, custom=transport
+            parse_addresses(addresses),
+            timeout_s=timeout_s,
+            retry_s=retry_s,
+            deadline_s=deadline_s,
+            token=token,
+            tls=tls,
+            custom=transport,
         )
 
     @classmethod
@@ -126,7 +137,7 @@ class Client:
         """Create the job with the spec's team and name, or replace its definition, and return the job."""
         path = with_query(path_of("jobs", name_of(spec)), {"team": spec.get("team") or OWN_TEAM})
         headers = idempotency_header(idempotency_key, spec) | if_match(version)
-        return self._json("PUT", path, headers=headers, body=spec)
+        return self._json("PUT", path, headers=headers, body=spec, expected_s=0)
 
     def get_job(self, name: str, team: str | None = None) -> models.JobResponse:
         """Return the job with this name. Raises NotFound."""
@@ -134,7 +145,7 @@ class Client:
 
     def delete_job(self, name: str, team: str | None = None, *, version: int | None = None) -> int:
         """Delete the job with this name, and return the number of due runs that this dropped. Raises NotFound."""
-        response = self._delete(path_of("jobs", name), version, team=team or OWN_TEAM)
+        response = self._delete(path_of("jobs", name), version, expected_s=0, team=team or OWN_TEAM)
         return int(self._decode(response, read_only=False).get("dropped_runs", 0)) if response else 0
 
     def put_jobs(
@@ -148,7 +159,9 @@ class Client:
         jobs = []
         for remaining in batches_of(names):
             while remaining:
-                page = self._json("POST", "/v1/jobs:batchGet", body=without_none(team=team, names=remaining))
+                page = self._json(
+                    "POST", "/v1/jobs:batchGet", body=without_none(team=team, names=remaining), expected_s=0
+                )
                 jobs += page["items"]
                 remaining = page["remaining"]
         return jobs
@@ -169,7 +182,7 @@ class Client:
         Repeating the request with the same key and spec returns the original job.
         """
         headers = idempotency_header(idempotency_key, spec)
-        return self._json("POST", "/v1/jobs", headers=headers, body=spec)
+        return self._json("POST", "/v1/jobs", headers=headers, body=spec, expected_s=0)
 
     def validate_changes(self, changes: Sequence[models.ChangeRequest]) -> models.ChangesValidatedResponse:
         """Try changes in order without storing them. The result of one that would be rejected has a `problem`."""
@@ -177,7 +190,7 @@ class Client:
 
     def validate_job(self, spec: models.JobRequest, *, job_id: str | None = None) -> models.JobValidatedResponse:
         """Raise the error that creating the job, or replacing the job `job_id`, would raise. Changes nothing."""
-        return self._json("POST", with_query("/v1/jobs:validate", {"job_id": job_id}), body=spec)
+        return self._json("POST", with_query("/v1/jobs:validate", {"job_id": job_id}), body=spec, expected_s=0)
 
     def create_jobs(
         self, specs: Sequence[models.JobRequest | bytes], *, idempotency_key: str | None = None
@@ -256,7 +269,7 @@ class Client:
 
     def delete_job_by_id(self, job_id: str, *, version: int | None = None) -> models.JobDeletedResponse:
         """Delete a job and return `job_id`, `effective` and, if it had due work, `dropped_runs`."""
-        response = self._delete(path_of("jobs", job_id), version)
+        response = self._delete(path_of("jobs", job_id), version, expected_s=0)
         # An empty body means that an earlier try deleted the job and its response was lost.
         return self._decode(response, read_only=False) if response else {"job_id": job_id, "effective": False}
 
@@ -395,7 +408,9 @@ class Client:
 
     def run_log(self, run_id: str, *, attempt: int | None = None) -> bytes:
         """Return the stored output of an attempt (default: the latest), from whichever node has it."""
-        return self._transport.send("GET", with_query(path_of("runs", run_id, "/log"), {"attempt": attempt}), {})
+        return self._transport.send(
+            "GET", with_query(path_of("runs", run_id, "/log"), {"attempt": attempt}), {}, expected_s=0
+        )
 
     def follow_log(
         self,
@@ -522,7 +537,7 @@ class Client:
         The request fails with 409 if the fencing token is no longer current.
         """
         body = without_none(fence_token=fence_token, outcome=outcome, detail=detail, output=output, retry=retry)
-        return self._json("POST", path_of("runs", run_id, ":complete"), body=body)
+        return self._json("POST", path_of("runs", run_id, ":complete"), body=body, expected_s=0)
 
     def heartbeat_run(
         self, run_id: str, *, fence_token: int, progress: str | None = None, holder: str | None = None
@@ -532,7 +547,7 @@ class Client:
         The request fails with 409 if the fencing token is no longer current, or if another `holder` has the lease.
         """
         body = without_none(fence_token=fence_token, progress=progress, holder=holder)
-        return self._json("POST", path_of("runs", run_id, ":heartbeat"), body=body)
+        return self._json("POST", path_of("runs", run_id, ":heartbeat"), body=body, expected_s=0)
 
     # Backfills
 
@@ -769,7 +784,7 @@ class Client:
 
     def forecast(self, *, team: str | None = None, consistency: str | None = None) -> models.ForecastResponse:
         """Return the runs per minute and the load peaks of the next 24 hours."""
-        return self._get("/v1/forecast", team=team, consistency=consistency)
+        return self._get_report("/v1/forecast", team=team, consistency=consistency)
 
     def verify_ticks(
         self,
@@ -781,7 +796,7 @@ class Client:
         cursor: str | None = None,
     ) -> models.VerificationResponse:
         """Return one page of the check that every tick has one run or skip. Add up the pages for the result."""
-        return self._get("/v1/verification", team=team, job_id=job_id, to=to, cursor=cursor, **{"from": from_})
+        return self._get_report("/v1/verification", team=team, job_id=job_id, to=to, cursor=cursor, **{"from": from_})
 
     def cluster(self, *, consistency: str | None = None) -> models.ClusterResponse:
         """Return the cluster's leader, term and nodes."""
@@ -795,7 +810,7 @@ class Client:
 
     def diagnostics(self) -> models.DiagnosticsResponse:
         """Return every node's own view of the cluster, as collected by one node. Works without a quorum."""
-        return self._get("/v1/cluster/diagnostics")
+        return self._get_report("/v1/cluster/diagnostics")
 
     def metrics(self) -> str:
         """Return one node's metrics in the Prometheus text format."""
@@ -842,7 +857,7 @@ class Client:
 
     def preview_resume(self, *, limit: int | None = None) -> models.ResumePreviewResponse:
         """Return the missed ticks and waiting runs that a resume would start, with up to `limit` jobs."""
-        return self._get("/v1/cluster/resume-preview", limit=limit)
+        return self._get_report("/v1/cluster/resume-preview", limit=limit)
 
     def add_member(self, node: str, *, raft: str) -> models.MembersResponse:
         """Promote a running, caught-up node with the Raft address `raft` to a voter, and return the `members`."""
@@ -869,10 +884,16 @@ class Client:
         self._transport.send("GET", "/readyz", {}, retry=False)
 
     def _get(self, path: str, **parameters: Any) -> Any:
+        return self._json("GET", with_query(path, parameters), expected_s=0)
+
+    def _get_report(self, path: str, **parameters: Any) -> Any:
+        """Read something that a node may need many seconds to compute."""
         return self._json("GET", with_query(path, parameters))
 
-    def _delete(self, path: str, version: int | None = None, **parameters: Any) -> bytes:
-        return self._transport.send("DELETE", with_query(path, parameters), if_match(version))
+    def _delete(
+        self, path: str, version: int | None = None, *, expected_s: float | None = None, **parameters: Any
+    ) -> bytes:
+        return self._transport.send("DELETE", with_query(path, parameters), if_match(version), expected_s=expected_s)
 
     def _json(
         self,
@@ -882,10 +903,13 @@ class Client:
         headers: Mapping[str, str] | None = None,
         body: Any = None,
         repeatable: bool = True,
+        expected_s: float | None = None,
     ) -> Any:
         content = None if body is None else encode_json(body)
         sent = {**({} if body is None else {"Content-Type": "application/json"}), **(headers or {})}
-        response = self._transport.send(method, target, sent, content, repeatable=repeatable)
+        if "Idempotency-Key" in sent:
+            expected_s = expected_s or 0
+        response = self._transport.send(method, target, sent, content, repeatable=repeatable, expected_s=expected_s)
         return self._decode(response, read_only=method == "GET")
 
     def _batch(self, method: str, path: str, lines: Sequence[Any], idempotency_key: str | None) -> list[Any]:

@@ -11,12 +11,11 @@ from contextlib import closing, contextmanager
 
 import httpx
 
-from horae_sdk._failover import Tries, network_error
+from horae_sdk._failover import Timeouts, Tries, network_error
 from horae_sdk._requests import encode_headers
 from horae_sdk._sync.pool import Pool
 from horae_sdk.errors import BadArgument, NotFound
 
-CONNECT_TIMEOUT_S = 3.0
 STREAM_SILENCE_S = 45.0
 """A stream that delivers nothing for this long, not even a heartbeat, counts as broken."""
 
@@ -30,6 +29,7 @@ class Transport:
         *,
         timeout_s: float,
         retry_s: float,
+        deadline_s: float,
         token: str,
         tls: ssl.SSLContext | None,
         custom: httpx.BaseTransport | None,
@@ -37,6 +37,7 @@ class Transport:
         self.addresses = tuple(addresses)
         self._timeout_s = timeout_s
         self._retry_s = retry_s
+        self._deadline_s = deadline_s
         self._pool = custom or Pool(addresses, tls)
         self._owns_pool = custom is None
         self._headers = encode_headers(
@@ -57,21 +58,32 @@ class Transport:
         *,
         repeatable: bool = True,
         retry: bool = True,
+        expected_s: float | None = None,
     ) -> bytes:
         """Send a request and return the body of the first conclusive response. Raises ClientError.
 
         The body is empty if a DELETE finds that an earlier try has deleted the object.
+
+        `expected_s` is 0 for a request that a healthy node answers at once, or the wait of a long poll, which extends
+        the time limits. A node that stays silent beyond it is left early. Pass it for a write only if an abandoned try
+        cannot undo a later write.
         """
         retry_s = self._retry_s if retry else 0
-        tries = Tries(self.addresses, read_only=method == "GET", repeatable=repeatable, retry_s=retry_s)
+        timeout_s, deadline_s = self._timeout_s + (expected_s or 0), self._deadline_s + (expected_s or 0)
+        tries = Tries(
+            self.addresses, read_only=method == "GET", repeatable=repeatable, retry_s=retry_s, deadline_s=deadline_s
+        )
         for address, wait_s in tries:
             if wait_s:
                 time.sleep(wait_s)
+            timeouts = tries.timeouts(timeout_s, expected_s)
             try:
-                with self._open(method, address + target, headers, content, self._timeout_s) as response:
-                    body = self._read(response)
+                with self._open(method, address + target, headers, content, timeouts) as response:
+                    body = self._read(response, timeouts)
             except httpx.RequestError as error:
-                tries.failed(address, error, self._timeout_s)
+                tries.failed(address, error, timeouts.silence_s)
+                if address in tries.silent:  # The next call starts elsewhere, even if this one runs out of time.
+                    self.addresses = (*(other for other in self.addresses if other != address), address)
                 continue
             if response.is_success:
                 self._prefer(address)
@@ -89,16 +101,16 @@ class Transport:
         for address, wait_s in tries:
             if wait_s:
                 time.sleep(wait_s)
-            started = False
+            started, timeouts = False, tries.timeouts(STREAM_SILENCE_S)
             try:
-                with self._open("GET", address + target, headers, None, STREAM_SILENCE_S) as response:
+                with self._open("GET", address + target, headers, None, timeouts) as response:
                     if response.is_success:
                         self._prefer(address)
                         for chunk in response.iter_bytes():
                             started = True
                             yield chunk
                         return
-                    if rejection := tries.rejected(address, response, self._read(response)):
+                    if rejection := tries.rejected(address, response, self._read(response, timeouts)):
                         raise rejection
             except httpx.RequestError as error:
                 if started:
@@ -110,9 +122,9 @@ class Transport:
         if address != self.addresses[0]:
             self.addresses = (address, *(other for other in self.addresses if other != address))
 
-    def _read(self, response: httpx.Response) -> bytes:
+    def _read(self, response: httpx.Response, timeouts: Timeouts) -> bytes:
         """Read a body. httpx limits only the time between two chunks."""
-        deadline = time.monotonic() + self._timeout_s
+        deadline = min(time.monotonic() + self._timeout_s, timeouts.deadline)
         chunks = []
         for chunk in response.iter_bytes():
             chunks.append(chunk)
@@ -122,9 +134,8 @@ class Transport:
 
     @contextmanager
     def _open(
-        self, method: str, url: str, headers: Mapping[str, str], content: bytes | None, timeout_s: float
+        self, method: str, url: str, headers: Mapping[str, str], content: bytes | None, timeouts: Timeouts
     ) -> Iterator[httpx.Response]:
-        timeouts = {"connect": min(timeout_s, CONNECT_TIMEOUT_S), "read": timeout_s, "write": timeout_s}
         sent = self._headers | encode_headers(headers)
         try:
             request = httpx.Request(method, url, headers=sent, content=content, extensions={"timeout": timeouts})
