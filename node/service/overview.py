@@ -24,7 +24,7 @@ from statemachine.history.activity import LAST_DAY, LAST_HOUR, Interval, combine
 from statemachine.model.health import Health
 from statemachine.model.records import UNAVAILABLE, Destination, Job, NotificationFailure, Run, RunState
 from statemachine.queries.read_view import ReadView
-from statemachine.store.ready_queue import target_name
+from statemachine.store.destinations import destination_name
 
 RESOLUTIONS = {"1h": LAST_HOUR, "24h": LAST_DAY}
 RUNNING_ROWS_MAX = 100_000
@@ -65,7 +65,7 @@ class OverviewView:
         """Return whether a job is failing because of one of the `unavailable_destinations`."""
         listed = {(one.team, one.destination) for one in self.unavailable_destinations}
         is_waiting = item.health == "failing" and item.last_error is not None and item.last_error.reason == UNAVAILABLE
-        return is_waiting and (item.job.team, target_name(item.job)) in listed
+        return is_waiting and (item.job.team, destination_name(item.job)) in listed
 
 
 @dataclass

@@ -293,7 +293,7 @@ class AttemptBuilder:
             job=job, target=target, needs_secrets=b"${" in _pack(target), run_values=run_values, size_bytes=size_bytes
         )
         if REGISTRY[definition.kind].overload_codes:
-            definition.destination = sys.intern(job.target.destination() or "")
+            definition.destination = sys.intern(job.target.canonical_destination() or "")
         if not watchdog.pause_s(job.team):
             with suppress(watchdog.Stalled):  # An attempt that is not prepared does this work itself.
                 watchdog.call(job.team, run_id, self._prepare, definition)

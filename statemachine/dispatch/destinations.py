@@ -70,9 +70,8 @@ from statemachine.runs.misdated import is_unused_tick
 from statemachine.runs.supersede import supersede
 from statemachine.runs.ticks import definition_at
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.destinations import BY_TIME, IN_ORDER, destination_key
+from statemachine.store.destinations import BY_TIME, IN_ORDER, destination_key, destination_name
 from statemachine.store.keys import TAGS_BYTES, U64
-from statemachine.store.ready_queue import target_name
 from statemachine.store.usage import count_of
 
 # Failed calls
@@ -94,7 +93,7 @@ def finish_unavailable(ctx: ApplyContext, command: FinishUnavailable) -> Reply:
         return OK
     if job is None or is_ending or job.target.route() is None:
         return finish(ctx, command)
-    key = ctx.destinations.ensure(run.team, target_name(job), ctx.now_ms)
+    key = ctx.destinations.ensure(run.team, destination_name(job), ctx.now_ms)
     if command.is_unsent and may_reroute(ctx, run, _note_failed_node(ctx, key, str(run.node))):
         reroute(ctx, run, command)
         return OK
@@ -159,10 +158,10 @@ def _count_passed_over(
 
 def _wait_of(ctx: ApplyContext, run: Run, job: Job) -> DestinationWait:
     """Return the wait that the run begins or resumes."""
-    wait, name = run.destination_wait, target_name(job)
+    wait, name = run.destination_wait, destination_name(job)
     if wait is None or wait.name != name:
         wait = DestinationWait(name=name, since_ms=ctx.now_ms, compared_ms=ctx.now_ms)
-    return replace(wait, released_ms=None, joined_ms=ctx.now_ms, attempt=run.attempt)
+    return replace(wait, released_ms=None, joined_ms=ctx.now_ms, attempt=run.attempt, group=job.group)
 
 
 def _wait_after_attempt(
@@ -199,11 +198,16 @@ def _with_evidence(ctx: ApplyContext, run: Run, wait: DestinationWait) -> tuple[
 
 
 def hold_back(ctx: ApplyContext, run: Run) -> bool:
-    """Take a run out of the ready queue if its call is bound to fail. Return whether it has left."""
+    """Take a run out of the ready queue if it would fail or overtake its group. Return whether it has left."""
     job = ctx.job(run.job_id)
     assert job is not None, "the runs of a deleted job are superseded"
-    known = ctx.destinations.get(destination_key(run.team, target_name(job)))
-    if known is None or not _is_bound_to_fail(ctx, known, job, run):
+    known = ctx.destinations.get(key := destination_key(run.team, destination_name(job)))
+    if known is None:
+        return False
+    is_failing = _is_bound_to_fail(ctx, known, job, run)
+    # A released run may overtake, or one broken job would stop its whole group for a day.
+    would_overtake = job.group and run.destination_wait is None and ctx.destinations.has_run_before(key, job.group, run)
+    if not (is_failing or would_overtake):
         return False
     if run.ready_ms > ctx.now_ms + DESTINATION_PROBE_MS_MIN and is_unused_tick(run):
         reschedule(ctx, run)  # The destination may be back when the tick is due.
@@ -211,7 +215,7 @@ def hold_back(ctx: ApplyContext, run: Run) -> bool:
     wait = _wait_of(ctx, run, job)
     waiting = replace(run, destination_wait=wait, waits=_with_evidence(ctx, run, wait))
     move_times(ctx, run, waiting := with_turn(ctx, replace(waiting, end_by_ms=end_by_ms(ctx, job, run))))
-    if run.destination_wait is None:
+    if is_failing and run.destination_wait is None:
         record_unavailable(ctx, run, known.error)
     skip_outdated_ticks(ctx, job, waiting)
     return True

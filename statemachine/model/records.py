@@ -352,6 +352,8 @@ class DestinationWait(Record, frozen=True, kw_only=True):
     attempt: int = 1
     """The time at which the run last joined that queue, and the number of its first attempt since."""
     failures: int = 0
+    group: Annotated[str | None, OMIT_DEFAULT] = None
+    """The concurrency group whose later runs wait behind this one."""
 
 
 class FanOut(Record, frozen=True, kw_only=True):

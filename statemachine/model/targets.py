@@ -5,7 +5,7 @@ validate the content of the fields.
 """
 
 import re
-from functools import cache
+from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, get_args
 
 import msgspec
@@ -18,6 +18,7 @@ _SECRETS = "may contain `${secret:NAME}`"
 _VALUES = f"{_SECRETS} and run values such as `${{run:due_at}}`"
 _ARGUMENT_VALUES = "Arguments may contain run values such as `${run:due_at}`."
 _CREDENTIAL = "Must be `${secret:NAME}`."
+_HOSTS_CACHED_MAX = 1024
 _PEM_LENGTH_MAX = 32 * 1024
 _ARGUMENTS = {"max_items": 128, "item_length": 8192}
 _MEMORY_MB_MAX = 16 * 1024 * 1024
@@ -139,6 +140,10 @@ class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
         """Return the name under which this target's timeouts are counted, such as its host, or None to count none."""
         return None
 
+    def canonical_destination(self) -> str | None:
+        """Return `destination` in one spelling, for flow control and for the runs that wait for it."""
+        return self.destination()
+
     def route(self) -> tuple[object, str] | None:
         """Return the settings that connecting depends on, and what is called. None if runs never wait for it."""
         return None
@@ -190,6 +195,9 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
 
     def destination(self) -> str:
         return f"host {host_of(self.url)}"
+
+    def canonical_destination(self) -> str:
+        return _canonical_host(host_of(self.url), "443" if self.url[4:5] in ("s", "S") else "80")
 
     def route(self) -> tuple[object, str]:
         connection = self.url.partition("://")[0], self.verify_tls, self.tls, self.oauth2 and self.oauth2.token_url
@@ -389,6 +397,9 @@ class GrpcTarget(BaseTarget, frozen=True, kw_only=True, tag="grpc"):
     def destination(self) -> str:
         return f"host {self.address.lower()}"
 
+    def canonical_destination(self) -> str:
+        return _canonical_host(self.address.lower(), "")
+
     def route(self) -> tuple[object, str]:
         return (self.plaintext, self.tls), self.rpc
 
@@ -433,3 +444,11 @@ def host_of(url: str) -> str:
 
 CALL_TYPES = ("http", "grpc")
 """The target types whose work Horae cannot stop. It can only close the connection."""
+
+
+@lru_cache(maxsize=_HOSTS_CACHED_MAX)
+def _canonical_host(address: str, default_port: str) -> str:
+    """Name `host[:port]` without a trailing dot, the default port or a port's leading zeros. Never raises."""
+    host, port = address.rsplit(":", 1) if ":" in address and not address.endswith("]") else (address, "")
+    name, port = f"host {host.removesuffix('.')}", port.lstrip("0")
+    return name if port in ("", default_port) else f"{name}:{port}"

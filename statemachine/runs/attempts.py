@@ -66,9 +66,8 @@ from statemachine.runs.locks import holds_lock, keep_lock, outage_grace_until_ms
 from statemachine.runs.losses import LossCause, lose_attempt, record_loss
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.destinations import destination_key
+from statemachine.store.destinations import destination_key, destination_name
 from statemachine.store.keys import KIND_MASK
-from statemachine.store.ready_queue import target_name
 from statemachine.store.schedule_cursor import notify_bucket_owner
 
 OK = PlainReply()
@@ -167,7 +166,7 @@ def _has_response(command: Finish) -> bool:
 
 def _note_answer(ctx: ApplyContext, run: Run, success_ms: int | None) -> None:
     if (job := current_job(ctx, run)) is not None:
-        ctx.destinations.note_answer(destination_key(run.team, target_name(job)), run, success_ms, ctx.now_ms)
+        ctx.destinations.note_answer(destination_key(run.team, destination_name(job)), run, success_ms, ctx.now_ms)
 
 
 def _note_reached(ctx: ApplyContext, run: Run, started_ms: int) -> None:

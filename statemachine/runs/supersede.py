@@ -129,7 +129,8 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
         fields["end_by_ms"] = None
     if (before.run_on, before.target_type) != (job.run_on, job.target_type):
         fields["created_ms"] = ctx.now_ms  # The misfire grace counts from this time.
-    if run.destination_wait is not None and (before.target, before.run_on) != (job.target, job.run_on):
+    is_moved = (before.target, before.run_on, before.group) != (job.target, job.run_on, job.group)
+    if run.destination_wait is not None and is_moved:
         fields["destination_wait"] = replace(run.destination_wait, released_ms=ctx.now_ms)
     run = replace(run, job_version=job.version, priority=job.priority, **fields)
     return replace(run, **waiting_fields(ctx, run))

@@ -7,8 +7,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from statemachine.model.limits import DESTINATION_IDLE_MS, DESTINATION_PROBE_MS_MIN, MISDATED_AFTER_MS
-from statemachine.model.records import Destination, Run, RunKind
+from statemachine.model.limits import (
+    DESTINATION_IDLE_MS,
+    DESTINATION_PROBE_MS_MIN,
+    MISDATED_AFTER_MS,
+    UNREACHABLE_TEXT_MAX,
+)
+from statemachine.model.records import Destination, Job, Run, RunKind
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
 from statemachine.store.groups import CHANGED_JOBS
@@ -27,8 +32,14 @@ from statemachine.store.usage import add_to_count
 
 IN_ORDER, BY_TIME = b"o", b"t"
 """The two orders of a destination's queue: as for dispatch, and by the time from which a run may be tried."""
+_BY_GROUP = b"g"
 
 decode_destination: Callable[[bytes], Destination] = decoder_of(Destination)
+
+
+def destination_name(job: Job) -> str:
+    """Return the name of a job's `Destination`, such as "host example.com:8443"."""
+    return (job.target.canonical_destination() or job.target_type)[:UNREACHABLE_TEXT_MAX]
 
 
 def destination_key(team: str, name: str) -> bytes:
@@ -53,9 +64,15 @@ def destination_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
     wait, run_id = run.destination_wait, run.run_id.encode()
     assert wait is not None
     key, value = destination_key(run.team, wait.name), U64.pack(wait.next_ms) + run_id
-    yield "destination_queue", key + IN_ORDER + bytes((9 - run.priority,)) + U64.pack(run.release_ms) + run_id, value
+    yield "destination_queue", key + IN_ORDER + _position(run), value
     yield "destination_queue", key + BY_TIME + value, value
     yield "destination_queue_by_job", prefix_by_job(run) + run_id, b""
+    if wait.group is not None:
+        yield "destination_queue", key + _BY_GROUP + pair_prefix(wait.group) + _position(run), b""
+
+
+def _position(run: Run) -> bytes:
+    return bytes((9 - run.priority,)) + U64.pack(run.ready_ms) + run.run_id.encode()
 
 
 class Destinations:
@@ -122,6 +139,11 @@ class Destinations:
     def has_ticks(self, prefix: bytes) -> bool:
         """Return whether a run with this `ticks_prefix` waits."""
         return self._transaction.has_prefix(prefix, db=self._tables.destination_queue_by_job)
+
+    def has_run_before(self, key: bytes, group: str, run: Run) -> bool:
+        """Return whether the queue has a run of the group that dispatch would take before `run`."""
+        prefix = key + _BY_GROUP + pair_prefix(group)
+        return any(self._transaction.rows_before(prefix, prefix + _position(run), db=self._tables.destination_queue))
 
     def queue(self, key: bytes, order: bytes) -> Iterator[tuple[int, str, bytes]]:
         """Yield the (`next_ms`, run id, row key) of a destination's waiting runs."""

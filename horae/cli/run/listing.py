@@ -76,8 +76,8 @@ def list_runs(
     """List the runs of all jobs or of one job, newest first.
 
     JOB is a job name or ID. Skipped ticks are listed as runs. Without JOB, runs that are not due yet are listed only
-    with --until or --state scheduled,claimed. DELAY is the time from a run's release to its first attempt. A narrow
-    terminal omits columns; -o wide shows them all.
+    with --until or --state scheduled,claimed. DELAY is the time from a run's release to its first attempt that was
+    sent. A narrow terminal omits columns; -o wide shows them all.
 
     \b
     Examples:
@@ -119,7 +119,8 @@ def _run_table(page: Json, *, with_job: bool, wide: bool) -> str:
 def _run_row(run: Json) -> Json:
     # A redrive releases the run again, and keeps the earlier attempts.
     current = (each for each in run["attempts"] if not each["finished_at"] or each["finished_at"] >= run["release_at"])
-    first = next((each for each in current if each["outcome"] != "lost" or each["started_at"]), run)
+    sent = (each for each in current if each["outcome"] != "unreachable")
+    first = next((each for each in sent if each["outcome"] != "lost" or each["started_at"]), run)
     ended_at = parse_time("now") if run["state"] == "running" else run["finished_at"]
     return {
         "JOB": run.get("job_name") or run["job_id"],

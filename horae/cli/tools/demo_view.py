@@ -91,7 +91,8 @@ def details(run: Run) -> str:
         parts.append(f"on {run['node']}")
     if run["attempt"] > 1:
         parts.append(f"attempt {run['attempt']}")
-    starts = (unix_ms(item["started_at"]) for item in run["attempts"] if item["started_at"])
+    sent = (item for item in run["attempts"] if item["outcome"] != "unreachable")
+    starts = (unix_ms(item["started_at"]) for item in sent if item["started_at"])
     # A redrive releases the run again, and keeps the earlier attempts.
     if delays := [delay_ms for at_ms in starts if (delay_ms := at_ms - unix_ms(run["release_at"])) >= 0]:
         parts.append(f"+{delays[0]} ms")

@@ -106,10 +106,11 @@ export function splitScript(argv) {
   return hasScript ? [commandLine(argv.slice(0, -1)), argv.at(-1).replace(/^\n+|\n+$/g, "")] : [commandLine(argv), null];
 }
 
-/** Return the start delay of a run's first attempt since any redrive, in milliseconds, or null if it is unknown. */
+/** Return the start delay of a run's first sent attempt since any redrive, in milliseconds, or null if it is unknown. */
 export function startDelayOf(run) {
   const current = run.attempts.filter((attempt) => !attempt.finished_at || attempt.finished_at >= run.release_at);
-  const startedAt = (current.find((attempt) => attempt.outcome !== "lost" || attempt.started_at) ?? run).started_at;
+  const sent = current.filter((attempt) => attempt.outcome !== "unreachable");
+  const startedAt = (sent.find((attempt) => attempt.outcome !== "lost" || attempt.started_at) ?? run).started_at;
   return startedAt === null ? null : Math.max(Date.parse(startedAt) - Date.parse(run.release_at), 0);
 }
 

@@ -17,6 +17,7 @@ from chaos.fuzz.cluster import MemoryCluster
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.http.egress import EgressRules
 from executor.registry import is_unavailable
+from node.worker.concurrency_limit import WINDOW_INITIAL
 from statemachine.model.records import Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_run, encode_command
@@ -112,6 +113,21 @@ def test_verification_does_not_count_refused_calls_as_done(site: Site, failure: 
     page, _ = site.cluster.wait_for(site.cluster.serving[0].node.service.verification.page())
     assert (page.due, page.results.succeeded, page.results.dead, page.results.waiting) == (40, 0, 10, 30)
     assert page.pending == {"destination_unavailable": 30}
+
+
+def test_lone_job_without_retries_outlasts_an_outage_behind_a_proxy(site: Site) -> None:
+    site.answer = lambda _: refusal(502) if site.cluster.now_s < 30 else OK
+    site.create(1)
+    site.cluster.run(40)
+    assert len(site.delivered) == 1 and site.calls.total() < 20
+
+
+def test_spellings_of_a_host_share_one_limit(site: Site) -> None:
+    for path, host in zip("abcd", ("h", "H:443", "h.", "h.:443"), strict=True):
+        site.create(30, path, target=HttpTarget(url=f"https://{host}/"))
+    site.cluster.run(3)
+    before_any_answer = sum(at_s < site.delivered[0][0] + 0.19 for at_s, _ in site.delivered)
+    assert before_any_answer <= 3 * WINDOW_INITIAL
 
 
 def test_broken_path_uses_its_retries_and_delays_no_other(site: Site) -> None:

@@ -249,6 +249,62 @@ def test_waiting_frees_a_lock_and_keeps_the_order_of_its_group(outage: Outage) -
     assert outage.recover() == runs
 
 
+@pytest.mark.parametrize("status", [None, 503])
+def test_untried_runs_wait_behind_their_group(outage: Outage, status: int | None) -> None:
+    for name in ("lock", "other"):
+        outage.send(c.PutGroup, team="t", name=name, spec=GroupSpec(max_concurrent=1))
+    runs = outage.add(*"ABC", group="lock")
+    outage.fail(status)
+    runs += outage.add("D", group="lock", target=OTHER_PATH)
+    outage.wait(0)
+    assert not outage.claimed()
+    unrelated = outage.add("E", group="other") + outage.add("F", group="lock", target=CORRECTED)
+    assert outage.claimed() == unrelated
+    assert [run_id for run_id in outage.recover() if run_id in runs] == runs
+
+
+def test_broken_job_does_not_stop_its_group(outage: Outage) -> None:
+    outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
+    outage.add("0", group="lock")
+    outage.fail(503)
+    later = outage.add("A", group="lock", target=OTHER_PATH)
+    outage.wait(0)
+    with outage.driver.read_view() as view:
+        assert [view.job_health(job) == "failing" for job in view.jobs()] == [True, False]
+    outage.wait(2)
+    outage.fail(503)
+    assert outage.claimed() == later
+
+
+def test_run_of_a_higher_priority_does_not_wait_behind_its_group(outage: Outage) -> None:
+    outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
+    outage.add("A", group="lock")
+    outage.fail()
+    assert outage.add("B", group="lock", priority=9) == outage.claimed()
+
+
+def test_run_that_leaves_its_group_no_longer_holds_it_up(outage: Outage) -> None:
+    outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
+    outage.add("A", group="lock")
+    outage.fail()
+    outage.edit(target=API)
+    outage.fail()
+    assert outage.add("B", group="lock") == outage.claimed()
+
+
+def test_spellings_of_a_host_are_one_destination(outage: Outage) -> None:
+    urls = ["https://h", "HTTPS://H:443/a", "https://u:p@h.:0443", "https://h.:", "http://h:80"]
+    urls += ["https://h:80", "http://[::1]", "http://[::1]:80"]
+    for number, url in enumerate(urls):
+        outage.add(f"J{number}", target=HttpTarget(url=url))
+    outage.add("G", target=GrpcTarget(address="H.:80", rpc="a.B/C"))
+    outage.fail()
+    with outage.driver.read_view() as view:
+        assert {one.name: one.waiting for one in view.destinations()} == {"host h": 5, "host h:80": 2, "host [::1]": 2}
+    outage.add("N", target=NoopTarget())
+    assert len(outage.recover()) == 10
+
+
 def test_node_runs_wait_for_their_own_node(outage: Outage) -> None:
     outage.driver.open("n2")
     outage.create(target=API, all_nodes=True, max_retries=0)

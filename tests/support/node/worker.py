@@ -62,6 +62,7 @@ class RecordingSink:
     finished: list[tuple[str, OutcomeKind]] = field(default_factory=list)
     outputs: list[tuple[str, bytes]] = field(default_factory=list)
     log_bytes: list[int | None] = field(default_factory=list)
+    has_ended: asyncio.Event = field(default_factory=asyncio.Event)
 
     def commit_start(self, attempt: ClaimedAttempt) -> None:
         self.intents.append(attempt.claim.run_id)
@@ -97,6 +98,7 @@ class RecordingSink:
     ) -> None:
         self.finished.append((attempt.claim.run_id, outcome.kind))
         self.log_bytes.append(log.close())
+        self.has_ended.set()
 
 
 @dataclass

@@ -150,3 +150,15 @@ def test_delay_of_a_redriven_run_counts_from_the_redrive() -> None:
     )
     assert details(run) == "on n2, +5 ms"
     assert _run_row(run)["DELAY"] == "5ms"
+
+
+def test_delay_ignores_attempts_that_were_not_sent() -> None:
+    run = run_of(release_at="2026-11-30T01:00:52.260Z", started_at=None, team="a", kind="scheduled")
+    unsent, sent = (
+        run["attempts"][0] | dict.fromkeys(("started_at", "finished_at"), f"2026-11-30T01:00:52.{ms}Z")
+        for ms in (265, 960)
+    )
+    run["attempts"] = [unsent | {"outcome": "unreachable"}]
+    assert (details(run), _run_row(run)["DELAY"]) == ("on n2", None)
+    run["attempts"].append(sent)
+    assert (details(run), _run_row(run)["DELAY"]) == ("on n2, +700 ms", "700ms")
