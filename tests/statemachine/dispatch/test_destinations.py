@@ -352,7 +352,8 @@ def test_a_waiting_one_off_outlasts_a_pause(outage: Outage, status: int | None, 
     outage.wait(2 * is_probing)
     assert bool(outage.claimed()) is is_probing
     outage.send(c.PauseJob, job_id="A")
-    outage.send(c.Withdraw, run_id=run_id, token=2, reason="superseded")
+    if is_probing:
+        outage.send(c.Withdraw, run_id=run_id, token=2, reason="superseded")
     assert outage.recover() == []
     outage.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=None, keeps_backlog=True)
     assert outage.recover() == [run_id_of("A", NOW_MS)]
