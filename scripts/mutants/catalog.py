@@ -134,12 +134,12 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.dispatch.worker_ring:available_pools", " and is_worker_token(ctx, pool.token_id)", "", WORKERS
     ),
     # Delivery
-    "loss-consumes-retry": Mutant("statemachine.runs.losses:lose_attempt", "run.attempts_max + 1", "run.attempts_max"),
+    "loss-consumes-retry": Mutant("statemachine.runs.losses:record_loss", "run.attempts_max + 1", "run.attempts_max"),
     "lost-last-attempt-is-dead": Mutant(
-        "statemachine.runs.losses:lose_attempt", "losses >= LOSSES_MAX", "run.attempt >= run.attempts_max"
+        "statemachine.runs.losses:record_loss", "losses >= LOSSES_MAX", "run.attempt >= run.attempts_max"
     ),
     "at-most-once-redelivered": Mutant(
-        "statemachine.runs.losses:lose_attempt", 'run.delivery == "at_most_once" or ', ""
+        "statemachine.runs.losses:record_loss", 'run.delivery == "at_most_once" or ', ""
     ),
     "at-most-once-start-not-committed": Mutant(
         "statemachine.runs.lifecycle:attempt_policy", 'job.delivery == "at_most_once" or ', ""
@@ -180,15 +180,13 @@ MUTANTS: dict[str, Mutant] = {
     "late-resume-misfires": Mutant("node.policy.misfire:is_only_backlogged", 'one.kind != "job_paused"', "True", FUZZ),
     # Changes and cancellation
     "redelivery-ignores-pause": Mutant(
-        "statemachine.runs.losses:lose_attempt", "redelivered=True", "retries=run.retries + 1"
+        "statemachine.runs.losses:record_loss", "redelivered=True", "retries=run.retries + 1"
     ),
     "change-effective-too-early": Mutant(
         "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
     ),
     "redrive-repeats-attempt": Mutant("statemachine.runs.redrive:restart", "attempt=attempt,", "attempt=run.attempt,"),
-    "cancel-lost-on-finish": Mutant(
-        "statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=reason))", "run)"
-    ),
+    "cancel-lost-on-finish": Mutant("statemachine.runs.cancel:stop", "put_run(stopped)", "put_run(run)"),
     "backfill-cancel-ignored": Mutant(
         "statemachine.jobs.backfills:cancel_backfill", 'backfill.state == "running"', "False"
     ),

@@ -117,9 +117,9 @@ def test_overlap_names_the_blocking_run(cluster: ExplainedCluster) -> None:
         blocker, overlap = cluster.runs(job)[0], finding(cluster.explain(job), "overlap")
         assert overlap.run_id == blocker.run_id and overlap.commands == [f"horae run cancel {blocker.run_id}"]
         assert f"node {blocker.node} since {instant(blocker.started_ms)}" in overlap.message
+    cluster.run(8)
     first, second, *_ = cluster.runs(replaces)
     assert finding(cluster.explain(replaces, run_id=first.run_id), "replaced").run_id == second.run_id
-    cluster.run(8)
     for job in (skips, queues):
         blocker, overlap = cluster.runs(job)[0], finding(cluster.explain(job, at_ms=EPOCH_MS + 10_000), "overlap")
         assert overlap.run_id == blocker.run_id and instant(blocker.finished_ms) in overlap.message
