@@ -46,6 +46,7 @@ class JobSettings:
             schedule=f"@every {self.every_s}s",
             target=HttpTarget(url=f"http://t.example/{self.takes_ms}"),
             timeout_s=20.0,
+            lease_s=10.0,
             max_retries=9,
             backoff_base_s=0.5,
             backoff_multiplier=1.0,

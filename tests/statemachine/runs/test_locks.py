@@ -66,7 +66,9 @@ def test_the_result_waits_for_the_lease(owned: Driver, commands: list[c.Command]
 )
 def test_an_answered_or_unsent_call_frees_the_lock_at_once(owned: Driver, report: c.Finish) -> None:
     begin(owned)
-    assert claims(owned.apply(report)) == [("n1", NEXT)]
+    owned.put("B", group="g")  # NEXT would wait for the same destination.
+    owned.apply(replace(CANCEL, run_id=NEXT), run_now("B", "1"))
+    assert claims(owned.apply(report)) == [("n1", manual("B", "1"))]
 
 
 def test_a_killed_command_frees_the_lock_at_once(owned: Driver) -> None:
