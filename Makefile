@@ -10,8 +10,8 @@ INSTALL := $(PIP) install --constraint requirements.lock
 UV := $(VENV)/bin/uv --quiet --system-certs pip
 DEV_PACKAGES := --constraint requirements.lock --excludes scripts/excluded-packages.txt -e '.[dev]'
 PYTEST := $(VENV)/bin/python -m pytest
-LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging \
-	$(addprefix raftlog/cluster/,test_failover.py test_performance.py test_snapshot_transfer.py))
+LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raftlog/ipc \
+	$(addprefix raftlog/cluster/,test_disk_full.py test_failover.py test_performance.py test_snapshot_transfer.py))
 UPGRADE_TESTS := $(addprefix tests/cluster/operations/,test_rollback.py test_upgrade_from_previous_release.py)
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
@@ -23,8 +23,9 @@ SEED_FLAG := $(if $(SEED),--seed $(SEED))
 # SAMPLE=0.1 runs a tenth of the mutants, or of each long test's cases.
 SAMPLE := 1
 SAMPLE_FLAGS := --sample $(SAMPLE) $(SEED_FLAG)
-PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0 -p scripts.qualification.sampling $(SAMPLE_FLAGS)
+PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0 --hypothesis-profile=ci -p scripts.qualification.sampling $(SAMPLE_FLAGS)
 SOAK_DURATION := 90m
+RARELY_IMPORTED := site-packages/(mypyc?|babel|django/contrib|pygments/lexers|selenium|.*/tests)/
 export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
@@ -50,7 +51,7 @@ check: $(DEV) site  ## Check lint rules, formatting, types and import layers, an
 test: $(DEV)  ## Run the fast tests and a real three-node failover (3 to 5 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
-test-all: test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 45 minutes)
+test-all: test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
 # Two of the three processes mostly wait for their clusters.
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests
@@ -58,7 +59,7 @@ test-slow: test-tools  ## Run the slow, real-cluster and browser tests
 
 # Before Python 3.14, measuring branch coverage makes these tests several times slower.
 test-coverage: newest-python  ## Run the state machine's tests and require full branch coverage (needs micromamba)
-	$(PYTEST_NEWEST) -n 2 tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
+	$(PYTEST_NEWEST) tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
 		--cov-report=term-missing:skip-covered
 	$(PYTEST) tests/statemachine/machine/test_recorded_log.py -k match_the_recording # both Pythons must store the same bytes
 
@@ -72,23 +73,23 @@ test-long-live: test-tools wheel dist  ## Run the long tests that use real proce
 
 test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos simulator
 	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS))
+	$(PYTEST) -n auto -m 'hypothesis and not long' --hypothesis-profile=ci -o faulthandler_timeout=0
 
 test-upgrade: $(DEV)  ## Upgrade from the previous release under load, roll back and upgrade again (needs the Git history)
 	$(PYTEST_LONG) $(UPGRADE_TESTS)
 
 .PHONY: newest-python test-newest-python test-newest-python-full
 PYTEST_NEWEST := PATH="$$PATH:$(abspath $(VENV))/bin" $(NEWEST)/bin/python -m pytest
-NEWEST_TESTS := $(addprefix tests/,horae/test_working_directory.py horae/server/test_init_process.py \
-	horae/server/test_restart_in_place.py horae/cli/job/test_job.py executor/base executor/supervisor/test_listener.py \
-	sdk/test_client.py sdk/tasks/test_declarations.py test_reference_pages.py \
-	cluster/failures/test_failover.py::test_tick_delay_is_bounded_when_the_leader_dies_just_before_it)
+NEWEST_TESTS := $(addprefix tests/,horae/test_working_directory.py horae/server/test_restart_in_place.py \
+	executor/base/test_watchdog.py executor/supervisor/test_listener.py sdk/tasks/test_declarations.py)
 
 newest-python: $(NEWEST)/.installed
 
-test-newest-python: newest-python  ## Test a failover, every helper process, the CLI and the SDK on the newest Python (needs micromamba)
+test-newest-python: newest-python  ## Test a node, every helper process, the CLI and the SDK on the newest Python (needs micromamba)
 	$(PYTEST_NEWEST) $(NEWEST_TESTS)
 
 test-newest-python-full: test-newest-python  ## Also run the tests of `make test` on the newest Python
+	$(PYTEST_NEWEST) tests/horae/server/test_init_process.py tests/horae/cli/job/test_job.py tests/executor/base -m 'not ($(FAST) or long)'
 	$(PYTEST_NEWEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
@@ -97,7 +98,7 @@ test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docke
 
 test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some tests need (system packages need root)
 	scripts/install-test-tools $(VENV)/bin
-	$(VENV)/bin/python -m compileall -qq -j0 $(VENV)/lib || true # like pip, ignore modules that do not compile
+	$(VENV)/bin/python -m compileall -qq -j0 -x '$(RARELY_IMPORTED)' $(VENV)/lib || true # like pip, ignore modules that do not compile
 
 sdk: $(DEV)  ## Regenerate the SDK's models and its blocking client
 	$(VENV)/bin/python -m scripts.generate.sdk

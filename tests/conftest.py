@@ -22,8 +22,10 @@ THREAD_EXIT_TIMEOUT_S = 20
 TIMED = [ROOT / "tests/cluster" / folder for folder in ("failures", "jobs", "security")]
 """The folders with the tests that flood a cluster, and those that assert how soon a run starts."""
 
-# Fixed examples and no time limits. To search with new examples, pass --hypothesis-profile=default.
-settings.load_profile("ci")
+# A quarter of the examples, always the same, and no time limits. `make test-long` runs all of them.
+# To search with new examples, pass --hypothesis-profile=default.
+settings.register_profile("short", settings.get_profile("ci"), max_examples=25)
+settings.load_profile("short")
 
 
 def pytest_configure() -> None:

@@ -173,8 +173,9 @@ def test_no_step_imports_code_that_is_declared_not_to_affect_it() -> None:
 
 
 @pytest.mark.slow
-def test_sample_keeps_every_test_and_depends_only_on_the_seed(tmp_path: Path) -> None:
+def test_sample_keeps_every_test_but_repeats_and_depends_only_on_the_seed(tmp_path: Path) -> None:
     source = "import pytest\n@pytest.mark.parametrize('n', range(40))\ndef test_many(n): pass\ndef test_one(): pass"
+    source += "".join(f"\n@pytest.mark.long(repeat=True)\ndef test_repeat{n}(): pass" for n in range(10))
     (tmp_path / "test_cases.py").write_text(source)
 
     def collect(seed: int) -> list[str]:
@@ -183,7 +184,7 @@ def test_sample_keeps_every_test_and_depends_only_on_the_seed(tmp_path: Path) ->
         return re.findall(r"::(\S+)", subprocess.check_output(command + options, cwd=tmp_path, text=True))
 
     first = collect(1)
-    assert [name.partition("[")[0] for name in first] == ["test_many"] * 4 + ["test_one"]
+    assert [name.rstrip("[0123456789]") for name in first] == ["test_many"] * 4 + ["test_one", "test_repeat"]
     assert collect(1) == first != collect(2)
 
 

@@ -30,7 +30,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         raise pytest.UsageError("--sample must be from 0 to 1, such as 0.1")
     tests = defaultdict(list)
     for item in items:
-        tests[item.nodeid.partition("[")[0]].append(item)
+        # Tests that repeat what CI covers count as the cases of one test, so that a sample can leave some out.
+        is_repeat = any(mark.kwargs.get("repeat") for mark in item.iter_markers("long"))
+        tests["repeats" if is_repeat else item.nodeid.partition("[")[0]].append(item)
     kept = {item for cases in tests.values() for item in sample(cases, config.option.sample, config.option.seed)}
     config.hook.pytest_deselected(items=[item for item in items if item not in kept])
     items[:] = [item for item in items if item in kept]

@@ -8,16 +8,19 @@ import pytest
 
 from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
+from tests.support.marks import long_cases
 
 
 @pytest.mark.parametrize(
     ("name", "label", "before", "after"),
     [
         ("script", "Program and arguments", {"argv": ["sh", "-c", "cd /\nold"]}, {"argv": ["sh", "-c", "cd /\nnew"]}),
-        ("empty", "Program and arguments", {"argv": ["grep", "", "old"]}, {"argv": ["grep", "", "new"]}),
-        ("return", "Program and arguments", {"argv": ["tr", "a\rb", "old"]}, {"argv": ["tr", "a\rb", "new"]}),
-        ("lines", "Environment", {"env": {"KEY": "a\nb", "AGE": "old"}}, {"env": {"KEY": "a\nb", "AGE": "new"}}),
         ("blanks", "Environment", {"env": {"PROMPT": "old> "}}, {"env": {"PROMPT": "new> "}}),
+        *long_cases(
+            ("empty", "Program and arguments", {"argv": ["grep", "", "old"]}, {"argv": ["grep", "", "new"]}),
+            ("return", "Program and arguments", {"argv": ["tr", "a\rb", "old"]}, {"argv": ["tr", "a\rb", "new"]}),
+            ("lines", "Environment", {"env": {"KEY": "a\nb", "AGE": "old"}}, {"env": {"KEY": "a\nb", "AGE": "new"}}),
+        ),
     ],
 )
 def test_editing_one_word_preserves_the_rest_of_the_field(

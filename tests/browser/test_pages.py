@@ -85,14 +85,18 @@ CHECKS = {
 """Contrast is checked in both themes, and layout at both sizes."""
 
 
-def test_every_page_passes_layout_and_accessibility_checks(screen: Screen, sample: Sample) -> None:
+@pytest.mark.parametrize(
+    "views",
+    [pytest.param((("phone", "light"),), id="phone"), pytest.param(tuple(CHECKS), id="all", marks=pytest.mark.long)],
+)
+def test_every_page_passes_layout_and_accessibility_checks(screen: Screen, sample: Sample, views: Views) -> None:
     violations = []
-    with screen.emulate(motion="reduce"):  # Disable transitions, so that colours are final.
+    with screen.emulate(size=views[0][0], motion="reduce"):  # Disable transitions, so that colours are final.
         for name, path in PAGES.items():
             screen.open(path.format(**vars(sample)))
-            for (size, theme), checks in CHECKS.items():
+            for size, theme in views:
                 with screen.emulate(size=size, theme=theme, motion="reduce"):
-                    found = [(check, error) for check in checks for error in screen.check(check)]
+                    found = [(check, error) for check in CHECKS[size, theme] for error in screen.check(check)]
                     if found or (size, theme) == ("desktop", "light"):
                         screen.screenshot(SCREENSHOTS / f"{name}-{size}-{theme}.png")
                 violations += [f"{name} on a {size}, {theme}: {check}: {error}" for check, error in found]

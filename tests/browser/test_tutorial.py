@@ -123,6 +123,7 @@ class TutorialUser:
         self.wait(f"{job} {state}", lambda: any(run["state"] == state for run in self.runs(job)))
 
 
+@pytest.mark.long(repeat=True)
 def test_tutorial_runs_as_written(driver: Chrome, tmp_path: Path) -> None:
     (tmp_path / "tmp").mkdir()
     environment = os.environ | {

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import sys
@@ -13,17 +12,13 @@ import httpx
 import pytest
 
 from tests.support.applications import SECRET, copy_example, eventually, running_nodes
+from tests.support.packages import install
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.dist, pytest.mark.cluster]
 
 WAIT_FOR_THE_TEST = "while not __import__('os').path.exists(__file__ + '.done'): time.sleep(0.1)"
-
-
-def install(python: Path, *packages: str | Path) -> None:
-    pip = [sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile"]
-    subprocess.run([*pip, "-c", ROOT / "requirements.lock", *packages], check=True, env=os.environ | {"PYTHONPATH": ""})
 
 
 @pytest.fixture(scope="module")

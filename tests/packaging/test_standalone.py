@@ -259,6 +259,7 @@ def test_node_is_unaffected_when_its_binary_is_replaced(binary: Binary, archived
     binary.stop()
 
 
+@pytest.mark.long(repeat=True)
 def test_demo_runs_without_python(binary: Binary) -> None:
     shown = binary.horae("demo", "--duration", "8")  # four ticks of `hello`
     assert re.search(r"hello +succeeded  on n[123]", shown)
@@ -286,11 +287,17 @@ def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
     binary.horae("-c", "from executor.http.auth.aws import _awscrt; _awscrt().auth.AwsCredentials('a', 'b')")
     assert "Europe/Berlin" in binary.horae("schedule", "preview", "0 2 * * *", "--tz", "Europe/Berlin")
     assert re.match(r"horae, version \d", binary.horae("--version"))
+    binary.horae("-c", "from chaos.sim.parallel import worker_pool\nwith worker_pool(1) as p: p.submit(int).result()")
+
+
+@pytest.mark.long
+def test_simulation_runs_in_a_process_pool(binary: Binary) -> None:
     assert "passed: 2 of 2 seeds" in binary.horae(
         "chaos", "sim", "--seeds", "2", "--steps", "0", "--brief", "--jobs", "2"
     )
 
 
+@pytest.mark.long(repeat=True)
 def test_supervisor_receives_readiness_and_watchdog_pings(binary: Binary) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
         receiver.bind(str(binary.folder / "notify"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 import sysconfig
@@ -14,6 +13,7 @@ import pytest
 
 from tests.support.browser.dev_node import DevNode
 from tests.support.cluster.previous_release import check_out_previous_release
+from tests.support.packages import install
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.dist
@@ -31,10 +31,7 @@ def venv_bin(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The bin directory of a new virtual environment with the wheel installed."""
     venv = tmp_path_factory.mktemp("venv")
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
-    pip = [sys.executable, "-m", "pip", "--python", venv / "bin" / "python"]
-    install = [*pip, "install", "--quiet", "--no-compile", "--constraint", ROOT / "requirements.lock", wheel]
-    # With the source tree on its path, pip would consider Horae already installed.
-    subprocess.run(install, check=True, cwd=venv, env=os.environ | {"PYTHONPATH": ""})
+    install(venv / "bin/python", wheel)
     return venv / "bin"
 
 

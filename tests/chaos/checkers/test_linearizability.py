@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chaos.checkers.linearizability import Call, linearize
+from tests.support.marks import example_count
 
 Act = tuple[str, int]
 INFINITE = float("inf")
@@ -91,7 +92,7 @@ def few_calls(draw: st.DrawFn) -> list[Call[Act]]:
 
 
 @pytest.mark.slow
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=example_count(400), deadline=None)
 @given(calls=few_calls())
 def test_search_agrees_with_brute_force(calls: list[Call[Act]]) -> None:
     assert holds(*calls) == any_order(calls)

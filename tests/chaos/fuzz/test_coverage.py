@@ -21,6 +21,7 @@ from node.service.tokens import TokenRequest
 from scripts.mutants.catalog import FUZZ
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import TokenRole
+from tests.support.marks import long_cases
 
 pytestmark = pytest.mark.slow
 
@@ -92,7 +93,7 @@ def features_used(model: Model) -> Iterator[str]:
             yield kind_of(model.workers[call.node])
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, *long_cases(1)])
 def test_seed_passes(seed: int) -> None:
     assert run_scenario(generate(seed)) == [], f"horae chaos fuzz --seed {seed} --seeds 1"
 

@@ -38,7 +38,23 @@ def test_a_printed_scenario_parses_to_the_same_steps() -> None:
         assert parse_scenario("\n".join(map(str, generate(seed)))) == generate(seed)
 
 
-@pytest.mark.parametrize("path", sorted(SCENARIOS.iterdir()), ids=lambda path: path.stem)
+VARIANTS = {
+    "cancelled_tick_archived_within_jitter",
+    "cancelled_tick_after_pruning",
+    "one_off_moved_to_a_tick_skipped_in_a_pause",
+    "one_off_moved_to_a_past_tick",
+    "quick_updates",
+}
+"""Slow scenarios that vary another one."""
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        pytest.param(path, id=path.stem, marks=pytest.mark.long if path.stem in VARIANTS else ())
+        for path in sorted(SCENARIOS.iterdir())
+    ],
+)
 def test_regression_scenario(path: Path) -> None:
     assert run_scenario(parse_scenario(path.read_text())) == []
 

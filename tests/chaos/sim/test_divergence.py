@@ -16,6 +16,7 @@ from chaos.sim.plan import Plan
 from node.session.divergence import ReplicaDiverged
 from statemachine.queries.read_view import ReadView
 from statemachine.store.tables import State
+from tests.support.marks import long_cases
 
 pytestmark = pytest.mark.slow
 
@@ -62,7 +63,7 @@ def mismatches(cluster: SimulatedCluster, name: str) -> list[str]:
     return [node for node, check in checks.items() if not check.matches]
 
 
-@pytest.mark.parametrize("victim", ["n1", "n3", LEARNER])
+@pytest.mark.parametrize("victim", ["n1", LEARNER, *long_cases("n3")])
 def test_only_the_diverged_node_stops(tmp_path: Path, victim: str) -> None:
     with idle_cluster(tmp_path, 3) as (cluster, diverged):
         assert mismatches(cluster, "n2") == []
@@ -71,7 +72,7 @@ def test_only_the_diverged_node_stops(tmp_path: Path, victim: str) -> None:
         assert diverged == [victim]
 
 
-@pytest.mark.parametrize(("members", "victims"), [(2, ["n2"]), (3, ["n2", "n3"])])
+@pytest.mark.parametrize(("members", "victims"), [(3, ["n2", "n3"]), *long_cases((2, ["n2"]))])
 def test_without_a_majority_the_mismatch_is_only_reported(tmp_path: Path, members: int, victims: list[str]) -> None:
     """The learner agrees with n1, but it has no vote."""
     with idle_cluster(tmp_path, members) as (cluster, diverged):

@@ -152,7 +152,7 @@ def slow_disks(cluster: SimulatedCluster, _: SimulatedNode) -> None:
         node.raft.slow_s = 1.4
 
 
-@pytest.mark.slow
+@pytest.mark.long(repeat=True)
 def test_no_session_ends_when_every_sync_takes_700_ms(play: Play) -> None:
     history = play(slow_disks)
     assert session_ends_s(history) == []

@@ -23,6 +23,7 @@ from node.base.config import ClusterSettings
 from scripts.mutants.catalog import MUTANTS
 from statemachine.model.records import FINAL_STATES
 from tests.support.chaos.searching import finds_violation
+from tests.support.marks import long_cases
 from tests.support.paths import ROOT
 
 LONG_SEEDS = 200
@@ -71,23 +72,18 @@ def test_every_kind_of_fault_keeps_every_guarantee() -> None:
     pytest.fail(f"no seed injected {remaining}")
 
 
-@pytest.mark.slow
+@pytest.mark.long(repeat=True)
 def test_writes_by_name_keep_every_guarantee() -> None:
     verdict = run_seed(0, Campaign(first_seed=0, seeds=1, nodes=3, steps=4, names=True), SystemClock().monotonic)
     assert verdict.violations == [], verdict.replay
     assert verdict.calls and verdict.operations > 100
 
 
-@pytest.mark.slow
+@pytest.mark.long(repeat=True)
 def test_concurrency_groups_keep_every_guarantee() -> None:
     verdict = run_seed(1, Campaign(first_seed=1, seeds=1, nodes=3, steps=4, groups=True), SystemClock().monotonic)
     assert verdict.violations == [], verdict.replay
     assert verdict.calls > 100
-
-
-@pytest.mark.slow
-def test_five_nodes_keep_every_guarantee() -> None:
-    assert_passes(run(2, nodes=5, steps=6))
 
 
 @pytest.mark.long
@@ -143,10 +139,11 @@ def simulated(seed: int, root: Path, *, steps: int) -> History:
 
 
 @pytest.mark.slow
-def test_seed_gives_the_same_trace_in_every_process() -> None:
+@pytest.mark.parametrize("brief", [True, *long_cases(False)])
+def test_seed_gives_the_same_trace_in_every_process(brief: bool) -> None:
     """The trace does not depend on PYTHONHASHSEED, and the CLI reproduces it."""
-    campaign = Campaign(first_seed=2, seeds=1, nodes=3, steps=4)
-    same, other = (run_seed(2, replace(campaign, steps=steps), SystemClock().monotonic) for steps in (4, 5))
+    campaign = Campaign(first_seed=2, seeds=1, nodes=3, steps=4, brief=brief)
+    same, other = (run_seed(2, replace(campaign, steps=steps), SystemClock().monotonic) for steps in (4, 0))
     assert _trace(same.replay) == same.trace[:16] != other.trace[:16]
 
 

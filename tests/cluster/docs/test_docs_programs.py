@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import aiohttp
+import pytest
 
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
@@ -82,6 +83,7 @@ async def post(url: str, run_id: str, due_at: str, *, token: int) -> tuple[int, 
         return response.status, await response.text()
 
 
+@pytest.mark.long(repeat=True)
 async def test_python_client_example_prints_the_documented_output(tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(block("reference/python-client.md", "python"))
     async with LocalCluster(tmp_path / "cluster", size=1) as cluster:

@@ -6,6 +6,8 @@ import asyncio
 import re
 import time
 
+import pytest
+
 from bench.harness.api import Api, spread
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import (
@@ -26,6 +28,7 @@ STOPPED_S = 18.0
 """Longer than the attempt leases (10 s) and the tolerated clock skew (15 s)."""
 
 
+@pytest.mark.long(repeat=True)
 async def test_paused_node_loses_its_runs_and_its_late_results_are_fenced(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import create, leader_of, runs_of, until
 
 
+@pytest.mark.long(repeat=True)
 async def test_minority_acknowledges_no_write_and_recovers(cluster: LocalCluster, api: Api) -> None:
     before = await create(api, "before", schedule="@every 1d", target={"type": "noop"})
     leader = await leader_of(api)

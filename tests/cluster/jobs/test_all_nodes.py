@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.cli import horae
@@ -13,6 +15,7 @@ from tests.support.examples import example_file
 FLAGS = ("--allow-commands", "--tag", "role=web")
 
 
+@pytest.mark.long(repeat=True)
 async def test_example_runs_on_every_node_and_reports_one_that_is_down(tmp_path: Path) -> None:
     changes = {"0 3 * * *": RARE_SCHEDULE, "300": "2", "[df, -h, /]": "[sh, -c, 'df -h /; echo $HORAE_ARGS']"}
     file = example_file("all-nodes", tmp_path, changes)

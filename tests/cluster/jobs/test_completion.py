@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from bench.harness.api import Api, Json
 from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
@@ -15,6 +17,7 @@ async def accept(request: RecordedRequest) -> int:
     return 202
 
 
+@pytest.mark.long(repeat=True)
 async def test_async_run_completes_after_the_calling_node_is_killed(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

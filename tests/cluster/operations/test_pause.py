@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
+
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster import docs_shell
@@ -13,6 +15,7 @@ from tests.support.cluster.sink import Sink
 from tests.support.paths import ROOT
 
 
+@pytest.mark.long(repeat=True)
 async def test_pause_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path) -> None:
     page = (ROOT / "docs/runbooks/pause.md").read_text()
     pause, preview, resume, skip_missed = (text for _, text in docs_shell.BLOCKS.findall(page))

@@ -43,6 +43,7 @@ class FloodResults:
     failed: int = 0
 
 
+@pytest.mark.long(repeat=True)
 @pytest.mark.parametrize(
     ("args_bytes", "creates_per_s_min"), [*long_cases((0, 100)), (40_000, 10)], ids=["small", "large"]
 )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import re
 import shutil
 import socket
@@ -13,12 +12,15 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner, Result
 
+from horae.cli.main import main
 from node.launcher.cluster import LocalCluster
 from node.launcher.process import HORAE
 from tests.support.certificates import Authority
@@ -38,19 +40,13 @@ class Commands:
 
     def __call__(self, *arguments: str, node: str = "n1") -> Any:
         done = self.run(*arguments, node=node)
-        assert done.returncode == 0, done.stderr
+        assert done.exit_code == 0, done.stderr
         return done.stdout
 
-    def run(self, *arguments: str, node: str = "n1", trusting: bool = True) -> subprocess.CompletedProcess[str]:
+    def run(self, *arguments: str, node: str = "n1", trusting: bool = True) -> Result:
         variables = {"HORAE_URL": self.urls[node]} | ({"HORAE_CACERT": str(self._ca)} if trusting else {})
-        return subprocess.run(
-            [*HORAE, *arguments],
-            env=os.environ | variables,
-            capture_output=True,
-            text=True,
-            timeout=WAIT_S,
-            check=False,
-        )
+        with ThreadPoolExecutor() as pool:  # The command runs its own event loop.
+            return pool.submit(CliRunner(env=variables).invoke, main, arguments).result()
 
     async def until(self, what: str, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(WAIT_S):
@@ -67,7 +63,7 @@ async def test_api_works_over_tls(tmp_path: Path) -> None:
         assert all(url.startswith("https://") for url in cluster.urls.values())
 
         untrusted = horae.run("cluster", "status", trusting=False)
-        assert untrusted.returncode == 3
+        assert untrusted.exit_code == 3
         assert "certificate" in untrusted.stderr
         assert "HORAE_CACERT" in untrusted.stderr
 
@@ -88,6 +84,7 @@ async def test_api_works_over_tls(tmp_path: Path) -> None:
         await horae.until("a worker without the CA refuses", lambda: "--tls-ca" in cluster.log_tail("doubter"))
 
 
+@pytest.mark.long(repeat=True)
 async def test_raft_works_over_tls_and_certificates_are_reloaded(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("node")
@@ -102,7 +99,7 @@ async def test_raft_works_over_tls_and_certificates_are_reloaded(tmp_path: Path)
         others = [name for name in cluster.running if name != leader]
 
         def runs() -> bool:
-            return horae.run("job", "run", "says", node=others[0]).returncode == 0
+            return horae.run("job", "run", "says", node=others[0]).exit_code == 0
 
         await horae.until("a new leader is elected", runs)
         run_id = json.loads(horae("job", "run", "says", node=others[0]))["run_id"]

@@ -12,6 +12,7 @@ from executor.http.request import build_call
 from executor.http.urls import InvalidUrl, parse_url, plain_url, resolve_location
 from executor.registry import check_target
 from statemachine.model.targets import HttpTarget
+from tests.support.marks import example_count
 
 NOISE = st.lists(
     st.sampled_from([*"[]@:/\\?#%.a1ü\u2100\uff20\uff3b\u00ad\u00a8", "%3A", "%ff", "xn--", "::1", "${secret:a}"]),
@@ -35,7 +36,7 @@ def test_ambiguous_urls_are_rejected(url: str) -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=example_count(400), deadline=None)
 @given(url=URLS, secret=NOISE, location=URLS | NOISE)
 @example(url="http://u:p%5B@[::1]:9/", secret="", location="//[::1]@")
 def test_valid_url_is_usable_everywhere(url: str, secret: str, location: str) -> None:

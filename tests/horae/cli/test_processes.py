@@ -14,11 +14,13 @@ import pytest
 
 from node.launcher.process import HORAE
 from tests.support.horae.processes import READY_S, Dev
+from tests.support.marks import long_cases
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
+@pytest.mark.long(repeat=True)
 def test_dev_keeps_its_jobs_over_a_restart(dev: Dev, tmp_path: Path) -> None:
     create = ("job", "create", "--name", "hello", "--schedule", "@daily", "--tz", "UTC", "--noop")
     create += ("--idempotency-key", "k")
@@ -103,7 +105,7 @@ def test_the_demo_suggests_steps_that_work_and_leaves_nothing_behind(tmp_path: P
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
+@pytest.mark.parametrize("number", [signal.SIGHUP, *long_cases(signal.SIGINT)])
 def test_demo_stops_on_ctrl_c_or_hangup(tmp_path: Path, number: int) -> None:
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     command = ["env", "--default-signal=HUP", *HORAE, "demo"]  # The tests may run under nohup.

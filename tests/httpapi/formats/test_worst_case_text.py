@@ -110,10 +110,12 @@ async def cost_s(use: Use, text: str, tries: int) -> float:
     return min(costs)
 
 
-async def superlinear(name: str, use: Use, sizes: dict[int, str], prefixes: tuple[str, ...] = ()) -> list[str]:
+async def superlinear(
+    name: str, use: Use, sizes: dict[int, str], prefixes: tuple[str, ...] = (), units: tuple[str, ...] = UNITS
+) -> list[str]:
     """Describe the first text that has a superlinear cost, if there is one. `sizes` has the ending for each length."""
     for prefix in prefixes or ("",):
-        for unit in UNITS:
+        for unit in units:
             for length, ending in sizes.items():
                 long, short = (text_of(prefix, unit, ending, size) for size in (length, length // 4))
                 for tries in (1, 2, 5):  # A garbage collection or a first use is not repeated.
@@ -142,7 +144,8 @@ async def paths_of(api: TestClient, backend: Backend) -> list[tuple[Described, s
     ]
 
 
-async def test_body_fields(api: TestClient, backend: Backend) -> None:
+@pytest.mark.parametrize("units", [("a", " ", "${"), pytest.param(UNITS, marks=pytest.mark.long)], ids=["few", "all"])
+async def test_body_fields(api: TestClient, backend: Backend, units: tuple[str, ...]) -> None:
     numbers, found, seen = count(), [], set()
 
     async def send(method: str, path: str, place: Place, text: str) -> None:
@@ -173,7 +176,7 @@ async def test_body_fields(api: TestClient, backend: Backend) -> None:
                 sizes[place.limit or BEYOND_CHARS - 1] = ""
             prefixes = PREFIXES.get(place.path.rpartition(".")[2], ())
             use = partial(send, route.method, path, place)
-            found += await superlinear(f"{route.method} {route.path} {place.path}", use, sizes, prefixes)
+            found += await superlinear(f"{route.method} {route.path} {place.path}", use, sizes, prefixes, units)
     assert len(seen) > 20
     assert found == []
 

@@ -289,7 +289,7 @@ async def test_every_paged_list_has_a_case(api: TestClient) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("bounds", BOUNDS)
+@pytest.mark.parametrize("bounds", ["small scans", "small pages", *long_cases("default")])
 @pytest.mark.parametrize("path", CASES)
 async def test_pages_concatenate_to_the_whole_list(backend: Backend, api: TestClient, path: str, bounds: str) -> None:
     filled = await CASES[path].fill(backend)
@@ -297,7 +297,7 @@ async def test_pages_concatenate_to_the_whole_list(backend: Backend, api: TestCl
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("bounds", BOUNDS)
+@pytest.mark.parametrize("bounds", ["small scans", "small pages", *long_cases("default")])
 @pytest.mark.parametrize("archived", ["some", *long_cases("all")])
 @pytest.mark.parametrize("path", [path for path in CASES if is_run_list(path)])
 async def test_pages_of_archived_runs_concatenate_to_the_whole_list(

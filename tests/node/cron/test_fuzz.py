@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from node.cron import pattern
 from node.cron.schedule import InvalidSchedule, ScheduleSpec, compile_schedule, parse_run_at
+from tests.support.marks import example_count
 from tests.support.node.schedule_oracle import random_sample
 
 ALPHABET = "0123456789*?,-/#()@~ \tLWHRlwhr smhd_.+:=jJunFriSUNMON\n\x00é\uff15"
@@ -44,7 +45,7 @@ def accepts(text: str) -> bool:
     return True
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=example_count(400), deadline=None)
 @example("*/" + "9" * 5000 + " * * * *")
 @example("\ud800")
 @example("0 " * 300)
@@ -57,14 +58,14 @@ def test_arbitrary_expression_compiles_or_gets_a_valid_suggestion(text: str) -> 
     accepts(text)
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=example_count(400), deadline=None)
 @given(near_misses)
 @pytest.mark.slow
 def test_expression_with_a_typo_compiles_or_gets_a_valid_suggestion(text: str) -> None:
     accepts(text)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=example_count(150), deadline=None)
 @example("\ud800")
 @example("A/../../../etc/passwd")
 @given(st.one_of(st.text(), st.text(alphabet="EuropeBerlin/UTC_.", max_size=20)))
@@ -81,7 +82,7 @@ def test_arbitrary_zone_compiles_or_gets_a_valid_suggestion(tz: str) -> None:
 times = st.text(alphabet="0123456789-:TZ+. ", max_size=32)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=example_count(300), deadline=None)
 @example("9999-12-31T23:59:59-23:59")
 @example("0001-01-01T00:00:00+23:59")
 @example("2026-02-30T00:00:00Z")

@@ -12,6 +12,7 @@ from chaos.history.tick_oracle import ticks_of
 from node.cron.rfc3339 import known_zone
 from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule, parse_run_at, pin_tzdata
 from node.cron.zones import LAST_S
+from tests.support.marks import example_count
 
 DAY_MS = 86_400_000
 BERLIN = "Europe/Berlin"
@@ -89,7 +90,7 @@ EXPRESSIONS = [
 
 
 @pytest.mark.slow
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=example_count(150), deadline=None)
 @given(
     change=st.sampled_from(CHANGES),
     expressions=st.lists(st.sampled_from(EXPRESSIONS), min_size=1, max_size=3),

@@ -22,6 +22,7 @@ from node.cron.syntax.parser import Cron
 from node.cron.validate import validate_expression
 from node.cron.zones import LAST_S, zone, zone_names
 from statemachine.model.limits import SCHEDULES_MAX
+from tests.support.marks import example_count
 from tests.support.node.schedule_oracle import EPOCH, random_sample
 
 DAY_MS = 86_400_000
@@ -76,7 +77,7 @@ def test_union_members_keep_their_own_dst_behaviour() -> None:
     assert both.count_between(at("2026-03-29T00:31:00Z"), at("2026-03-29T01:30:00Z")) == 2
 
 
-@settings(max_examples=120, deadline=None)
+@settings(max_examples=example_count(120), deadline=None)
 @given(seed=st.integers(0, 10**9), members=st.integers(1, 4))
 @pytest.mark.slow
 def test_ticks_increase_and_all_query_methods_agree(seed: int, members: int) -> None:
@@ -117,7 +118,7 @@ def _random_union(rng: random.Random, members: int) -> Schedule:
             continue
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=example_count(60), deadline=None)
 @given(seed=st.integers(0, 10**9))
 @pytest.mark.slow
 def test_ticks_match_their_fields_in_utc(seed: int) -> None:

@@ -22,6 +22,7 @@ from statemachine.model.records import Calendar, Interruption, Job, SkipReason
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.commands import FIRE_RUNS_MAX, FireRun, FireSkip
 from tests.support.line_count import lines_executed
+from tests.support.marks import example_count
 
 BEGIN_MS = 1_796_004_000_000
 """A full hour, so that every schedule used here has a tick at it."""
@@ -281,7 +282,7 @@ expressions = st.sampled_from(
 
 
 @pytest.mark.slow
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=example_count(200), deadline=None)
 @given(
     texts=expressions,
     tz=st.sampled_from(("UTC", "Europe/Berlin", "America/New_York", "Australia/Lord_Howe")),

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from node.runlogs.segments import BLOCK_BYTES, INDEX_CACHE_SIZE, LogSegments, Segment
+from tests.support.marks import example_count
 
 FOLDER = "0193f2"
 
@@ -153,5 +154,5 @@ def test_segments_behave_like_a_dict(tmp_path: Path) -> None:
         directory = tmp_path
 
     case = Machine.TestCase
-    case.settings = settings(max_examples=40, stateful_step_count=20, deadline=None)
+    case.settings = settings(max_examples=example_count(40), stateful_step_count=20, deadline=None)
     case("runTest").runTest()

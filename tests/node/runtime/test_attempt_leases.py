@@ -20,6 +20,7 @@ from node.interface.errors import Conflict
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run
 from statemachine.model.targets import CommandTarget, HttpTarget, KubernetesTarget
+from tests.support.marks import long_cases
 from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target
 
 pytestmark = pytest.mark.slow
@@ -246,7 +247,7 @@ def test_drain_deadline_redelivers_without_using_a_retry(cluster: Cluster, kind:
 
 
 @pytest.mark.parametrize("deadline_s", [None, 3600])
-@pytest.mark.parametrize("fields", [{}, {"overlap_policy": "skip"}, {"delivery": "at_most_once"}])
+@pytest.mark.parametrize("fields", [{}, *long_cases({"overlap_policy": "skip"}, {"delivery": "at_most_once"})])
 def test_drain_moves_the_runs_that_are_claimed_ahead(
     cluster: Cluster, fields: dict[str, Any], deadline_s: float | None
 ) -> None:

@@ -43,7 +43,7 @@ def create(cluster: MemoryCluster, count: int, *, due_s: int, takes_ms: int = 10
     return [cluster.call(lambda api, one=one: api.jobs.create(one)).job_id for one in requests]
 
 
-@pytest.mark.parametrize("busy_nodes", [1, 2])
+@pytest.mark.parametrize("busy_nodes", [2, *long_cases(1)])
 @pytest.mark.parametrize(
     "fields", [{}, {"run_timeout_s": 20}, {"start_deadline_s": 20}, *({"group": name} for name in GROUPS)], ids=str
 )
@@ -56,7 +56,12 @@ def test_runs_move_to_a_free_node(cluster: MemoryCluster, busy_nodes: int, field
 
 @pytest.mark.parametrize(
     ("fields", "claims"),
-    [({}, 7), ({"all_nodes": True}, 1), ({"run_timeout_s": 500}, 7), ({"group": "lock"}, 17), ({"group": "rate"}, 17)],
+    [
+        ({}, 7),
+        ({"all_nodes": True}, 1),
+        ({"group": "lock"}, 17),
+        *long_cases(({"run_timeout_s": 500}, 7), ({"group": "rate"}, 17)),
+    ],
     ids=str,
 )
 def test_run_on_full_nodes_rarely_moves_and_is_late_in_time(

@@ -17,6 +17,7 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import BUCKETS, Run, RunState
 from statemachine.model.targets import HttpTarget
 from statemachine.queries import read_view
+from tests.support.marks import long_cases
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 
 pytestmark = pytest.mark.slow
@@ -89,7 +90,7 @@ def test_a_burst_that_was_fired_minutes_ahead_follows_changes_and_survives_a_cra
     assert all(0 <= delay_s < 0.1 for delay_s in delays_s(cluster, others, 130))
 
 
-@pytest.mark.parametrize(("grace_s", "crashes"), [(0, False), (3, False), (3, True)])
+@pytest.mark.parametrize(("grace_s", "crashes"), [(0, False), (3, True), *long_cases((3, False))])
 def test_a_backlog_of_ticks_is_no_misfire(cluster: MemoryCluster, grace_s: int, crashes: bool) -> None:
     job_ids = burst(cluster, 60, 9, misfire_grace_s=grace_s)
     cluster.latency_s = LATENCY_S

@@ -19,6 +19,7 @@ from node.interface.jobs import ResumeFrom
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Run, RunState, SkipReason
 from statemachine.model.targets import HttpTarget
+from tests.support.marks import example_count
 from tests.support.node.memory_cluster import NAMES, Attempt, MemoryCluster
 
 UP_S = 3.0
@@ -256,7 +257,7 @@ STALE = [Pause(0), Kill(None, 9.0), Kill(None, 0.5), Resume(0, "paused_at"), Kil
 
 @pytest.mark.slow
 @example(kinds=[JobSettings(overlap="replace", misfire="catch_up", every_s=1, takes_ms=900)], steps=STALE)
-@settings(max_examples=12, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=example_count(12), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(kinds=st.lists(KINDS, min_size=1, max_size=3), steps=st.lists(STEPS, min_size=3, max_size=8))
 def test_policies_hold_through_any_sequence_of_pauses_and_kills(kinds: list[JobSettings], steps: list[Step]) -> None:
     run_scenario(kinds, steps)

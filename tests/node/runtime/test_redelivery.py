@@ -22,6 +22,7 @@ from statemachine.model.records import Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_command
 from statemachine.protocol.commands import RenewSession, Start
+from tests.support.marks import long_cases
 from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target
 
 
@@ -57,7 +58,7 @@ def test_max_runs_ignores_ticks_skipped_for_overlap(cluster: MemoryCluster) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("policy", ["allow", "skip"])
+@pytest.mark.parametrize("policy", ["skip", *long_cases("allow")])
 @pytest.mark.parametrize("event", ["pause", "reschedule", "crash"])
 def test_max_runs_is_exact_when_reserved_ticks_do_not_execute(cluster: MemoryCluster, policy: str, event: str) -> None:
     fields: dict[str, Any] = {"max_runs": 3, "overlap_policy": policy, "start_deadline_s": 1}

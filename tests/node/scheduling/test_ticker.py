@@ -26,6 +26,7 @@ from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, Fire
 from statemachine.queries.read_view import TimerDue
 from statemachine.store.keys import bucket_of, run_id_of
+from tests.support.marks import example_count
 from tests.support.node.ticker import BEGIN_MS, CLUSTER, State, ticker
 
 AHEAD_MS = round(CLUSTER.look_ahead_s * 1000)
@@ -414,7 +415,7 @@ class Outages(RuleBasedStateMachine):
 
 
 TestOutages = pytest.mark.slow(Outages.TestCase)
-TestOutages.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
+TestOutages.settings = settings(max_examples=example_count(60), stateful_step_count=30, deadline=None)
 
 
 def test_a_backlog_of_one_team_does_not_delay_another_team() -> None:

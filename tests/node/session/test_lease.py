@@ -23,6 +23,7 @@ from node.session.lease import (
     SetDraining,
     Shutdown,
 )
+from tests.support.marks import example_count
 
 CLUSTER = ClusterSettings()
 
@@ -256,7 +257,7 @@ delays = st.floats(0.0, 8.0)
 
 
 @pytest.mark.slow
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=example_count(200), deadline=None)
 @given(
     steps=st.lists(st.floats(0.01, 3.0), min_size=5, max_size=30),
     there=st.lists(delays, min_size=30, max_size=30),

@@ -21,6 +21,7 @@ from node.worker.timers import (
     Superseded,
 )
 from statemachine.protocol.events import RunClaimed
+from tests.support.marks import example_count
 from tests.support.node.worker import claim
 
 pytestmark = pytest.mark.slow
@@ -244,7 +245,7 @@ class Claims(RuleBasedStateMachine):
 
 
 TestClaims = Claims.TestCase
-TestClaims.settings = settings(max_examples=100, stateful_step_count=30, deadline=None)
+TestClaims.settings = settings(max_examples=example_count(100), stateful_step_count=30, deadline=None)
 
 
 def test_another_team_overtakes_a_burst_and_nothing_starts_early() -> None:

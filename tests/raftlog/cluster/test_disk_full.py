@@ -18,6 +18,7 @@ from raftlog.base.errors import DiskFull, LogError, LogStartError, OutcomeUnknow
 from raftlog.base.interface import Lane
 from raftlog.ipc.client import LogClient
 from raftlog.storage.corruption import FREE_SPACE
+from tests.support.marks import long_cases
 from tests.support.ports import free_port
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import LogCluster
@@ -96,6 +97,7 @@ def rejects_clients(client: LogClient) -> bool:
     return client.status.rejects_clients
 
 
+@pytest.mark.long(repeat=True)
 async def test_leader_with_low_disk_transfers_leadership_and_rejects_only_its_own_clients(
     cluster: LogCluster, disks: dict[str, SmallDisk]
 ) -> None:
@@ -124,7 +126,7 @@ async def test_leader_with_low_disk_transfers_leadership_and_rejects_only_its_ow
     assert cluster.ledger_of(low).keys() >= {*writers.acknowledged, b"a result", b"a client's, again"}
 
 
-@pytest.mark.parametrize("whose", ["a follower's", "the leader's"])
+@pytest.mark.parametrize("whose", ["the leader's", *long_cases("a follower's")])
 async def test_node_with_full_disk_isolates_itself_and_recovers(
     cluster: LogCluster, disks: dict[str, SmallDisk], whose: str
 ) -> None:
@@ -155,6 +157,7 @@ async def test_node_with_full_disk_isolates_itself_and_recovers(
     assert cluster.ledger_of(full).keys() >= {*before, b"after"}
 
 
+@pytest.mark.long(repeat=True)
 async def test_all_nodes_reject_clients_when_a_quorum_is_low_on_disk(
     cluster: LogCluster, disks: dict[str, SmallDisk]
 ) -> None:

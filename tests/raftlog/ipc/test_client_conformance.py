@@ -8,6 +8,7 @@ import pytest
 import pytest_asyncio
 
 from raftlog.ipc.client import LogClient
+from tests.support.marks import long_cases
 from tests.support.raftlog.conformance import LogConformance
 from tests.support.raftlog.ledger import Ledger
 from tests.support.raftlog.log_cluster import LogCluster
@@ -38,7 +39,7 @@ class ProcessHarness:
         self._ledger.close()
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module", params=["alone", "leader", "follower"])
+@pytest_asyncio.fixture(scope="module", loop_scope="module", params=["alone", "follower", *long_cases("leader")])
 async def role(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> AsyncIterator[tuple[str, LogCluster]]:

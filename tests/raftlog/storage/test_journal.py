@@ -11,6 +11,7 @@ from raftlog.base.errors import LogFatalError
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
+from tests.support.marks import example_count
 from tests.support.raftlog.bench import entries_of
 
 
@@ -152,7 +153,7 @@ APPENDS = st.lists(st.tuples(st.integers(0, 3), st.integers(1, 4), st.integers(1
 """Tuples of (distance from the end, number of entries, term increase + 1)."""
 
 
-@settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=example_count(60), suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(appends=APPENDS, cache_bytes=st.sampled_from([0, 30, 1 << 20]), reopen=st.booleans())
 def test_journal_matches_a_list_model(
     tmp_path_factory: pytest.TempPathFactory, appends: list[tuple[int, int, int]], cache_bytes: int, reopen: bool

@@ -14,6 +14,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from statemachine.store.keys import U64, team_prefix
 from statemachine.store.usage import add_to_count
+from tests.support.marks import long_cases
 from tests.support.statemachine.driver import NOW_MS, Driver, put_job
 
 DAILY, OVERFLOW, CALLERS = 16, 6, 6
@@ -85,7 +86,7 @@ FLOODS: dict[str, Callable[[int], list[c.Command]]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("flood", FLOODS)
-@pytest.mark.parametrize("tokens", [1, 50])
+@pytest.mark.parametrize("tokens", [50, *long_cases(1)])
 @pytest.mark.parametrize("team", ["t", None])
 def test_a_flood_removes_no_earlier_entry(
     driver: Driver, small: None, flood: str, tokens: int, team: str | None
@@ -110,7 +111,7 @@ def test_a_deletion_between_two_floods_is_kept(driver: Driver, small: None, floo
     assert ("delete_job", "victim", "ok") in [(entry.verb, entry.about, entry.code) for entry in entries(driver)]
 
 
-@pytest.mark.slow
+@pytest.mark.long(repeat=True)
 def test_a_deletion_survives_90_000_rejected_creates_at_the_real_limits(driver: Driver) -> None:
     send(driver, put_job("A"), put_job("victim"), delete("victim"))
     rejected = batch(*[put_job("F", name="job A")] * 250)

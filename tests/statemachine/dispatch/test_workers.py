@@ -16,6 +16,7 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run
 from statemachine.store.checksums import Cursor, Transaction
+from tests.support.marks import long_cases
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, put_job, tick
 from tests.support.statemachine.runs import claims, finish, manual, open_node, run_now, teams_of
 from tests.support.statemachine.workers import expire, from_worker, open_worker, renew_workers, worker_token
@@ -166,7 +167,7 @@ def test_rows_read_by_an_apply_do_not_depend_on_the_number_of_workers(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, *long_cases(1, 2, 3)])
 def test_random_history_keeps_the_indexes_exact_and_leaves_no_slot_idle(cluster: Driver, seed: int) -> None:
     rng = random.Random(seed)
     cluster.apply(put_job("B", team="u", run_on={"zone": "a"}), put_job("C", team="u"))

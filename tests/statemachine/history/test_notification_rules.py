@@ -17,6 +17,7 @@ from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptOutcome, JobStats, RollupEntry, RunState, SkipReason
 from statemachine.protocol import commands as c
 from statemachine.protocol.events import RunClaimed
+from tests.support.marks import example_count
 from tests.support.statemachine.driver import NOW_MS, put_job, scratch_driver
 
 ALL = ("dead", "failed", "recovered", "late", "skipped")
@@ -146,7 +147,7 @@ NOTIFIES = st.builds(
 
 
 @pytest.mark.slow
-@settings(max_examples=200)
+@settings(max_examples=example_count(200))
 @given(NOTIFIES, st.lists(STEPS, max_size=40))
 def test_random_results_respect_thresholds_and_silence(notify: Notify, steps: list[tuple[RunState, int]]) -> None:
     listener, dead, last_dead_ms, failing = Listener(notify), 0, -(10**9), False

@@ -15,6 +15,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode, encode_command
 from statemachine.protocol.commands import RepairTable
 from statemachine.store.keys import bucket_of, due_key
+from tests.support.marks import example_count
 from tests.support.statemachine.driver import VERSION, Driver, Proposal, scratch_driver
 from tests.support.statemachine.reference.histories import SLOW
 from tests.support.statemachine.samples import COMMANDS
@@ -51,7 +52,7 @@ def set_up(driver: Driver) -> None:
     driver.put("A", first_due_ms=5000)
 
 
-@settings(SLOW, max_examples=40)
+@settings(SLOW, max_examples=example_count(40))
 @given(st.lists(st.binary(max_size=60), min_size=1, max_size=10))
 def test_random_bytes(data: list[bytes]) -> None:
     with scratch_driver() as driver:
@@ -78,7 +79,7 @@ def _mutated(value: Any, draw: st.DrawFn) -> Any:
     return draw(VALUES)
 
 
-@settings(SLOW, max_examples=150)
+@settings(SLOW, max_examples=example_count(150))
 @given(st.lists(mutated_commands(), min_size=1, max_size=8))
 def test_mutated_commands(data: list[bytes]) -> None:
     with scratch_driver() as driver:
@@ -180,7 +181,7 @@ BOUNDARY_COMMANDS: st.SearchStrategy[c.Command] = st.one_of(
 )
 
 
-@settings(SLOW, max_examples=150)
+@settings(SLOW, max_examples=example_count(150))
 @given(st.lists(BOUNDARY_COMMANDS, min_size=1, max_size=12))
 def test_boundary_values(commands: list[c.Command]) -> None:
     with scratch_driver() as driver:
@@ -191,7 +192,7 @@ def test_boundary_values(commands: list[c.Command]) -> None:
 @given(
     node=TEXTS, incarnation=EDGES, seq=EDGES, acknowledged=EDGES, commands=st.lists(st.binary(max_size=4), max_size=3)
 )
-@settings(SLOW, max_examples=100)
+@settings(SLOW, max_examples=example_count(100))
 def test_random_proposal_ids(**fields: Any) -> None:
     with scratch_driver() as driver:
         for _ in range(2):

@@ -15,6 +15,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_backfill, decode_run, decode_stats
 from statemachine.store.keys import U64
+from tests.support.marks import example_count
 from tests.support.statemachine.driver import Driver, Outcome, scratch_driver
 from tests.support.statemachine.reference.histories import (
     NODES,
@@ -195,7 +196,7 @@ def state_of_model(model: Model) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-@settings(SLOW, max_examples=100)
+@settings(SLOW, max_examples=example_count(100))
 @given(PROPOSALS)
 def test_the_machine_matches_the_model(history: list[list[int]]) -> None:
     play(history)

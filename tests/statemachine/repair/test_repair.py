@@ -15,6 +15,7 @@ from statemachine.protocol.commands import HEALTHY, RepairItem
 from statemachine.repair.defects import Defect
 from statemachine.store.keys import U64, session_prefix, split_session_key
 from statemachine.store.tables import TABLE_NAMES
+from tests.support.marks import example_count, long_cases
 from tests.support.statemachine.damage import REPAIR_TABLES, drop, find_stuck, put, repair_everything
 from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, fire, scratch_driver, tick
 from tests.support.statemachine.reference.histories import PROPOSALS, SLOW, commands, initial_commands, random_history
@@ -124,14 +125,14 @@ def found(driver: Driver) -> list[tuple[str, str]]:
 
 
 @pytest.mark.slow
-@settings(SLOW, max_examples=40)
+@settings(SLOW, max_examples=example_count(40))
 @given(PROPOSALS)
 def test_only_overdue_rows_are_repaired(history: list[list[int]]) -> None:
     play(history)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", (*range(3), 40, 41, 42))
+@pytest.mark.parametrize("seed", [0, 40, *long_cases(1, 2, 41, 42)])
 def test_only_overdue_rows_are_repaired_in_a_long_history(seed: int) -> None:
     play(random_history(seed))
 

@@ -17,6 +17,7 @@ from horae.cli.job.manifest import manifest_of
 from horae.cli.support.manifests import dump_yaml, read_manifests
 from statemachine.model.targets import TARGET_TYPES
 from tests.support.horae.cli import Horae, create, shown_job
+from tests.support.marks import example_count
 
 pytestmark = pytest.mark.slow
 
@@ -95,7 +96,7 @@ FIELDS = struct(
 
 
 @pytest.mark.parametrize("kind", TARGET_TYPES)
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=example_count(25), deadline=None)
 @given(data=st.data())
 def test_applying_an_export_changes_nothing(kind: str, data: st.DataObject, tmp_path_factory: Any) -> None:
     body = data.draw(FIELDS) | data.draw(SCHEDULES) | {"target": data.draw(TARGETS[kind])}

@@ -1,0 +1,15 @@
+"""Installation of Python packages into a test's virtual environment."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.paths import ROOT
+
+
+def install(python: Path, *packages: str | Path) -> None:
+    """Install packages with the locked versions of their dependencies, which uv links from its cache."""
+    uv = [sys.executable, "-m", "uv", "--quiet", "--system-certs", "pip", "install", "--python", python]
+    subprocess.run([*uv, "--constraint", ROOT / "requirements.lock", *packages], check=True)
