@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar, NamedTuple
 
-from bench.harness.api import Api, Json, spread
+from bench.harness.api import Json
 from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
-from bench.harness.jobs import final_runs
+from bench.harness.jobs import create_jobs, final_runs, names
 from bench.harness.stats import Round, percentile, start_delay_s, unix_s
 from bench.harness.targets import Target, at_most
 from node.base.clock import rfc3339
@@ -49,22 +49,17 @@ class Fairness:
         return f"one team with {crowd}, another with 1 run/s, --slots {self.slots}"
 
     async def measure(self, env: Environment) -> Round:
+        clock, target = env.clock, env.receiver.target
+
+        def each(number: int) -> Json:
+            return {"target": target(delay_s=self.hold_time_s(number))}
+
         async with env.cluster(flags=["--slots", str(self.slots)]) as (_, api):
-            clock, url = env.clock, env.receiver.url
-            single = await self._create(api, "single", "single", url=url(), schedule="@every 1s")
+            [single] = await create_jobs(api, ["single"], team="single", target=target(), schedule="@every 1s")
             alone_ms = clock.wall_ms() + round(self.lead_s * 1000)
             await asyncio.sleep(self.lead_s + self.alone_s)
             due_ms = math.ceil(clock.wall_ms() / 1000 + self.lead_s + self.jobs / CREATES_PER_S) * 1000
-            crowd = await spread(
-                range(self.jobs),
-                lambda number: self._create(
-                    api,
-                    f"crowd-{number}",
-                    "crowd",
-                    url=url(delay_s=self.hold_time_s(number)),
-                    run_at=rfc3339(due_ms),
-                ),
-            )
+            crowd = await create_jobs(api, names("crowd", self.jobs), each, team="crowd", run_at=rfc3339(due_ms))
             if clock.wall_ms() >= due_ms:
                 raise BenchFailed(f"creating {self.jobs} jobs took longer than estimated")
             runs = await final_runs(api, crowd, "", timeout_s=due_ms / 1000 - clock.wall_ms() / 1000 + FINISH_TIMEOUT_S)
@@ -81,11 +76,6 @@ class Fairness:
         With equal hold times, all slots would free up together and the small team could not get one in between.
         """
         return self.hold_s * (0.1 + 1.8 * (number * GOLDEN % 1))
-
-    async def _create(self, api: Api, name: str, team: str, *, url: str, **fields: str) -> str:
-        target = {"type": "http", "url": url}
-        body = {"name": name, "team": team, "target": target, "idempotency_key": name, **fields}
-        return str((await api.call("POST", "/v1/jobs", json=body))["job_id"])
 
 
 class Spans(NamedTuple):

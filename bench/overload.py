@@ -6,13 +6,13 @@ import asyncio
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import ClassVar
 
 from prometheus_client.parser import text_string_to_metric_families
 
 from bench.harness.api import Api, Json
 from bench.harness.benchmark import Environment
+from bench.harness.cpu import memory_bytes
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, names
 from bench.harness.stats import DELAY_P99, Round
@@ -88,7 +88,7 @@ class Overload:
                 raise BenchFailed(f"the cluster did not recover within {RECOVERY_TIMEOUT_S} s")
             await asyncio.sleep(SAMPLE_EVERY_S)
             samples.append(await _metrics(api))
-            memory_mib = max(memory_mib, *(_memory_mib(cluster.pid(name)) for name in cluster.running))
+            memory_mib = max(memory_mib, *(memory_bytes(cluster, name) / 2**20 for name in cluster.running))
             if now_s + SAMPLE_EVERY_S <= ticks_s.stop:
                 done_in_time = samples[-1]["horae_runs_total"]
         first, last = samples[0], samples[-1]
@@ -128,10 +128,3 @@ async def _metrics(api: Api) -> Counter[str]:
             if sample.labels.get("outcome") != "skipped" and sample.value < float("inf"):
                 totals[sample.name] += int(sample.value)
     return totals
-
-
-def _memory_mib(pid: int) -> float:
-    """Return the memory of a process and its children, apart from mapped files."""
-    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return int(status["RssAnon"].split()[0]) / 1024 + sum(_memory_mib(int(child)) for child in children)

@@ -14,6 +14,7 @@ from node.archive.peers import ArchivePeers, Transport
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.context import NodeContext
 from node.base.encryption import SecretCipher
 from node.base.s3 import S3Store
 from node.base.ulid import UlidSource
@@ -96,6 +97,7 @@ def compose(
     """Build a node. It does no background work until its runtime is run."""
     skews = ClockSkews(deps.clock, config.node)
     clock = CorrectedClock(deps.clock, skews)
+    context = NodeContext(config, deps.log, deps.reader, clock)
     backup_interval_s = None if deps.backups is None else deps.backups.interval_s
     metrics = Metrics(
         reader=deps.reader,
@@ -113,22 +115,12 @@ def compose(
         archive_status=lambda: archive.status(),
     )
     peers = ArchivePeers(deps.archive_transport, config.keys, deps.reader)
-    delivery = Delivery(
-        config=config,
-        reader=deps.reader,
-        clock=clock,
-        sender=deps.sender,
-        alerts=deps.alerts,
-        tails=LogTails(config.node, deps.logs, peers),
-    )
+    delivery = Delivery(context, sender=deps.sender, alerts=deps.alerts, tails=LogTails(config.node, deps.logs, peers))
     runtime = Runtime(
-        config=config,
-        log=deps.log,
-        reader=deps.reader,
+        context,
         executors=deps.executors,
         delivery=delivery,
         logs=deps.logs,
-        clock=clock,
         skews=skews,
         random=deps.random.random,
         random_bytes=deps.random.randbytes,
@@ -154,7 +146,7 @@ def compose(
         allow_link_local=allow_link_local,
         backup_interval_s=backup_interval_s,
     )
-    archive = Archive(shared, config, deps.logs)
+    archive = Archive(shared, context, deps.logs)
     for loop in (archive.archiver.archive_forever, archive.archiver.maintain_forever, archive.replica.run):
         runtime.add_loop("archive", loop)
     history = RunHistory(shared, keep_days=config.runs_keep_days)

@@ -8,8 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor
-from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.context import NodeContext, NodePart
 from node.base.encryption import SecretCipher
 from node.base.isolation import Component, run_with_cleanup, supervise
 from node.gateway.gateway import Gateway
@@ -39,7 +38,7 @@ from node.worker.timers import ClaimKey
 from node.worker.worker import Worker
 from raftlog.base.config import MIB
 from raftlog.base.errors import LogError
-from raftlog.base.interface import EVERY_NODE, Log, LogStatus
+from raftlog.base.interface import EVERY_NODE, LogStatus
 from statemachine.model.history_files import DAY_MS
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import Session
@@ -61,7 +60,6 @@ from statemachine.protocol.events import (
     StopRequested,
     WithdrawRequested,
 )
-from statemachine.reader import StateReader
 from statemachine.store.keys import kind_of_lane
 
 if TYPE_CHECKING:
@@ -78,22 +76,16 @@ LEADERSHIP_TRANSFER_S = 1.0
 logger = logging.getLogger(__name__)
 
 
-class Runtime:
-    """All parts of a node except its API. The caller owns `log` and `reader`.
-
-    `clock` is corrected for skew.
-    """
+class Runtime(NodePart):
+    """All parts of a node except its API. The caller owns the log and the reader."""
 
     def __init__(
         self,
+        context: NodeContext,
         *,
-        config: NodeConfig,
-        log: Log,
-        reader: StateReader,
         executors: Mapping[str, Executor],
         delivery: Delivery,
         logs: RunLogs,
-        clock: Clock,
         skews: ClockSkews,
         random: Callable[[], float],
         random_bytes: Callable[[int], bytes],
@@ -102,11 +94,9 @@ class Runtime:
         tzdata: str,
         tracer: AttemptTracer | None = None,
     ) -> None:
-        self._config = config
-        self._log = log
+        super().__init__(context)
+        config, log, reader, clock = context
         self._logs = logs
-        self._clock = clock
-        self._reader = reader
         self._tzdata = tzdata
         self._other_tzdata: dict[str, str] = {}
         self._skews = skews
@@ -114,7 +104,7 @@ class Runtime:
         self._key_check = KeyCheck(config.keys, reader)
         self.loop_lag = LoopLag(clock.monotonic)
         self.probe = QuorumProbe(log, clock, every_s=config.quorum_probe_every_s)
-        self.heartbeats = Heartbeats(config=config, log=log, clock=clock)
+        self.heartbeats = Heartbeats(context)
         session_client = SessionClient(
             config=config,
             log=log,
@@ -145,11 +135,8 @@ class Runtime:
             tracer=tracer,
         )
         self.gateway = Gateway(
-            config=config,
-            log=log,
-            reader=reader,
+            context,
             logs=logs,
-            clock=clock,
             knows_time=skews.knows_time,
             heartbeats=self.heartbeats,
             probe=self.probe,
@@ -165,16 +152,12 @@ class Runtime:
             backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
             session=lambda: self.worker.session,
         )
-        self._leader = LeaderLoop(config=config, log=log, reader=reader, clock=clock)
-        self._timekeeper = TimekeeperLoop(
-            config=config, log=log, reader=reader, clock=clock, skews=skews, probe=self.probe
-        )
-        self._retention = RetentionLoop(config=config, log=log, reader=reader, clock=clock)
-        self._tick_check = TickCheckLoop(config=config, log=log, reader=reader, clock=clock, tzdata=tzdata)
-        self._reencryption = ReencryptionLoop(
-            config=config, log=log, reader=reader, clock=clock, random_bytes=random_bytes
-        )
-        self._notifier = Notifier(config=config, log=log, reader=reader, clock=clock, delivery=delivery)
+        self._leader = LeaderLoop(context)
+        self._timekeeper = TimekeeperLoop(context, skews=skews, probe=self.probe)
+        self._retention = RetentionLoop(context)
+        self._tick_check = TickCheckLoop(context, tzdata=tzdata)
+        self._reencryption = ReencryptionLoop(context, random_bytes=random_bytes)
+        self._notifier = Notifier(context, delivery=delivery)
         self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
         self._shutdown_steps: list[Callable[[], Awaitable[None]]] = [self.worker.drain]

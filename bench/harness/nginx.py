@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import resource
 import shutil
 import subprocess
 import sys
@@ -18,6 +17,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from bench.harness.errors import BenchFailed
+from executor.base import open_files
 from node.base.clock import SystemClock
 from node.launcher.process import death_signal
 
@@ -63,7 +63,7 @@ async def run_nginx(directory: Path, http_port: int, https_port: int) -> AsyncIt
     """Run nginx on loopback, with its files in the new `directory`. Raises BenchFailed if it does not start."""
     command = (find_nginx(), "-p", str(directory), "-c", "nginx.conf")
     _write_files(directory, http_port, https_port)
-    raise_file_limit()
+    open_files.raise_limit()  # nginx inherits it
     with (directory / "error.log").open("a") as errors:
         process = await asyncio.create_subprocess_exec(
             *command, stdin=subprocess.DEVNULL, stderr=errors, preexec_fn=death_signal()
@@ -75,12 +75,6 @@ async def run_nginx(directory: Path, http_port: int, https_port: int) -> AsyncIt
         if process.returncode is None:
             process.kill()
         await process.wait()
-
-
-def raise_file_limit() -> None:
-    """Allow as many open files as possible. nginx, the nodes and the workers inherit the limit."""
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
 
 
 def _write_files(directory: Path, http: int, https: int) -> None:

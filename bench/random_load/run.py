@@ -16,13 +16,14 @@ from pathlib import Path
 from bench.harness.api import Api, Json, Refused, spread
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import FINAL, PAGE, create_jobs, names
-from bench.harness.nginx import HOSTS, TRUSTED, raise_file_limit, write_certificates
+from bench.harness.nginx import HOSTS, TRUSTED, write_certificates
 from bench.harness.stats import unix_s
 from bench.random_load.bound import lower_bound, measure_costs
 from bench.random_load.checks import SESSION_METRICS, Call, check_calls, check_log, check_metrics, deadline_s
 from bench.random_load.server import Server
 from bench.random_load.workload import LEASE_S, TICK_EVERY_S, Job, Workload
 from bench.run import explain
+from executor.base import open_files
 from node.base.clock import SystemClock, cpu_time_s, rfc3339
 from node.launcher.cluster import LocalCluster
 
@@ -38,7 +39,7 @@ async def run_workload(workload: Workload, show: Show, *, program: Sequence[str]
 
     After a failure, the nodes' logs are kept in a new directory under `directory`.
     """
-    raise_file_limit()
+    open_files.raise_limit()
     # The Raft process of release 0.5.0 would import Horae from the working directory.
     with tempfile.TemporaryDirectory(prefix="horae-bench-", dir=directory) as name, contextlib.chdir(name):
         root = Path(name)

@@ -121,19 +121,15 @@ def run_node(settings: ServeSettings, on_listening: Callable[[], None] | None = 
     tls = NodeTls.of(settings, SystemClock().wall_ms)
     tracer = set_up_process(settings, settings.node_id)
     try:
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(_serve(settings, keys, tracer, tls, sign_on, on_listening))
+        uvloop.run(_serve(settings, keys, tracer, tls, sign_on, on_listening))
     except StoppedEarly:
         return 0
-    except LogHalted as error:
-        logger.critical("node %s is exiting: %s", settings.node_id, error)
-        return EXIT_UNSUPPORTED_VERSION
     except StartError as error:
         logger.critical("%s", error)
         return 1
-    except (RaftProcessExited, DatabaseDamaged) as error:
+    except (LogHalted, RaftProcessExited, DatabaseDamaged) as error:
         logger.critical("node %s is exiting: %s", settings.node_id, error)
-        return 1
+        return EXIT_UNSUPPORTED_VERSION if isinstance(error, LogHalted) else 1
     except Exception:
         logger.critical("node %s is exiting after an internal error", settings.node_id, exc_info=True)
         return 1

@@ -55,8 +55,7 @@ def run_worker(settings: WorkerSettings) -> int:
     tracer = set_up_process(settings, node)
     code = 0
     try:
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(_run(settings, node, token, tls, tracer))
+        uvloop.run(_run(settings, node, token, tls, tracer))
     except* (JoinRejected, StartError) as errors:
         logger.critical("worker %s is exiting: %s", node, errors.exceptions[0])
         code = EXIT_REJECTED if errors.subgroup(JoinRejected) else 1

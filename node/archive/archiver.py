@@ -16,37 +16,30 @@ from node.archive.compaction import expired_files, find_kept_runs, merges
 from node.archive.manifest import ArchiveError, Manifest, read_manifest
 from node.archive.scan import ArchiveScan, Batch
 from node.archive.store import ArchiveStore
-from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.context import NodeContext, NodePart
 from node.interface.errors import Unavailable
 from node.runlogs.store import RunLogs
-from raftlog.base.interface import Log, Role
+from raftlog.base.interface import Role
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import ARCHIVED_RUNS_MAX
 from statemachine.model.records import Run
 from statemachine.protocol.commands import ArchiveRuns
-from statemachine.reader import StateReader
 
 logger = logging.getLogger(__name__)
 
 
-class Archiver:
+class Archiver(NodePart):
     """Idle on followers, and in a restored cluster until it is resumed."""
 
-    def __init__(
-        self, config: NodeConfig, store: ArchiveStore, run_logs: RunLogs, log: Log, reader: StateReader, clock: Clock
-    ) -> None:
-        self._config = config
+    def __init__(self, context: NodeContext, store: ArchiveStore, run_logs: RunLogs) -> None:
+        super().__init__(context)
         self._store = store
         self._run_logs = run_logs
-        self._log = log
-        self._reader = reader
-        self._clock = clock
-        self._manifest = Manifest(store, log, reader, clock)
-        self._scan = ArchiveScan(reader, config.archive)
+        self._manifest = Manifest(context, store)
+        self._scan = ArchiveScan(self._reader, self._config.archive)
         self._changing = asyncio.Lock()
         """Held while the manifest changes, and until a new file's runs are deleted, so that no merge replaces it."""
-        self._caught_up_s = clock.monotonic()
+        self._caught_up_s = self._clock.monotonic()
         self.last_error: str | None = None
 
     @property

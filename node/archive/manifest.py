@@ -12,10 +12,9 @@ from msgspec.structs import replace
 from node.archive.folder import sha256_of
 from node.archive.peers import COPIED, Copy
 from node.archive.store import ArchiveStore, s3_key
-from node.base.clock import Clock
+from node.base.context import NodeContext, NodePart
 from node.base.proposals import commit
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Log
 from statemachine.model.history_files import HistoryFile
 from statemachine.protocol.commands import ChangeHistoryFiles, Command
 from statemachine.reader import StateReader
@@ -31,18 +30,16 @@ class ArchiveError(Exception):
     """A step failed, and will be tried again. The message is one line for the operator."""
 
 
-class Manifest:
+class Manifest(NodePart):
     """The writer of the manifest. Its methods raise ArchiveError or OSError.
 
     A file is named after the manifest's sequence number, and can only be added at that number. So any node, however
     stale, may delete a file with a lower number than its own manifest that the manifest does not list.
     """
 
-    def __init__(self, store: ArchiveStore, log: Log, reader: StateReader, clock: Clock) -> None:
+    def __init__(self, context: NodeContext, store: ArchiveStore) -> None:
+        super().__init__(context)
         self._store = store
-        self._log = log
-        self._reader = reader
-        self._clock = clock
 
     async def add(self, incoming: Path, draft: HistoryFile, replaced: Sequence[HistoryFile] = ()) -> HistoryFile:
         """Store the temporary file `incoming`, which `draft` describes, and list it in place of `replaced`."""

@@ -10,14 +10,12 @@ from dataclasses import replace
 from node.archive.folder import sequence_of
 from node.archive.manifest import read_manifest
 from node.archive.store import ArchiveStore, s3_key
-from node.base.clock import Clock
-from node.base.config import ArchiveSettings
+from node.base.context import NodeContext, NodePart
 from node.base.tasks import until_next
 from node.interface.cluster import ArchiveStatus
 from node.interface.errors import Unavailable
-from raftlog.base.interface import Log, Role
+from raftlog.base.interface import Role
 from statemachine.model.history_files import HistoryFile
-from statemachine.reader import StateReader
 
 POLL_S = 2.0
 SCRUB_BYTES_PER_S = 2 * 1024 * 1024
@@ -31,17 +29,13 @@ LIST_BUCKET_EVERY_S = 600.0
 logger = logging.getLogger(__name__)
 
 
-class Replica:
+class Replica(NodePart):
     """The loop that runs on every node with a copy of the state."""
 
-    def __init__(
-        self, settings: ArchiveSettings, store: ArchiveStore, log: Log, reader: StateReader, clock: Clock
-    ) -> None:
-        self._settings = settings
+    def __init__(self, context: NodeContext, store: ArchiveStore) -> None:
+        super().__init__(context)
+        self._settings = self._config.archive
         self._store = store
-        self._log = log
-        self._reader = reader
-        self._clock = clock
         self._unlisted_since_s: dict[str, dict[str, float]] = {}
         self._failed: dict[str, float] = {}
         self._unverified: list[HistoryFile] = []

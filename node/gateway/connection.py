@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from node.base.clock import Clock
+from node.base.context import NodeContext, NodePart
 from node.base.tasks import Wakeup
 from node.base.worker_protocol import (
     Channel,
@@ -35,7 +35,6 @@ from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import Undecodable, decode_command, decode_event, encode_command
 from statemachine.protocol.commands import ExpireSession, OpenSession, Start, WorkerRenewal
 from statemachine.protocol.events import RunClaimed, StopRequested, WithdrawRequested
-from statemachine.reader import StateReader
 
 UNSENT_MAX = 16_384
 """Messages waiting for a worker that does not read them, at which it is disconnected."""
@@ -47,11 +46,12 @@ URGENT_BURST = 2 * RENEWALS_IN_FLIGHT_MAX
 """Rate limit on a connection's requests to open, renew and end its session."""
 
 
-class Connection:
+class Connection(NodePart):
     """A connected worker. `receive` and `send` run until the channel closes."""
 
     def __init__(
         self,
+        context: NodeContext,
         channel: Channel,
         *,
         node: str,
@@ -59,23 +59,18 @@ class Connection:
         feed: ClaimFeed,
         logs: LogReceiver,
         requests: Requests,
-        reader: StateReader,
-        clock: Clock,
         knows_time: Callable[[], bool],
-        reconcile_every_s: float,
     ) -> None:
+        super().__init__(context)
         self._channel = channel
         self.node = node
         self.token = token
         self.feed = feed
-        self.heard_s = clock.monotonic()
+        self.heard_s = self._clock.monotonic()
         """When the last frame arrived."""
         self._logs = logs
         self._requests = requests
-        self._reader = reader
-        self._clock = clock
         self._knows_time = knows_time
-        self._reconcile_every_s = reconcile_every_s
         self._session_requests: set[int] = set()
         self._unsent: list[GatewayMessage] = []
         self._urgent_until_s = float("-inf")
@@ -132,11 +127,11 @@ class Connection:
         self.refresh()
 
     async def send(self) -> None:
-        reconcile_at_s = self._clock.monotonic() + self._reconcile_every_s
+        reconcile_at_s = self._clock.monotonic() + self._config.reconcile_every_s
         with suppress(ChannelClosed):
             while True:
                 if is_due := self._clock.monotonic() >= reconcile_at_s:
-                    reconcile_at_s = self._clock.monotonic() + self._reconcile_every_s
+                    reconcile_at_s = self._clock.monotonic() + self._config.reconcile_every_s
                     self._logs.close_revoked()
                 messages = self._update(reconcile=is_due) + self._unsent
                 self._unsent = []

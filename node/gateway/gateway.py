@@ -7,8 +7,7 @@ import logging
 import re
 from collections.abc import Callable, Sequence
 
-from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.context import NodeContext, NodePart
 from node.base.encryption import SecretCipher
 from node.base.isolation import contain
 from node.base.tasks import until_next
@@ -36,13 +35,11 @@ from node.session.quorum_probe import QuorumProbe
 from node.worker.assignment import MemberCallbacks
 from node.worker.target_secrets import TargetSecrets
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Log
 from statemachine.model.records import Token
 from statemachine.model.workers import WorkerSession, team_of, worker_id
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import ClusterPaused, JobDeleted, JobUpdated, SessionEnded
 from statemachine.queries.read_view import ReadView
-from statemachine.reader import StateReader
 
 CHECK_EVERY_S = 1.0
 """Interval at which tokens are checked, and so the longest time that a revoked token stays connected."""
@@ -57,34 +54,26 @@ LOCAL_WORKER_ID = re.compile(r"[^/]+-w[0-9]+")
 logger = logging.getLogger(__name__)
 
 
-class Gateway:
+class Gateway(NodePart):
     """The workers that are connected to this member."""
 
     def __init__(
         self,
+        context: NodeContext,
         *,
-        config: NodeConfig,
-        log: Log,
-        reader: StateReader,
         logs: RunLogs,
-        clock: Clock,
         knows_time: Callable[[], bool],
         heartbeats: Heartbeats,
         probe: QuorumProbe,
         has_lease: Callable[[], bool],
     ) -> None:
-        self._config = config
-        self._log = log
-        self._reader = reader
+        super().__init__(context)
         self._logs = logs
-        self._clock = clock
         self._knows_time = knows_time
         self._has_lease = has_lease
-        self._secrets = TargetSecrets(reader, SecretCipher(config.keys))
-        self._requests = Requests(
-            config=config, log=log, reader=reader, clock=clock, heartbeats=heartbeats, probe=probe, has_lease=has_lease
-        )
-        self._callbacks = MemberCallbacks(config, lambda: log.status.members)
+        self._secrets = TargetSecrets(self._reader, SecretCipher(self._config.keys))
+        self._requests = Requests(self._context, heartbeats=heartbeats, probe=probe, has_lease=has_lease)
+        self._callbacks = MemberCallbacks(self._config, lambda: self._log.status.members)
         self._connections: dict[str, Connection] = {}
         self._members = Members(addresses=())
         self._changed_jobs: set[str] = set()
@@ -170,16 +159,14 @@ class Gateway:
 
     def _connection(self, channel: Channel, node: str, token: Token) -> Connection:
         return Connection(
+            self._context,
             channel,
             node=node,
             token=token,
             feed=ClaimFeed(node, token, secrets=self._secrets, callbacks=self._callbacks),
             logs=LogReceiver(node, token, logs=self._logs, reader=self._reader),
             requests=self._requests,
-            reader=self._reader,
-            clock=self._clock,
             knows_time=self._knows_time,
-            reconcile_every_s=self._config.reconcile_every_s,
         )
 
     async def _serve(self, connection: Connection, first: bytes) -> None:

@@ -8,14 +8,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, Protocol
 
-from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.context import NodeContext, NodePart
 from node.base.tasks import Tasks
 from node.base.worker_protocol import PROPOSE_WAIT_S
 from node.session.heartbeats import Heartbeats
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError, OutcomeUnknown
-from raftlog.base.interface import Lane, Lease, Log
+from raftlog.base.interface import Lane, Lease
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.fair_share import within_share
 from statemachine.model.limits import WORKER_RENEWALS_MAX
@@ -25,7 +24,6 @@ from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import decode_reply, encode_command, encode_reply
 from statemachine.protocol.commands import PlainReply, RenewWorkers, RenewWorkersReply, WorkerRenewal, WorkerRequest
 from statemachine.queries.read_view import ReadView
-from statemachine.reader import StateReader
 
 RENEW_BATCH_S = 0.1
 """Time for which renewals are collected into one heartbeat or command."""
@@ -80,7 +78,7 @@ class _Renewal:
             self.requester.respond(self.request_id, reply)
 
 
-class Requests:
+class Requests(NodePart):
     """The proposer for workers. The state machine authorizes each request (statemachine/cluster/worker_sessions.py).
 
     Only renewals use the urgent lane, so that workers cannot delay the members' own. `has_lease` returns whether those
@@ -88,20 +86,9 @@ class Requests:
     """
 
     def __init__(
-        self,
-        *,
-        config: NodeConfig,
-        log: Log,
-        reader: StateReader,
-        clock: Clock,
-        heartbeats: Heartbeats,
-        probe: QuorumProbe,
-        has_lease: Callable[[], bool],
+        self, context: NodeContext, *, heartbeats: Heartbeats, probe: QuorumProbe, has_lease: Callable[[], bool]
     ) -> None:
-        self._config = config
-        self._log = log
-        self._reader = reader
-        self._clock = clock
+        super().__init__(context)
         self._heartbeats = heartbeats
         self._probe = probe
         self._has_lease = has_lease

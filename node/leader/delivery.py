@@ -16,14 +16,13 @@ from executor.http.signing import signature_headers, signing_key
 from node.alerts.destinations import Service, service_of
 from node.alerts.message import Message, log_text
 from node.alerts.sender import AlertSender
-from node.base.clock import Clock, rfc3339
-from node.base.config import NodeConfig
+from node.base.clock import rfc3339
+from node.base.context import NodeContext, NodePart
 from node.base.encryption import SecretCipher
 from node.leader.log_tails import LogTails
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from statemachine.model.job_spec import NotifyEvent
 from statemachine.model.records import Job, Notification
-from statemachine.reader import StateReader
 from statemachine.store.keys import parse_run_id
 
 USER_AGENT = "Horae"
@@ -191,23 +190,12 @@ def _due_at(notification: Notification) -> str:
     return rfc3339(key.due_ms)
 
 
-class Delivery:
+class Delivery(NodePart):
     """Sends notifications. Each method returns None on success, or an error message without secrets."""
 
-    def __init__(
-        self,
-        *,
-        config: NodeConfig,
-        reader: StateReader,
-        clock: Clock,
-        sender: Sender,
-        alerts: AlertSender,
-        tails: LogTails,
-    ) -> None:
-        self._config = config
-        self._secrets = TargetSecrets(reader, SecretCipher(config.keys))
-        self._reader = reader
-        self._clock = clock
+    def __init__(self, context: NodeContext, *, sender: Sender, alerts: AlertSender, tails: LogTails) -> None:
+        super().__init__(context)
+        self._secrets = TargetSecrets(self._reader, SecretCipher(self._config.keys))
         self._sender = sender
         self._alerts = alerts
         self._tails = tails

@@ -7,8 +7,7 @@ import logging
 from collections.abc import Callable, Iterable
 from itertools import filterfalse
 
-from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.context import NodeContext, NodePart
 from node.base.proposals import commit
 from node.base.tasks import Tasks, Wakeup, until_next
 from node.base.wording import plural
@@ -16,7 +15,7 @@ from node.leader.coordinator import Action, Coordinator, LeaderCommand
 from node.leader.pause_ends import PauseEnds
 from node.leader.repair import Repairer
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Lease, Log, LogStatus, Role
+from raftlog.base.interface import Lane, Lease, LogStatus, Role
 from statemachine.cluster.upgrades import newest_versions
 from statemachine.model import cluster_version
 from statemachine.model.records import Session
@@ -37,7 +36,6 @@ from statemachine.protocol.commands import (
     WakeGroups,
 )
 from statemachine.queries.read_view import ReadView
-from statemachine.reader import StateReader
 from statemachine.repair.defects import subject_of
 from statemachine.runs.lifecycle import RUN_ID_AT
 
@@ -53,18 +51,15 @@ UPGRADE_WAIT_S = 15 * 60
 logger = logging.getLogger(__name__)
 
 
-class LeaderLoop:
+class LeaderLoop(NodePart):
     """Loop that steps the coordinator and the repair scan and proposes their commands. Idle on followers."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock) -> None:
-        self._config = config
-        self._log = log
-        self._reader = reader
-        self._clock = clock
-        self._coordinator = Coordinator(config.cluster)
+    def __init__(self, context: NodeContext) -> None:
+        super().__init__(context)
+        self._coordinator = Coordinator(self._config.cluster)
         self._repairer = Repairer()
         self._repaired_index = 0
-        self._pause_ends = PauseEnds(reader, clock, self._commit)
+        self._pause_ends = PauseEnds(self._reader, self._clock, self._commit)
         self._term: int | None = None
         self._version_check_s = float("-inf")
         self._raise_by_s: float | None = None

@@ -16,21 +16,19 @@ from typing import NamedTuple
 
 from executor.base import watchdog
 from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
-from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.context import NodeContext, NodePart
 from node.base.isolation import contain
 from node.base.proposals import commit
 from node.base.tasks import Tasks, until_next
 from node.leader.delivery import Delivery, digest_id, message_id
 from node.leader.digests import DIGEST_MAX, Channel, Pacer, channel_of
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Log, Role
+from raftlog.base.interface import Role
 from statemachine.model.fair_share import within_share
 from statemachine.model.limits import DETAIL_LENGTH_MAX, OUTBOX_MAX
 from statemachine.model.records import Notification
 from statemachine.model.targets import host_of
 from statemachine.protocol.commands import ReportNotification
-from statemachine.reader import StateReader
 
 DELIVER_EVERY_S = 0.5
 """Interval at which the outbox is polled."""
@@ -62,14 +60,11 @@ class Slot(NamedTuple):
     job_id: str
 
 
-class Notifier:
+class Notifier(NodePart):
     """Loop that sends due notifications and reports the results. Idle on followers."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock, delivery: Delivery) -> None:
-        self._config = config
-        self._log = log
-        self._reader = reader
-        self._clock = clock
+    def __init__(self, context: NodeContext, *, delivery: Delivery) -> None:
+        super().__init__(context)
         self._delivery = delivery
         self._pacer = Pacer()
         self._in_progress: set[OutboxKey] = set()

@@ -12,18 +12,16 @@ from collections.abc import Callable
 from hashlib import sha256
 from itertools import islice
 
-from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.context import NodeContext, NodePart
 from node.base.encryption import DecryptionError, SecretCipher
 from node.base.proposals import commit
 from node.base.tasks import until_next
 from node.session.key_check import newer_reports
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Log, Role
+from raftlog.base.interface import Role
 from statemachine.model.limits import REENCRYPTED_SECRETS_MAX
 from statemachine.protocol.commands import ReencryptItem, ReencryptSecrets
 from statemachine.queries.read_view import ReadView
-from statemachine.reader import StateReader
 
 IDLE_S = 1.0
 STEP_PAUSE_S = 0.01
@@ -33,18 +31,13 @@ SCANNED_MAX = 256
 logger = logging.getLogger(__name__)
 
 
-class ReencryptionLoop:
+class ReencryptionLoop(NodePart):
     """Loop that moves secrets to the primary key in small batches."""
 
-    def __init__(
-        self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock, random_bytes: Callable[[int], bytes]
-    ) -> None:
-        self._config = config
-        self._log = log
-        self._reader = reader
-        self._clock = clock
+    def __init__(self, context: NodeContext, *, random_bytes: Callable[[int], bytes]) -> None:
+        super().__init__(context)
         self._random_bytes = random_bytes
-        self._cipher = SecretCipher(config.keys)
+        self._cipher = SecretCipher(self._config.keys)
         self._after: tuple[str, str] | None = None
         self._corrupt: set[tuple[str, str, int]] = set()
 

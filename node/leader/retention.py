@@ -10,18 +10,16 @@ import asyncio
 import logging
 from collections.abc import Sequence
 
-from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.context import NodeContext, NodePart
 from node.base.isolation import contain
 from node.base.proposals import commit
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Log, Role
+from raftlog.base.interface import Role
 from statemachine.history.retention import ExpiredRecords, RetentionRule, retention_rule
 from statemachine.model.limits import PRUNED_RUNS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.commands import PruneItem, PruneRuns
 from statemachine.queries.read_view import ReadView
-from statemachine.reader import StateReader
 
 STEP_COST_MAX = 2_000
 """Cost limit of one step, in history rows (about 10 ms). Checking a job costs JOB_COST rows, and skipping one 1."""
@@ -83,14 +81,11 @@ class RetentionScan:
         return retention_rule(job, view.team(job.team), self._keep_days, now_ms, view.clock_gaps())
 
 
-class RetentionLoop:
+class RetentionLoop(NodePart):
     """Loop that runs the retention scan and proposes its deletions. Idle on followers."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock) -> None:
-        self._config = config
-        self._log = log
-        self._reader = reader
-        self._clock = clock
+    def __init__(self, context: NodeContext) -> None:
+        super().__init__(context)
         self._scan: RetentionScan | None = None
         self._purge: RetentionScan | None = None
 

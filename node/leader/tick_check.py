@@ -15,8 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from executor.base import watchdog
-from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.context import NodeContext, NodePart
 from node.base.isolation import contain
 from node.base.proposals import commit
 from node.base.tasks import until_next
@@ -24,7 +23,7 @@ from node.base.ulid import encode_ulid
 from node.cron.schedule import RULE_SHIFT_MAX_MS, instant_text
 from node.policy.next_tick import check_next_tick
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Log, Role
+from raftlog.base.interface import Role
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.limits import FIRE_AHEAD_MAX_MS, MISDATED_AFTER_MS, RESCHEDULE_ITEMS_MAX
 from statemachine.model.records import Run, TickCheck
@@ -32,7 +31,6 @@ from statemachine.model.timekeeping import Timekeeping
 from statemachine.protocol.commands import Reschedule, RescheduleItem, RescheduleReply
 from statemachine.queries.read_view import ReadView
 from statemachine.queries.tick_index import ScannedTable
-from statemachine.reader import StateReader
 from statemachine.runs.misdated import is_misdated
 from statemachine.store.keys import U64, job_id_of
 
@@ -190,14 +188,11 @@ class TickScan:
             cursor.key = b""
 
 
-class TickCheckLoop:
+class TickCheckLoop(NodePart):
     """Loop that runs the check and proposes its corrections. Idle on followers."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock, tzdata: str) -> None:
-        self._config = config
-        self._log = log
-        self._reader = reader
-        self._clock = clock
+    def __init__(self, context: NodeContext, *, tzdata: str) -> None:
+        super().__init__(context)
         self._tzdata = tzdata
         self._scan: TickScan | None = None
 

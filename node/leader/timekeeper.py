@@ -12,20 +12,19 @@ from statistics import median_low
 
 from msgspec.structs import replace
 
-from node.base.clock import Clock, rfc3339
-from node.base.config import NodeConfig
+from node.base.clock import rfc3339
+from node.base.context import NodeContext, NodePart
 from node.base.proposals import commit
 from node.base.tasks import Wakeup, until_next
 from node.session.clock_skew import CLOCK_EVERY_MS, NEAR_MS, TRUSTED_MS, ClockSkews
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
-from raftlog.base.interface import Lane, Log, LogStatus, Role
+from raftlog.base.interface import Lane, LogStatus, Role
 from statemachine.model.clock import is_clock_skewed, median_ms
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.timekeeping import ClockJump, ClockReading, Timekeeping
 from statemachine.protocol.commands import SetClock
 from statemachine.queries.read_view import ReadView
-from statemachine.reader import StateReader
 
 STEP_EVERY_S = 1.0
 WAITING_STEP_EVERY_S = 0.1
@@ -129,19 +128,14 @@ class Timekeeper:
         return 0, replace(jump, offset_ms=offset_ms)
 
 
-class TimekeeperLoop:
+class TimekeeperLoop(NodePart):
     """Loop that steps the timekeeper on the leader. On every member, it follows and logs the changes of the time."""
 
-    def __init__(
-        self, *, config: NodeConfig, log: Log, reader: StateReader, clock: Clock, skews: ClockSkews, probe: QuorumProbe
-    ) -> None:
-        self._timeout_s = config.propose_timeout_s
-        self._log = log
-        self._reader = reader
-        self._clock = clock
+    def __init__(self, context: NodeContext, *, skews: ClockSkews, probe: QuorumProbe) -> None:
+        super().__init__(context)
         self._skews = skews
         self._probe = probe
-        self._timekeeper = Timekeeper(skews, hold_s=config.clock_hold_s)
+        self._timekeeper = Timekeeper(skews, hold_s=self._config.clock_hold_s)
         self._wakeup = Wakeup()
         self._term: int | None = None
         """The term in which this node, as the leader, has applied all earlier entries."""
@@ -180,12 +174,12 @@ class TimekeeperLoop:
         if status.role is not Role.LEADER:
             return
         if self._term is None:
-            await self._probe.barrier(self._timeout_s)
+            await self._probe.barrier(self._config.propose_timeout_s)
             self._term = status.term
         with self._reader.read_view() as view:
             command = self._timekeeper.step(self._clock.boottime(), view, status.members, status.disconnected)
         if command is not None:
-            await commit(self._log, command, self._timeout_s, lane=Lane.URGENT)
+            await commit(self._log, command, self._config.propose_timeout_s, lane=Lane.URGENT)
 
 
 def _log_change(before: Timekeeping, after: Timekeeping) -> None:

@@ -97,9 +97,13 @@ class Secrets(BaseService):
         _validate(name, team, request.value)
         await self._check_key()
         for _ in range(TRIES_MAX):
-            version = await self._version_of(team, name) if expected_version is None else expected_version
-            if expected_version is None and (stored := await self._with_value(team, name, request.value)):
-                return _metadata(stored)
+            version = expected_version
+            if version is None:
+                with await self._reads.open() as (view, _):
+                    stored = view.secret(team, name)
+                if stored is not None and self._has_value(stored, request.value):
+                    return _metadata(stored)
+                version = 0 if stored is None else stored.version
             reply = await self._proposer.propose(self._put_command(team, name, version, request.value))
             if reply.code == "secrets_limit":
                 raise Conflict(f"The limit on secrets is reached: {reply.detail}. Delete one first.")
@@ -138,19 +142,11 @@ class Secrets(BaseService):
                 "secret file to it."
             )
 
-    async def _with_value(self, team: str, name: str, value: str) -> Secret | None:
-        """Return the secret if it has this value. Guessing gains nothing, because a wrong value replaces the secret."""
-        with await self._reads.open() as (view, _):
-            found = view.secret(team, name)
+    def _has_value(self, secret: Secret, value: str) -> bool:
+        """Return whether a secret has this value. Guessing gains nothing, because a wrong value replaces it."""
         with suppress(DecryptionError, MissingKey):
-            if found is not None and hmac.compare_digest(self._cipher.decrypt(found).encode(), value.encode()):
-                return found
-        return None
-
-    async def _version_of(self, team: str, name: str) -> int:
-        with await self._reads.open() as (view, _):
-            found = view.secret(team, name)
-        return 0 if found is None else found.version
+            return hmac.compare_digest(self._cipher.decrypt(secret).encode(), value.encode())
+        return False
 
 
 def _validate(name: str, team: str, value: str) -> None:

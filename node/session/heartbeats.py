@@ -8,9 +8,8 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from node.base.clock import Clock
-from node.base.config import NodeConfig
-from raftlog.base.interface import NOTES, Lease, Log
+from node.base.context import NodeContext, NodePart
+from raftlog.base.interface import NOTES, Lease
 from statemachine.model.timekeeping import ClockReading
 
 STALLED_TTLS = 2
@@ -35,13 +34,11 @@ class Heartbeat(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
 _decode = msgspec.msgpack.Decoder(Heartbeat).decode
 
 
-class Heartbeats:
+class Heartbeats(NodePart):
     """This member's heartbeats, and what it has learned from those of the others."""
 
-    def __init__(self, *, config: NodeConfig, log: Log, clock: Clock) -> None:
-        self._config = config
-        self._log = log
-        self._clock = clock
+    def __init__(self, context: NodeContext) -> None:
+        super().__init__(context)
         self.applied_indexes: dict[str, int] = {}
         """Each member's applied index in its last heartbeat."""
         self._heard_s: OrderedDict[str, float] = OrderedDict()

@@ -87,23 +87,15 @@ class LoopLag:
             every_s = LAG_SAMPLE_EVERY_S if lag_s >= LAG_NOTICED_S else min(2 * every_s, LAG_IDLE_EVERY_S)
 
 
+@dataclass(kw_only=True, eq=False)
 class AttemptMetrics:
-    """The metrics registry of a process that runs attempts. The callbacks run at each scrape."""
+    """The metrics of a process that runs attempts. The callbacks run at each scrape."""
 
-    def __init__(
-        self,
-        *,
-        running: Callable[[], Mapping[str, int]],
-        waiting: Callable[[], int],
-        executors_up: Callable[[], Mapping[str, bool]],
-    ) -> None:
-        self._running = running
-        self._waiting = waiting
-        self._executors_up = executors_up
-        self._registry = CollectorRegistry()
-        self._delays: defaultdict[int, _Delays] = defaultdict(_Delays)
-        """Start delays by priority."""
-        self._registry.register(self)
+    running: Callable[[], Mapping[str, int]]
+    waiting: Callable[[], int]
+    executors_up: Callable[[], Mapping[str, bool]]
+    _delays: defaultdict[int, _Delays] = field(init=False, default_factory=lambda: defaultdict(_Delays))
+    """Start delays by priority."""
 
     def observe_start(self, priority: int, delay_s: float) -> None:
         """Record the delay between a run's release time and its start."""
@@ -113,14 +105,10 @@ class AttemptMetrics:
 
     def text(self) -> tuple[bytes, str]:
         """Return the metrics in Prometheus text format, and the content type."""
-        return generate_latest(self._registry), CONTENT_TYPE_LATEST
-
-    def describe(self) -> Iterable[Metric]:
-        """Return nothing, so that registration does not call `collect` before the callbacks are ready."""
-        return ()
+        return generate_latest(self), CONTENT_TYPE_LATEST
 
     def collect(self) -> Iterable[Metric]:
-        """Yield the metrics. The registry calls this at each scrape."""
+        """Yield the metrics. `generate_latest` calls this at each scrape."""
         text = "Delay from a run's release time to the start of its first attempt."
         histogram = HistogramMetricFamily("horae_run_start_delay_seconds", text, labels=["priority"])
         bounds = [*map(str, START_DELAY_BUCKETS_S), "+Inf"]
@@ -128,47 +116,30 @@ class AttemptMetrics:
             buckets = list(zip(bounds, accumulate(delays.counts), strict=True))
             histogram.add_metric([str(priority)], buckets, delays.sum_s)
         yield histogram
-        yield _labelled(GaugeMetricFamily, "horae_running", "Attempts running on this node.", "kind", self._running())
+        yield _labelled(GaugeMetricFamily, "horae_running", "Attempts running on this node.", "kind", self.running())
         text = "Due runs claimed by this node that are waiting for a slot."
-        yield GaugeMetricFamily("horae_claims_waiting", text, value=self._waiting())
-        up = {kind: float(is_up) for kind, is_up in self._executors_up().items()}
+        yield GaugeMetricFamily("horae_claims_waiting", text, value=self.waiting())
+        up = {kind: float(is_up) for kind, is_up in self.executors_up().items()}
         yield _labelled(GaugeMetricFamily, "horae_executor_up", "1 if this node can run the target type.", "kind", up)
         text = "Stalls of this node's event loop. The log names the team and the job."
         yield CounterMetricFamily("horae_stalls", text, value=watchdog.stall_count())
 
 
+@dataclass(kw_only=True, eq=False)
 class Metrics(AttemptMetrics):
     """A member's metrics. `backup_interval_s` is None if it takes no scheduled backups."""
 
-    def __init__(
-        self,
-        *,
-        reader: StateReader,
-        clock: Clock,
-        keys: KeyStore,
-        backup_interval_s: int | None,
-        log_status: Callable[[], LogStatus],
-        running: Callable[[], Mapping[str, int]],
-        waiting: Callable[[], int],
-        executors_up: Callable[[], Mapping[str, bool]],
-        skew_s: Callable[[Collection[str]], float | None],
-        loop_lag_s: Callable[[], float],
-        stale_s: Callable[[], float],
-        run_log_stats: Callable[[], RunLogStats],
-        archive_status: Callable[[], ArchiveStatus] = ArchiveStatus,
-    ) -> None:
-        super().__init__(running=running, waiting=waiting, executors_up=executors_up)
-        self._reader = reader
-        self._clock = clock
-        self._keys = keys
-        self._backup_interval_s = backup_interval_s
-        self._log_status = log_status
-        self._skew_s = skew_s
-        self._stale_s = stale_s
-        self._loop_lag_s = loop_lag_s
-        self._run_log_stats = run_log_stats
-        self._archive_status = archive_status
-        self._ticks_deferred = 0
+    reader: StateReader
+    clock: Clock
+    keys: KeyStore
+    backup_interval_s: int | None
+    log_status: Callable[[], LogStatus]
+    skew_s: Callable[[Collection[str]], float | None]
+    loop_lag_s: Callable[[], float]
+    stale_s: Callable[[], float]
+    run_log_stats: Callable[[], RunLogStats]
+    archive_status: Callable[[], ArchiveStatus] = ArchiveStatus
+    _ticks_deferred = 0
 
     def count_deferred_tick(self) -> None:
         self._ticks_deferred += 1
@@ -176,30 +147,30 @@ class Metrics(AttemptMetrics):
     def collect(self) -> Iterable[Metric]:
         yield from super().collect()
         text = "Maximum event loop lag on this node over the last 15 to 30 seconds."
-        yield GaugeMetricFamily("horae_loop_lag_seconds", text, value=self._loop_lag_s())
+        yield GaugeMetricFamily("horae_loop_lag_seconds", text, value=self.loop_lag_s())
         text = "Maximum age of the replicated state from which this node reports. +Inf until it first reaches a quorum."
-        yield GaugeMetricFamily("horae_state_stale_seconds", text, value=self._stale_s())
+        yield GaugeMetricFamily("horae_state_stale_seconds", text, value=self.stale_s())
         text = "Times that this node deferred a job's tick, because the cluster is overloaded and an earlier run waits."
         yield CounterMetricFamily("horae_ticks_deferred", text, value=self._ticks_deferred)
         yield GaugeMetricFamily(*REBUILDING, value=0)
-        yield from _raft(self._log_status())
-        yield from _logs(self._run_log_stats())
-        yield from _archive(self._archive_status())
-        space = self._reader.space()
-        with self._reader.read_view() as view:
+        yield from _raft(self.log_status())
+        yield from _logs(self.run_log_stats())
+        yield from _archive(self.archive_status())
+        space = self.reader.space()
+        with self.reader.read_view() as view:
             counters = view.counters()
             metrics = [
                 *_counters(counters),
-                *_runs(view, counters, self._clock.wall_ms()),
-                *_storage(view, space, self._backup_interval_s),
-                *_keys(view, self._keys),
+                *_runs(view, counters, self.clock.wall_ms()),
+                *_storage(view, space, self.backup_interval_s),
+                *_keys(view, self.keys),
                 *self._nodes(view),
             ]
         yield from metrics
 
     def _nodes(self, view: ReadView) -> Iterable[Metric]:
         status, checks, sessions, workers = (
-            self._log_status(),
+            self.log_status(),
             view.replica_checks(),
             view.sessions(),
             view.worker_totals(),
@@ -232,7 +203,7 @@ class Metrics(AttemptMetrics):
         alarms = {alarm.node: 1.0 for alarm in current_alarms(view.alarms(), status)}
         text = "1 for each node that has found its database damaged, until the alarm is cleared."
         yield _labelled(GaugeMetricFamily, "horae_corruption_alarm", text, "damaged_node", alarms)
-        skew_s = self._skew_s(live)
+        skew_s = self.skew_s(live)
         if skew_s is not None and status.quorum:
             text = "Offset of this node's clock from the median of the live nodes. Positive means ahead."
             yield GaugeMetricFamily("horae_clock_skew_seconds", text, value=skew_s)

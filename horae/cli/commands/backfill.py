@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -50,17 +51,7 @@ WAIT_EVERY_S = 1.0
 @team_option
 @client_options
 def backfill_job(
-    server: str,
-    output: str | None,
-    team: str | None,
-    job: str,
-    from_: str,
-    to: str,
-    dry_run: bool,
-    args: str | None,
-    overlap_policy: str | None,
-    idempotency_key: str | None,
-    wait: bool,
+    server: str, output: str | None, team: str | None, job: str, dry_run: bool, wait: bool, **request: Any
 ) -> None:
     """Run a job for every tick in a past time range.
 
@@ -71,24 +62,16 @@ def backfill_job(
     """
     if dry_run and wait:
         raise click.UsageError("--dry-run and --wait cannot be used together.")
-    own_args = None if args is None else parse_json("--args", args)
+    if request["args"] is not None:
+        request["args"] = parse_json("--args", request["args"])
 
     async def work(client: AsyncClient) -> Json:
         found = await find_job(client, job, team)
+        plan = partial(client.plan_backfill, found["job_id"], from_=request["from_"], to=request["to"])
         if dry_run:
-            return await client.plan_backfill(found["job_id"], from_=from_, to=to)
-        started = await client.backfill_job(
-            found["job_id"],
-            from_=from_,
-            to=to,
-            args=own_args,
-            overlap_policy=overlap_policy,
-            idempotency_key=idempotency_key,
-        )
-        if not wait:
-            return started
-        plan = await client.plan_backfill(found["job_id"], from_=from_, to=to)
-        return await _wait_for_backfill(client, started, plan["count"])
+            return await plan()
+        started = await client.backfill_job(found["job_id"], **request)
+        return await _wait_for_backfill(client, started, (await plan())["count"]) if wait else started
 
     response = call(server, work)
     show(response, output, _planned if dry_run else lambda item: f"backfill {item['backfill_id']} is {item['state']}")

@@ -9,7 +9,7 @@ import click
 
 from horae.cli.support.completers import complete_contexts
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
-from horae.cli.support.output import Json, cell, output_option, show, table
+from horae.cli.support.output import Json, output_option, show, table
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
@@ -132,4 +132,4 @@ def _table(response: Json) -> str:
         ("*" if item["current"] else "", item["name"], item["servers"], item["token_file"])
         for item in response["items"]
     ]
-    return table(columns, [tuple(map(cell, row)) for row in rows])
+    return table(columns, rows)

@@ -12,7 +12,7 @@ from node.archive.archiver import Archiver
 from node.archive.manifest import read_manifest
 from node.archive.peers import ReadLogTail
 from node.archive.replica import Replica
-from node.base.config import NodeConfig
+from node.base.context import NodeContext
 from node.base.wording import plural
 from node.interface.cluster import ArchiveStatus
 from node.interface.errors import Conflict, NotFound, Unavailable
@@ -29,12 +29,12 @@ from statemachine.protocol.commands import ChangeHistoryFiles
 class Archive(BaseService):
     """The files of the history archive. The caller runs the loops of `archiver` and `replica`."""
 
-    def __init__(self, deps: Dependencies, config: NodeConfig, run_logs: RunLogs) -> None:
+    def __init__(self, deps: Dependencies, context: NodeContext, run_logs: RunLogs) -> None:
         super().__init__(deps)
         self._store = deps.archive
         self._run_logs = run_logs
-        self.archiver = Archiver(config, deps.archive, run_logs, deps.log, deps.reads.reader, deps.clock)
-        self.replica = Replica(config.archive, deps.archive, deps.log, deps.reads.reader, deps.clock)
+        self.archiver = Archiver(context, deps.archive, run_logs)
+        self.replica = Replica(context, deps.archive)
 
     async def serve_peer(self, signed: bytes) -> AsyncGenerator[bytes]:
         """Stream the response to another node's signed request. Raise Unauthorized or Unavailable."""

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from horae.cli.cluster.rotation import promote, remove, stage
+from node.base.context import NodeContext
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
 from node.interface.errors import Unavailable
@@ -46,7 +47,7 @@ async def node(tmp_path: Path, keys: KeyStore) -> AsyncIterator[LiveNode]:
 
 def new_loop(node: LiveNode, keys: KeyStore) -> ReencryptionLoop:
     config = replace(CONFIG, keys=keys)
-    return ReencryptionLoop(config=config, log=node.log, reader=node.reader, clock=node.clock, random_bytes=os.urandom)
+    return ReencryptionLoop(NodeContext(config, node.log, node.reader, node.clock), random_bytes=os.urandom)
 
 
 def counts(node: LiveNode) -> dict[str, int]:

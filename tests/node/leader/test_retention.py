@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
+from node.base.context import NodeContext
 from node.leader.retention import JOB_COST, STEP_COST_MAX, RetentionLoop, RetentionScan
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Role
@@ -117,7 +118,7 @@ def test_nothing_is_pruned_without_a_cluster_clock() -> None:
 
 def loop_of(idle: LiveNode) -> RetentionLoop:
     config = replace(CONFIG, runs_keep_days=0.0001)
-    return RetentionLoop(config=config, log=idle.log, reader=idle.reader, clock=idle.clock)
+    return RetentionLoop(NodeContext(config, idle.log, idle.reader, idle.clock))
 
 
 async def scan_all(loop: RetentionLoop) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from node.base.context import NodeContext
 from node.leader.loop import LeaderLoop
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptOutcome, Job
@@ -35,7 +36,7 @@ def open_session(
 
 
 def loop_of(idle: LiveNode) -> LeaderLoop:
-    return LeaderLoop(config=CONFIG, log=idle.log, reader=idle.reader, clock=idle.clock)
+    return LeaderLoop(NodeContext(CONFIG, idle.log, idle.reader, idle.clock))
 
 
 async def run_step(loop: LeaderLoop) -> None:

@@ -10,6 +10,7 @@ import msgspec
 from node.alerts.sender import AlertSender
 from node.archive.peers import ArchivePeers
 from node.base.config import NodeConfig
+from node.base.context import NodeContext
 from node.leader.delivery import Delivery
 from node.leader.log_tails import LogTails
 from node.leader.notifier import Notifier
@@ -44,14 +45,12 @@ def loop_of(
 ) -> Notifier:
     tails = LogTails(config.node, idle.node.runtime._logs, ArchivePeers(None, config.keys, idle.reader))
     delivery = Delivery(
-        config=config,
-        reader=idle.reader,
-        clock=idle.clock,
+        NodeContext(config, idle.log, idle.reader, idle.clock),
         sender=receiver,
         alerts=alerts or AlertSender(),
         tails=tails,
     )
-    return Notifier(config=config, log=idle.log, reader=idle.reader, clock=idle.clock, delivery=delivery)
+    return Notifier(NodeContext(config, idle.log, idle.reader, idle.clock), delivery=delivery)
 
 
 async def run_step(loop: Notifier) -> None:
