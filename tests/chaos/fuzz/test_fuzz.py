@@ -44,6 +44,9 @@ VARIANTS = {
     "one_off_moved_to_a_tick_skipped_in_a_pause",
     "one_off_moved_to_a_past_tick",
     "quick_updates",
+    "schedule_restored_within_jitter",
+    "jitter_after_a_past_run_at",
+    "one_off_after_pruning",
 }
 """Slow scenarios that vary another one."""
 

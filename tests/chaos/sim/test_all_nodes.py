@@ -97,7 +97,7 @@ def simulate(cluster: SimulatedCluster) -> dict[str, Run]:
 
 
 @pytest.mark.long(repeat=True)
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 8))])
+@pytest.mark.parametrize("seed", range(1, 8))
 def test_every_tick_has_one_result_per_node(seed: int, tmp_path: Path) -> None:
     plan = replace(Plan.draw(seed, nodes=3, steps=6, faults=FAULTS), workers=2, has_learner=False, slots=32, ahead=32)
     with closing(SimulatedCluster(seed, plan, tmp_path)) as cluster:

@@ -97,8 +97,8 @@ def test_stalled_leader_keeps_its_session(play: Play) -> None:
     assert session_ends_s(play(stall)) == []
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("kills", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.long(repeat=True)
+@pytest.mark.parametrize("kills", [True, False])
 def test_member_that_appears_dead_stops_before_its_claims_move(
     play: Play, monkeypatch: pytest.MonkeyPatch, kills: bool
 ) -> None:
@@ -118,8 +118,8 @@ def cut_from_leader(cluster: SimulatedCluster, leader: SimulatedNode) -> None:
     network.reset_nth((sorted(network.connections).index((min(pair), max(pair))) + 0.5) / 3)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("confirms", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.long(repeat=True)
+@pytest.mark.parametrize("confirms", [True, False])
 def test_heartbeats_that_the_leader_misses_delay_the_expiry(
     play: Play, monkeypatch: pytest.MonkeyPatch, confirms: bool
 ) -> None:

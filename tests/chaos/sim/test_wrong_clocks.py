@@ -22,7 +22,6 @@ from chaos.workload import jobs
 from node.session.clock_skew import TRUSTED_MS
 from statemachine.model import clock as state_clock
 from statemachine.store import apply_context
-from tests.support.marks import long_cases
 
 JUMP_AT_S = 12.0
 JUMP_LASTS_S = 14.0
@@ -95,8 +94,8 @@ def skipped(history: History) -> list[tuple[int, int, int, str]]:
     return [ticks for entry in fired for ticks in entry.skips if ticks[3] != "calendar"]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("victims", "jump_s"), [(leader, YEAR_S), *long_cases((restarted, 10.0))])
+@pytest.mark.long(repeat=True)
+@pytest.mark.parametrize(("victims", "jump_s"), [(leader, YEAR_S), (restarted, 10.0)])
 def test_clock_jump_on_one_node_does_not_move_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float
 ) -> None:

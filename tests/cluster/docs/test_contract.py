@@ -21,7 +21,7 @@ EXCLUDED_PATHS = (
 CONFIG = ROOT / "tests" / "cluster" / "schemathesis.toml"
 
 
-@pytest.mark.slow
+@pytest.mark.long(repeat=True)
 async def test_responses_match_the_openapi_document(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, size=1) as cluster:
         [url] = cluster.urls.values()

@@ -24,7 +24,6 @@ from tests.support.cluster.conditions import (
     wait_balanced,
 )
 from tests.support.cluster.sink import RecordedRequest, Sink
-from tests.support.marks import long_cases
 
 SHUTDOWN_S = 10.0
 JOBS = 32
@@ -38,7 +37,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
 
 
 @pytest.mark.long(repeat=True)
-@pytest.mark.parametrize("role", ["leader", *long_cases("follower")])
+@pytest.mark.parametrize("role", ["leader", "follower"])
 async def test_graceful_shutdown_loses_no_run(cluster: LocalCluster, api: Api, sink: Sink, role: str) -> None:
     await wait_balanced(api)
     leader = await leader_of(api)

@@ -21,7 +21,6 @@ from tests.support.cluster.conditions import (
     leader_of,
     sleep_until,
 )
-from tests.support.marks import long_cases
 
 FLOOD_S = 15.0
 CONNECTIONS_PER_NODE = 400
@@ -44,9 +43,7 @@ class FloodResults:
 
 
 @pytest.mark.long(repeat=True)
-@pytest.mark.parametrize(
-    ("args_bytes", "creates_per_s_min"), [*long_cases((0, 100)), (40_000, 10)], ids=["small", "large"]
-)
+@pytest.mark.parametrize(("args_bytes", "creates_per_s_min"), [(0, 100), (40_000, 10)], ids=["small", "large"])
 async def test_flood_of_creates_expires_no_session_and_delays_no_tick(
     cluster: LocalCluster, api: Api, args_bytes: int, creates_per_s_min: int
 ) -> None:

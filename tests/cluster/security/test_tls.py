@@ -8,7 +8,6 @@ import re
 import shutil
 import socket
 import ssl
-import subprocess
 import time
 import urllib.request
 from collections.abc import Callable
@@ -22,7 +21,6 @@ from click.testing import CliRunner, Result
 
 from horae.cli.main import main
 from node.launcher.cluster import LocalCluster
-from node.launcher.process import HORAE
 from tests.support.certificates import Authority
 from tests.support.cluster.conditions import POLL_EVERY_S
 
@@ -177,12 +175,6 @@ def server_certificate(address: str) -> str:
 def test_invalid_tls_settings_are_rejected_at_startup(tmp_path: Path, flags: tuple[str, ...], message: str) -> None:
     (tmp_path / "secret").write_text("0123456789abcdef")
     places = ("--data-dir", str(tmp_path / "data"), "--node-id", "n1", "--peers", "n1=127.0.0.1:7101")
-    done = subprocess.run(
-        [*HORAE, "serve", *places, "--cluster-secret-file", str(tmp_path / "secret"), *flags],
-        capture_output=True,
-        text=True,
-        timeout=WAIT_S,
-        check=False,
-    )
-    assert (done.returncode, "Traceback" in done.stderr) == (2, False)
+    done = CliRunner().invoke(main, ["serve", *places, "--cluster-secret-file", str(tmp_path / "secret"), *flags])
+    assert done.exit_code == 2
     assert message in done.stderr

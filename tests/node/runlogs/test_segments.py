@@ -149,6 +149,7 @@ class SegmentsModel(RuleBasedStateMachine):
 
 
 @pytest.mark.slow
+@pytest.mark.hypothesis
 def test_segments_behave_like_a_dict(tmp_path: Path) -> None:
     class Machine(SegmentsModel):
         directory = tmp_path
