@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -53,28 +53,28 @@ async def test_saving_the_same_value_changes_nothing(node: LiveNode) -> None:
     assert [secret.version for secret in saved] == [1, 1, 2, 3]
 
 
+def put_at_versions(node: LiveNode, monkeypatch: pytest.MonkeyPatch, version: Callable[[], int]) -> None:
+    """Make each try of a put expect `version()`, as if the secret had changed since the try read it."""
+    build = node.service.secrets._put_command
+    monkeypatch.setattr(
+        node.service.secrets, "_put_command", lambda team, name, _, value: build(team, name, version(), value)
+    )
+
+
 async def test_value_is_encrypted_again_after_a_version_conflict(
     node: LiveNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The ciphertext is bound to its version, so it cannot be reused for another."""
     await node.service.secrets.put("key", SecretRequest(value="first"))
     seen = [0, 0, 1]
-
-    async def version_of(team: str, name: str) -> int:
-        return seen.pop(0)
-
-    monkeypatch.setattr(node.service.secrets, "_version_of", version_of)
+    put_at_versions(node, monkeypatch, lambda: seen.pop(0))
     view = await node.service.secrets.put("key", SecretRequest(value="second"))
     assert (view.version, opened(node), seen) == (2, "second", [])
 
 
 async def test_put_gives_up_after_repeated_conflicts(node: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     await node.service.secrets.put("key", SecretRequest(value="first"))
-
-    async def version_of(team: str, name: str) -> int:
-        return 7
-
-    monkeypatch.setattr(node.service.secrets, "_version_of", version_of)
+    put_at_versions(node, monkeypatch, lambda: 7)
     with pytest.raises(Unavailable):
         await node.service.secrets.put("key", SecretRequest(value="second"))
     assert opened(node) == "first"
