@@ -75,10 +75,9 @@ from statemachine.runs.attempts import (
     withdraw,
 )
 from statemachine.runs.cancel import cancel_run
-from statemachine.runs.deadlines import deadline
 from statemachine.runs.overlap import promote_freed
 from statemachine.runs.redrive import redrive
-from statemachine.runs.release import release, run_now
+from statemachine.runs.release import deadline, release, run_now
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64

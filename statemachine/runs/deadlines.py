@@ -11,24 +11,10 @@ from typing import Any
 
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, Run, RunKind, SkipReason
-from statemachine.protocol.commands import Deadline, PlainReply, Reply
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
 from statemachine.runs.destinations import give_up
-from statemachine.runs.lifecycle import deadline_ms, is_unstarted, skip
+from statemachine.runs.lifecycle import is_unstarted, skip
 from statemachine.store.apply_context import ApplyContext
-
-
-def deadline(ctx: ApplyContext, command: Deadline) -> Reply:
-    """End a run whose deadline has passed."""
-    run = ctx.run(command.run_id)
-    if run is None:
-        return PlainReply(code="unknown_run")
-    if deadline_ms(run) != command.at_ms:
-        return PlainReply(code="no_deadline")
-    if ctx.clock_ms is None or ctx.clock_ms < command.at_ms:
-        return PlainReply(code="clock_off")
-    enforce(ctx, run)
-    return PlainReply()
 
 
 def enforce(ctx: ApplyContext, run: Run) -> None:

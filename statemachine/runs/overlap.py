@@ -51,7 +51,7 @@ from statemachine.runs.lifecycle import (
     skip,
     with_wait,
 )
-from statemachine.runs.supersede import is_superseded, supersede
+from statemachine.runs.supersede import has_moved, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.job_health import late_after_ms, mark_late, read_stats
@@ -324,10 +324,20 @@ def _may_start(run: Run, limit: int | None, blockers: _Blockers) -> bool:
 
 def _may_park(ctx: ApplyContext, run: Run, policy: OverlapPolicy, blockers: _Blockers, *, in_order: bool) -> bool:
     if policy == "skip" and not in_order:
-        return False
+        return _is_behind_moved_run(ctx, run, blockers)
     if policy == "queue_one" and not in_order:
         return blockers.parked is None
     return not is_backlog_full(ctx, overlap_scope(run))
+
+
+def _is_behind_moved_run(ctx: ApplyContext, run: Run, blockers: _Blockers) -> bool:
+    """Return whether a one-off job's run is blocked by that of its old time, which will not be retried if it fails."""
+    if ctx.version < 6:
+        return False
+    job = ctx.job(run.job_id)
+    if job is None or job.run_at_ms != run.due_ms or blockers.active_id is None:
+        return False
+    return has_moved(ctx, job, ctx.listed_run(blockers.active_id))
 
 
 def is_backlog_full(ctx: ApplyContext, scope: str) -> bool:

@@ -1,4 +1,4 @@
-"""Release runs that are due, and create manual runs."""
+"""Handle the timers and deadlines of runs, and create manual runs."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from statemachine.access.idempotency import find_idempotency_entry, store_idempo
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import IdempotencyEntry, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
-from statemachine.protocol.commands import PlainReply, Release, Reply, RunNow, RunReply
+from statemachine.protocol.commands import Deadline, PlainReply, Release, Reply, RunNow, RunReply
 from statemachine.runs.attempts import expire_lease
-from statemachine.runs.deadlines import start_by_ms
+from statemachine.runs.deadlines import enforce, start_by_ms
 from statemachine.runs.early_release import is_out_of_order
-from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, create, timer_ms
+from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, create, deadline_ms, timer_ms
 from statemachine.runs.misdated import ready_ms
 from statemachine.runs.overlap import apply_overlap_policy
 from statemachine.runs.supersede import is_superseded, supersede
@@ -49,6 +49,29 @@ def release_run(ctx: ApplyContext, run: Run) -> None:
         _retry(ctx, run)
     else:
         apply_overlap_policy(ctx, run)
+
+
+def deadline(ctx: ApplyContext, command: Deadline) -> Reply:
+    """End a run whose deadline has passed."""
+    run = ctx.run(command.run_id)
+    if run is None:
+        return PlainReply(code="unknown_run")
+    run = _with_current_limits(ctx, run)
+    if deadline_ms(run) != command.at_ms:
+        return PlainReply(code="no_deadline")
+    if ctx.clock_ms is None or ctx.clock_ms < command.at_ms:
+        return PlainReply(code="clock_off")
+    enforce(ctx, run)
+    return PlainReply()
+
+
+def _with_current_limits(ctx: ApplyContext, run: Run) -> Run:
+    """Update a queued run that no scan has reached since an edit, which may have extended its deadline."""
+    if ctx.version < 6:
+        return run
+    if run.state is RunState.QUEUED and is_superseded(ctx, run):
+        supersede(ctx, run)
+    return ctx.listed_run(run.run_id)
 
 
 def run_now(ctx: ApplyContext, command: RunNow) -> Reply:

@@ -141,6 +141,21 @@ INVALID: list[InvalidCase] = [
         changed(UPDATE, runs=(OLD, NEW), starts_s=(5.1, 6.0)),
         OLD.run_id,
     ),
+    (
+        "retry after the update",
+        old_definitions_start_nothing,
+        replace(
+            STARTED_AFTER,
+            calls=[replace(STARTED_AFTER.calls[0], at_s=3.0), replace(STARTED_AFTER.calls[0], attempt=2, token=2)],
+        ),
+        "of version 1",
+    ),
+    (
+        "retry of an attempt that could not connect",
+        old_definitions_start_nothing,
+        after_refused_connection(Released(index=3, run_id=OLD.run_id)),
+        "of version 1",
+    ),
     ("earlier definition, on another node", old_definitions_start_nothing, after_refused_connection(), "of version 1"),
     ("earlier definition, then redelivered", old_definitions_start_nothing, REDELIVERED, "of version 1"),
     (
@@ -268,19 +283,6 @@ VALID: list[ValidCase] = [
         "indeterminate update",
         old_definitions_start_nothing,
         changed(replace(UPDATE, result="info", version=None), runs=(OLD,), starts_s=(5.1,)),
-    ),
-    (
-        "retry after the update",
-        old_definitions_start_nothing,
-        replace(
-            STARTED_AFTER,
-            calls=[replace(STARTED_AFTER.calls[0], at_s=3.0), replace(STARTED_AFTER.calls[0], attempt=2, token=2)],
-        ),
-    ),
-    (
-        "retry of an attempt that could not connect",
-        old_definitions_start_nothing,
-        after_refused_connection(Released(index=3, run_id=OLD.run_id)),
     ),
     ("tick after a resume", paused_jobs_start_no_ticks, changed(PAUSE, RESUME, runs=(NEW,), starts_s=(7.5,))),
     ("manual run of a paused job", paused_jobs_start_no_ticks, changed(PAUSE, runs=(MANUAL,), starts_s=(6.0,))),

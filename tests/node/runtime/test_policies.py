@@ -150,7 +150,7 @@ class Scenario:
                 self.cluster.crash(name, step.downtime_s)
 
     def _end(self) -> None:
-        """Let the cluster recover, pause every job and wait for all runs to finish."""
+        """Let the cluster recover, pause every job and wait for the runs that the pause does not hold."""
         self.cluster.run(RECOVERY_S)
         for job_id in self.job_ids:
             assert self._must_call(lambda one, job_id=job_id: one.jobs.pause(job_id)).effective
@@ -162,7 +162,8 @@ class Scenario:
             self._on_resuming(job_id)
 
     def _unfinished(self) -> list[Run]:
-        return [run for job_id in self.job_ids for run in self.runs(job_id) if run.state not in FINAL_STATES]
+        runs = [run for job_id in self.job_ids for run in self.runs(job_id)]
+        return [run for run in runs if run.state not in FINAL_STATES and not run.waits_for_resume]
 
     def _must_call(self, act: Callable[..., Any]) -> Any:
         response = self.cluster.call(act)

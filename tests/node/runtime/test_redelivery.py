@@ -151,7 +151,7 @@ def test_a_start_granted_after_the_lease_lapsed_is_redelivered(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("state", ["skipped", "cancelled"])
+@pytest.mark.parametrize("state", ["queued", "cancelled"])
 def test_a_pause_or_cancel_overtakes_a_committed_start(
     cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch, state: str
 ) -> None:
@@ -160,7 +160,7 @@ def test_a_pause_or_cancel_overtakes_a_committed_start(
     cluster.run(2)
     run_id = first.run_id
     assert run_id is not None
-    reply = cluster.call(lambda api: api.jobs.pause(job_id) if state == "skipped" else api.runs.cancel(run_id))
+    reply = cluster.call(lambda api: api.jobs.pause(job_id) if state == "queued" else api.runs.cancel(run_id))
     assert reply is not None and reply.effective
     cluster.run(6)
     assert run_id not in {attempt.run_id for attempt in cluster.attempts}

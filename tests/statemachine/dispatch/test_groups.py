@@ -225,6 +225,7 @@ def test_a_group_offers_no_run_of_a_deleted_job(driver: Driver) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("is_offered", [False, True])
 @pytest.mark.parametrize(("before", "after"), [("g", "h"), ("g", None), (None, "h")])
+@pytest.mark.parametrize("cluster_version", [5, 6])
 def test_a_waiting_retry_follows_its_job_to_another_group(
     driver: Driver, before: str | None, after: str | None, is_offered: bool
 ) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from statemachine.history.retention import RetentionRule
 from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX, OLDER_EDITS_KEPT_MAX
 from statemachine.model.records import AttemptOutcome, RunKind, RunState
@@ -62,6 +64,7 @@ def test_the_skip_reason_stays_paused_while_the_paused_version_is_kept(owned: Dr
     assert (owned.run(first).reason, owned.run(second).reason) == ("paused", "superseded")
 
 
+@pytest.mark.parametrize("cluster_version", [5, 6])
 def test_a_retry_whose_definition_is_no_longer_kept_uses_the_current_one(owned: Driver) -> None:
     owned.put("A")
     run_id = owned.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).reply.run_id

@@ -113,7 +113,7 @@ RELEASES_OF_PARKED_RUNS = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("change", RELEASES_OF_PARKED_RUNS)
+@pytest.mark.parametrize(("cluster_version", "change"), [(5, "pause"), (6, "delete"), (6, "update"), (6, "quarantine")])
 def test_parked_runs_beyond_a_team_s_budget_wait_for_maintenance(large: Driver, change: str) -> None:
     for job_id in ("a1", "a2"):
         add_large_runs(large, job_id, team="a", overlap_policy="queue_all")

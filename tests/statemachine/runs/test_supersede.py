@@ -13,7 +13,6 @@ from statemachine.model.limits import REDEFINED_ROWS_MAX
 from statemachine.model.records import AttemptOutcome, Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import decode_run
 from statemachine.store.keys import run_id_of
 from statemachine.store.version_history import write_version
 from tests.support.marks import at_version_5
@@ -44,7 +43,8 @@ class Backlog:
         return ticks
 
     def runs(self, *states: str) -> list[Run]:
-        return [run for run in map(decode_run, self.driver.table("runs").values()) if run.state in states]
+        with self.driver.read_view() as view:
+            return [run for run in view.stored_runs_of_job("A") if run.state in states][::-1]
 
     def change(self, command: c.Command, *, withdraws: bool = True) -> None:
         held = self.runs("claimed") if withdraws else ()
@@ -122,6 +122,25 @@ def test_a_long_queue_changes_its_lane_together(backlog: Backlog) -> None:
     assert backlog.drain() == [(NOW_MS, 4)]
 
 
+def test_a_removed_deadline_ends_no_parked_run(backlog: Backlog) -> None:
+    ticks = backlog.fill(3, overlap_policy="queue_all", start_deadline_s=6)
+    backlog.edit(start_deadline_s=None)
+    at_ms = ticks[2] + 6000
+    backlog.driver.apply(c.Deadline(now_ms=at_ms, run_id=run_id_of("A", ticks[2]), at_ms=at_ms))
+    assert backlog.drain() == [(due_ms, 2) for due_ms in ticks]
+
+
+@pytest.mark.parametrize("cluster_version", [5, 6])
+def test_an_edit_passes_over_archived_ticks(owned: Driver) -> None:
+    backlog = Backlog(owned)
+    ticks = backlog.fill(2, run_on={"zone": "typo"})
+    owned.apply(c.CancelRun(now_ms=NOW_MS, run_id=FIRST))
+    with owned.machine.begin(write=True) as transaction:
+        transaction.delete(FIRST.encode(), db=transaction.tables.runs)
+    backlog.edit(run_on={})
+    assert backlog.drain() == [(ticks[1], 2)]
+
+
 def test_waiting_ticks_follow_all_nodes(backlog: Backlog) -> None:
     ticks = backlog.fill(2)
     backlog.edit(all_nodes=True)
@@ -181,6 +200,16 @@ def test_a_moved_one_off_does_not_start_again_at_its_old_time(backlog: Backlog, 
     backlog.driver.apply(finish(FIRST, FAILED))
     assert backlog.driver.apply(c.Redrive(now_ms=NOW_MS, run_id=FIRST)).reply.code == "illegal_state"
     assert backlog.drain() == []
+
+
+def test_a_moved_one_off_is_not_skipped_for_its_old_run(backlog: Backlog) -> None:
+    backlog.fill(1, run_at_ms=FIRST_MS, overlap_policy="skip")
+    backlog.driver.put("A", version=2, run_at_ms=NOW_MS, first_due_ms=NOW_MS, overlap_policy="skip")
+    backlog.driver.apply(
+        fire(tick(NOW_MS, version=2)), c.Release(now_ms=NOW_MS, run_id=run_id_of("A", NOW_MS), token=0)
+    )
+    backlog.driver.apply(finish(FIRST, FAILED))
+    assert backlog.drain() == [(NOW_MS, 2)]
 
 
 @at_version_5

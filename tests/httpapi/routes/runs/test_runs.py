@@ -46,6 +46,7 @@ async def test_run_response_has_the_documented_fields(backend: Backend, api: Tes
                 "node": "n1",
                 "outcome": "succeeded",
                 "status": 200,
+                "job_version": 1,
                 "started_at": "2026-11-30T01:00:05.004Z",
                 "finished_at": "2026-11-30T01:00:06.004Z",
             }

@@ -1355,6 +1355,9 @@ class Model:
         run = self.runs.get(command.run_id)
         if run is None:
             return c.PlainReply(code="unknown_run")
+        if run.state is RunState.QUEUED and self.must_supersede(run):
+            self.supersede(run)
+            run = self.runs[run.run_id]
         waits = run.state in (RunState.SCHEDULED, RunState.QUEUED) and not run.has_started
         begins = waits and run.start_by_ms is not None
         if run.state in FINAL or run.ending or command.at_ms != (run.start_by_ms if begins else run.end_by_ms):
