@@ -1,0 +1,9 @@
+"""The Horae application of the benchmark."""
+
+from __future__ import annotations
+
+from horae_sdk.tasks import Tasks
+from scripts.task_benchmark.starts import record
+
+tasks = Tasks("bench")
+tasks.task(record)
