@@ -135,6 +135,11 @@ def _kubernetes(assignment: Assignment) -> Description:
     return Description(body=msgspec.json.format(msgspec.json.encode(job)).decode(), notes=[note])
 
 
+def _task(assignment: Assignment) -> Description:
+    note = "A worker of application {application} took the task {task} with these arguments."
+    return Description(body=assignment.args.decode(), notes=[note.format_map(assignment.target)])
+
+
 def _nothing(assignment: Assignment) -> Description:
     return Description(notes=[f"A {assignment.target['type']} target has no request to show."])
 
@@ -142,6 +147,7 @@ def _nothing(assignment: Assignment) -> Description:
 _BY_TYPE: dict[str, Callable[[Assignment], Description]] = {
     "http": _http,
     "grpc": _grpc,
+    "task": _task,
     "command": _process,
     "container": _process,
     "kubernetes": _kubernetes,

@@ -64,6 +64,7 @@ REGISTRY = {
     "command": Registration(lambda target, _: check_command(target), setting="allow_commands"),
     "kubernetes": Registration(lambda target, _: check_kubernetes(target), setting="kubernetes"),
     "grpc": Registration(check_grpc, GRPC_CODES, extra="grpc", slots_max=CALLS_MAX, overload_codes=(8, 14)),
+    "task": Registration(lambda target, _: ()),  # It has no executor: an application's workers run it.
     "noop": Registration(lambda target, _: ()),
 }
 

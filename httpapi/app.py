@@ -21,6 +21,7 @@ from httpapi.middleware.rate_limit import RateLimit, failures_rate_limited, loop
 from httpapi.middleware.request_limits import bounded, with_tenant
 from httpapi.routes import access as access_routes
 from httpapi.routes import (
+    applications,
     backfills,
     changes,
     cluster,
@@ -54,6 +55,7 @@ ROUTE_TABLES = (
     dead_runs.route,
     teams.route,
     groups.route,
+    applications.route,
     notifications.route,
     changes.route,
     access_routes.route,
@@ -140,6 +142,6 @@ def build_app(
     app[ui.DOCS] = ui.Docs(app, version)
     for table in ROUTE_TABLES:
         app.add_routes(table)
-    app.on_shutdown.append(app[STREAMS].close)
+    app.on_shutdown.extend((app[STREAMS].close, applications.end_polls))
     app.on_response_prepare.append(add_security_headers)
     return app

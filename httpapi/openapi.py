@@ -62,6 +62,8 @@ PATH_DESCRIPTIONS: Mapping[str, str] = {
     "team": "Team name.",
     "calendar": "Calendar name.",
     "group": "Concurrency group name.",
+    "application": "Application name.",
+    "task": "Task name.",
     "secret": "Secret name.",
     "token_id": "Token ID: the middle part of the token.",
 }

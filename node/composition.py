@@ -46,6 +46,8 @@ from node.service.scheduler import Scheduler
 from node.service.search.history import RunHistory
 from node.service.search.verification import Verification
 from node.service.secrets import Secrets
+from node.service.tasks.applications import Applications
+from node.service.tasks.polls import Polls
 from node.service.teams import Teams
 from node.service.tokens import Tokens
 from node.session.clock_skew import ClockSkews, CorrectedClock
@@ -152,9 +154,11 @@ def compose(
     history = RunHistory(shared, keep_days=config.runs_keep_days)
     if deps.backups is not None:
         runtime.add_loop("backup", ScheduledBackups(shared, deps.backups).run)
-    logs, cipher = deps.logs, SecretCipher(config.keys)
+    logs, cipher, jobs = deps.logs, SecretCipher(config.keys), Jobs(shared, history=history)
     service = Scheduler(
-        jobs=Jobs(shared, history=history),
+        jobs=jobs,
+        applications=Applications(shared, jobs=jobs, history=history),
+        polls=Polls(shared, logs=logs),
         dry_runs=DryRuns(shared, history=history),
         runs=Runs(shared, history=history, logs=logs, secrets=TargetSecrets(deps.reader, cipher)),
         explanations=Explanations(shared, history=history),

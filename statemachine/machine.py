@@ -83,6 +83,8 @@ from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
 from statemachine.store.version_history import check_state, last_unsupported_index, read_version, write_version
+from statemachine.tasks.applications import delete_application, register_release
+from statemachine.tasks.poll import poll_tasks
 
 # Not the decoder's message: it may differ between library versions, and replies are part of the state.
 _MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.ERROR_CODES["malformed"]))
@@ -135,6 +137,9 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Detach: detach,
     c.Heartbeat: heartbeat,
     c.Complete: complete,
+    c.PollTasks: poll_tasks,
+    c.RegisterRelease: register_release,
+    c.DeleteApplication: delete_application,
     c.CancelRun: cancel_run,
     c.Deadline: deadline,
     c.Redrive: redrive,

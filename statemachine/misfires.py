@@ -89,6 +89,8 @@ def _read(ctx: ApplyContext, name: str) -> dict[str, _Absence]:
 def _node_absence(ctx: ApplyContext, job: Job, node: str | None, after_ms: int) -> _Absence | None:
     """Return the last period in which the node, or all that match the job, were absent, if it ends after `after_ms`."""
     kind, found = job.target_type, []
+    if kind == "task":  # It needs a worker instead (tasks/waits.py).
+        return None
     for absence in _absences(ctx, job, kind) if node is None else [_own_absence(ctx, node, kind)]:
         if absence is None or (absence.until_ms is not None and absence.until_ms <= after_ms):
             return None

@@ -13,7 +13,7 @@ from statemachine.dead.index import GroupKey
 from statemachine.history.rollup import with_rollup_entry
 from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, WRONG_NEXT_TICK
 from statemachine.model.records import DISCONNECTED, FINAL_STATES, Incident, JobStats, Run, RunKind, RunState, Session
-from statemachine.model.targets import TARGET_TYPES
+from statemachine.model.targets import TARGET_TYPES, TaskTarget
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import (
     decode_backfill,
@@ -53,6 +53,16 @@ from statemachine.store.rollup_queue import entries_in
 from statemachine.store.run_filters import INDEXED_STATES, PERIOD_DIGITS
 from statemachine.store.sessions import free_keys, pool_key
 from statemachine.store.tables import VERSIONS_KEY
+from statemachine.store.tasks import (
+    application_key,
+    decode_application,
+    decode_task,
+    is_task_run,
+    task_key,
+    task_key_of,
+    task_lane,
+    task_queue_key,
+)
 
 
 class Driver(Protocol):
@@ -85,6 +95,39 @@ def check(driver: Driver) -> None:
     check_deadlines(driver, runs)
     check_groups(driver, runs)
     check_destinations(driver, runs)
+    check_tasks(driver, runs)
+
+
+def check_tasks(driver: Driver, runs: dict[str, Run]) -> None:
+    """Check the rows and counts of tasks and applications against a recount, and that no node holds a task's run."""
+    jobs = {job.job_id: job for job in map(decode_job, driver.table("jobs").values())}
+    targets = {job_id: job.target for job_id, job in jobs.items() if isinstance(job.target, TaskTarget)}
+    of_tasks = list(filter(is_task_run, runs.values()))
+    assert not any(map(is_held, of_tasks))
+    queued = [
+        run
+        for run in of_tasks
+        if run.state is RunState.QUEUED and not (run.parked or run.waits_for_group or run.fan_out)
+    ]
+    assert set(driver.table("task_queue")) == set(map(task_queue_key, queued))
+    for run in queued:
+        if run.job_id in jobs and jobs[run.job_id].version == run.job_version:
+            assert run.lane == task_lane(run.priority, targets[run.job_id])
+    applications = {key: decode_application(value) for key, value in driver.table("applications").items()}
+    expected = {
+        "jobs": Counter(
+            task_key(application_key(jobs[id_].team, one.application), one.task) for id_, one in targets.items()
+        ),
+        "queued": Counter(map(task_key_of, queued)),
+        "running": Counter(task_key_of(run) for run in of_tasks if run.lease is not None),
+        "is_declared": Counter(task_key(key, name) for key, one in applications.items() for name in one.tasks),
+    }
+    tasks = {key: decode_task(value) for key, value in driver.table("tasks").items()}
+    assert set(tasks) == {key for counts in expected.values() for key in counts}
+    for name, counts in expected.items():
+        assert counts == Counter({key: getattr(task, name) for key, task in tasks.items()}), name
+    workers = Counter(key[: key.rindex(0) + 1] for key in driver.table("task_workers"))
+    assert workers == Counter({key: one.workers for key, one in applications.items()})
 
 
 def check_destinations(driver: Driver, runs: dict[str, Run]) -> None:
@@ -159,7 +202,9 @@ def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     assert len(timers) == len(driver.table("timers")) and len(claims) == len(driver.table("claims"))
     queued = {run_id for run_id, run in runs.items() if run.state is RunState.QUEUED and not run.waits_for_destination}
     parked = {run_id for run_id in queued if runs[run_id].parked}
-    assert waiting == {run_id for run_id in queued - parked if not runs[run_id].waits_for_group}
+    assert waiting == {
+        run_id for run_id in queued - parked if not (runs[run_id].waits_for_group or is_task_run(runs[run_id]))
+    }
     assert set(driver.table("parked")) == {
         parked_key(overlap_scope(runs[run_id]), runs[run_id].release_ms, run_id) for run_id in parked
     }
@@ -218,7 +263,9 @@ def check_counters(driver: Driver, runs: dict[str, Run]) -> None:
     with driver.read_view() as view:
         depth, counters = view.queue_depth(), view.counters()
     queued = [run for run in runs.values() if run.state is RunState.QUEUED and not run.waits_for_destination]
-    waiting = Counter(run.priority for run in queued if not (run.parked or run.fan_out or run.waits_for_group))
+    waiting = Counter(
+        run.priority for run in queued if not (run.parked or run.fan_out or run.waits_for_group or is_task_run(run))
+    )
     assert depth == [waiting[priority] for priority in range(10)]
     states = Counter(run.state for run in runs.values() if not run.repeats_node_runs)
     assert counters.runs_dead == sum(counters.dead_by_team.values())

@@ -170,6 +170,10 @@ def run(record: Run, job_name: str | None) -> Json:
         body["cause"] = cause_of(record)
     if record.kind is RunKind.NODE:
         body["parent_run_id"] = parent_id_of(record.run_id)
+    if record.pull is not None:
+        body["worker"] = record.pull.worker
+        if record.pull.result is not None:
+            body["result"] = msgspec.Raw(record.pull.result)
     return body
 
 

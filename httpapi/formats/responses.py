@@ -28,6 +28,7 @@ from node.interface.responses import (
     UpdatedAt,
     Version,
 )
+from node.interface.tasks import ApplicationResponse
 from node.policy.resources import TeamRequest
 from node.service.tokens import TokenRequest
 from statemachine.model.fields import doc, field_doc
@@ -433,6 +434,8 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     cause: Annotated[str | UnsetType, doc("For a dead run: the kind of error, such as `HTTP 503`.")] = UNSET
     dismissed: Annotated[bool | UnsetType, doc("True if the run is dead and has left the dead list.")] = UNSET
     parent_run_id: Annotated[str | UnsetType, doc("For a node run: the run that it is part of.")] = UNSET
+    worker: Annotated[str | UnsetType, doc("For a task: the worker that last took the run.")] = UNSET
+    result: Annotated[Any, doc("For a task that has succeeded: the JSON value that it returned, unless null.")] = UNSET
 
 
 class RunCancelledResponse(RunResponse, frozen=True, kw_only=True):
@@ -605,6 +608,17 @@ class LoginStartedResponse(ResponseBody, frozen=True, kw_only=True):
 
 class GroupPageResponse(PageResponse[GroupResponse], frozen=True, kw_only=True):
     """A page of concurrency groups."""
+
+
+class ApplicationPageResponse(PageResponse[ApplicationResponse], frozen=True, kw_only=True):
+    """A page of applications."""
+
+
+class TaskStatusResponse(ResponseBody, frozen=True, kw_only=True):
+    """A task's one-off job and its run."""
+
+    job: Annotated[JobResponse, doc("The job, which may have been deleted after its completion.")]
+    run: Annotated[RunResponse | None, doc("The run for the job's `run_at`. Null until shortly before that time.")]
 
 
 class SecretPageResponse(PageResponse[SecretResponse], frozen=True, kw_only=True):

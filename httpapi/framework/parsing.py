@@ -16,7 +16,7 @@ from httpapi.formats.decode import shorten
 from httpapi.formats.problem import TooSlow, UnsupportedMediaType, unreadable_body
 from node.base.names import reason_error
 from node.interface.errors import FieldError, Invalid, Malformed, NotFound, PreconditionFailed, TooLarge
-from statemachine.model.limits import TEAM_LENGTH_MAX
+from statemachine.model.limits import NAME_LENGTH_MAX, TEAM_LENGTH_MAX
 
 BODY_BYTES_MAX = 1024 * 1024
 BODY_TIMEOUT_S = 30.0
@@ -170,9 +170,9 @@ def path_id(request: web.Request, name: str) -> str:
 
 
 def path_name(request: web.Request, name: str) -> str:
-    """Return a team, calendar or secret name from the path. Raise NotFound if it is too long to exist."""
+    """Return the name of a resource from the path. Raise NotFound if it is too long to exist."""
     text = request.match_info[name]
-    if len(text) > TEAM_LENGTH_MAX:
+    if len(text) > (NAME_LENGTH_MAX if name == "task" else TEAM_LENGTH_MAX):
         raise NotFound(f"There is no such {name}.")
     return text
 

@@ -25,6 +25,8 @@ REQUESTS_MAX = 2_048
 """Concurrent requests on a node, including streams and forwarded requests."""
 WRITES_MAX = 512
 """Maximum concurrent writes. One tenant may use half, which is about one batch of Raft log writes."""
+POLLS_MAX = 4_096
+"""Open polls of task workers. They mostly wait, so they must not use up the limits above."""
 REJECTION_DELAY_S = 0.2
 """Delay before sending a 429, which slows down clients that ignore Retry-After."""
 SMALL_BODY_BYTES = 64 * 1024
@@ -71,6 +73,7 @@ def bounded(slices: TimeSlices) -> Middleware:
     """Run handlers in time slices. Respond with 429, before reading the body, to a tenant that is over its share."""
     requests = SharedLimit("concurrent requests", REQUESTS_MAX)
     writes = SharedLimit("concurrent writes", WRITES_MAX)
+    polls = SharedLimit("open polls", POLLS_MAX)
     uploads = SharedLimit("large request bodies", BODY_MEMORY_BYTES)
     downloads = SharedLimit("large unread responses", BODY_MEMORY_BYTES)
     # Workers renew leases, so they do not queue behind clients, and their slices do not shrink on a busy machine.
@@ -85,8 +88,9 @@ def bounded(slices: TimeSlices) -> Middleware:
         holds: list[Hold] = []
         try:
             try:
-                holds.append(requests.hold())
-                if request.method not in SAFE_METHODS:
+                is_poll = request.method == "POST" and request.path[-5:] == ":poll"
+                holds.append((polls if is_poll else requests).hold())
+                if request.method not in SAFE_METHODS and not is_poll:
                     holds.append(writes.hold())
             except Overloaded:
                 _release(holds)

@@ -39,6 +39,13 @@ class BulkBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     cursor: Annotated[str | None, doc("`next_cursor` from the previous response.")] = None
 
 
+class RedriveManyBody(BulkBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A request to redrive the dead runs of a team, a job, a group, an application or a task."""
+
+    application: Annotated[str | None, doc("Select only the runs of this application's tasks.")] = None
+    task: Annotated[str | None, doc("With `application`: select only the runs of this task.")] = None
+
+
 class DismissManyBody(BulkBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to dismiss the dead runs of a team, a job or a group."""
 
@@ -96,14 +103,16 @@ async def list_dead(
     responses={200: Response("The number of runs redriven and rejected.", RedrivenResponse)},
     errors=(404, 409),
 )
-async def redrive_many(api: Scheduler, body: BulkBody, _key: IdempotencyKey) -> web.Response:
-    """Redrive the dead runs of a team, a job or a group.
+async def redrive_many(api: Scheduler, body: RedriveManyBody, _key: IdempotencyKey) -> web.Response:
+    """Redrive the dead runs of a team, a job, a group, an application or a task.
 
     Handles up to 1,000 runs, newest first, and leaves out dismissed runs. To continue, send the response's
     `next_cursor` as `cursor`.
     """
-    where = await _selected(api, body)
-    return json_response(await api.runs.redrive_dead(**asdict(where), cursor=body.cursor))
+    if body.application is not None and body.job_id is None:
+        body = msgspec.structs.replace(body, team=scopes.one_team(body.team))
+    where = asdict(await _selected(api, body)) | {"application": body.application, "task": body.task}
+    return json_response(await api.runs.redrive_dead(**where, cursor=body.cursor))
 
 
 @route(

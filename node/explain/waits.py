@@ -132,7 +132,12 @@ def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False) -> Fi
     if wait.cause == "destination_unavailable" and (known := evidence.view.destination(evidence.job.team, wait.about)):
         waiting = plural(known.waiting, "run waits", "runs wait")
         clause = f"{wait.about} has been unavailable since {instant(known.since_ms)}, and {waiting}: {known.error}"
-    needs_change = wait.cause in ("no_matching_node", "target_type_disabled", "destination_unavailable")
+    needs_change = wait.cause in (
+        "no_matching_node",
+        "target_type_disabled",
+        "destination_unavailable",
+        "no_task_worker",
+    )
     severity: Severity = "error" if needs_change else "warning"
     return Finding(code=wait.cause, severity=severity, message=sentence(clause), remedy=remedy, commands=commands)
 
@@ -199,6 +204,14 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
         case "destination_unavailable":
             remedy = "Bring the service back, or correct the job's address. Runs wait for up to a day."
             return f"{remedy} If the service limits its rate, put the jobs in a group with max_per_s.", []
+        case "no_task_worker":
+            return "Start a worker of a release that has the task, in this team. Runs wait for up to a day.", []
+        case "task_workers_busy":
+            return "Check that the application's workers are running. Add workers, or raise their concurrency.", [
+                running
+            ]
+        case "task_concurrency":
+            return "Wait for the runs ahead of it, or raise the task's max_concurrent in a new release.", [running]
         case "group_paused":
             return "Resume the group.", [f"horae group resume {wait.about} --team {job.team}"]
         case "group_concurrency" | "group_rate":

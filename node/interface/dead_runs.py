@@ -10,11 +10,13 @@ from statemachine.dead.index import DeadGroup
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class DeadFilter:
-    """A part of the dead list. `cause` requires `job_id`."""
+    """A part of the dead list. `cause` requires `job_id`, and `task` requires `application`."""
 
     team: str | None = None
     job_id: str | None = None
     cause: str | None = None
+    application: str | None = None
+    task: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

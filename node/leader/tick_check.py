@@ -126,7 +126,14 @@ class TickScan:
                 _Cursor("timers", U64.pack(now_ms)),
                 *(
                     _Cursor(table)
-                    for table in ("claims", "waiting", "parked", "group_queue_by_job", "destination_queue_by_job")
+                    for table in (
+                        "claims",
+                        "waiting",
+                        "parked",
+                        "group_queue_by_job",
+                        "destination_queue_by_job",
+                        "task_queue",
+                    )
                 ),
             ]
 

@@ -18,6 +18,8 @@ from statemachine.model.targets import TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import KIND_MASK, kind_of_lane
 from statemachine.store.sessions import NodeState
+from statemachine.store.tasks import is_task_run, task_key_of
+from statemachine.tasks.waits import task_wait
 
 UNPLACEABLE_COUNTED_MAX = 10_000
 """The count of unplaceable runs stops here, which bounds the cost of a scrape."""
@@ -71,6 +73,10 @@ def current_wait(view: ReadView, run: Run) -> Wait | None:
         return Wait(cause="overlap", at_ms=view.clock_ms() or 0, about=view.blocking_run_id(run) or "")
     if run.turn is not None and run.turn.is_waiting and (group := view.group(run.team, run.turn.group)) is not None:
         return group_wait(group, view.clock_ms() or 0)
+    if is_task_run(run):
+        index, key, now_ms = view.task_index, task_key_of(run), view.clock_ms() or 0
+        team, held = view.team(run.team), view.team_use(run.team).held
+        return task_wait(run, index.task(key), team, held, now_ms, has_worker=index.has_worker(key, now_ms))
     own_node = view.session(str(run.node)) if run.kind is RunKind.NODE else None
     return obstacles_in(view).of(run, view.team(run.team), view.team_use(run.team), own_node)
 
@@ -102,6 +108,9 @@ def describe_wait(wait: Wait, team: str) -> str:
         "group_concurrency": f"group {about} has reached its max_concurrent limit of {wait.limit}",
         "group_rate": f"group {about} has reached its max_per_s limit",
         "destination_unavailable": f"{about} is unavailable",
+        "no_task_worker": f"no worker asks for {about}",
+        "task_workers_busy": f"the workers that know {about} are busy, or have just stopped",
+        "task_concurrency": f"{about} has reached its max_concurrent limit of {wait.limit}",
     }[wait.cause]
 
 

@@ -33,6 +33,7 @@ from node.cron.schedule import (
 from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
 from node.policy.plans import spec_of
+from statemachine.jobs.validation import task_errors
 from statemachine.model.defaults import non_default_reader
 from statemachine.model.fields import ErrorAt, limit_errors
 from statemachine.model.job_spec import IntervalMode, JobRequest, JobSpec, Notify
@@ -44,7 +45,7 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import Job, TimeField
-from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT, HttpTarget, Target
+from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT, HttpTarget, Target, TaskTarget
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
 DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
@@ -122,6 +123,8 @@ def admit(
     if request.all_nodes and request.target.is_remote:
         kind = request.target.__struct_config__.tag
         errors.append(("all_nodes", f"cannot be used with a {kind} target, which runs on no Horae node; remove it"))
+    if type(request.target) is TaskTarget:
+        errors += task_errors(request, request.target)
     if request.run_in is not None:
         request = _with_run_at(request, now_ms, errors, is_in_range="run_in" not in dict(over_limit))
     if before is not None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -54,6 +54,7 @@ class RunLogs:
         self._is_stopped = False
         self._batcher = LogBatcher(self._write_small, self._tasks)
         self._lost = 0
+        self._receiving: dict[asyncio.Event, Collection[str]] = {}
         with contextlib.suppress(OSError):
             folder.prepare_recovery()
 
@@ -64,6 +65,16 @@ class RunLogs:
         live = LiveLog(run_id, attempt, self._folder.live_files(run_id, attempt), team)
         self._live[run_id, attempt] = live
         return live
+
+    @contextlib.contextmanager
+    def receiving(self, run_ids: Collection[str]) -> Iterator[None]:
+        """Make reads of these runs' logs wait, while a block commits their results and then stores their output."""
+        self._receiving[stored := asyncio.Event()] = run_ids
+        try:
+            yield
+        finally:
+            del self._receiving[stored]
+            stored.set()
 
     def close(self, live: LiveLog, *, upload: bool = True) -> int | None:
         """Finish a live log and store it in the background. Without `upload`, it is not copied to the log store.
@@ -157,6 +168,8 @@ class RunLogs:
         """
         if not is_run_id(run_id):
             raise NotFound(f"Run {run_id!r} not found.")
+        for stored in [stored for stored, run_ids in self._receiving.items() if run_id in run_ids]:
+            await stored.wait()
         live = self._live.get((run_id, attempt))
         with contextlib.suppress(FileNotFoundError):
             if live is not None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, replace
+from dataclasses import replace
 from itertools import islice
 from typing import Unpack
 
@@ -19,6 +19,7 @@ from node.service.search.history import RunHistory, before_cursor, node_runs_of
 from statemachine.dead.causes import cause_of, dead_run_of, is_summary
 from statemachine.dead.index import groups_prefix
 from statemachine.model.records import Run, RunState
+from statemachine.model.targets import TaskTarget
 from statemachine.protocol.commands import GROUP_KEY_BYTES_MAX, AnyReply, DismissReply, DismissRun, DismissRuns
 from statemachine.queries.read_view import ReadView
 
@@ -110,7 +111,14 @@ class DeadRuns(BaseService):
         start, dismissed = _key_in_cursor(decode_cursor(listing, cursor) or ""), 0
         deadline_s = self._clock.monotonic() + DISMISS_S
         while True:
-            command = DismissRuns(now_ms=self._clock.wall_ms(), **asdict(where), as_of=as_of, start=start)
+            command = DismissRuns(
+                now_ms=self._clock.wall_ms(),
+                team=where.team,
+                job_id=where.job_id,
+                cause=where.cause,
+                as_of=as_of,
+                start=start,
+            )
             with later_part(is_later=dismissed > 0):
                 reply = _check(await self._proposer.propose(command))
             dismissed += reply.dismissed
@@ -150,13 +158,23 @@ async def listed_runs(
     while cut_at is not None and len(runs) < limit and deps.clock.monotonic() < deadline_s:
         (found, cut_at), _ = await history.newest(replace(selection, before_id=cut_at), limit, index)
         async with deps.reads.scan_at(index) as (view, _):
-            is_listed = view.dead_list.is_listed
-            runs += [run async for run in in_turns(found) if where.cause in (None, cause_of(run)) and is_listed(run)]
+            runs += [run async for run in in_turns(found) if _is_selected(view, where, run)]
         runs, is_full = take_page(runs, limit)
         if is_full:
             return Newest(runs, runs[-1].run_id), read
         cut_at = cut_at and _next_end(ranges, cut_at)
     return Newest(runs, cut_at), read
+
+
+def _is_selected(view: ReadView, where: DeadFilter, run: Run) -> bool:
+    if where.cause not in (None, cause_of(run)) or not view.dead_list.is_listed(run):
+        return False
+    if where.application is None:
+        return True
+    target = job.target if (job := view.job(run.job_id)) else None
+    return (
+        isinstance(target, TaskTarget) and target.application == where.application and where.task in (None, target.task)
+    )
 
 
 def _next_end(ranges: list[tuple[str, str]], before_id: str) -> str | None:

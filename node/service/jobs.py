@@ -154,13 +154,13 @@ class Jobs(BaseService):
     async def get(self, ref: JobRef, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
         """Return a job. Raise NotFound if it does not exist or was deleted."""
         with await self._reads.open(consistency) as (view, read):
-            return _job_view(view, live_job(view, ref)), read
+            return job_view(view, live_job(view, ref)), read
 
     async def get_many(self, names: Sequence[JobName]) -> dict[JobName, JobView | None]:
         """Return the jobs as of one moment, with None for a missing one. Names that do not fit a page are left out."""
         async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
             jobs, _ = take_page((find_job(view, name) for name in names), len(names))
-            views = [None if job is None else _job_view(view, job) async for job in in_turns(jobs)]
+            views = [None if job is None else job_view(view, job) async for job in in_turns(jobs)]
         return dict(zip(names, views, strict=False))
 
     async def id_of(self, name: JobName, *, consistency: Consistency = "linearizable") -> str:
@@ -178,7 +178,7 @@ class Jobs(BaseService):
         index, after, limit = await self._reads.start_page(listing_of(sort), page)
         async with self._reads.scan_at(index) as (view, read):
             found = await find_jobs(view, where, sort, after, limit)
-            items = [_job_view(view, job) async for job in in_turns(found.jobs)]
+            items = [job_view(view, job) async for job in in_turns(found.jobs)]
         cursor = self._reads.scan_cursor(listing_of(sort), found.place)
         return JobPage(items=items, next_cursor=cursor, read=read, scanned=found.scanned)
 
@@ -247,7 +247,7 @@ class Jobs(BaseService):
     async def _read_back(self, job_id: str, index: int | None = None) -> JobView:
         """Return a job after a write, even if it is now deleted. `index`, if given, is a read index taken later."""
         with self._reads.open_at(await self._reads.read_index() if index is None else index) as (view, _):
-            return _job_view(view, stored_job(view, job_id))
+            return job_view(view, stored_job(view, job_id))
 
     # --- New jobs and manual runs
 
@@ -302,7 +302,7 @@ class Jobs(BaseService):
         creates = {number: new.command for number, new in enumerate(jobs) if isinstance(new.command, PutJob)}
         replies = await self._replies(creates)
         outcomes: dict[int, JobCreated | HoraeError] = {
-            number: _created(creates[number].job, reply)
+            number: put_result(creates[number].job, reply)
             for number, reply in replies.items()
             if isinstance(reply, JobReply) and reply.code == "ok" and not creates[number].job.exclude_calendars
         }
@@ -345,7 +345,7 @@ class Jobs(BaseService):
                 raise command
             return earlier
         reply = reply or await self._proposer.propose(command)
-        created = _created(command.job, reply)
+        created = put_result(command.job, reply)
         if isinstance(reply, JobReply) and reply.version is None:  # The key's job is no longer live.
             index = await read_after_commit("The job was created earlier", self._reads.read_index())
             with self._reads.open_at(index) as (state, _):
@@ -415,7 +415,7 @@ class Jobs(BaseService):
             async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
                 async for number, put in in_turns(enumerate(puts)):
                     try:
-                        plans[number] = self._plan(view, put)
+                        plans[number] = self.plan(view, put)
                     except HoraeError as error:
                         plans[number] = error.with_traceback(None)
         except HoraeError as error:
@@ -444,17 +444,17 @@ class Jobs(BaseService):
         rejected_ms: int | None = None
         async for _ in self._tries():
             with await self._reads.open() as (view, _):
-                plan = self._plan(view, put, rejected_ms)
+                plan = self.plan(view, put, rejected_ms)
             if isinstance(plan, JobCreated):
                 return plan
-            _require_waiting_client()
+            require_waiting_client()
             reply = None if plan.expected_version else await self._in_group(plan)
             if result := await self._put_result(put, plan, reply):
                 return result
             rejected_ms = plan.job.first_due_ms
         raise _contended()
 
-    def _plan(self, view: ReadView, put: JobPut, rejected_ms: int | None = None) -> PutJob | JobCreated:
+    def plan(self, view: ReadView, put: JobPut, rejected_ms: int | None = None) -> PutJob | JobCreated:
         """Return the command for a put, or its result if nothing has to be written.
 
         The command is a compare-and-set: a create needs a free name, and a replacement the version that was read.
@@ -518,7 +518,7 @@ class Jobs(BaseService):
             reply.code == "name_taken" and isinstance(put.job, JobName)
         ):
             return None
-        result = replace(_created(command.job, reply), created=not command.expected_version)
+        result = replace(put_result(command.job, reply), created=not command.expected_version)
         if not command.job.exclude_calendars:
             return result
         view = await read_after_commit("The job was written", self._read_back(result.job_id))
@@ -611,7 +611,7 @@ class Jobs(BaseService):
                     job = live_job(view, ref)
                 if expected_version not in (None, job.version):
                     raise PreconditionFailed
-                _require_waiting_client()
+                require_waiting_client()
                 command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=job.job_id, expected_version=job.version)
             else:
                 command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=ref, expected_version=expected_version)
@@ -635,7 +635,7 @@ class Jobs(BaseService):
         async for _ in self._tries():
             with await self._reads.open() as (view, _):
                 before = read_before(view, live_job(view, job_id), rejected_ms)
-            _require_waiting_client()
+            require_waiting_client()
             command = build(before)
             reply = await self._proposer.propose(command)
             if reply.code == "version_conflict" and expected_version is not None:
@@ -724,7 +724,8 @@ def digest_of(request: JobRequest) -> bytes:
     return request_digest("create", job=replace(request, idempotency_key=None))
 
 
-def _job_view(view: ReadView, job: Job) -> JobView:
+def job_view(view: ReadView, job: Job) -> JobView:
+    """Return a live or deleted job with its status."""
     is_finished = False
     try:
         next_ms = None if job.deleted_ms is not None else view.upcoming_ms(job)
@@ -772,7 +773,7 @@ def _check_preconditions(put: JobPut, stored: Job | None) -> None:
 
 
 def _unchanged(view: ReadView, job: Job) -> JobCreated:
-    next_ms = _job_view(view, job).next_run_ms
+    next_ms = job_view(view, job).next_run_ms
     return JobCreated(job_id=job.job_id, version=job.version, next_run_ms=next_ms, created=False)
 
 
@@ -786,7 +787,7 @@ def _repeated(view: ReadView, job_id: str, *, has_completed: bool = False) -> Jo
     return _unchanged(view, job)
 
 
-def _require_waiting_client() -> None:
+def require_waiting_client() -> None:
     """Raise Unavailable if the client has left. Call it between the read and the compare-and-set of a change.
 
     The client may have repeated the request on another node and made further changes, which this one would undo.
@@ -833,7 +834,8 @@ def _new_version(job_id: str, reply: AnyReply) -> int:
     return reply.version
 
 
-def _created(job: Job, reply: AnyReply) -> JobCreated:
+def put_result(job: Job, reply: AnyReply) -> JobCreated:
+    """Return the result of a PutJob, or raise the error for its rejection."""
     if reply.code == "name_taken":
         raise Conflict.of_field("name", f"another job of team {job.team} has this name")
     if reply.code == "jobs_limit":

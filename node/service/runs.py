@@ -200,12 +200,22 @@ class Runs(BaseService):
         return (await read_after_commit("The run was redriven", self.get(run_id)))[0]
 
     async def redrive_dead(
-        self, *, team: str | None = None, job_id: str | None = None, cause: str | None = None, cursor: str | None = None
+        self,
+        *,
+        team: str | None = None,
+        job_id: str | None = None,
+        cause: str | None = None,
+        application: str | None = None,
+        task: str | None = None,
+        cursor: str | None = None,
     ) -> RedrivenResponse:
         """Redrive up to 1,000 runs of the dead list, newest first. Skip and count those that are rejected."""
         if (team is None) == (job_id is None):
             raise Invalid(errors=[FieldError(path="team", message="set exactly one of team and job_id")])
-        listing, where = f"dead runs of {job_id or team} to redrive", DeadFilter(team=team, job_id=job_id, cause=cause)
+        if task is not None and application is None:
+            raise Invalid(errors=[FieldError(path="task", message="requires application")])
+        listing = f"dead runs of {job_id or team} to redrive"
+        where = DeadFilter(team=team, job_id=job_id, cause=cause, application=application, task=task)
         before_id = before_cursor(Selection(), decode_cursor(listing, cursor)).before_id
 
         async def read() -> Newest:

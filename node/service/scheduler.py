@@ -23,6 +23,8 @@ from node.service.overview import Overview
 from node.service.runs import Runs
 from node.service.search.verification import Verification
 from node.service.secrets import Secrets
+from node.service.tasks.applications import Applications
+from node.service.tasks.polls import Polls
 from node.service.teams import Teams
 from node.service.tokens import Tokens
 
@@ -43,6 +45,8 @@ class Scheduler:
     backfills: Backfills
     calendars: Calendars
     groups: Groups
+    applications: Applications
+    polls: Polls
     notifications: Notifications
     teams: Teams
     pause: Pause

@@ -25,6 +25,7 @@ from node.interface.cluster import ArchiveStatus
 from node.policy.pending_reasons import unavailable_destinations, unplaceable
 from node.runlogs.store import RunLogStats
 from node.session.alarms import current_alarms
+from node.telemetry.applications import application_gauges
 from raftlog.base.interface import LogStatus, Role
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.health import HEALTHS
@@ -288,6 +289,7 @@ def _runs(view: ReadView, counters: Counters, now_ms: int) -> Iterable[Metric]:
     text = "Claimed or running runs per configured team."
     yield _labelled(GaugeMetricFamily, "horae_team_claims", text, "team", claims)
     yield from _group_gauges(view, now_ms)
+    yield from application_gauges(view, now_ms)
     text = "Runs that wait for an unavailable destination, for the destinations that have the most."
     waiting = GaugeMetricFamily("horae_destination_waiting_runs", text, labels=("team", "destination"))
     for known in unavailable_destinations(view, None, TEAMS_SHOWN_MAX):

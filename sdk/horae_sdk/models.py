@@ -19,6 +19,68 @@ class AlarmResponse(TypedDict):
     """True once the node has rebuilt its database from its peers."""
 
 
+class TaskWorkerResponse(TypedDict):
+    """A worker that has polled in the last 90 seconds."""
+
+    name: str
+    """Worker name."""
+    release: str | None
+    """Release that it runs."""
+    concurrency: int | None
+    """Number of tasks that the worker can run at once."""
+    seen_at: str
+    """Time of a recent poll. It is recorded every 30 to 60 seconds."""
+
+
+class TaskResponse(TypedDict):
+    """A task that is declared, or that a job names."""
+
+    name: str
+    """Task name."""
+    declared: bool
+    """True if the current release has it."""
+    max_concurrent: int | None
+    """Maximum attempts in progress, across all workers."""
+    workers: int
+    """Workers that know it."""
+    jobs: int
+    """Jobs that name it, including those that are not due."""
+    waiting: int
+    """Due runs that no worker has taken, except those behind a group or another run."""
+    running: int
+    """Attempts in progress."""
+    dead: int
+    """Runs in the dead list. Only the team's latest 10,000 groups are counted."""
+    oldest_waiting_s: float | None
+    """Seconds that the oldest run has waited, or null if none waits."""
+
+
+class ApplicationResponse(TypedDict):
+    """An application with its workers and tasks."""
+
+    team: str
+    """Owning team."""
+    name: str
+    """Application name."""
+    release: str | None
+    """Current release, or null if none was registered."""
+    registered_at: str | None
+    """Time at which that release became current."""
+    workers: list[TaskWorkerResponse]
+    """Live workers."""
+    tasks: list[TaskResponse]
+    """The first 1,000 tasks by name."""
+
+
+class ApplicationPageResponse(TypedDict):
+    """A page of applications."""
+
+    items: list[ApplicationResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
 class ArchiveResponse(TypedDict):
     """The history archive, as of the responding node's last check."""
 
@@ -724,6 +786,7 @@ class FindingResponse(TypedDict):
         "no_free_slot",
         "no_matching_node",
         "no_record",
+        "no_task_worker",
         "no_tick",
         "node_lost",
         "node_run_limit",
@@ -752,6 +815,8 @@ class FindingResponse(TypedDict):
         "target_type_disabled",
         "target_type_down",
         "target_unreachable",
+        "task_concurrency",
+        "task_workers_busy",
         "team_quota",
         "tick_overdue",
         "timeout",
@@ -1048,6 +1113,17 @@ class KubernetesTarget(TypedDict):
     """Exit codes that end the run without a retry, such as 2,64-78."""
 
 
+class TaskTarget(TypedDict):
+    """A function of an application, whose workers poll for its runs."""
+
+    type: Literal["task"]
+    """Target type."""
+    application: str
+    """Application whose workers run the task."""
+    task: str
+    """Name of the task, which receives `args`."""
+
+
 class NoopTarget(TypedDict):
     """A target that does nothing and succeeds, for tests and benchmarks."""
 
@@ -1178,7 +1254,7 @@ class JobResponse(TypedDict):
     tz: str
     """Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression or a
     time without an offset. Otherwise, the default is UTC."""
-    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
+    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | TaskTarget | NoopTarget
     """Action that each run performs."""
     args: Any
     """JSON value passed to the target, at most 64 KiB."""
@@ -1331,7 +1407,7 @@ class JobChangedResponse(TypedDict):
     tz: str
     """Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression or a
     time without an offset. Otherwise, the default is UTC."""
-    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
+    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | TaskTarget | NoopTarget
     """Action that each run performs."""
     args: Any
     """JSON value passed to the target, at most 64 KiB."""
@@ -1545,7 +1621,7 @@ class JobRequest(TypedDict):
     tz: NotRequired[str | None]
     """Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression or a
     time without an offset. Otherwise, the default is UTC."""
-    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
+    target: HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | TaskTarget | NoopTarget
     """Action that each run performs."""
     args: NotRequired[Any]
     """JSON value passed to the target, at most 64 KiB."""
@@ -1927,6 +2003,10 @@ class RunResponse(TypedDict):
     """True if the run is dead and has left the dead list."""
     parent_run_id: NotRequired[str]
     """For a node run: the run that it is part of."""
+    worker: NotRequired[str]
+    """For a task: the worker that last took the run."""
+    result: NotRequired[Any]
+    """For a task that has succeeded: the JSON value that it returned, unless null."""
 
 
 class UnavailableDestinationResponse(TypedDict):
@@ -1977,6 +2057,118 @@ class OverviewResponse(TypedDict):
     """The 10 destinations with the most waiting runs. `unhealthy_jobs` omits the jobs that wait for them."""
 
 
+class TaskHeartbeat(TypedDict):
+    """A report that an attempt is still running."""
+
+    run_id: str
+    """Run ID."""
+    fence_token: int
+    """Fencing token of the attempt."""
+    progress: NotRequired[str | None]
+    """Progress text to show on the run."""
+
+
+class TaskReport(TypedDict):
+    """The result of an attempt."""
+
+    run_id: str
+    """Run ID."""
+    fence_token: int
+    """Fencing token of the attempt."""
+    outcome: Literal["failed", "interrupted", "lost", "succeeded", "timed_out"]
+    """`failed` and `timed_out` use a retry. `interrupted` (the worker shuts down) and `lost` (the task's process
+    crashed) redeliver the run without one, but the tenth `lost` ends it."""
+    detail: NotRequired[str | None]
+    """Details of the outcome, such as an error message."""
+    output: NotRequired[str | None]
+    """Text to store as the attempt's log."""
+    result: NotRequired[Any]
+    """JSON value that the task returned, at most 16 KiB."""
+    retry: NotRequired[bool]
+    """If false, a failed run is dead at once, although it may have retries left."""
+
+
+class PollRequest(TypedDict):
+    """A worker's reports, and its request for runs."""
+
+    worker: str
+    """Name of the worker. Use a new one each time that a process starts."""
+    team: NotRequired[str | None]
+    """Team of the application. Defaults to the token's team or `default`."""
+    release: NotRequired[str | None]
+    """Release that the worker runs."""
+    concurrency: NotRequired[int | None]
+    """Number of tasks that the worker can run at once."""
+    tasks: NotRequired[list[str]]
+    """Tasks that the worker knows."""
+    capacity: NotRequired[int]
+    """Maximum number of runs to take."""
+    sequence: NotRequired[int]
+    """Number of the poll. Raise it for each new poll, which ends any earlier one. Repeat it after an error, to get
+    the same runs. A request with 0 only reports."""
+    wait_s: NotRequired[timedelta | float | str]
+    """Seconds to wait for a run. A request with reports never waits."""
+    leaving: NotRequired[bool]
+    """True in the worker's last request, to remove it from the list."""
+    heartbeats: NotRequired[list[TaskHeartbeat]]
+    """Attempts whose leases to extend."""
+    results: NotRequired[list[TaskReport]]
+    """Attempts that have ended."""
+
+
+class TaskRunResponse(TypedDict):
+    """An attempt that the worker must start now."""
+
+    run_id: str
+    """Run ID. It is the same in every attempt."""
+    fence_token: int
+    """Fencing token, which identifies the attempt in reports."""
+    job_id: str
+    """Job ID."""
+    job_name: str
+    """Job name."""
+    task: str
+    """Task name."""
+    args: Any
+    """Arguments of the job, or of the manual run or backfill."""
+    attempt: int
+    """Attempt number, starting at 1."""
+    retries: int
+    """Retries and redrives so far. Redeliveries do not count."""
+    due_at: str
+    """Due time of the run."""
+    timeout_s: float
+    """Seconds after which the worker must stop the task and report `timed_out`."""
+    kill_grace_s: float
+    """Seconds that the task may take to stop."""
+    lease_s: float
+    """Seconds without a heartbeat after which the run is redelivered."""
+    holds_lock: bool
+    """True if the worker must stop the task before its lease runs out."""
+
+
+class TaskAttempt(TypedDict):
+    """An attempt that a worker has taken."""
+
+    run_id: str
+    """Run ID."""
+    fence_token: int
+    """Fencing token of the attempt."""
+
+
+class PollResponse(TypedDict):
+    """The runs that a worker has taken, and the reports that were rejected."""
+
+    runs: list[TaskRunResponse]
+    """Runs to start. The list can be empty before `wait_s` has passed."""
+    fenced: list[TaskAttempt]
+    """Attempts that the worker no longer holds. Stop each, and then report it as `failed`."""
+    waited_s: float
+    """Leases count from this many seconds after the request was sent, or later."""
+    is_current: bool
+    """False if `release` is not the current release. Register it again every 30 s."""
+
+
 class PreviewResponse(TypedDict):
     """A schedule's description and next ticks."""
 
@@ -2016,6 +2208,45 @@ class RedrivenResponse(TypedDict):
     """True if more dead runs remain."""
     next_cursor: str | None
     """Cursor for the next page, or null on the last page."""
+
+
+class TaskDeclaration(TypedDict):
+    """A task of a release."""
+
+    name: str
+    """Task name."""
+    max_concurrent: NotRequired[int | None]
+    """Maximum attempts in progress, across all workers."""
+
+
+class ReleaseRequest(TypedDict):
+    """The tasks and schedules of one release of an application."""
+
+    release: str
+    """Name of the release, such as a commit or a digest of its declarations."""
+    team: NotRequired[str | None]
+    """Team of the application. Defaults to the token's team or `default`."""
+    tasks: list[TaskDeclaration]
+    """All tasks."""
+    schedules: NotRequired[list[JobRequest]]
+    """All schedules, each named APPLICATION.TASK with `:` for the dots in TASK. Others are deleted."""
+    force: NotRequired[bool]
+    """Make it the newest release, even while a newer one is alive."""
+
+
+class ReleaseResponse(TypedDict):
+    """The effect of a registration."""
+
+    is_current: bool
+    """False if nothing was changed, because a newer release is alive."""
+    current_release: str
+    """The release whose schedules and limits apply."""
+    saved: list[str]
+    """Names of the schedules that were created or changed."""
+    deleted: list[str]
+    """Names of the schedules that were deleted."""
+    warnings: list[str]
+    """Sentences about pending work for tasks or schedules that it lacks."""
 
 
 class ResumePreviewJobResponse(TypedDict):
@@ -2157,6 +2388,10 @@ class RunCancelledResponse(TypedDict):
     """True if the run is dead and has left the dead list."""
     parent_run_id: NotRequired[str]
     """For a node run: the run that it is part of."""
+    worker: NotRequired[str]
+    """For a task: the worker that last took the run."""
+    result: NotRequired[Any]
+    """For a task that has succeeded: the JSON value that it returned, unless null."""
     effective: bool
     """True once the run has ended. If false, it is still certain to end cancelled."""
     detail: str
@@ -2239,6 +2474,15 @@ class StatusResponse(TypedDict):
     """Result of the check."""
 
 
+class TaskStatusResponse(TypedDict):
+    """A task's one-off job and its run."""
+
+    job: JobResponse
+    """The job, which may have been deleted after its completion."""
+    run: RunResponse | None
+    """The run for the job's `run_at`. Null until shortly before that time."""
+
+
 class TeamResponse(TypedDict):
     """A team's settings and usage. Version 0 means that it has the default settings."""
 
@@ -2254,7 +2498,7 @@ class TeamResponse(TypedDict):
     """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
     keep_days: float | None
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
-    target_types: list[Literal["command", "container", "grpc", "http", "kubernetes", "noop"]] | None
+    target_types: list[Literal["command", "container", "grpc", "http", "kubernetes", "noop", "task"]] | None
     """Target types allowed besides noop. Defaults to http if tokens are required, otherwise all types."""
     namespaces: list[str] | None
     """Kubernetes namespaces allowed, or `*` for all. Defaults to none if tokens are required, otherwise all."""
@@ -2294,7 +2538,9 @@ class TeamRequest(TypedDict):
     """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
     keep_days: NotRequired[timedelta | float | str | None]
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
-    target_types: NotRequired[list[Literal["command", "container", "grpc", "http", "kubernetes", "noop"]] | None]
+    target_types: NotRequired[
+        list[Literal["command", "container", "grpc", "http", "kubernetes", "noop", "task"]] | None
+    ]
     """Target types allowed besides noop. Defaults to http if tokens are required, otherwise all types."""
     namespaces: NotRequired[list[str] | None]
     """Kubernetes namespaces allowed, or `*` for all. Defaults to none if tokens are required, otherwise all."""

@@ -145,6 +145,10 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
         case c.PutGroup() | c.DeleteGroup():
             group = ctx.groups.get(group_key(command.team, command.name))
             return _Subject(command.name, team=command.team, version=None if group is None else group.version)
+        case c.RegisterRelease():
+            return _Subject(command.application, f"{command.application} {command.release}", command.team)
+        case c.DeleteApplication():
+            return _Subject(command.application, team=command.team)
         case c.CreateToken():
             return _Subject(command.token.token_id, command.token.name, command.token.team)
         case c.RevokeToken():

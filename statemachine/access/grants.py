@@ -40,9 +40,9 @@ def denied_field(denial: str) -> str:
 
 
 def missing_grant(transaction: Transaction, tables: Tables, job: Job) -> str | None:
-    """Return an error message if the job's team may not use its target, else None. `noop` needs no grant."""
+    """Return an error message if the job's team may not use its target, else None."""
     target_type = job.target_type
-    if target_type == "noop":
+    if target_type in ("noop", "task"):  # A node does nothing for them.
         return None
     record = transaction.get(job.team.encode(), db=tables.teams)
     team = None if record is None else decode_team(record)

@@ -22,6 +22,18 @@ def completion_key(job: Job) -> str | None:
     return f"{job.run_at_ms}\n{job.name}\n" if job.is_put_by_name else None
 
 
+def last_job_key(name: str) -> str:
+    """Return the key of the last completed job of a task that had this name. No client can send such a key."""
+    return f"\n{name}\n"
+
+
+def replace_idempotency_entry(ctx: ApplyContext, team: str, key: str, entry: IdempotencyEntry) -> None:
+    """Store a `last_job_key`, which may be in use."""
+    if (earlier := find_idempotency_entry(ctx, team, key)) is not None:
+        ctx.transaction.delete(U64.pack(earlier.created_ms) + pair_key(team, key), db=ctx.tables.idempotency_times)
+    store_idempotency_entry(ctx, team, key, entry)
+
+
 def find_idempotency_entry(ctx: ApplyContext, team: str, key: str | None) -> IdempotencyEntry | None:
     """Return the key's record, or None if the key is None, unknown or expired."""
     if key is None:

@@ -19,6 +19,7 @@ from statemachine.history.alerts import check_alerts
 from statemachine.history.lateness import scan_late_runs
 from statemachine.history.rollup import roll_up
 from statemachine.history.stalls import scan_stalls
+from statemachine.history.task_queues import scan_task_queues
 from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
 from statemachine.model.records import DISCONNECTED, Session
 from statemachine.model.workers import WorkerSession, team_of
@@ -124,13 +125,15 @@ def run_maintenance(ctx: ApplyContext) -> None:
     if ctx.deferred is None:
         roll_up(ctx, ROLLUP_MAX)
         scan_late_runs(ctx)
+        scan_task_queues(ctx)
         scan_stalls(ctx)
         check_alerts(ctx)
         sample_queue(ctx)
         resume_postponed(ctx)
     else:
         slices = [partial(roll_up, limit=RECOVERY_ROLLUP_MAX)] * (ROLLUP_MAX // RECOVERY_ROLLUP_MAX)
-        ctx.deferred += [*slices, scan_late_runs, scan_stalls, check_alerts, sample_queue, resume_postponed]
+        scans = [scan_late_runs, scan_task_queues, scan_stalls]
+        ctx.deferred += [*slices, *scans, check_alerts, sample_queue, resume_postponed]
 
 
 def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:

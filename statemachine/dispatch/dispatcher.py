@@ -63,13 +63,14 @@ def dispatch(ctx: ApplyContext) -> None:
         destinations.release_runs(ctx)
     if ctx.groups.has_any:
         groups.revisit_changed_jobs(ctx)
-    if not (ctx.waiting or ctx.groups.has_any) or ctx.scheduling.pause is not None:
+    may_supersede_tasks = ctx.redefined and ctx.transaction.count(ctx.tables.task_queue)
+    if not (ctx.waiting or ctx.groups.has_any or may_supersede_tasks) or ctx.scheduling.pause is not None:
         return
     nodes = {node: node_state for node, node_state in ctx.nodes.items() if takes_claims(ctx, node_state)}
     pools = available_pools(ctx)
     if (nodes or pools) and ctx.groups.has_any:
         groups.offer_runs(ctx)
-    if (nodes or pools) and ctx.waiting:
+    if (nodes or pools) and (ctx.waiting or may_supersede_tasks):
         _Dispatcher(ctx, nodes, pools).run()
 
 

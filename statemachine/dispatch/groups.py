@@ -124,15 +124,18 @@ def _current_run(ctx: ApplyContext, run_id: str, table: Any, row: bytes) -> Run 
 # Claims
 
 
-def admits(ctx: ApplyContext, run: Run) -> bool:
-    """Return whether a run in the ready queue may be claimed: its job has no group, or the group has room."""
+def admits(ctx: ApplyContext, run: Run, *, by_ms: int | None = None) -> bool:
+    """Return whether a run in the ready queue may be claimed: its job has no group, or the group has room.
+
+    `by_ms` is the latest start time that the holder can wait for.
+    """
     job = ctx.job(run.job_id)
     assert job is not None, "the runs of a deleted job are superseded"
     if run.turn is None or run.turn.group != job.group:
         return job.group is None
     group = ctx.groups[group_key(run.team, run.turn.group)]
     # Runs that have waited for a node come on top of the offers.
-    last_ms = group.first_start_ms(ctx.now_ms) + GROUP_AHEAD_MS + GROUP_WINDOW_MS
+    last_ms = by_ms or group.first_start_ms(ctx.now_ms) + GROUP_AHEAD_MS + GROUP_WINDOW_MS
     return group.is_open and _start_us(ctx, group, run) <= last_ms * 1000
 
 

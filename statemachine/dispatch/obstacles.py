@@ -35,7 +35,7 @@ class Obstacles:
     def unmet_requirement(self, team: str, run_on: dict[str, str], kind: str) -> Wait | None:
         """Return why no live node can run a team's target of type `kind` that needs these tags, or None if one can."""
         pools = self._matching_pools(team, run_on)
-        if any(pool.kind_slots.get(kind) != 0 for pool in pools):
+        if kind == "task" or any(pool.kind_slots.get(kind) != 0 for pool in pools):
             return None
         sessions = [node.session for node in self._matching_nodes(run_on)]
         cause: WaitCause

@@ -135,6 +135,11 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
     ends_dead = run.kind is RunKind.NODE and job.misfire_policy == "skip" and not ctx.session(str(run.node)).live
     if not ends_dead and apply_misfire_policy(ctx, job, run):
         return
+    note_late(ctx, job, run, late_ms)
+
+
+def note_late(ctx: ApplyContext, job: Job, run: Run, late_ms: int) -> None:
+    """Make the job of a waiting run late, and queue its `late` notification, once each is due."""
     _mark_job(ctx, job, run)
     notify = ctx.notify_of(job)
     if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:

@@ -6,9 +6,16 @@ One-off jobs that were put by name are too many for that table, and are remember
 
 from __future__ import annotations
 
-from statemachine.access.idempotency import completion_key, find_idempotency_entry, store_idempotency_entry
+from statemachine.access.idempotency import (
+    completion_key,
+    find_idempotency_entry,
+    last_job_key,
+    replace_idempotency_entry,
+    store_idempotency_entry,
+)
 from statemachine.model.limits import COMPLETED_JOBS_MAX
 from statemachine.model.records import CompletedJob, IdempotencyEntry, Job
+from statemachine.model.targets import TaskTarget
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.runs.max_runs import runs_used
 from statemachine.store.apply_context import ApplyContext
@@ -38,6 +45,9 @@ def record_completion(ctx: ApplyContext, job: Job) -> None:
     if job.is_put_by_name and find_idempotency_entry(ctx, job.team, completion_key(job)) is None:
         entry = IdempotencyEntry(digest=b"", job_id=job.job_id, created_ms=ctx.now_ms)
         store_idempotency_entry(ctx, job.team, completion_key(job), entry)
+    if type(job.target) is TaskTarget:
+        entry = IdempotencyEntry(digest=b"", job_id=job.job_id, created_ms=ctx.now_ms)
+        replace_idempotency_entry(ctx, job.team, last_job_key(job.name), entry)
     if job.source is None and job.max_runs is None:
         return
     transaction, table, order = ctx.transaction, ctx.tables.completed_jobs, team_prefix(job.team) + b"s"

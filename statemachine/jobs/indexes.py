@@ -8,6 +8,7 @@ from operator import add
 import msgspec
 
 from statemachine.model.records import Job
+from statemachine.model.targets import TaskTarget
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
@@ -48,6 +49,8 @@ def index_jobs(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
     for job in jobs:
         if job.paused_ms is not None:
             index_pause(ctx, job)
+        if type(job.target) is TaskTarget:
+            ctx.tasks.count_job(job, 1)
     for key in [key for job in jobs if job.source is not None for key in _source_keys(job)]:
         ctx.transaction.put(key, b"", db=tables.source_jobs)
     if grouped := [(group_key(job.team, job.group) + job.job_id.encode(), b"") for job in jobs if job.group]:
@@ -64,6 +67,8 @@ def unindex_job(ctx: ApplyContext, job: Job) -> None:
     delete(name + job.team.encode(), db=tables.names)
     if job.paused_ms is not None:
         unindex_pause(ctx, job)
+    if type(job.target) is TaskTarget:
+        ctx.tasks.count_job(job, -1)
     for key in _source_keys(job):
         delete(key, db=tables.source_jobs)
     if job.group is not None:

@@ -8,7 +8,8 @@ from __future__ import annotations
 import re
 from operator import attrgetter
 
-from statemachine.model.fields import limit_errors
+from statemachine.model.fields import ErrorAt, limit_errors
+from statemachine.model.job_spec import JobSpec
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     EXPRESSION_LENGTH_MAX,
@@ -19,6 +20,7 @@ from statemachine.model.limits import (
     WORD_LENGTH_MAX,
 )
 from statemachine.model.records import Job
+from statemachine.model.targets import APPLICATION_NAME, TASK_NAME, TaskTarget
 
 _JOB_ID = re.compile(JOB_ID_PATTERN, re.ASCII)
 _TIME_FIELDS = ("created_ms", "updated_ms", "starts_at_ms", "ends_at_ms", "first_due_ms", "run_at_ms")
@@ -27,11 +29,21 @@ _times_of = attrgetter(*_TIME_FIELDS)
 
 def job_error(job: Job) -> str | None:
     """Return a message about the first invalid field, or None if the job is valid."""
-    if errors := limit_errors(job):
+    if errors := limit_errors(job) or (type(job.target) is TaskTarget and task_errors(job, job.target)):
         path, message = errors[0]
         return f"job.{path[:NAME_LENGTH_MAX]} {message}"  # the path may end in a map key of any length
     field = _invalid_field(job)
     return None if field is None else f"job.{field} is invalid"
+
+
+def task_errors(job: JobSpec, target: TaskTarget) -> list[ErrorAt]:
+    """Return the errors in a job that are specific to its task target."""
+    message = "cannot be used with a task target, which runs on the application's workers; remove it"
+    return [
+        *APPLICATION_NAME.errors("target.application", target.application),
+        *TASK_NAME.errors("target.task", target.task),
+        *((name, message) for name in ("run_on", "all_nodes") if getattr(job, name)),
+    ]
 
 
 def _invalid_field(job: Job) -> str | None:

@@ -391,3 +391,26 @@ REDATED_RUNS_MAX = 128
 """Runs per item of a Reschedule."""
 TIME_DOUBTED_MS = 6 * 3600 * 1000
 """Time after a gap in the cluster's time for which ticks stay known, in case the time returns."""
+
+# Tasks
+
+TEAM_APPLICATIONS_MAX = 100
+APPLICATION_TASKS_MAX = 500
+"""Tasks that a release may declare, and that a worker may ask for."""
+APPLICATION_SCHEDULES_MAX = 200
+APPLICATION_WORKERS_MAX = 1_000
+RELEASES_KEPT = 50
+POLL_RUNS_MAX = 100
+"""Runs that one poll may take, and results that it may report."""
+POLL_HEARTBEATS_MAX = 1_000
+POLL_ARGS_BYTES_MAX = 256 * 1024
+"""A poll takes no further run once the arguments have this size, because its reply is stored until it is received."""
+TASK_RESULT_BYTES_MAX = 16 * 1024
+TASK_WORKER_SEEN_MS = 30_000
+"""Interval at which a worker is recorded as alive. It is also the longest wait of a poll."""
+TASK_WORKER_SILENT_MS = 3 * TASK_WORKER_SEEN_MS
+LOG_MOVES_MS = 30_000
+"""A result that is repeated within this time on another node moves the attempt's log there."""
+TASK_WORKERS_SWEPT = 16
+ROWS_PER_RUN = 16
+"""Reading this many small rows counts as one run in BULK_RUNS_MAX."""

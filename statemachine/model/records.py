@@ -68,6 +68,7 @@ GROUP_FULL = "overlap: the group's queue is full"
 """The reason of a tick that was skipped because of GROUP_WAITING_MAX."""
 DESTINATION_MISFIRE = "misfire: its destination was unavailable"
 """The reason of a tick that the misfire policy skipped while it waited for its destination."""
+NO_WORKER_MISFIRE = "misfire: its task had no worker"
 UNAVAILABLE = "unavailable"
 """The reason of a job's failure while a run waits for its destination, and of a run that died waiting."""
 NOT_RETRYABLE = "not_retryable"
@@ -356,6 +357,14 @@ class DestinationWait(Record, frozen=True, kw_only=True):
     """The concurrency group whose later runs wait behind this one."""
 
 
+@since(6)
+class Pull(Record, frozen=True, kw_only=True):
+    """The worker that last took a task's run and, if it succeeded, the JSON text that the task returned."""
+
+    worker: str
+    result: bytes | None = None
+
+
 class FanOut(Record, frozen=True, kw_only=True):
     """The progress of a parent: a run of an `all_nodes` job, which has one node run per node instead of attempts."""
 
@@ -402,16 +411,21 @@ WaitCause = Literal[
     "group_concurrency",
     "group_rate",
     "destination_unavailable",
+    "no_task_worker",
+    "task_workers_busy",
+    "task_concurrency",
 ]
 
 
 class Wait(Record, frozen=True, kw_only=True):
     """An obstacle that kept a due run from starting, as it was seen at `at_ms` (dispatch/obstacles.py)."""
 
-    cause: Annotated[WaitCause, since(6, "destination_unavailable")]
+    cause: Annotated[
+        WaitCause, since(6, "destination_unavailable", "no_task_worker", "task_workers_busy", "task_concurrency")
+    ]
     at_ms: int
     about: str = ""
-    """The id of the blocking run, the required tags, the group, the destination, or the nodes concerned."""
+    """The id of the blocking run, the required tags, the group, the destination, the task, or the nodes concerned."""
     target_type: str = ""
     limit: int = 0
     used: int = 0
@@ -541,6 +555,8 @@ class Run(Record, frozen=True, kw_only=True):
     """Set from when the run first waits for its destination until an attempt has a result."""
     passed_over: Annotated[int, since(6)] = 0
     """Refusals in a row between which the destination served other calls, but none that it had refused."""
+    pull: Annotated[Pull | None, since(6)] = None
+    """Set once a task's worker has taken the run. `node` is then the member that answered its poll."""
 
     @property
     def ending(self) -> Ending | None:

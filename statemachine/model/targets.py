@@ -6,7 +6,7 @@ validate the content of the fields.
 
 import re
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, get_args
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, NamedTuple, get_args
 
 import msgspec
 
@@ -408,13 +408,42 @@ class GrpcTarget(BaseTarget, frozen=True, kw_only=True, tag="grpc"):
         return f"GrpcTarget({self.address}/{self.rpc})"
 
 
+class NameRule(NamedTuple):
+    """A regular expression for a name, and its description."""
+
+    pattern: str
+    text: str
+
+    def errors(self, path: str, name: str) -> list[tuple[str, str]]:
+        """Return the field path and a message if the name is invalid."""
+        return [] if re.fullmatch(self.pattern, name) else [(path, f"must be {self.text}")]
+
+
+APPLICATION_NAME = NameRule(
+    r"[a-z0-9][a-z0-9_@-]{0,63}", "1 to 64 lowercase letters, digits, '_', '@' or '-', starting with a letter or digit"
+)
+TASK_NAME = NameRule(
+    r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}", "1 to 128 letters, digits, '_', '.' or '-', not starting with '.' or '-'"
+)
+
+
+@since(6)
+class TaskTarget(BaseTarget, frozen=True, kw_only=True, tag="task"):
+    """A function of an application, whose workers poll for its runs."""
+
+    code = 6
+
+    application: Annotated[str, doc("Application whose workers run the task.", "Application", max_length=64)]
+    task: Annotated[str, doc("Name of the task, which receives `args`.", "Task", max_length=128)]
+
+
 class NoopTarget(BaseTarget, frozen=True, kw_only=True, tag="noop"):
     """A target that does nothing and succeeds, for tests and benchmarks."""
 
     code = 0
 
 
-Target = HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | NoopTarget
+Target = HttpTarget | ContainerTarget | CommandTarget | KubernetesTarget | GrpcTarget | TaskTarget | NoopTarget
 
 TARGET_TYPES: tuple[str, ...] = tuple(
     kind.__struct_config__.tag for kind in sorted(get_args(Target), key=lambda kind: kind.code)

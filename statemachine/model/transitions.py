@@ -7,6 +7,7 @@ scheduled   Created ahead of time for a job whose overlap must be checked at rel
 queued      Ready to run. Indexed in `waiting`, from which every apply dispatches. A run blocked by its job's overlap
             policy is in `parked` instead, and is promoted in the apply that ends the blocking run. One whose
             destination is unavailable is in `destination_queue` until dispatch releases it or its deadline passes.
+            The run of a task is in `task_queue` until a worker takes it.
 claimed     Held by a session under a fencing token. Indexed in `claims`. The node reports Finish or Withdraw, or
             ExpireSession revokes the claim. If `stop` is set, whichever comes first ends the run.
 running     Like `claimed`, but the start was reported (short runs skip this) and it cannot be withdrawn. It has an
@@ -36,6 +37,7 @@ class Transition(StrEnum):
     PARK = "park"  # Release, while other runs of the job block this one
     PROMOTE = "promote"  # the blocking run ended
     CLAIM = "claim"  # dispatch to a session
+    PULL = "pull"  # PollTasks: a task's worker takes the run as a detached attempt
     START = "start"  # Start by the holder
     DETACH = "detach"  # Detach by the holder: the target will complete the attempt; or an unconfirmed end
     EXTEND = "extend"  # Heartbeat by the target
@@ -63,6 +65,7 @@ TRANSITIONS: dict[tuple[RunState, Transition], RunState] = {
     (_S.SCHEDULED, Transition.REARM): _S.SCHEDULED,
     (_S.QUEUED, Transition.PROMOTE): _S.QUEUED,
     (_S.QUEUED, Transition.CLAIM): _S.CLAIMED,
+    (_S.QUEUED, Transition.PULL): _S.RUNNING,
     (_S.QUEUED, Transition.FAN_OUT): _S.RUNNING,
     (_S.QUEUED, Transition.SKIP): _S.SKIPPED,
     (_S.QUEUED, Transition.CANCEL): _S.CANCELLED,

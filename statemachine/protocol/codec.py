@@ -64,7 +64,7 @@ APPLYING_VERSION = ContextVar("applying_version", default=VERSION_MAX)
 """The cluster version of the entry being applied. Newer fields are not encoded, so all builds store the same bytes."""
 
 
-_RUN_START = _VERSION + b"\xdc" + (len(Run.__struct_fields__) - 8).to_bytes(2)
+_RUN_START = _VERSION + b"\xdc" + (len(Run.__struct_fields__) - 9).to_bytes(2)
 """The format version and a MessagePack `array 16` header."""
 
 
@@ -85,8 +85,8 @@ def encode_all(values: Iterable[Any]) -> list[bytes]:
 
 
 def encode_run(run: Run) -> bytes:
-    """Return `encode(run)`, several times faster: if no field depends on the version, the last eight are omitted."""
-    is_special = run.lease or run.fan_out or run.attempt_lease or run.waits or run.death or run.turn
+    """Return `encode(run)`, several times faster: if no field depends on the version, the last nine are omitted."""
+    is_special = run.lease or run.fan_out or run.attempt_lease or run.waits or run.death or run.turn or run.pull
     if (
         is_special
         or run.earlier_claims
@@ -95,7 +95,7 @@ def encode_run(run: Run) -> bytes:
         or run.previous_success_ms is not None
     ):
         return encode(run)
-    return _RUN_START + _pack(run)[3:-8]
+    return _RUN_START + _pack(run)[3:-9]
 
 
 def decoder_of(kind: Any) -> Callable[[bytes], Any]:

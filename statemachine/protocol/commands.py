@@ -17,6 +17,8 @@ from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import (
     ADDRESS_LENGTH_MAX,
+    APPLICATION_SCHEDULES_MAX,
+    APPLICATION_TASKS_MAX,
     ARCHIVED_RUNS_MAX,
     ARGS_BYTES_MAX,
     BACKFILL_SLICE_MAX,
@@ -35,6 +37,8 @@ from statemachine.model.limits import (
     NAME_LENGTH_MAX,
     NODE_LENGTH_MAX,
     NONCE_LENGTH_MAX,
+    POLL_HEARTBEATS_MAX,
+    POLL_RUNS_MAX,
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
     REDATED_RUNS_MAX,
@@ -47,6 +51,7 @@ from statemachine.model.limits import (
     SECRET_NAME_LENGTH_MAX,
     SLOTS_MAX,
     TAGS_MAX,
+    TASK_RESULT_BYTES_MAX,
     TEAM_LENGTH_MAX,
     TIME_MS_MAX,
     TIMEOUT_SCALE_MAX,
@@ -72,6 +77,7 @@ from statemachine.model.records import (
     TickCheck,
     Token,
 )
+from statemachine.model.tasks import ApplicationName, TaskName, WorkerName
 from statemachine.model.timekeeping import ClockJump, StepMs
 from statemachine.protocol.events import (
     BucketsMoved,
@@ -80,12 +86,14 @@ from statemachine.protocol.events import (
     DueChanged,
     JobDeleted,
     JobUpdated,
+    PollLogged,
     RunClaimed,
     RunsChanged,
     RunsPruned,
     SessionEnded,
     SessionRenewed,
     StopRequested,
+    TasksReady,
     WithdrawRequested,
 )
 
@@ -677,6 +685,101 @@ class LeaseReply(Reply, frozen=True, kw_only=True, tag="lease"):
     until_ms: int | None = None
 
 
+# Tasks
+
+TaskOutcome = Literal["succeeded", "failed", "timed_out", "interrupted", "lost"]
+
+
+@since(6)
+class TaskResult(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """The end of a worker's attempt. The fields are those of Complete, and the proposer stores the log."""
+
+    run_id: RunId
+    token: Count
+    outcome: TaskOutcome
+    detail: Reason | None = None
+    result: Annotated[bytes, Meta(max_length=TASK_RESULT_BYTES_MAX)] | None = None
+    retry_at_ms: TimeMs | None = None
+    log_bytes: Count = 0
+    retry: bool = True
+
+
+@since(6)
+class PollTasks(Command, frozen=True, kw_only=True, tag="poll_tasks"):
+    """Apply a worker's reports, and give it up to `capacity` runs if `sequence` is higher than in its earlier polls.
+
+    A repeat of its highest `sequence` gets the same runs. Rejected with `backlog` if the team has used up its budget in
+    this entry, and with `applications_limit` or `workers_limit`.
+    """
+
+    team: TeamName
+    application: ApplicationName
+    worker: WorkerName
+    release: WorkerName | None = None
+    concurrency: Count | None = None
+    tasks: Annotated[tuple[TaskName, ...], Meta(max_length=APPLICATION_TASKS_MAX)] = ()
+    sequence: Count = 0
+    capacity: Annotated[int, Meta(ge=0, le=POLL_RUNS_MAX)] = 0
+    results: Annotated[tuple[TaskResult, ...], Meta(max_length=POLL_RUNS_MAX)] = ()
+    heartbeats: Annotated[tuple[Heartbeat, ...], Meta(max_length=POLL_HEARTBEATS_MAX)] = ()
+    is_leaving: bool = False
+
+
+@since(6)
+class PulledRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """All that a worker needs for an attempt, so that the proposer can answer before it has applied the entry."""
+
+    run_id: str
+    token: int
+    job_name: str
+    task: str
+    args: bytes
+    attempt: int
+    retries: int
+    timeout_s: float
+    kill_grace_s: float
+    lease_s: float
+    holds_lock: bool
+
+
+@since(6)
+class PollReply(Reply, frozen=True, kw_only=True, tag="poll"):
+    """The runs that a poll took, and the fate of its reports."""
+
+    runs: tuple[PulledRun, ...] = ()
+    logs: tuple[int | None, ...] = ()
+    """For each result: None if it was fenced, else the attempt whose log the proposer must store, or 0."""
+    extended: tuple[bool, ...] = ()
+    """For each heartbeat: False if it was fenced."""
+
+
+@since(6)
+class RegisterRelease(Command, frozen=True, kw_only=True, tag="register_release"):
+    """Change an application's schedules, and make a release its current one. `tasks` has each task's limit.
+
+    Rejected with `version_conflict` if the application has another version or, without `force`, a newer live release.
+    If a change is rejected, the earlier ones stay, the release is not registered, and the reply is that change's.
+    """
+
+    team: TeamName
+    application: ApplicationName
+    release: WorkerName
+    tasks: Annotated[
+        dict[TaskName, Annotated[int, Meta(ge=1, le=INT_MAX)] | None], Meta(max_length=APPLICATION_TASKS_MAX)
+    ] = {}
+    changes: Annotated[tuple[PutJob | DeleteJob, ...], Meta(max_length=2 * APPLICATION_SCHEDULES_MAX)] = ()
+    expected_version: Count = 0
+    force: bool = False
+
+
+@since(6)
+class DeleteApplication(Command, frozen=True, kw_only=True, tag="delete_application"):
+    """Forget an application's releases and workers. Its jobs and runs are not affected."""
+
+    team: TeamName
+    application: ApplicationName
+
+
 # Sessions and buckets
 
 
@@ -1130,6 +1233,8 @@ AuditedCommand = (
     | DeleteCalendar
     | PutGroup
     | DeleteGroup
+    | RegisterRelease
+    | DeleteApplication
     | CreateToken
     | RevokeToken
     | PutSecret
@@ -1171,6 +1276,9 @@ AnyCommand = (
     | Detach
     | Heartbeat
     | Complete
+    | PollTasks
+    | RegisterRelease
+    | DeleteApplication
     | CancelRun
     | Deadline
     | Redrive
@@ -1220,6 +1328,7 @@ AnyReply = (
     | TeamReply
     | RunReply
     | LeaseReply
+    | PollReply
     | DismissReply
     | BackfillReply
     | CalendarReply
@@ -1248,6 +1357,8 @@ AnyEvent = (
     | DueChanged
     | RunsPruned
     | RunsChanged
+    | TasksReady
+    | PollLogged
 )
 
 ERROR_CODES = {
@@ -1277,6 +1388,7 @@ ERROR_CODES = {
     "unknown_group": "no such concurrency group",
     "group_in_use": "a job or a run uses the concurrency group",
     "groups_limit": "the team or the cluster has reached its limit of concurrency groups",
+    "applications_limit": "the team has reached its limit of applications",
     "calendars_limit": "the cluster has reached its calendar limit",
     "token_required": "the cluster requires tokens and the caller presented none",
     "target_not_granted": "the team may not use this target type",

@@ -107,6 +107,20 @@ class RunsPruned(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag
     """The proposing node. Only this node deletes from shared storage, so the object store is called once."""
 
 
+class TasksReady(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="tasks_ready"):
+    """Sent to the nodes that serve polls: the tasks with these keys have changed, and have queued runs and room."""
+
+    tasks: tuple[bytes, ...]
+
+
+class PollLogged(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="poll_logged"):
+    """Sent to the nodes that serve polls: the worker's polls up to `sequence` take no further runs."""
+
+    application: bytes
+    worker: str
+    sequence: int
+
+
 class RunChange(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """A run that was created or changed, as of the end of the apply."""
 

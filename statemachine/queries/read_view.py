@@ -97,6 +97,7 @@ from statemachine.protocol.commands import RepairTable
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.renewals import Renewals
 from statemachine.queries.run_index import RunIndex, run_ids_before
+from statemachine.queries.task_index import TaskIndex
 from statemachine.queries.tick_index import TickIndex
 from statemachine.recovery.snapshot import digest_of
 from statemachine.repair.defects import RepairScan, find_stuck
@@ -501,6 +502,10 @@ class ReadView(TableReader):
             (key[len(prefix) :].decode() for key, _ in self._transaction.rows(prefix, db=self._tables.active_by_job)),
             None,
         )
+
+    @property
+    def task_index(self) -> TaskIndex:
+        return TaskIndex(self._transaction, self._tables)
 
     @property
     def dead_list(self) -> DeadList:

@@ -29,7 +29,7 @@ from statemachine.store.tables import TableReader, Tables
 
 _TABLES_OF = {
     RunState.SCHEDULED: ("timers",),
-    RunState.QUEUED: ("waiting", "parked", "group_queue_by_job", "destination_queue_by_job", "fan_outs"),
+    RunState.QUEUED: ("waiting", "parked", "group_queue_by_job", "destination_queue_by_job", "task_queue", "fan_outs"),
     RunState.CLAIMED: ("claims",),
     RunState.RUNNING: ("claims", "timers", "fan_outs"),
     RunState.RETRYING: ("timers",),
@@ -86,6 +86,7 @@ class RunIndex(TableReader):
             "parked",
             "group_queue_by_job",
             "destination_queue_by_job",
+            "task_queue",
             "fan_outs",
         ):
             if name in names or needs_parents:

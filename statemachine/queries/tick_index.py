@@ -41,6 +41,7 @@ ScannedTable = Literal[
     "parked",
     "group_queue_by_job",
     "destination_queue_by_job",
+    "task_queue",
 ]
 LATE_JOBS_READ_MAX = 10_000
 _ID_IN = RUN_ID_IN | {"due": lambda key: split_due_key(key)[2]}

@@ -68,6 +68,8 @@ def _remove_index_rows(ctx: ApplyContext, run: Run) -> None:
     for table, key, _ in rows_of(run):
         if table == "waiting":
             ctx.waiting.discard(key)
+        elif table == "task_queue":
+            ctx.tasks.dequeue(run)
         else:
             ctx.transaction.delete(key, db=getattr(ctx.tables, table))
         if table == "claims" and run.node is not None:

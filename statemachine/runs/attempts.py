@@ -69,6 +69,7 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_key, destination_name
 from statemachine.store.keys import KIND_MASK
 from statemachine.store.schedule_cursor import notify_bucket_owner
+from statemachine.store.tasks import is_task_run
 
 OK = PlainReply()
 _NOT_REPORTED = (AttemptOutcome.LOST, AttemptOutcome.UNREACHABLE)
@@ -355,6 +356,11 @@ def complete(ctx: ApplyContext, command: Complete) -> Reply:
     """End an attempt with the result that its target reported."""
     if command.outcome not in COMPLETIONS:
         return PlainReply(code="malformed", detail="outcome must be succeeded or failed")
+    return record_completion(ctx, command)
+
+
+def record_completion(ctx: ApplyContext, command: Complete) -> Reply:
+    """Like `complete`, also for the outcomes that only a task's worker reports: `timed_out` and `lost`."""
     before = ctx.run(command.run_id)
     if before is not None and is_repeated_completion(before, command):
         return OK
@@ -366,9 +372,12 @@ def complete(ctx: ApplyContext, command: Complete) -> Reply:
     attempt = msgspec.structs.replace(attempt, log_bytes=command.log_bytes)
     log_bytes = run.log_bytes if command.log_bytes is None else command.log_bytes
     refusal = None if command.retry else "the target reported retry: false"
-    if (ending := run.ending) is not None and command.outcome is AttemptOutcome.FAILED and command.retry:
+    if (ending := run.ending) is not None and command.outcome is not AttemptOutcome.SUCCEEDED and command.retry:
         # A target that was told to stop reports a failure, which must not hide the cause or use a retry after a loss.
-        _record_ending(ctx, run, replace(ending, attempt=replace(ending.attempt, token=command.token)))
+        log = {"log_node": command.log_node, "log_bytes": command.log_bytes} if command.log_node else {}
+        _record_ending(ctx, run, replace(ending, attempt=replace(ending.attempt, token=command.token, **log)))
+    elif command.outcome is AttemptOutcome.LOST:
+        _record_ending(ctx, run, Ending(attempt=attempt))
     else:
         end_attempt(ctx, run, attempt, retry_at_ms=retry_at_ms(ctx, command), refusal=refusal, log_bytes=log_bytes)
     return OK
@@ -393,7 +402,11 @@ def expire_lease(ctx: ApplyContext, run: Run) -> Reply:
 
 def _timeout(ctx: ApplyContext, run: Run, lease: Lease) -> Ending:
     detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
-    if (sender := ctx.nodes.get(str(run.node))) is not None and not sender.session.live:
+    if run.pull is not None and is_task_run(run):
+        if lease.until_ms < lease.ends_ms:
+            detail = f"{LossCause.WORKER_LOST}: worker {run.pull.worker} sent no heartbeat within lease_s"
+            return Ending(attempt=_detached_attempt(ctx, run, AttemptOutcome.LOST, detail))
+    elif (sender := ctx.nodes.get(str(run.node))) is not None and not sender.session.live:
         detail += f"; node {run.node} is down, so check that the target tries every URL in Horae-Callback-Urls"
     attempt = _detached_attempt(ctx, run, AttemptOutcome.TIMED_OUT, detail)
     return Ending(attempt=attempt, retry_at_ms=min(ctx.now_ms + lease.backoff_ms, TIME_MS_MAX))

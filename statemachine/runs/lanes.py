@@ -5,7 +5,8 @@ nodes that can run it (store/ready_queue.py). `keys.waiting_key` turns a lane in
 
     Encoding: priority class (1 byte), target kind and flags (1 byte), digest of the nodes (8 bytes, only with `run_on`)
 
-The need of a node run has the digest of its one node instead.
+The need of a node run has the digest of its one node instead. The run of a task has the names of its application and
+task there, and waits in `task_queue`.
 """
 
 from __future__ import annotations
@@ -14,9 +15,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from statemachine.model.records import Job, Run, RunKind
-from statemachine.model.targets import TARGET_TYPES
+from statemachine.model.targets import TARGET_TYPES, TaskTarget
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import KIND_MASK, LANE_PINNED, LANE_SLOW, node_digest
+from statemachine.store.tasks import is_task_run, task_lane
 
 _CODES = {kind: code for code, kind in enumerate(TARGET_TYPES)}
 
@@ -24,6 +26,8 @@ _CODES = {kind: code for code, kind in enumerate(TARGET_TYPES)}
 def lane_of(ctx: ApplyContext, job: Job) -> bytes:
     """Return the lane for a run of this job."""
     flags = _CODES[job.target.__struct_config__.tag]  # type: ignore[index]
+    if type(job.target) is TaskTarget:
+        return task_lane(job.priority, job.target)
     if flags and ctx.targets.is_slow(job):
         flags |= LANE_SLOW
     return _lane(ctx, job.priority, flags, job.run_on)
@@ -35,7 +39,8 @@ def waiting_fields(ctx: ApplyContext, run: Run) -> dict[str, Any]:
     if job is not None and job.version == run.job_version:
         lane, run_on = lane_of(ctx, job), job.run_on
     else:
-        flags = run.lane[1] & (KIND_MASK | LANE_SLOW) if run.lane else 0
+        # The dispatcher updates a task's outdated run, because the old task may have no worker.
+        flags = run.lane[1] & (KIND_MASK | LANE_SLOW) if run.lane and not is_task_run(run) else 0
         lane, run_on = _lane(ctx, run.priority, flags, run.run_on), run.run_on
     if run.kind is RunKind.NODE:
         ctx.node(str(run.node))  # The dispatcher reads the queues of the workers that this apply has read.

@@ -1,8 +1,8 @@
 """Create runs and apply their state transitions, keeping the indexes and counts consistent.
 
-An unfinished run is in exactly one of `waiting`, `parked`, `group_queue`, `destination_queue`, `claims` and `timers`.
-Every transition goes through `change`, which moves the run between them. A parent of node runs is in `fan_outs`
-instead, while it has work.
+An unfinished run is in exactly one of `waiting`, `parked`, `group_queue`, `destination_queue`, `task_queue`, `claims`
+and `timers`. Every transition goes through `change`, which moves the run between them. A parent of node runs is in
+`fan_outs` instead, while it has work.
 """
 
 from __future__ import annotations
@@ -53,6 +53,7 @@ from statemachine.store.keys import (
 from statemachine.store.run_filters import unindex_state
 from statemachine.store.schedule_cursor import notify_bucket_owner
 from statemachine.store.sessions import WorkerState
+from statemachine.store.tasks import TASK_KIND, QueueRow, is_task_run, task_key_of, task_queue_key
 from statemachine.successes import record_success
 
 UNCLAIMED: dict[str, Any] = {
@@ -339,7 +340,11 @@ def _enter(ctx: ApplyContext, run: Run) -> None:
         if run.parked:
             key = parked_key(overlap_scope(run), run.release_ms, run.run_id)
             ctx.transaction.put(key, catch_up_value(run), db=ctx.tables.parked)
-        elif run.turn is None or not run.turn.is_waiting:
+        elif run.turn is not None and run.turn.is_waiting:
+            pass
+        elif run.lane[1:2] == TASK_KIND:  # `is_task_run`, without a call for every run
+            ctx.tasks.enqueue(run)
+        else:
             ctx.waiting.add(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
     elif state in FINAL_STATES:
         _end(ctx, run)
@@ -394,14 +399,19 @@ def _leave(ctx: ApplyContext, run: Run) -> None:
 
 
 def count_detached(ctx: ApplyContext, run: Run, change: int) -> None:
-    """Count a detached run against its team's quota (+1) or stop counting it (-1)."""
+    """Count a detached run against its team's quota and its task's limit (+1) or stop counting it (-1)."""
     if run.lease is not None:
         ctx.usage[run.team].hold(run, change)
+        if run.lane[1:2] == TASK_KIND:
+            ctx.tasks.count(task_key_of(run), "running", change)
 
 
 def _stop_waiting(ctx: ApplyContext, run: Run) -> None:
     if not run.parked:
-        ctx.waiting.remove(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
+        if run.lane[1:2] == TASK_KIND:
+            ctx.tasks.dequeue(run)
+        else:
+            ctx.waiting.remove(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
         return
     found = ctx.transaction.delete(parked_key(overlap_scope(run), run.release_ms, run.run_id), db=ctx.tables.parked)
     assert found, "a parked run must be in parked"
@@ -483,6 +493,8 @@ def _state_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
         yield from destination_rows(run)
     elif run.parked:
         yield "parked", parked_key(overlap_scope(run), run.release_ms, run.run_id), catch_up_value(run)
+    elif is_task_run(run):
+        yield "task_queue", task_queue_key(run), b""
     else:
         assert run.state is RunState.QUEUED
         yield "waiting", waiting_key(run.lane, run.team, run.release_ms, run.run_id), b""
@@ -508,6 +520,7 @@ RUN_ID_AT: dict[str, Callable[[bytes], str]] = {
     "parked": _after_number,
     "group_queue_by_job": lambda key: key.partition(SEPARATOR)[2][U64.size + 1 :].decode(),
     "destination_queue_by_job": lambda key: key.partition(SEPARATOR)[2][U64.size + TAGS_BYTES :].decode(),
+    "task_queue": lambda key: QueueRow.of(key).run_id,
     "active_by_job": _after_name,
     "backfill_runs": _after_name,
 }

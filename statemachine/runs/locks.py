@@ -1,6 +1,6 @@
 """Keep a lock until its holder has confirmed the end of its attempt, or its lease has run out.
 
-A *lock* is a place under a group's `max_concurrent` or a job's overlap policy, and a `running` run holds it. An attempt
+A *lock* is a place under a group's or task's limit or a job's overlap policy, and a `running` run holds it. An attempt
 that ends without word from its target therefore leaves the run running and detached, with the result in `Lease.ending`.
 attempts.py records that result when the target reports or the lease expires. See "Locks" in DESIGN.md.
 """
@@ -21,6 +21,7 @@ from statemachine.runs.lifecycle import change
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_outages
 from statemachine.store.keys import archive_key, group_key
+from statemachine.store.tasks import is_task_run, task_key_of
 
 
 def holds_lock(ctx: ApplyContext, run: Run) -> bool:
@@ -28,6 +29,8 @@ def holds_lock(ctx: ApplyContext, run: Run) -> bool:
     if ctx.version < 6:
         return False
     if run.turn is not None and ctx.groups[group_key(run.team, run.turn.group)].max_concurrent is not None:
+        return True
+    if is_task_run(run) and ctx.tasks[task_key_of(run)].max_concurrent is not None:
         return True
     if not run.exclusive or (job := ctx.job(run.job_id)) is None:
         return False

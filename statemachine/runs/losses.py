@@ -30,6 +30,8 @@ class LossCause(StrEnum):
     CLAIM_OVERDUE = "claim_overdue"
     JOB_MISSING = "job_missing"
     STALE_CONNECTION = "stale_connection"
+    WORKER_SHUTDOWN = "worker_shutdown"
+    WORKER_LOST = "worker_lost"
 
 
 _EXPLANATIONS = {
@@ -42,7 +44,7 @@ _EXPLANATIONS = {
     LossCause.JOB_MISSING: "took over the attempt, but its Kubernetes Job was never created or has been deleted",
     LossCause.STALE_CONNECTION: "reused a connection that the target closed without a response",
 }
-_PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED)
+_PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED, LossCause.WORKER_SHUTDOWN)
 """Causes that do not count towards LOSSES_MAX."""
 
 

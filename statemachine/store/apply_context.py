@@ -13,7 +13,7 @@ import msgspec
 
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
 from statemachine.model.job_spec import Notify
-from statemachine.model.limits import BULK_RUNS_MAX, CLOCK_SKEW_MAX_MS, OUTAGE_MIN_MS, RUN_WEIGHT_BYTES
+from statemachine.model.limits import BULK_RUNS_MAX, CLOCK_SKEW_MAX_MS, OUTAGE_MIN_MS, ROWS_PER_RUN, RUN_WEIGHT_BYTES
 from statemachine.model.records import (
     BucketOwner,
     ClaimCounts,
@@ -42,7 +42,7 @@ from statemachine.protocol.codec import (
     encode_run,
 )
 from statemachine.protocol.commands import AnyEvent
-from statemachine.protocol.events import RunsChanged, change_of
+from statemachine.protocol.events import RunsChanged, TasksReady, change_of
 from statemachine.store.checksums import Transaction
 from statemachine.store.destinations import Destinations
 from statemachine.store.groups import Groups
@@ -53,12 +53,15 @@ from statemachine.store.rollup_queue import push_entries
 from statemachine.store.run_filters import PERIOD_DIGITS, drop_empty_periods, index_runs, unindex_state
 from statemachine.store.sessions import NodeState, Workers
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, TIMEKEEPING_KEY, Tables
+from statemachine.store.tasks import Tasks
 from statemachine.store.usage import Usage
 
 EVERY_NODE = "*"
 """The topic of events for all nodes. An event for one node uses its id as the topic."""
 WATCHERS = "*runs"
 """The topic of run changes, which only observers need."""
+POLLS = "*polls"
+"""The topic of the events that end the wait of a task worker's poll."""
 NO_OWNER = BucketOwner(node=None, epoch=0)
 NEVER_PAUSED = Scheduling()
 NO_TIME = -1
@@ -107,7 +110,7 @@ class ApplyContext:
         self.usage = Usage(transaction, tables)
         self.targets = Targets(transaction, tables)
         self.reachability, self.destinations = Reachability(transaction, tables), Destinations(transaction, tables)
-        self.groups = Groups(transaction, tables)
+        self.groups, self.tasks = Groups(transaction, tables), Tasks(transaction, tables)
         self.workers = Workers(transaction, tables)
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
@@ -160,6 +163,10 @@ class ApplyContext:
     def charge_bulk(self, team: str, run: Run) -> None:
         """Count a run that a command changes among many. One apply can contain a thousand such commands."""
         self._bulk_runs[team] = self._bulk_runs.get(team, 0) + 1 + self.extra_weight(run)
+
+    def charge_rows(self, team: str, rows: int) -> None:
+        """Count small rows that a command reads, like `charge_bulk`."""
+        self._bulk_runs[team] = self._bulk_runs.get(team, 0) + rows // ROWS_PER_RUN
 
     def has_bulk_budget(self, team: str) -> bool:
         """Return whether the team has been charged less than BULK_RUNS_MAX in this apply."""
@@ -505,6 +512,8 @@ class ApplyContext:
             self.destinations.flush(self.now_ms)
         if self.groups.changed:
             self.groups.flush(self.now_ms)
+        if self.tasks.changed and (ready := self.tasks.flush()):
+            self.emit(POLLS, TasksReady(tasks=ready))
         self._flush_counters()
         self._flush_clock()
 

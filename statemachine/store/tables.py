@@ -50,6 +50,8 @@ OUTAGES_KEY = b"outages"
 SCHEDULING_KEY = b"scheduling"
 TOKENS_REQUIRED_KEY = b"tokens_required"
 LATE_PINNED_KEY = b"late_pinned"
+LATE_TASKS_KEY = b"late_tasks/"
+"""The team at which history/task_queues.py continues or, followed by a team, the key."""
 UNINDEXED_RUN_KEY = b"unindexed_run"
 VERSIONS_KEY = b"cluster_versions"
 QUEUE_SAMPLED_KEY = b"queue_sampled"
@@ -104,6 +106,10 @@ class Tables:
     group_queue: Any  # key of groups, class release_ms run_id → nothing: runs that wait for their group
     group_queue_by_job: Any  # job_id \0 job version, is backfill, run_id → nothing: the same runs
     group_timers: Any  # at_ms, key of groups → nothing; or 0, job_id of a changed job (dispatch/groups.py)
+    applications: Any  # team \0 name \0 → Application
+    tasks: Any  # key of applications, name \0 → Task
+    task_queue: Any  # key of tasks, class release_ms run_id → nothing: runs that wait for a worker
+    task_workers: Any  # key of applications, name → TaskWorker
     due: Any  # due_ms, bucket, job_id → DueEntry
     timers: Any  # at_ms, bucket, run_id → TimerEntry
     deadlines: Any  # at_ms, bucket, run_id → nothing

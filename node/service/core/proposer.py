@@ -56,7 +56,7 @@ CLOCK_OFF = (
     "This is expected for a few seconds after a restart, downtime or a clock jump, until the node has "
     "learned the cluster time: wait and retry. If it lasts longer, check time synchronization."
 )
-NOT_AUDITED = (commands.Complete, commands.Heartbeat, commands.ExpireLeases)
+NOT_AUDITED = (commands.Complete, commands.Heartbeat, commands.PollTasks, commands.ExpireLeases)
 """Reports from targets are too frequent to audit, and the run records them. A purge has one entry for all batches."""
 
 

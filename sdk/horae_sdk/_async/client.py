@@ -516,12 +516,19 @@ class AsyncClient:
         return await self._json("POST", path_of("runs", run_id, ":redrive"), body={}, repeatable=False)
 
     async def redrive_dead(
-        self, *, team: str | None = None, job_id: str | None = None, cause: str | None = None, cursor: str | None = None
+        self,
+        *,
+        team: str | None = None,
+        job_id: str | None = None,
+        cause: str | None = None,
+        application: str | None = None,
+        task: str | None = None,
+        cursor: str | None = None,
     ) -> models.RedrivenResponse:
-        """Redrive up to 1,000 dead runs of a team, a job or a group. Return `redriven`, `refused`, `remaining` and
-        `next_cursor`.
+        """Redrive up to 1,000 dead runs of a team, a job, a group, an application or a task. Return `redriven`,
+        `refused`, `remaining` and `next_cursor`.
         """
-        body = without_none(team=team, job_id=job_id, cause=cause, cursor=cursor)
+        body = without_none(team=team, job_id=job_id, cause=cause, application=application, task=task, cursor=cursor)
         return await self._json("POST", "/v1/runs:redrive", body=body)
 
     async def complete_run(
@@ -682,6 +689,44 @@ class AsyncClient:
     async def delete_group(self, name: str, *, team: str | None = None, version: int | None = None) -> None:
         """Delete a concurrency group. Raises Conflict if it is in use."""
         await self._delete(path_of("groups", name), version, team=team)
+
+    # Applications
+
+    async def application(self, name: str, *, team: str | None = None) -> models.ApplicationResponse:
+        """Return an application with its workers and tasks."""
+        return await self._get(path_of("applications", name), team=team)
+
+    async def applications(
+        self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None
+    ) -> models.ApplicationPageResponse:
+        """Return a page of applications, ordered by team and name."""
+        return await self._get("/v1/applications", team=team, limit=limit, cursor=cursor)
+
+    def all_applications(self, *, team: str | None = None) -> AsyncIterator[models.ApplicationResponse]:
+        """Iterate over all applications."""
+        return items_of(lambda cursor: self.applications(team=team, limit=PAGE_ITEMS_MAX, cursor=cursor))
+
+    async def register_release(self, application: str, body: models.ReleaseRequest) -> models.ReleaseResponse:
+        """Store a release's tasks and schedules, and delete other schedules, unless a newer release is alive."""
+        return await self._json("PUT", path_of("applications", application), body=body, expected_s=0)
+
+    async def poll_tasks(self, application: str, body: models.PollRequest) -> models.PollResponse:
+        """Send a worker's reports and take due runs. The client's time limits are extended by `wait_s`."""
+        wait_s = body.get("wait_s", 0)
+        if not isinstance(wait_s, int | float):
+            raise BadArgument("wait_s must be a number of seconds.")
+        return await self._json("POST", path_of("applications", application, ":poll"), body=body, expected_s=wait_s)
+
+    async def task_status(
+        self, application: str, task: str, key: str, team: str | None = None
+    ) -> models.TaskStatusResponse:
+        """Return a task's one-off `job` and its `run`, also for seven days after it has finished. Raises NotFound."""
+        suffix = path_of("tasks", task, "/status").removeprefix("/v1")
+        return await self._get(path_of("applications", application, suffix), key=key, team=team)
+
+    async def delete_application(self, name: str, *, team: str | None = None) -> None:
+        """Delete an application's releases and its list of workers. Raises Conflict if it has jobs."""
+        await self._delete(path_of("applications", name), team=team)
 
     # Tokens and the audit log
 

@@ -12,6 +12,7 @@ from aiohttp.test_utils import TestClient
 
 from node.base.clock import rfc3339
 from node.interface.paging import LIST_LIMIT_MAX
+from node.interface.tasks import PollRequest
 from node.policy.resources import CalendarRequest, GroupRequest, TeamRequest
 from node.service.secrets import SecretRequest
 from statemachine.protocol.codec import encode_command
@@ -138,6 +139,12 @@ async def groups(backend: Backend) -> Filled:
     return Filled()
 
 
+async def applications(backend: Backend) -> Filled:
+    for team, name in product(("red", "red-2", "blue"), ("a-b", "c", "a")):
+        await backend.service.polls.poll(team, name, PollRequest(worker="w"))
+    return Filled()
+
+
 async def secrets(backend: Backend) -> Filled:
     for team, name in product(("red", "red-2", "blue"), "bca"):
         await backend.service.secrets.put(name, SecretRequest(value="hunter2", team=team))
@@ -219,6 +226,7 @@ CASES = {
     "/v1/jobs/{job_id}/backfills": Case(backfills, {"": 4}, ("backfill_id",)),
     "/v1/calendars": Case(calendars, {"": 5}, ("name",)),
     "/v1/teams": Case(teams, {"": 5}, ("team",)),
+    "/v1/applications": Case(applications, {"": 9, "team=red": 3}, ("team", "name")),
     "/v1/groups": Case(groups, {"": 9, "team=red": 3}, ("team", "name")),
     "/v1/secrets": Case(secrets, {"": 9, "team=red": 3}, ("team", "name")),
     "/v1/tokens": Case(tokens, {"": 5, "team=red": 3}, ("token_id",)),

@@ -22,7 +22,7 @@ import msgspec
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import JobSource, Notify
 from statemachine.model.records import AttemptLease, AttemptOutcome, Calendar, Job, Team
-from statemachine.model.targets import HttpTarget, KubernetesTarget, NoopTarget, Target
+from statemachine.model.targets import HttpTarget, KubernetesTarget, NoopTarget, Target, TaskTarget
 from statemachine.model.timekeeping import ClockJump
 from statemachine.protocol import commands as c
 from statemachine.store.keys import node_run_id, parent_id_of, parse_run_id
@@ -125,9 +125,24 @@ def _put_job(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
 
 def _target(text: str) -> Target:
     kind, _, namespace = text.partition(":")
+    if kind == "task":
+        return TaskTarget(application="shop", task=namespace)
     if kind == "kubernetes":
         return KubernetesTarget(namespace=namespace, job_template={"spec": {}})
     return {"noop": NoopTarget(), "http": HttpTarget(url="http://a"), "other_http": HttpTarget(url="http://b")}[kind]
+
+
+def _poll_tasks(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
+    """`poll_tasks A@1000:1:failed`: the results, each with its token and outcome."""
+    parts = (name.split(":") for name in names)
+    results = tuple(c.TaskResult(run_id=long_run_id(run), token=int(token), outcome=end) for run, token, end in parts)
+    return c.PollTasks(team="t", application="shop", tasks=("a",), results=results, **fields)
+
+
+def _register_release(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
+    """`register_release a:2`: the tasks and their limits."""
+    tasks = {task: _value(limit) for task, limit in (name.split(":") for name in names)}
+    return c.RegisterRelease(team="t", application="shop", tasks=tasks, **fields)
 
 
 def _put_team(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
@@ -232,6 +247,8 @@ _DEFAULTS: dict[str, dict[str, Any]] = {
 _PARSERS = {
     "put_job": _put_job,
     "set_clock": _set_clock,
+    "poll_tasks": _poll_tasks,
+    "register_release": _register_release,
     "put_team": _put_team,
     "put_group": _put_group,
     "delete_team": _delete_team,

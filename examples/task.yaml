@@ -1,0 +1,12 @@
+# Have a worker of the application `shop` run its task `report` every night. The run waits until a worker asks for it.
+#
+#   horae job apply -f examples/task.yaml
+name: task-example
+schedule: "0 2 * * *"
+tz: Europe/Berlin
+timeout_s: 600
+args: {days: 1}
+target:
+  type: task
+  application: shop
+  task: report

@@ -1,0 +1,1 @@
+"""The services for applications and their workers."""

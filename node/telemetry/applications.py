@@ -1,0 +1,50 @@
+"""Gauges of applications, for alerts and for autoscaling their workers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from prometheus_client.core import GaugeMetricFamily
+
+from statemachine.model.limits import APPLICATION_TASKS_MAX, TEAM_APPLICATIONS_MAX
+from statemachine.queries.read_view import ReadView
+from statemachine.store.keys import team_prefix
+from statemachine.store.tasks import application_key, task_key
+
+TEAMS_MAX = 200
+TEAM_TASKS_MAX = 4 * APPLICATION_TASKS_MAX
+"""Tasks read per team. Jobs can name any number, and one team must not hide the applications of another."""
+
+
+def application_gauges(view: ReadView, now_ms: int) -> list[GaugeMetricFamily]:
+    """Return the depth and age of each application's queue, and its attempts in progress."""
+    gauges = [
+        GaugeMetricFamily(name, text, labels=("team", "application"))
+        for name, text in (
+            ("horae_application_waiting_runs", "Due runs of an application's tasks that no worker has taken."),
+            ("horae_application_oldest_waiting_seconds", "Time that the oldest of those runs has waited."),
+            ("horae_application_running_runs", "Attempts that an application's workers hold."),
+        )
+    ]
+    after = b""
+    for _ in range(TEAMS_MAX):
+        if (first := next(view.task_index.names(None, after), None)) is None:
+            break
+        team, after = first[0], team_prefix(first[0])
+        for name, values in _of_team(view, team, now_ms):
+            for gauge, value in zip(gauges, values, strict=True):
+                gauge.add_metric((team, name), value)
+    return gauges
+
+
+def _of_team(view: ReadView, team: str, now_ms: int) -> Iterator[tuple[str, tuple[float, ...]]]:
+    index, tasks_left = view.task_index, TEAM_TASKS_MAX
+    for _, name in islice(index.names(team), TEAM_APPLICATIONS_MAX):
+        key = application_key(team, name)
+        tasks = dict(islice(index.tasks(key), tasks_left))
+        backlogs = [index.backlog(task_key(key, one), now_ms) for one, task in tasks.items() if task.queued]
+        age_s = max((backlog.age_ms for backlog in backlogs), default=0) / 1000
+        yield name, (sum(backlog.runs for backlog in backlogs), age_s, sum(task.running for task in tasks.values()))
+        if not (tasks_left := tasks_left - len(tasks)):
+            return

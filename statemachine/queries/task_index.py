@@ -1,0 +1,110 @@
+"""Read applications, their tasks, workers and queues."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import groupby, islice
+from typing import Any, NamedTuple
+
+from statemachine.model.limits import INT_MAX, TASK_WORKER_SILENT_MS
+from statemachine.model.tasks import Application, Task, TaskWorker, task_checksum
+from statemachine.model.timekeeping import age_cutoff_ms
+from statemachine.store.apply_context import read_gaps
+from statemachine.store.keys import LANE_END, U64, bounded_team, team_prefix
+from statemachine.store.tables import TableReader
+from statemachine.store.tasks import (
+    QueueRow,
+    application_key,
+    decode_application,
+    decode_task,
+    decode_task_worker,
+    queue_heads,
+    task_key,
+)
+
+FUTURE_COUNTED_MAX = 1_000
+WORKERS_READ_MAX = 16
+
+
+class Backlog(NamedTuple):
+    """The due runs in a task's queue, and how long the oldest has waited."""
+
+    runs: int
+    age_ms: int
+
+
+class TaskIndex(TableReader):
+    """Queries about applications. An `application` is an `application_key`, and a `task` a `task_key`."""
+
+    def names(self, team: str | None, after: bytes = b"") -> Iterator[tuple[str, str]]:
+        """Yield the (team, name) of the applications after a key, including those that only a job names."""
+        prefix = b"" if team is None else team_prefix(bounded_team(team))
+        start = max(prefix, after and after + LANE_END)
+        found = (self._names(table, prefix, start) for table in (self._tables.applications, self._tables.tasks))
+        return (name for name, _ in groupby(merge(*found)))
+
+    def _names(self, table: Any, prefix: bytes, start: bytes) -> Iterator[tuple[str, str]]:
+        while row := next(self._transaction.rows(prefix, start, db=table), None):
+            team, name, _ = row[0].decode().split("\0", 2)
+            yield team, name
+            start = application_key(team, name) + LANE_END
+
+    def application(self, application: bytes) -> Application | None:
+        return self._transaction.read(application, self._tables.applications, decode_application)
+
+    def task(self, task: bytes) -> Task:
+        return self._transaction.read(task, self._tables.tasks, decode_task) or Task()
+
+    def tasks(self, application: bytes) -> Iterator[tuple[str, Task]]:
+        """Yield the name and the record of each task. Jobs can name any number of them."""
+        rows = self._transaction.rows(application, db=self._tables.tasks)
+        return ((key[len(application) : -1].decode(), decode_task(value)) for key, value in rows)
+
+    def silent_until_ms(self, now_ms: int) -> int:
+        """Return the time after which a worker or a release must have been seen to count as alive."""
+        return age_cutoff_ms(read_gaps(self._transaction, self._tables), now_ms, TASK_WORKER_SILENT_MS)
+
+    def worker(self, application: bytes, name: str) -> TaskWorker | None:
+        return self._transaction.read(application + name.encode(), self._tables.task_workers, decode_task_worker)
+
+    def live_workers(self, application: bytes, now_ms: int) -> Iterator[TaskWorker]:
+        rows, cutoff_ms = (
+            self._transaction.rows(application, db=self._tables.task_workers),
+            self.silent_until_ms(now_ms),
+        )
+        workers = (decode_task_worker(value) for _, value in rows)
+        return (worker for worker in workers if worker.seen_ms > cutoff_ms and not worker.has_left)
+
+    def has_worker(self, task: bytes, now_ms: int) -> bool:
+        """Return whether a live worker knows the task. It reads only the first few workers, and then estimates."""
+        team, application, name, _ = task.decode().split("\0")
+        rows = self._transaction.rows(application_key(team, application), db=self._tables.task_workers)
+        cutoff_ms, checksum = self.silent_until_ms(now_ms), task_checksum(name)
+        workers = (decode_task_worker(value) for _, value in islice(rows, WORKERS_READ_MAX))
+        if any(one.seen_ms > cutoff_ms and not one.has_left and checksum in one.tasks for one in workers):
+            return True
+        return next(rows, None) is not None and self.task(task).seen_ms > cutoff_ms
+
+    def backlog(self, task: bytes, now_ms: int) -> Backlog:
+        """Count a task's due runs. If both they and the future ones exceed FUTURE_COUNTED_MAX, it is too high."""
+        heads, table = list(queue_heads(self._transaction, self._tables, [task])), self._tables.task_queue
+        ends = [(head.lane, head.lane + U64.pack(now_ms + 1)) for head in heads]
+        due = (row for lane, end in ends for row in self._transaction.rows_before(lane, end, db=table))
+        future = (row for lane, end in ends for row in self._transaction.rows(lane, end, db=table))
+        age_ms, count = max([0, *(now_ms - head.release_ms for head in heads)]), 0
+        while count < FUTURE_COUNTED_MAX and next(future, None):
+            if next(due, None) is None:
+                return Backlog(count, age_ms)
+            count += 1
+        return Backlog(self.task(task).queued - count, age_ms)
+
+    def next_rows(self, application: bytes, names: Iterable[str], now_ms: int) -> Iterator[QueueRow]:
+        """Yield the due rows for which these tasks have room, and the first future row of each priority."""
+        for head in queue_heads(self._transaction, self._tables, (task_key(application, name) for name in names)):
+            task = self.task(head.task)
+            room = max((task.max_concurrent or INT_MAX) - task.running, 0)
+            for key, _ in islice(self._transaction.rows(head.lane, db=self._tables.task_queue), room):
+                yield (row := QueueRow.of(key))
+                if row.release_ms > now_ms:
+                    break

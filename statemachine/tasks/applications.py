@@ -1,0 +1,177 @@
+"""Register an application's releases, and keep track of its workers."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from msgspec.structs import replace
+
+from statemachine.jobs.crud import delete_job, put_job
+from statemachine.model.limits import (
+    APPLICATION_WORKERS_MAX,
+    JOB_ID_LENGTH_MAX,
+    RELEASES_KEPT,
+    TASK_WORKER_SEEN_MS,
+    TASK_WORKER_SILENT_MS,
+    TASK_WORKERS_SWEPT,
+    TEAM_APPLICATIONS_MAX,
+)
+from statemachine.model.tasks import Application, SeenRelease, TaskWorker, task_checksum
+from statemachine.protocol.codec import encode
+from statemachine.protocol.commands import (
+    DeleteApplication,
+    JobReply,
+    PlainReply,
+    PollTasks,
+    PutJob,
+    RegisterRelease,
+    Reply,
+)
+from statemachine.runs.abort import QUARANTINED
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import team_prefix
+from statemachine.store.tasks import application_key, decode_application, decode_task_worker, task_key
+
+_TOO_MANY = PlainReply(code="applications_limit")
+
+
+def _application(ctx: ApplyContext, team: str, key: bytes) -> Application | None:
+    """Return a stored application or a new one, or None if the team may not have another."""
+    stored = ctx.transaction.read(key, ctx.tables.applications, decode_application)
+    if stored is not None:
+        return stored
+    count = sum(1 for _ in ctx.transaction.rows(team_prefix(team), db=ctx.tables.applications))
+    ctx.charge_rows(team, count)
+    return Application() if count < TEAM_APPLICATIONS_MAX else None
+
+
+def _store(ctx: ApplyContext, key: bytes, application: Application) -> None:
+    ctx.transaction.put(key, encode(application), db=ctx.tables.applications)
+
+
+def silent_until_ms(ctx: ApplyContext) -> int:
+    """Return the time after which a worker must have been seen to count as alive."""
+    return ctx.age_cutoff_ms(TASK_WORKER_SILENT_MS)
+
+
+# Releases
+
+
+def register_release(ctx: ApplyContext, command: RegisterRelease) -> Reply:
+    """Make a release current and change its schedules, unless a newer release is alive."""
+    key = application_key(command.team, command.application)
+    if (application := _application(ctx, command.team, key)) is None:
+        return _TOO_MANY
+    is_outdated = not command.force and application.has_newer_release(command.release, silent_until_ms(ctx))
+    if is_outdated or application.version != command.expected_version:
+        return PlainReply(code="version_conflict")
+    if command.changes or application.release != command.release:
+        application = replace(application, version=application.version + 1)
+    rejection = _change_schedules(ctx, command)
+    _store(ctx, key, application if rejection else _with_release(ctx, key, application, command))
+    return rejection or PlainReply()
+
+
+def _change_schedules(ctx: ApplyContext, command: RegisterRelease) -> JobReply | None:
+    """Apply the changes up to the first that is rejected, and return its reply."""
+    for change in command.changes:
+        job_id = change.job.job_id[:JOB_ID_LENGTH_MAX] if isinstance(change, PutJob) else change.job_id
+        ctx.subject = job_id if change.expected_version else None
+        if isinstance(change, PutJob):
+            reply = JobReply(code=QUARANTINED) if ctx.is_quarantined(job_id) else put_job(ctx, change)
+        else:
+            reply = delete_job(ctx, change)
+        ctx.subject = None
+        if reply.code != "ok":
+            return replace(reply, job_id=job_id)
+    return None
+
+
+def _with_release(ctx: ApplyContext, key: bytes, application: Application, command: RegisterRelease) -> Application:
+    _undeclare(ctx, key, application)
+    for name, max_concurrent in command.tasks.items():
+        ctx.tasks.update(task_key(key, name), is_declared=True, max_concurrent=max_concurrent)
+    seen_ms = {one.name: one.seen_ms for one in application.releases}
+    if command.force:
+        seen_ms.pop(command.release, None)
+    seen_ms[command.release] = ctx.now_ms
+    return replace(
+        application,
+        release=command.release,
+        registered_ms=application.registered_ms if application.release == command.release else ctx.now_ms,
+        tasks=tuple(command.tasks),
+        releases=tuple(SeenRelease(name, min(ms, ctx.now_ms)) for name, ms in seen_ms.items())[-RELEASES_KEPT:],
+    )
+
+
+def _undeclare(ctx: ApplyContext, key: bytes, application: Application) -> None:
+    """Mark the current release's tasks as not declared. Each keeps its limit for the work that is left."""
+    for name in application.tasks:
+        ctx.tasks.update(task_key(key, name), is_declared=False)
+
+
+def delete_application(ctx: ApplyContext, command: DeleteApplication) -> Reply:
+    """Forget an application's releases and workers. Idempotent."""
+    key, transaction, tables = application_key(command.team, command.application), ctx.transaction, ctx.tables
+    _undeclare(ctx, key, transaction.read(key, tables.applications, decode_application) or Application())
+    transaction.delete(key, db=tables.applications)
+    transaction.delete_all([row for row, _ in transaction.rows(key, db=tables.task_workers)], db=tables.task_workers)
+    return PlainReply()
+
+
+# Workers
+
+
+def is_recently_seen(worker: TaskWorker, now_ms: int) -> bool:
+    """Return whether a poll of this worker need not be logged to show that it is alive."""
+    return abs(now_ms - worker.seen_ms) < TASK_WORKER_SEEN_MS
+
+
+def note_worker(ctx: ApplyContext, key: bytes, command: PollTasks) -> TaskWorker | Reply:
+    """Record that a worker, its release and its tasks are alive. Return the worker, which the caller must store."""
+    worker = ctx.transaction.read(key + command.worker.encode(), ctx.tables.task_workers, decode_task_worker)
+    if worker is not None and is_recently_seen(worker, ctx.now_ms):
+        return worker
+    if (application := _application(ctx, command.team, key)) is None:
+        return _TOO_MANY
+    if worker is None:
+        application = _without_silent_workers(ctx, key, application)
+        if application.workers >= APPLICATION_WORKERS_MAX:
+            _store(ctx, key, application)
+            return PlainReply(code="workers_limit")
+        worker, application = TaskWorker(name=command.worker), replace(application, workers=application.workers + 1)
+    # A time in the future is from before the clock was set back.
+    releases = (
+        SeenRelease(name, ctx.now_ms if name == command.release else min(seen_ms, ctx.now_ms))
+        for name, seen_ms in application.releases
+    )
+    _store(ctx, key, replace(application, releases=tuple(releases)))
+    ctx.charge_rows(command.team, len(command.tasks) + len(application.tasks))
+    for name in command.tasks:
+        note_task_seen(ctx, task_key(key, name))
+    tasks = tuple(map(task_checksum, command.tasks))
+    return replace(worker, release=command.release, concurrency=command.concurrency, tasks=tasks, seen_ms=ctx.now_ms)
+
+
+def note_task_seen(ctx: ApplyContext, key: bytes) -> None:
+    """Record that a worker knows the task. Of many workers, only a few cause a write."""
+    task = ctx.tasks.get(key)
+    if task is not None and abs(ctx.now_ms - task.seen_ms) >= TASK_WORKER_SEEN_MS // 2:
+        returned_ms = min(task.returned_ms, ctx.now_ms) if has_worker(ctx, key) else ctx.now_ms
+        ctx.tasks.update(key, seen_ms=ctx.now_ms, returned_ms=returned_ms)
+
+
+def has_worker(ctx: ApplyContext, key: bytes) -> bool:
+    """Return whether a live worker knows the task with this key."""
+    task = ctx.tasks[key]
+    return task.running > 0 or task.seen_ms > silent_until_ms(ctx)
+
+
+def _without_silent_workers(ctx: ApplyContext, key: bytes, application: Application) -> Application:
+    """Check the next few workers, and delete the silent ones. Each new worker does this, so no timer is needed."""
+    table = ctx.tables.task_workers
+    rows = list(islice(ctx.transaction.rows(key, application.swept or key, db=table), TASK_WORKERS_SWEPT))
+    silent = [row for row, value in rows if decode_task_worker(value).seen_ms <= silent_until_ms(ctx)]
+    ctx.transaction.delete_all(silent, db=table)
+    swept = rows[-1][0] if len(rows) == TASK_WORKERS_SWEPT else b""
+    return replace(application, workers=application.workers - len(silent), swept=swept)

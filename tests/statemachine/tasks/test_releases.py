@@ -1,0 +1,79 @@
+"""The releases and the workers of an application."""
+
+from __future__ import annotations
+
+import pytest
+
+from statemachine.access.idempotency import last_job_key
+from statemachine.model.limits import TEAM_APPLICATIONS_MAX
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import encode_command
+from statemachine.tasks import applications
+from tests.support.statemachine.driver import NOW_MS, fire, put_job, tick
+from tests.support.statemachine.tasks import SHOP, Shop, task
+
+DELETE = (c.DeleteJob(now_ms=NOW_MS, job_id="A", expected_version=1),)
+
+
+def test_an_older_release_changes_nothing_while_a_newer_one_lives(shop: Shop) -> None:
+    shop.register("old")
+    shop.register("new", changes=(put_job(target=task(), first_due_ms=None),))
+    assert shop.register("new", changes=DELETE, expected_version=1).code == "version_conflict"
+    shop.wait(80)
+    shop.poll(release="new")
+    shop.wait(80)
+    shop.now_ms += 3_600_000  # Workers cannot poll during an outage of the cluster.
+    shop.send(c.SetClock, epoch=0)
+    assert shop.register("old", changes=DELETE).code == "version_conflict" and shop.driver.table("jobs")
+    shop.wait(30)
+    assert shop.register("old", changes=DELETE).code == "ok" and not shop.driver.table("jobs")
+    assert [shop.register("old", force=True).code, shop.register("new").code] == ["ok", "version_conflict"]
+
+
+def test_a_rejected_schedule_keeps_the_previous_release(shop: Shop) -> None:
+    shop.register(changes=(put_job(target=task()),))
+    reply = shop.register("2", changes=(put_job("B", group="missing"), *DELETE))
+    with shop.driver.read_view() as view:
+        assert (reply.code, reply.job_id, view.task_index.application(SHOP).release) == ("unknown_group", "B", "1")
+        assert view.jobs()
+
+
+def test_a_team_has_a_limit_on_applications(shop: Shop) -> None:
+    about = {"now_ms": NOW_MS, "team": "t", "application": "shop"}
+    caller = {"caller_id": "1", "caller": "me", "address": ""}
+    shop.send(c.Audited, command=encode_command(c.RegisterRelease(**about, release="1", tasks={"a": 1})), **caller)
+    shop.poll()
+    shop.driver.apply(*(shop.command(application=f"a{number}") for number in range(TEAM_APPLICATIONS_MAX - 1)))
+    assert {shop.poll(application="more").code, shop.register(application="more").code} == {"applications_limit"}
+    shop.send(c.Audited, command=encode_command(c.DeleteApplication(**about)), **caller)
+    assert shop.poll(application="more").code == "ok"
+    shop.put(team="u")
+    with shop.driver.read_view() as view:
+        assert list(view.task_index.names(None, b"t\0a98\0")) == [("t", "more"), ("u", "shop")]
+        assert not list(view.task_index.tasks(SHOP))
+
+
+def test_silent_workers_make_room_for_new_ones(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(applications, "APPLICATION_WORKERS_MAX", 20)
+    shop.put()
+    assert [shop.poll(worker=f"w{number:02}").code for number in range(21)][-2:] == ["ok", "workers_limit"]
+    shop.wait(91)
+    for number in range(18):
+        shop.poll(worker=f"w{number:02}", tasks=("b",), is_leaving=number > 0)
+    assert [shop.poll(worker="x").code for _ in range(2)][-1] == "ok"
+    with shop.driver.read_view() as view:
+        index = view.task_index
+        assert [worker.name for worker in index.live_workers(SHOP, shop.now_ms)] == ["w00", "x"]
+        assert [index.has_worker(SHOP + name, shop.now_ms) for name in (b"a\0", b"b\0", b"c\0")] == [True, True, False]
+        assert index.worker(SHOP, "w19") is None
+
+
+def test_the_last_completed_job_of_a_name_is_remembered(shop: Shop) -> None:
+    for job_id in "AB":
+        shop.put(job_id, name="key", first_due_ms=shop.now_ms, after_completion="delete")
+        shop.driver.apply(fire(tick(shop.now_ms, job_id=job_id), now_ms=shop.now_ms))
+        shop.report(*shop.take())
+        shop.wait(1)
+        with shop.driver.read_view() as view:
+            assert view.idempotency_entry("t", last_job_key("key")).job_id == job_id
+    assert len(shop.driver.table("idempotency_times")) == 1

@@ -1,0 +1,88 @@
+"""Runs that no worker takes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from statemachine.model.limits import DAY_S, LATE_ROWS_MAX
+from statemachine.model.targets import HttpTarget
+from statemachine.protocol import commands as c
+from statemachine.store.keys import due_ms_of
+from tests.support.statemachine.driver import NOW_MS, fire, tick
+from tests.support.statemachine.runs import NOTIFY
+from tests.support.statemachine.tasks import SHOP, Shop, task
+
+
+@pytest.mark.parametrize("scans", [0, 1])
+@pytest.mark.parametrize(
+    ("policy", "is_busy", "ticks"), [("skip", False, [2]), ("run_once", False, [2]), ("skip", True, [0, 1, 2])]
+)
+def test_ticks_are_missed_only_without_a_worker(
+    shop: Shop, policy: str, is_busy: bool, ticks: list[int], scans: int
+) -> None:
+    shop.put(first_due_ms=NOW_MS, misfire_policy=policy)
+    for _ in range(3):
+        if is_busy:
+            shop.poll(capacity=0)
+        shop.driver.apply(fire(tick(shop.now_ms, shop.now_ms + 80_000), now_ms=shop.now_ms))
+        shop.wait(80, scans=scans)
+    assert [(due_ms_of(run_id) - NOW_MS) // 80_000 for run_id in shop.take()] == ticks
+
+
+def test_a_run_alerts_and_dies_after_a_day_without_a_worker(shop: Shop) -> None:
+    run_ids = shop.queue(notify=NOTIFY) + shop.queue("B", target=task("b"))
+    shop.wait(61, scans=2)
+    shop.wait(DAY_S - 62)
+    assert shop.driver.table("outbox") and shop.driver.run(run_ids[0]).state == "queued"
+    shop.poll(tasks=("b",), capacity=0)
+    shop.wait(1)
+    assert [(run.state, run.waits[-1].cause) for run in map(shop.driver.run, run_ids)] == [
+        ("dead", "no_task_worker"),
+        ("queued", "task_workers_busy"),
+    ]
+
+
+def test_a_long_queue_does_not_hide_the_late_jobs_of_other_teams(shop: Shop) -> None:
+    shop.queue(runs=3 * LATE_ROWS_MAX, team="a")
+    for team in "bcdefghijk":
+        shop.queue(team, team=team)
+    shop.wait(61, scans=2)
+    assert len(shop.driver.table("late_jobs")) == 11
+
+
+def test_waiting_runs_follow_their_job(shop: Shop) -> None:
+    run_ids = shop.queue(runs=2, target=HttpTarget(url="http://a"), run_on={"no": "node"})
+    shop.put(version=2, target=task("typo"))
+    shop.put(version=3, args=b"3")
+    assert [(run.run_id, run.args) for run in shop.poll(capacity=1).runs] == [(run_ids[0], b"3")]
+    shop.send(c.DeleteJob, job_id="A")
+    assert shop.driver.run(run_ids[1]).state == "skipped"
+
+
+def test_a_pause_and_a_start_deadline_apply(shop: Shop) -> None:
+    [run_id] = shop.queue(start_deadline_s=5)
+    shop.send(c.PauseCluster)
+    assert not shop.take()
+    shop.wait(5)
+    shop.send(c.ResumeCluster)
+    assert (shop.take(), shop.driver.run(run_id).reason) == ([], "deadline")
+
+
+@pytest.mark.parametrize("fields", [{"target": task("a\0")}, {"all_nodes": True}, {"run_on": {"a": "b"}}])
+def test_an_invalid_job_is_rejected(shop: Shop, fields: dict[str, Any]) -> None:
+    assert shop.put(**fields).code == "malformed"
+
+
+def test_reads_tell_due_runs_from_future_ones(shop: Shop) -> None:
+    shop.register(tasks={"a": 3})
+    for job_id in "ABCD":
+        shop.queue(job_id)
+        shop.wait(1)
+    shop.queue("E")
+    shop.wait(0)
+    with shop.driver.read_view() as view:
+        index, times_ms = view.task_index, (NOW_MS - 1, NOW_MS, NOW_MS + 3000)
+        assert [index.backlog(SHOP + b"a\0", at_ms) for at_ms in times_ms] == [(0, 0), (1, 0), (4, 3000)]
+        assert [len(list(index.next_rows(SHOP, "a", at_ms))) for at_ms in times_ms] == [1, 2, 3]
