@@ -4,9 +4,8 @@ from fastapi import FastAPI
 
 from horae_sdk.tasks import Tasks
 
-tasks = Tasks("shop", url="http://127.0.0.1:8000/horae")
-app = FastAPI(lifespan=tasks.lifespan)
-app.add_route("/horae", tasks.fastapi_view, ["POST"])
+tasks = Tasks("shop")
+app = FastAPI()
 
 
 @tasks.cron("0 2 * * *", tz="Europe/Berlin")

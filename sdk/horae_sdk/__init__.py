@@ -4,6 +4,7 @@ from horae_sdk._async.client import RESUME_AFTER_S, AsyncClient
 from horae_sdk._async.pool import AsyncPool
 from horae_sdk._events import LogEvent, LogPiece
 from horae_sdk._requests import parse_addresses
+from horae_sdk._signing import BadSignature, verify_signature
 from horae_sdk._sync.client import Client
 from horae_sdk._sync.pool import Pool
 from horae_sdk.errors import (
@@ -29,6 +30,7 @@ __all__ = [
     "BadAddress",
     "BadArgument",
     "BadHeader",
+    "BadSignature",
     "Client",
     "ClientError",
     "Conflict",
@@ -42,4 +44,5 @@ __all__ = [
     "Refused",
     "Unreachable",
     "parse_addresses",
+    "verify_signature",
 ]

@@ -6,9 +6,10 @@ import asyncio
 import inspect
 import json
 import re
+import traceback
 import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any
@@ -20,7 +21,6 @@ import pytest
 from horae_sdk._sync.client import Client
 from horae_sdk.tasks.context import CURRENT_RUN, Run
 from horae_sdk.tasks.jobs import Jobs
-from horae_sdk.tasks.signing import SECRET_VARIABLE
 from horae_sdk.tasks.task import Key, Scheduled, Task
 
 ARGS_BYTES_MAX = 64 * 1024
@@ -34,7 +34,6 @@ def horae(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     """Replace the cluster of every `Tasks` object for one test."""
     cluster = FakeCluster()
     monkeypatch.setattr(Jobs, "test_client", cluster.client)
-    monkeypatch.setenv(SECRET_VARIABLE, uuid.uuid4().hex)
     return cluster
 
 
@@ -44,6 +43,8 @@ class FakeCluster:
     def __init__(self) -> None:
         self.jobs: dict[str, dict[str, Any]] = {}
         """The stored jobs by name, with the fields that the application has set."""
+        self._runs: dict[str, dict[str, Any]] = {}
+        """The job and the run of each one-off that has started, by name."""
         self.client = Client("http://horae.invalid", token="", transport=httpx.MockTransport(self._respond))
 
     def scheduled(self, task: Task[..., Any]) -> list[Scheduled]:
@@ -53,39 +54,55 @@ class FakeCluster:
             Scheduled(
                 key=name.removeprefix(prefix),
                 at=datetime.fromisoformat(job["run_at"]),
-                arguments=task.parameters.decode(job["args"]["arguments"]),
+                arguments=task.parameters.decode(job["args"]),
             )
             for name, job in self.jobs.items()
-            if name.startswith(prefix)
+            if name.startswith(prefix) and name not in self._runs
         ]
         return sorted(found, key=lambda scheduled: scheduled.at)
 
     def run(self, task: Task[..., Any], key: Key | None = None, *, attempt: int = 1) -> Any:
         """Run the one-off with this key now, or without a key one tick of a schedule. Raises LookupError.
 
-        Return the function's result, or raise its exception. As in a cluster, a one-off is kept only if it fails.
+        Return the function's result, or raise its exception. A one-off that fails is `dead`, and can be run again.
         """
-        with self._running(task, key, attempt) as call:
-            return asyncio.run(result) if inspect.iscoroutine(result := call()) else result
+        with self._running(task, key, attempt) as (call, succeed):
+            return succeed(asyncio.run(result) if inspect.iscoroutine(result := call()) else result)
 
     async def arun(self, task: Task[..., Any], key: Key | None = None, *, attempt: int = 1) -> Any:
         """Run a task as `run` does, from an async test."""
-        with self._running(task, key, attempt) as call:
-            return await result if inspect.iscoroutine(result := call()) else result
+        with self._running(task, key, attempt) as (call, succeed):
+            return succeed(await result if inspect.iscoroutine(result := call()) else result)
 
     @contextmanager
-    def _running(self, task: Task[..., Any], key: Key | None, attempt: int) -> Iterator[partial[Any]]:
+    def _running(self, task: Task[..., Any], key: Key | None, attempt: int) -> Iterator[tuple[Any, Any]]:
         name, job, due_at, stored = task.jobs.name(task.name, str(key)), None, datetime.now(UTC), {}
         if key is not None:
             if (job := self.jobs.get(name)) is None:
                 keys = [scheduled.key for scheduled in self.scheduled(task)]
                 raise LookupError(f"{task.name} is not scheduled with the key {key!r}. Its keys are {keys}.")
-            due_at, stored = datetime.fromisoformat(job["run_at"]), job["args"]["arguments"]
+            due_at, stored = datetime.fromisoformat(job["run_at"]), job["args"]
         run_id = (uuid.uuid4() if job is None else uuid.uuid5(uuid.UUID(job["job_id"]), job["run_at"])).hex
         previous = CURRENT_RUN.set(Run(run_id=run_id, attempt=attempt, due_at=due_at, fence_token=attempt))
+        run: dict[str, Any] = {"run_id": run_id, "state": "running", "attempt": attempt, "attempts": []}
+        run["started_at"] = datetime.now(UTC).isoformat()
+        if job is not None:
+            self._runs[name] = {"job": job, "run": run}
+
+        def succeed(value: object) -> object:
+            run.update(state="succeeded", attempts=[{"attempt": attempt}])
+            with suppress(TypeError):  # A worker also drops a result that it cannot store.
+                run["result"] = task.parameters.encode_result(value)
+            return value
+
         try:
-            yield partial(task.function, **task.parameters.decode(stored))
+            yield partial(task.function, **task.parameters.decode(stored)), succeed
+        except Exception as error:
+            detail = traceback.format_exception_only(error)[0].strip()
+            run.update(state="dead", attempts=[{"attempt": attempt, "detail": detail}])
+            raise
         finally:
+            run["finished_at"] = datetime.now(UTC).isoformat()
             CURRENT_RUN.reset(previous)
         if job is not None and self.jobs.get(name) is job and job["after_completion"] == "delete":
             del self.jobs[name]  # The function has not scheduled the key again.
@@ -93,12 +110,15 @@ class FakeCluster:
     def _respond(self, request: httpx.Request) -> httpx.Response:
         """Answer the requests that `horae_sdk.tasks` sends."""
         resource, _, segment = request.url.raw_path.decode().partition("?")[0].removeprefix("/v1/").partition("/")
-        if resource in ("secrets", "jobs:validate"):
-            return httpx.Response(200, json={"team": "default"})
-        if not segment:
-            label, _, value = request.url.params["label"].partition("=")
-            items = [job for job in self.jobs.values() if job["labels"].get(label) == value]
-            return httpx.Response(200, json={"items": items, "next_cursor": None})
+        if resource == "jobs:validate":
+            return httpx.Response(200, json={})
+        if resource == "runs":
+            return httpx.Response(200)  # pytest captures the output.
+        if resource == "applications":
+            application, *rest = unquote(segment).split("/")
+            if not rest:
+                return self._register(application, json.loads(request.content))
+            return self._status(f"{application}.{rest[1].replace('.', ':')}.{request.url.params['key']}")
         name = next((name for name, job in self.jobs.items() if job["job_id"] == segment), unquote(segment))
         if request.method == "PUT":
             return self._put(name, json.loads(request.content))
@@ -106,7 +126,23 @@ class FakeCluster:
             return _problem(404, f"There is no job {name}.")
         if request.method == "PATCH":
             return self._put(name, self.jobs[name] | json.loads(request.content))
-        return httpx.Response(200, json=self.jobs.pop(name) if request.method == "DELETE" else self.jobs[name])
+        if request.method == "DELETE":
+            return httpx.Response(200, json=self.jobs.pop(name) | {"dropped_runs": int(not self._runs.pop(name, None))})
+        return httpx.Response(200, json=self.jobs[name])
+
+    def _status(self, name: str) -> httpx.Response:
+        if name not in self._runs and name not in self.jobs:
+            return _problem(404, f"There is no job {name}.")
+        return httpx.Response(200, json=self._runs.get(name) or {"job": self.jobs[name], "run": None})
+
+    def _register(self, application: str, release: dict[str, Any]) -> httpx.Response:
+        schedules = {job["name"]: job for job in release["schedules"]}
+        for name in self.jobs.keys() - schedules.keys():
+            if self.jobs[name].get("schedule") and self.jobs[name]["target"].get("application") == application:
+                del self.jobs[name]
+        for name, job in schedules.items():
+            self._put(name, job)
+        return httpx.Response(200, json={"is_current": True, "saved": [], "deleted": [], "warnings": []})
 
     def _put(self, name: str, job: dict[str, Any]) -> httpx.Response:
         if len(json.dumps(job.get("args"), ensure_ascii=False, separators=(",", ":")).encode()) > ARGS_BYTES_MAX:
@@ -121,7 +157,8 @@ class FakeCluster:
         job = {"run_at": None, "args": None, "labels": {}, **job, "job_id": before["job_id"]}
         if job | {"version": before["version"]} != before:
             self.jobs[name] = job | {"version": before["version"] + 1}
-        return httpx.Response(200, json=self.jobs[name])
+        is_running = name in self._runs and self._runs.pop(name)["run"]["state"] == "running"
+        return httpx.Response(200, json=self.jobs[name] | {"already_started": is_running})
 
 
 def _seconds(delay: str | float) -> float | None:

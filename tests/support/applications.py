@@ -1,10 +1,9 @@
-"""Real nodes that require tokens, and applications that serve tasks for them."""
+"""Real nodes that require tokens, and applications that run tasks for them."""
 
 from __future__ import annotations
 
 import asyncio
 import shutil
-import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
@@ -13,9 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-import flask
 import httpx
-from werkzeug.serving import make_server
+from anyio.from_thread import start_blocking_portal
 
 from horae_sdk import Client
 from horae_sdk.models import RunResponse
@@ -24,9 +22,7 @@ from node.base.access_keys import cluster_token
 from node.base.keyring import read_keyring
 from node.launcher.cluster import LocalCluster
 from tests.support.paths import ROOT
-from tests.support.ports import free_port
 
-SECRET = "a signing secret for tests"
 Value = TypeVar("Value")
 
 
@@ -52,7 +48,7 @@ class Nodes:
         return ",".join(self.cluster.urls.values())
 
     def tasks(self, name: str | None = None, **options: Any) -> Tasks:
-        defaults = {"url": "http://127.0.0.1:9/horae", "signing_secret": SECRET, "addresses": self.addresses}
+        defaults = {"environment": "production", "addresses": self.addresses}
         return Tasks(name or f"app-{uuid.uuid4().hex[:8]}", token=self.token, **defaults | options)
 
     def run_of(self, job_name: str, *states: str) -> RunResponse:
@@ -64,15 +60,19 @@ class Nodes:
     def runs(self, *states: str) -> list[RunResponse]:
         return self.client.search_runs(states=states, limit=100)["items"]
 
-    def start_server(self, name: str, command: Sequence[object], port: int, **environment: str) -> None:
-        """Start an application's process, which the cluster object controls by name, and wait until it serves."""
+    def start_worker(self, name: str, command: Sequence[object], **environment: str) -> None:
+        """Start an application's process, which the cluster object controls by name."""
         self.cluster.node_environments[name] = self.environment | environment
         self.cluster.start_process(name, list(map(str, command)))
+
+    def start_server(self, name: str, command: Sequence[object], port: int, **environment: str) -> None:
+        """Start a process as `start_worker` does, and wait until it serves."""
+        self.start_worker(name, command, **environment)
 
         def is_serving() -> bool:
             self.cluster.check_alive(name)
             try:
-                return httpx.post(f"http://127.0.0.1:{port}/horae", verify=False).status_code == 401
+                return bool(httpx.get(f"http://127.0.0.1:{port}/", verify=False).status_code)
             except httpx.TransportError:
                 return False
 
@@ -80,7 +80,12 @@ class Nodes:
 
     @property
     def environment(self) -> dict[str, str]:
-        return {"HORAE_URL": self.addresses, "HORAE_TOKEN": self.token, "PYTHONUNBUFFERED": "1"}
+        return {
+            "HORAE_URL": self.addresses,
+            "HORAE_TOKEN": self.token,
+            "HORAE_ENVIRONMENT": "production",
+            "PYTHONUNBUFFERED": "1",
+        }
 
     def output(self, name: str) -> str:
         return self.cluster.log_tail(name, lines=10_000)
@@ -109,24 +114,13 @@ def running_nodes(root: Path, size: int) -> Iterator[Nodes]:
 
 
 @contextmanager
-def flask_application(nodes: Nodes, **options: Any) -> Iterator[tuple[Tasks, flask.Flask]]:
-    """Serve a new application from a thread of this process."""
-    port, app = free_port(), flask.Flask("application")
-    tasks = nodes.tasks(url=f"http://127.0.0.1:{port}/horae", **options)
-    app.post("/horae")(tasks.flask_view)
-    server = make_server("127.0.0.1", port, app)
-    server.socket.listen(2048)
-    threading.Thread(target=server.serve_forever, args=(0.02,)).start()
-    try:
-        yield tasks, app
-    finally:
-        server.shutdown()
-        tasks.close(0)
+def working(tasks: Tasks, concurrency: int = 4, grace_s: float = 0) -> Iterator[None]:
+    """Run the application's lifespan, and so a worker, in threads of this process."""
+    lifespan = tasks.lifespan(concurrency=concurrency, grace_s=grace_s)
+    with start_blocking_portal() as portal, portal.wrap_async_context_manager(lifespan):
+        yield
 
 
-def copy_example(name: str, parent: Path, port: int) -> Path:
-    """Copy an application from examples/, and change the port in the URL of its endpoint."""
-    folder = shutil.copytree(ROOT / "examples" / name, parent / name)
-    for file in folder.rglob("*.py"):
-        file.write_text(file.read_text().replace("127.0.0.1:8000", f"127.0.0.1:{port}"))
-    return folder
+def copy_example(name: str, parent: Path) -> Path:
+    """Copy an application from examples/."""
+    return shutil.copytree(ROOT / "examples" / name, parent / name)

@@ -1,28 +1,32 @@
-"""The jobs and the secret that represent an application in the cluster.
+"""The jobs that represent an application in the cluster.
 
-A schedule is the job APPLICATION.TASK, and a one-off is APPLICATION.TASK.KEY. The first two parts contain no dot, so
-applications, tasks and keys cannot collide. The job's `args` name the task and hold its arguments: they are the signed
-body of the request, and Horae never expands references in them.
+A schedule is the job APPLICATION.TASK, and a one-off is APPLICATION.TASK.KEY. Dots in TASK become colons, so
+applications, tasks and keys cannot collide. The job's `args` are the function's arguments by name.
 """
 
 from __future__ import annotations
 
-import base64
 import logging
+import os
+import re
+import ssl
 import uuid
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, ClassVar, cast
 
-from horae_sdk._sync.client import Client
-from horae_sdk.errors import BadArgument, Conflict, Invalid, NotFound
-from horae_sdk.models import JobRequest, JobResponse, SecretResponse, TaskOptions
+import httpx
 
-HEARTBEAT_S = 30.0
-"""The time after which Horae gives up on a silent process. It covers several elections."""
+from horae_sdk._proxies import is_loopback
+from horae_sdk._requests import DEFAULT_ADDRESS, parse_addresses
+from horae_sdk._sync.client import Client
+from horae_sdk.errors import BadArgument, Conflict, Invalid
+from horae_sdk.models import JobChangedResponse, JobRequest, TaskOptions
+
 TIMEOUT_S = 3600.0
-SCHEDULE_LABEL = "horae/schedule-of"
 OPTIONS = frozenset(TaskOptions.__annotations__)
+PRODUCTION = "production"
 
 log = logging.getLogger("horae_sdk.tasks")
 
@@ -37,111 +41,78 @@ def _naming(name: str) -> Iterator[None]:
 
 
 class Jobs:
-    """Builds and stores the jobs of one application."""
+    """Builds and stores the jobs of one application. The arguments are those of `Tasks`."""
 
     test_client: ClassVar[Client | None] = None
     """Replaces the client of every application while the pytest fixture is in use."""
 
     def __init__(
-        self, application: str, *, url: str, team: str | None, client: Client, keys: Callable[[], Sequence[bytes]]
+        self,
+        name: str,
+        *,
+        environment: str | None,
+        team: str | None,
+        addresses: str | None,
+        token: str | None,
+        tls: ssl.SSLContext | None,
+        deadline_s: float,
     ) -> None:
-        self.application = application
+        addresses = (os.environ.get("HORAE_URL") or DEFAULT_ADDRESS) if addresses is None else addresses
+        token = os.environ.get("HORAE_TOKEN", "").strip() if token is None else token
+        is_development = not token and all(is_loopback(httpx.URL(one).host) for one in parse_addresses(addresses))
+        self._environment = environment or os.environ.get("HORAE_ENVIRONMENT") or (PRODUCTION if is_development else "")
+        if not re.fullmatch(r"[a-z0-9][a-z0-9_-]{0,39}", name):
+            raise BadArgument(f"The application name {name!r} must be 1 to 40 characters from a-z 0-9 _ -.")
+        if not re.fullmatch(r"[a-z0-9_-]{0,23}", self._environment):
+            raise BadArgument(f"The environment {self._environment!r} must be 1 to 23 characters from a-z 0-9 _ -.")
+        self._name = name
         self.team = team
+        self.scope: dict[str, Any] = {} if team is None else {"team": team}
         self.schedules: dict[str, str | list[str]] = {}
         """The declared schedules by task."""
-        self._url = url
-        self._client = client
-        self._secret_name = f"{application}.signing-key"
-        self._keys = keys
-        self._has_key = False
+        self.connect: Callable[..., Client] = partial(Client, addresses, token=token, tls=tls)
+        self._client = self.connect(deadline_s=deadline_s)
+
+    @property
+    def application(self) -> str:
+        """The name in the cluster. Only its use requires an environment, so a build or a test can import the tasks."""
+        if not self._environment and self.test_client is None:
+            raise BadArgument(
+                f"Set HORAE_ENVIRONMENT to {PRODUCTION}, or to another name such as staging. "
+                f"Each environment of {self._name} has its own schedules, one-offs and workers."
+            )
+        return self._name if self._environment in (PRODUCTION, "") else f"{self._name}@{self._environment}"
 
     @property
     def client(self) -> Client:
         return self.test_client or self._client
 
-    def name(self, *parts: str) -> str:
-        return ".".join((self.application, *parts))
+    def name(self, task: str, key: str | None = None) -> str:
+        return f"{self.application}.{task.replace('.', ':')}" + ("" if key is None else f".{key}")
+
+    def target(self, task: str) -> dict[str, str]:
+        return {"type": "task", "application": self.application, "task": task}
 
     def spec(self, task: str, key: str | None, arguments: Mapping[str, Any], fields: Mapping[str, Any]) -> JobRequest:
         """Return the job of a one-off, or of a schedule if `key` is None."""
-        labels = {"app": self.application, "task": task, **fields.get("labels", {})}
         spec = {
             "timeout_s": TIMEOUT_S,
             **({} if key is None else {"after_completion": "delete"}),
             **fields,
-            **({} if self.team is None else {"team": self.team}),
-            "name": self.name(task) if key is None else self.name(task, key),
-            "labels": labels | ({SCHEDULE_LABEL: self.application} if key is None else {}),
-            "args": {"task": task, "arguments": arguments},
-            "target": {
-                "type": "http",
-                "url": self._url,
-                "signing_secret": f"${{secret:{self._secret_name}}}",
-                "heartbeat_s": HEARTBEAT_S,
-                "success_codes": "202",  # A login page or a catch-all route must not count as completed work.
-            },
+            **self.scope,
+            "name": self.name(task, key),
+            "args": arguments,
+            "target": self.target(task),
         }
         return cast(JobRequest, spec)
 
-    def find(self, name: str) -> JobResponse | None:
-        try:
-            return self.client.get_job(name, self.team)
-        except NotFound:
-            return None
-
-    def put_one_off(self, spec: JobRequest) -> None:
-        """Store a job, and the key if no sync has stored it yet. Without one, the job would fail once it is due."""
-        if not self._has_key:
-            self._warn_of_missing_schedules()
-            try:
-                self.client.secret(self._secret_name, team=self.team)
-            except NotFound:
-                with suppress(Conflict):
-                    self._put_key(version=0)
-            self._has_key = True
-        self._put(spec)
-
-    def _warn_of_missing_schedules(self) -> None:
-        """One-offs work without a sync, so nothing else would show that it was forgotten."""
-        if self.schedules and self.test_client is None:
-            stored = self._stored_schedules(self.team)
-            if missing := [task for task in self.schedules if self.name(task) not in stored]:
-                log.warning("The cron tasks %s will not run until you call Tasks.sync()", ", ".join(missing))
-
-    def _stored_schedules(self, team: str | None) -> dict[str, JobResponse]:
-        labelled = self.client.all_jobs(team=team, label=f"{SCHEDULE_LABEL}={self.application}")
-        return {job["name"]: job for job in labelled if self._is_own_schedule(job)}
-
-    def check_options(self, task: str, options: Mapping[str, Any]) -> None:
-        """Raise Invalid if the cluster would reject every one-off of the task."""
+    def check_options(self, client: Client, task: str, options: Mapping[str, Any]) -> None:
+        """Raise Invalid if the cluster would reject the task's schedule, or else every one-off."""
+        when: dict[str, Any] = {"schedule": self.schedules[task]} if task in self.schedules else {"run_in": 0}
+        spec = self.spec(task, None if task in self.schedules else uuid.uuid4().hex, {}, {**options, **when})
         with _naming(self.name(task)), suppress(Conflict):  # A team at its job limit can still deploy.
-            self.client.validate_job(self.spec(task, uuid.uuid4().hex, {}, {**options, "run_in": 0}))
+            client.validate_job(spec)
 
-    def _put(self, spec: JobRequest) -> JobResponse:
+    def put(self, spec: JobRequest) -> JobChangedResponse:
         with _naming(spec["name"]):
             return self.client.put_job(spec)
-
-    def _put_key(self, version: int | None = None) -> SecretResponse:
-        value = f"whsec_{base64.b64encode(self._keys()[0]).decode()}"
-        return self.client.put_secret(self._secret_name, value, team=self.team, version=version)
-
-    def sync(self, schedules: Sequence[JobRequest]) -> None:
-        """Store the key and the schedules, then delete the application's other schedules."""
-        stored = self._stored_schedules(self._put_key()["team"])
-        for spec in schedules:
-            name = spec["name"]
-            before = stored.pop(name, None) or self.find(name)
-            if before is not None and not self._is_own_schedule(before):
-                raise BadArgument(f"The job {name} was not created by this application. Rename the job or the task.")
-            if (before and before["version"]) != self._put(spec)["version"]:
-                log.info("Saved the schedule %s", name)
-        for name, job in stored.items():
-            with suppress(NotFound, Conflict):  # Another replica was faster.
-                dropped = self.client.delete_job_by_id(job["job_id"], version=job["version"]).get("dropped_runs", 0)
-                message = "Deleted the schedule %s, which the application no longer declares; due runs dropped: %d"
-                log.warning(message, name, dropped)
-
-    def _is_own_schedule(self, job: JobResponse) -> bool:
-        """Check the name too, because a copy that someone made of a schedule has its labels."""
-        task = job["args"].get("task") if isinstance(job["args"], dict) else None
-        return job["labels"].get(SCHEDULE_LABEL) == self.application and job["name"] == self.name(str(task))

@@ -8,23 +8,26 @@ import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from difflib import get_close_matches
 from functools import partial, update_wrapper
-from typing import Any, Generic, ParamSpec, TypeVar, cast
+from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast
 from uuid import UUID
 
-from horae_sdk.errors import NotFound
-from horae_sdk.models import JobRequestPatch, JobResponse
+from horae_sdk.errors import Conflict, NotFound
+from horae_sdk.models import JobRequestPatch, TaskOptions
 from horae_sdk.tasks.arguments import Parameters
 from horae_sdk.tasks.jobs import OPTIONS, Jobs
+from horae_sdk.tasks.status import Status, read_output, status_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
 Key = str | int | UUID
 When = datetime | timedelta | str
 """A time with a time zone, or a delay such as `timedelta(days=3)` or "3d"."""
+Defer = Callable[[Callable[[], bool]], bool]
+"""A hook that is offered each write, and returns True if it will make the write later, such as after a commit."""
 
 NAME_LENGTH_MAX = 200
 REQUEST_THREADS_MAX = 16
@@ -34,7 +37,7 @@ _REQUESTS = ThreadPoolExecutor(REQUEST_THREADS_MAX, thread_name_prefix="horae-re
 
 @dataclass(frozen=True, kw_only=True)
 class Scheduled:
-    """A one-off that is not due yet."""
+    """A one-off that is waiting for its time, a worker or a retry."""
 
     key: str
     at: datetime
@@ -45,10 +48,12 @@ class Task(Generic[P, R]):
     """A function declared with `Tasks.task` or `Tasks.cron`. Calling it calls the function directly.
 
     A key is the caller's own name for a one-off, such as an order number. Each task has its own keys. The methods raise
-    ClientError if the cluster rejects a request or cannot be reached.
+    ClientError if the cluster rejects a request or cannot be reached. A write returns None if it was deferred.
     """
 
-    def __init__(self, function: Callable[P, R], name: str, options: Mapping[str, Any], jobs: Jobs) -> None:
+    def __init__(
+        self, function: Callable[P, R], name: str, options: Mapping[str, Any], jobs: Jobs, defer: Defer
+    ) -> None:
         if unknown := sorted(options.keys() - OPTIONS):
             similar = get_close_matches(unknown[0], OPTIONS, n=1, cutoff=0.7)
             remedy = f"Did you mean {similar[0]}?" if similar else f"Use one of {', '.join(sorted(OPTIONS))}."
@@ -58,69 +63,113 @@ class Task(Generic[P, R]):
         update_wrapper(self, function, updated=())
         self.function = function
         self.name = name
-        self.options = options
+        self.options = dict(options)
+        limit = self.options.pop("max_concurrent", None)
+        self.limit = {} if limit is None else {"max_concurrent": limit}
+        self._defer = defer
         self.parameters = Parameters(name, function)
         self.jobs = jobs
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.function(*args, **kwargs)
 
-    def schedule(self, key: Key, when: When, /, *args: P.args, **kwargs: P.kwargs) -> None:
+    def using(self, **options: Unpack[TaskOptions]) -> Task[P, R]:
+        """Return a copy that schedules its one-offs with other options, such as `priority`."""
+        if "max_concurrent" in options:
+            raise TypeError(f"{self.name}: max_concurrent applies to the whole task. Set it in the decorator.")
+        return Task(self.function, self.name, {**self.options, **options}, self.jobs, self._defer)
+
+    def schedule(self, key: Key, when: When, /, *args: P.args, **kwargs: P.kwargs) -> bool | None:
         """Run the function once with these arguments, replacing any one-off with this key. A past time means now.
 
-        Raises TypeError if the arguments do not fit the function's signature.
+        Return False if the one-off to replace has already started, so that both run. Raises TypeError if the arguments
+        do not fit the function's signature.
         """
+        return self._write(self.prepare(key, when, *args, **kwargs))
+
+    def prepare(self, key: Key, when: When, /, *args: P.args, **kwargs: P.kwargs) -> Callable[[], bool]:
+        """Check and copy the arguments of `schedule` now, and return a function that sends the request."""
         arguments = self.parameters.encode(self.parameters.bind(*args, **kwargs))
-        self.jobs.put_one_off(self.jobs.spec(self.name, self._key(key), arguments, {**self.options, **_time(when)}))
+        text, _ = self._key(key), _time(when)
+
+        def send() -> bool:
+            spec = self.jobs.spec(self.name, text, arguments, self.options | _time(when))  # It may have passed by now.
+            return not self.jobs.put(spec).get("already_started")
+
+        return send
 
     def get(self, key: Key) -> Scheduled | None:
-        """Return the one-off with this key, or None if there is none or it is already due."""
-        job = self._pending(key)
-        if job is None:
-            return None
-        return Scheduled(key=str(key), at=_run_at(job), arguments=self.parameters.decode(job["args"]["arguments"]))
+        """Return the one-off with this key, or None if there is none, or it is running or finished."""
+        found = self._pending(self._key(key))
+        return found and Scheduled(key=found.key, at=found.due_at, arguments=found.arguments)
 
-    def reschedule(self, key: Key, when: When) -> bool:
-        """Move a one-off and keep its arguments. Return False if there is none or it is already due.
+    def status(self, key: Key) -> Status | None:
+        """Return a one-off's state, times, output and result. None: unknown, cancelled by key, or over 7 days old."""
+        found = self._find(self._key(key))
+        return found and replace(found, output=read_output(self.jobs.client, found.run))
 
-        If it starts during this call, the result is False too, and it also runs at the new time unless it is cancelled.
-        """
-        patch = cast(JobRequestPatch, {"run_at": None, **_time(when)})
-        if (job := self._pending(key)) is not None:
-            with suppress(NotFound):
-                return not self.jobs.client.patch_job(job["job_id"], patch).get("already_started")
-        return False
+    def reschedule(self, key: Key, when: When) -> bool | None:
+        """Move a one-off and keep its arguments. Return False if there is none, or it is running or finished."""
+        _time(when)
+        return self._write(partial(self._move, self._key(key), when))
 
-    def cancel(self, key: Key) -> bool:
-        """Delete a one-off, and return whether it was not due yet. A started attempt finishes, but is not retried."""
-        if (job := self._find(key)) is not None:
-            with suppress(NotFound):
-                self.jobs.client.delete_job_by_id(job["job_id"])
-                return _is_pending(job)
-        return False
+    def cancel(self, key: Key) -> bool | None:
+        """Delete a one-off, and return whether that prevented a run. A started attempt finishes, but is not retried."""
+        return self._write(partial(self._delete, self._key(key)))
 
-    async def aschedule(self, key: Key, when: When, /, *args: P.args, **kwargs: P.kwargs) -> None:
+    async def aschedule(self, key: Key, when: When, /, *args: P.args, **kwargs: P.kwargs) -> bool | None:
         """Call `schedule` without blocking the event loop."""
-        await _in_thread(partial(self.schedule, key, when, *args, **kwargs))
+        return await _in_thread(partial(self.schedule, key, when, *args, **kwargs))
+
+    async def astatus(self, key: Key) -> Status | None:
+        """Call `status` without blocking the event loop."""
+        return await _in_thread(partial(self.status, key))
 
     async def aget(self, key: Key) -> Scheduled | None:
         """Call `get` without blocking the event loop."""
         return await _in_thread(partial(self.get, key))
 
-    async def areschedule(self, key: Key, when: When) -> bool:
+    async def areschedule(self, key: Key, when: When) -> bool | None:
         """Call `reschedule` without blocking the event loop."""
         return await _in_thread(partial(self.reschedule, key, when))
 
-    async def acancel(self, key: Key) -> bool:
+    async def acancel(self, key: Key) -> bool | None:
         """Call `cancel` without blocking the event loop."""
         return await _in_thread(partial(self.cancel, key))
 
-    def _find(self, key: Key) -> JobResponse | None:
-        return self.jobs.find(self.jobs.name(self.name, self._key(key)))
+    def _write(self, send: Callable[[], bool]) -> bool | None:
+        return None if self._defer(send) else send()
 
-    def _pending(self, key: Key) -> JobResponse | None:
-        job = self._find(key)
-        return job if job is not None and _is_pending(job) else None
+    def _move(self, key: str, when: When) -> bool:
+        if (found := self._pending(key)) is None:
+            return False
+        patch = partial(self.jobs.client.patch_job, found.job["job_id"])
+        with suppress(NotFound):
+            moved = patch(cast(JobRequestPatch, {"run_at": None, **_time(when)}))
+            if not moved.get("already_started"):
+                return True
+            with suppress(Conflict):  # A worker took it just now, so withdraw the second run.
+                patch({"run_at": found.due_at, "finished": True}, version=moved["version"])
+        return False
+
+    def _delete(self, key: str) -> bool:
+        try:
+            job = self.jobs.client.get_job(self.jobs.name(self.name, key), self.jobs.team)
+            deleted = self.jobs.client.delete_job_by_id(job["job_id"])
+        except NotFound:
+            return False
+        return bool(deleted.get("dropped_runs")) or datetime.fromisoformat(str(job["run_at"])).timestamp() > time.time()
+
+    def _find(self, key: str) -> Status | None:
+        try:
+            found = self.jobs.client.task_status(self.jobs.application, self.name, key, team=self.jobs.team)
+        except NotFound:
+            return None
+        return status_of(key, found["job"], found["run"], self.parameters)
+
+    def _pending(self, key: str) -> Status | None:
+        found = self._find(key)
+        return found if found is not None and found.state in ("scheduled", "waiting") else None
 
     def _key(self, key: Key) -> str:
         if not isinstance(key, Key):  # The ID of an unsaved model is None, and all of those would share one key.
@@ -143,14 +192,6 @@ def _time(when: When) -> dict[str, Any]:
     if isinstance(when, str):
         return {"run_in": when}
     raise TypeError(f'The time must be a datetime, a timedelta or a delay such as "3d", not {type(when).__name__}.')
-
-
-def _run_at(job: JobResponse) -> datetime:
-    return datetime.fromisoformat(str(job["run_at"]))
-
-
-def _is_pending(job: JobResponse) -> bool:
-    return job["run_at"] is not None and _run_at(job).timestamp() > time.time()
 
 
 async def _in_thread(call: Callable[[], R]) -> R:

@@ -1,295 +1,264 @@
-"""Tasks on real nodes: failures, stopping, bursts, rotation, and the loss of a node or of the application."""
+"""Workers on a real node: failures, stopping, limits, deploys and moves. test_deployment.py has the full sizes."""
 
 from __future__ import annotations
 
 import asyncio
+import signal
 import sys
 import threading
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from datetime import UTC, datetime
-from functools import partial
-from unittest.mock import Mock
+from pathlib import Path
+from typing import Any
 
-import fastapi
 import flask
 import pytest
-import uvicorn
 
-from horae_sdk import BadArgument, Invalid, Unreachable
-from horae_sdk.tasks import DoNotRetry, Tasks, current_run, runner
-from tests.support.applications import SECRET, Nodes, eventually, flask_application, running_nodes
-from tests.support.ports import free_port
+from horae_sdk import Client, Invalid, Unreachable
+from horae_sdk.tasks import DoNotRetry, Status, Task, Tasks, attempts, current_run
+from horae_sdk.tasks.migration import migrate
+from tests.support import worker_tasks
+from tests.support.applications import Nodes, eventually, running_nodes, working
 
 pytestmark = pytest.mark.slow
+Application = Callable[..., Tasks]
 
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
-    with running_nodes(tmp_path_factory.mktemp("nodes"), size=3) as started:
+    with running_nodes(tmp_path_factory.mktemp("nodes"), size=1) as started:
         yield started
 
 
 @pytest.fixture
-def tasks(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[Tasks]:
-    monkeypatch.setattr(runner, "HEARTBEATS_PER_LEASE", 100)
-    with flask_application(nodes) as (served, _):
-        yield served
+def application(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[Application]:
+    monkeypatch.setattr(attempts, "HEARTBEAT_S_MAX", 0.2)
+    with ExitStack() as stack:
+        yield lambda *name, **options: stack.enter_context(closing(nodes.tasks(*name, **options)))
 
 
-def outcomes(run: dict) -> list[str]:
-    return [attempt["outcome"] for attempt in run["attempts"]]
+@pytest.fixture
+def tasks(application: Application) -> Tasks:
+    return application()
 
 
-def test_exception_is_retried_and_its_traceback_is_logged(nodes: Nodes, tasks: Tasks) -> None:
-    seen = []
+def reaches(task: Task[..., Any], key: str | int, state: str) -> Status:
+    return eventually(lambda: (status := task.status(key)).state == state and status.run and status, 30)
+
+
+def outcomes(status: Status) -> list[str]:
+    return [attempt["outcome"] for attempt in status.run["attempts"]]
+
+
+def test_exception_is_retried_and_its_traceback_is_logged(application: Application) -> None:
+    seen, tasks = [], application(around_run=flask.Flask("application").app_context)
 
     @tasks.task(backoff_base_s=0)
     def flaky() -> None:
         seen.append((current_run(), flask.current_app.name))
-        raise [KeyError("\udcff" * 100_000), SystemExit(3), DoNotRetry("gone")][len(seen) - 1]
+        raise [KeyError("\udcff" * 100_000), SystemExit(3), DoNotRetry("gone\x00\r")][len(seen) - 1]
 
-    flaky.schedule("k", "0s")  # This also stores the signing key.
-    run = nodes.run_of(flaky.jobs.name("flaky", "k"), "dead")
-    assert outcomes(run) == ["failed"] * 3
+    flaky.schedule("k", "0s")
+    with working(tasks):
+        status = reaches(flaky, "k", "dead")
+    assert (outcomes(status), status.attempts) == (["failed"] * 3, 3)
     assert [(one.run_id, one.attempt, one.due_at, app) for one, app in seen] == [
-        (run["run_id"], number, datetime.fromisoformat(run["due_at"]), "application") for number in (1, 2, 3)
+        (status.run["run_id"], number, status.due_at, "application") for number in (1, 2, 3)
     ]
-    assert seen[-1][0].fence_token == run["fence_token"]
-    assert run["attempts"][1]["detail"] == "SystemExit: 3"
-    for number in (1, 2, 3):
-        eventually(lambda: b"in flaky\n    raise" in nodes.client.run_log(run["run_id"], attempt=number))  # noqa: B023
+    assert ("gone" in status.error, "in flaky\n    raise" in flaky.status("k").output) == (True, True)
 
 
-def test_copy_of_a_request_runs_nothing_in_another_process(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
-    calls, body = [], b'{"task":"export","arguments":{}}'
-    with flask_application(nodes) as (tasks, app):
-        replica = nodes.tasks(tasks._jobs.application)
-
-        @app.before_request
-        def copy_request() -> None:
-            calls.append(replica.handle(dict(flask.request.headers), body).status)
-
-        def export() -> None:
-            calls.append("export")
-            eventually(lambda: "another holder" in caplog.text)
-
-        replica.task(export)
-        task = tasks.task(export)
-        task.schedule("k", "0s")
-        assert outcomes(nodes.run_of(task.jobs.name("export", "k"), "succeeded")) == ["succeeded"]
-        replica.close(0)
-    assert calls == [202, "export"]
+def test_result_that_cannot_be_stored_causes_no_retry(tasks: Tasks) -> None:
+    task = tasks.task(name="task")(lambda index: [object(), "x" * 20_000][index])
+    with working(tasks):
+        for index in range(2):
+            task.schedule(index, "0s", index)
+            status = reaches(task, index, "succeeded")
+            assert (status.result, "not stored" in status.run["attempts"][0]["detail"]) == (None, True)
 
 
-def test_cancelled_run_stops_its_function(nodes: Nodes, tasks: Tasks) -> None:
-    started, stopped = [], []
+@pytest.mark.parametrize(("options", "expected"), [({}, 6), ({"max_concurrent": 2}, 2)])
+def test_burst_waits_for_workers_and_within_limits(tasks: Tasks, options: dict[str, int], expected: int) -> None:
+    running, counts, together = set(), [], threading.Barrier(expected)
 
-    @tasks.task
+    @tasks.task(max_retries=0, **options)
+    def remind(number: int) -> None:
+        running.add(number)
+        together.wait(30)
+        counts.append(len(running))
+        running.remove(number)
+
+    for number in range(12):
+        remind.schedule(number, "0s", number)
+    assert reaches(remind, 11, "waiting").attempts == 0
+    with working(tasks, concurrency=3), working(tasks, concurrency=3):
+        assert [reaches(remind, number, "succeeded").attempts for number in range(12)] == [1] * 12
+    assert (len(counts), max(counts)) == (12, expected)
+
+
+def test_lost_responses_neither_lose_nor_repeat_a_run(tasks: Tasks, monkeypatch: pytest.MonkeyPatch) -> None:
+    calls, seen, poll = [], [], Client.poll_tasks
+
+    def lose_first_response(client: Client, name: str, body: Any) -> Any:
+        response = poll(client, name, body)
+        if body not in seen:
+            seen.append(body)
+            raise Unreachable(["reset"])
+        return response
+
+    monkeypatch.setattr(Client, "poll_tasks", lose_first_response)
+    task = tasks.task(name="task")(lambda: calls.append(current_run().attempt))
+    task.schedule("k", "0s")
+    with working(tasks):
+        assert (outcomes(reaches(task, "k", "succeeded")), calls) == (["succeeded"], [1])
+
+
+async def test_lifespan_uses_its_loop_and_stops_cancelled_runs(nodes: Nodes, tasks: Tasks) -> None:
+    started, stopped = asyncio.Queue(), asyncio.Queue()
+    loop = asyncio.get_running_loop()
+
+    @tasks.task(max_concurrent=1)
     def blocking() -> None:
-        started.append(current_run().run_id)
-        stopped.append(current_run().stop.wait(60))
+        loop.call_soon_threadsafe(started.put_nowait, current_run().run_id)
+        loop.call_soon_threadsafe(stopped.put_nowait, current_run().stop.wait(60))
 
     @tasks.task
     async def awaiting() -> None:
-        started.append(current_run().run_id)
+        started.put_nowait(current_run().run_id)
         try:
             await asyncio.sleep(60)
-        except asyncio.CancelledError:
-            stopped.append(True)
+        finally:
+            stopped.put_nowait(asyncio.get_running_loop() is loop)
 
-    tasks.sync()
-    blocking.schedule("k", "0s")
-    awaiting.schedule("k", "0s")
-    eventually(lambda: len(started) == 2)
-    for run_id in started:
-        nodes.client.cancel_run(run_id)
-    eventually(lambda: stopped == [True, True], 30)
-
-
-def test_shutdown_reports_unfinished_tasks(nodes: Nodes, tasks: Tasks) -> None:
-    started = threading.Event()
-
-    @tasks.task
-    def long() -> None:
-        started.set()
-        current_run().stop.wait(60)
-
-    tasks.sync()
-    long.schedule("k", "0s")
-    assert started.wait(60)
-    tasks.close(0)
-    assert outcomes(nodes.run_of(long.jobs.name("long", "k"), "retrying")) == ["failed"]
-    long.cancel("k")
+    async with tasks.lifespan(), asyncio.timeout(30):
+        for task in (blocking, awaiting):
+            await task.aschedule("k", "0s")
+            nodes.client.cancel_run(await started.get())
+            assert await stopped.get()
+            reaches(task, "k", "cancelled")
 
 
-async def test_lifespan_retries_the_sync_and_runs_async_tasks_on_its_loop(
-    nodes: Nodes, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    port, events = free_port(), asyncio.Queue()
-    tasks = nodes.tasks("lifespan", url=f"http://127.0.0.1:{port}/horae")
-    (app := fastapi.FastAPI(lifespan=tasks.lifespan)).add_route("/horae", tasks.fastapi_view, ["POST"])
+def test_worker_command(nodes: Nodes, application: Application, tmp_path: Path) -> None:
+    tasks, lock = application("children"), tmp_path / "lock"
+    wait_for, hold = (tasks.task(max_retries=0)(one.function) for one in (worker_tasks.wait_for, worker_tasks.hold))
+    command = [sys.executable, "-m", "horae_sdk", "worker", "tests.support.worker_tasks:tasks", "--concurrency", 2]
 
-    @tasks.cron("@every 1s", max_runs=1)
-    async def long() -> None:
-        events.put_nowait(asyncio.get_running_loop())
-        try:
-            await asyncio.sleep(60)
-        except asyncio.CancelledError:
-            events.put_nowait("cancelled")
-            raise
+    # A deploy lets one task finish, hands one back without using a retry, and takes nothing new.
+    nodes.start_worker("old", command)
+    for key in ("short", "long"):
+        wait_for.schedule(key, "0s", str(tmp_path / key))
+    eventually(lambda: nodes.output("old").count("waiting for") == 2)
+    nodes.cluster.processes["old"].signal(signal.SIGTERM)
+    eventually(lambda: "Shutting down" in nodes.output("old"))
+    for key in (1, 2):
+        hold.using(timeout_s=1, kill_grace_s=0).schedule(key, "0s", str(lock))
+    (tmp_path / "short").touch()
+    assert reaches(wait_for, "short", "succeeded").attempts == 1
+    nodes.cluster.processes["old"].signal(signal.SIGTERM)
+    assert asyncio.run(nodes.cluster.wait_exit("old")) == 0
+    assert "cleaned up" in reaches(wait_for, "long", "waiting").output
+    assert hold.status(1).attempts == 0
+    (tmp_path / "long").touch()
+    nodes.start_worker("new", command)
+    assert reaches(wait_for, "long", "succeeded").attempts == 2
 
-    with pytest.raises(BadArgument, match="no tasks"):
-        await nodes.tasks().lifespan().__aenter__()
-    outage, sync = Mock(side_effect=[Unreachable(["down"]), None]), tasks.sync
-    monkeypatch.setattr(tasks, "sync", lambda: outage() or sync())
-    monkeypatch.setattr(tasks, "close", partial(tasks.close, 0))
-    monkeypatch.setattr("horae_sdk.tasks.app.SYNC_RETRY_S", 0)
-    server = uvicorn.Server(uvicorn.Config(app, port=port, log_config=None, ws="none"))
-    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
-        group.create_task(server.serve())
-        assert await events.get() is asyncio.get_running_loop()
-        server.should_exit = True
-        assert await events.get() == "cancelled"
-    assert outcomes(nodes.run_of("lifespan.long", "retrying")) == ["failed"]
-    nodes.client.delete_job("lifespan.long")
-
-
-def test_rejections_are_visible_and_pending_tasks_follow_a_new_secret(nodes: Nodes) -> None:
-    """The serving process has the new secret but not the newer task, and another process schedules."""
-    with flask_application(nodes, name="rolling", signing_secret="the new signing secret") as (serving, _):
-        known = serving.task(name="known", max_retries=0)(lambda: None)
-        old = nodes.tasks("rolling", signing_secret=SECRET)
-        old.task(name="known")(lambda: None)
-        old.sync()
-        old.close()
-        known.schedule("pending", "1h")
-        known.schedule("forged", "0s")
-        assert b"signing secret" in nodes.client.run_log(nodes.run_of("rolling.known.forged", "dead")["run_id"])
-
-        serving.sync()
-        known.reschedule("pending", "0s")
-        nodes.run_of("rolling.known.pending", "succeeded")
-        nodes.client.put_job(known.jobs.spec("newer", "k", {}, {"run_in": 0}))
-        eventually(lambda: nodes.run_of("rolling.newer.k", "queued")["attempts"])
-        assert b"'newer'" in nodes.client.run_log(nodes.run_of("rolling.newer.k", "queued")["run_id"], attempt=1)
-        nodes.client.delete_job("rolling.newer.k")
+    # A function that ignores its timeout is killed before the next starts, and dies with its worker.
+    assert [outcomes(reaches(hold, key, "dead")) for key in (1, 2)] == [["timed_out"]] * 2
+    hold.schedule(3, "0s", str(last := tmp_path / "last"))
+    eventually(lambda: f"holding {last}" in nodes.output("new"))
+    nodes.kill("new")
+    eventually(lambda: not worker_tasks.is_held(last), 20)
 
 
-def test_forgotten_sync_and_invalid_options_are_reported(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
-    tasks = nodes.tasks()
-    tasks.cron("@every 365d", name="report")(lambda: None)
-    tasks.task(name="remind")(lambda: None).schedule("k", "365d")
-    assert "report will not run" in caplog.text
+def test_old_release_leaves_new_schedules_tasks_and_arguments_alone(nodes: Nodes, application: Application) -> None:
+    old, new = application("rolling"), application("rolling")
+    old.task(name="changed")(lambda: None)
+    changed = new.task(name="changed", max_retries=0)(lambda extra: extra)
+    added = new.cron("@every 365d", name="added", max_retries=0)(lambda: None)
+    assert (old.sync(), new.sync(), old.sync()) == (True, True, False)
+    with working(old):
+        added.schedule("k", "0s")
+        changed.schedule("k", "0s", 1)
+        eventually(lambda: reaches(changed, "k", "waiting").attempts)
+        assert nodes.client.get_job("rolling.added")["version"] == 1
+        with working(new):
+            assert [reaches(task, "k", "succeeded").attempts for task in (added, changed)] == [1, 2]
+    assert old.sync(force=True)
+    assert not nodes.client.get_jobs(["rolling.added"])
+
+
+def test_staging_is_separate(nodes: Nodes, application: Application) -> None:
+    production, staging = application("shared"), application("shared", environment="staging")
+    real = production.cron("@every 365d", name="report")(lambda: None)
+    trial = staging.task(name="report")(lambda: None)
+    production.sync()
+    real.schedule("k", "0s")
+    with working(staging):
+        trial.schedule("k", "0s")
+        reaches(trial, "k", "succeeded")
+    assert (real.status("k").state, nodes.client.get_job("shared.report")["version"]) == ("waiting", 1)
+
+
+def test_invalid_options_stop_the_start(tasks: Tasks) -> None:
     tasks.task(name="eager", max_retries=101)(lambda: None)
-    with pytest.raises(Invalid, match=r"(?s)\.eager: .*max_retries"):
-        tasks.sync()
-    tasks.close()
+    with pytest.raises(Invalid, match=r"(?s)\.eager: .*max_retries"), working(tasks):
+        pass
 
 
-def test_replicas_sync_at_once(nodes: Nodes) -> None:
-    def sync(names: str) -> None:
-        replica = nodes.tasks("replicas")
-        for name in names:
-            replica.cron("H H 1 1 *", name=name, tz="UTC")(lambda: None)
-        replica.sync()
-        replica.close()
-
-    with ThreadPoolExecutor(4) as pool:
-        for names in ("abc", "bcd"):
-            list(pool.map(sync, [names] * 4))
-    versions = {job["name"]: job["version"] for job in nodes.client.all_jobs(prefix="replicas.")}
-    assert versions == {"replicas.b": 1, "replicas.c": 1, "replicas.d": 1}
-    assert nodes.client.secret("replicas.signing-key")["version"] == 1
+def test_one_off_that_waits_for_a_retry_is_replaced(tasks: Tasks) -> None:
+    invert = tasks.task(name="invert", backoff_base_s=300)(lambda number: 1 / number)
+    with working(tasks):
+        invert.schedule("k", "0s", 0)
+        old = eventually(lambda: (status := invert.status("k")).error and status)
+        assert invert.schedule("k", "0s", 2)
+        assert reaches(invert, "k", "succeeded").result == 0.5
+    assert tasks.jobs.client.run(old.run["run_id"])["state"] != "retrying"
 
 
-def test_burst_waits_for_a_bounded_number_of_threads(nodes: Nodes) -> None:
-    count, calls, threads, release = 300, [], set(), threading.Event()
-    with flask_application(nodes, threads=4) as (tasks, _):
+@pytest.mark.parametrize("fails", [False, True])
+def test_one_off_that_starts_during_a_move_runs_once(
+    tasks: Tasks, monkeypatch: pytest.MonkeyPatch, fails: bool
+) -> None:
+    moved = threading.Event()
 
-        @tasks.task
-        def remind(number: int) -> None:
-            release.wait(60)
-            calls.append(number)
-            threads.add(threading.active_count())
+    @tasks.task(backoff_base_s=0, misfire_grace_s=2)
+    def remind() -> None:
+        moved.wait(30)
+        assert current_run().attempt > fails
 
-        tasks.sync()
-        before, due = threading.active_count(), {"run_at": datetime.now(UTC)}
-        nodes.client.create_jobs([remind.jobs.spec("remind", str(n), {"number": n}, due) for n in range(count)])
-        eventually(lambda: len(tasks._runner._attempts) == count)
-        release.set()
-        eventually(lambda: not nodes.client.jobs(prefix=remind.jobs.name("remind"), limit=1)["items"], 120)
-    assert sorted(calls) == list(range(count))
-    assert max(threads) <= before + 4 + runner.REPORT_THREADS_MAX + 1
-
-
-DYING_APPLICATION = """
-import sys, time, flask
-from horae_sdk.tasks import Tasks, current_run, jobs
-
-jobs.HEARTBEAT_S = 5
-tasks, app = Tasks("dying", url=f"http://127.0.0.1:{sys.argv[1]}/horae"), flask.Flask("dying")
-app.post("/horae")(tasks.flask_view)
-
-@tasks.task(backoff_base_s=0)
-def long():
-    print("started", current_run().attempt)
-    time.sleep(600)
-
-tasks.sync()
-long.schedule("k", "1h")
-app.run(port=int(sys.argv[1]))
-"""
+    remind.schedule("k", "0s")
+    stale = reaches(remind, "k", "waiting")
+    monkeypatch.setattr(remind, "_pending", lambda key: stale)
+    with working(tasks):
+        reaches(remind, "k", "running")
+        eventually(lambda: fails or time.time() > stale.due_at.timestamp() + 2)  # The old time is no longer valid.
+        assert remind.reschedule("k", "3d") is False
+        moved.set()
+        assert reaches(remind, "k", "succeeded").due_at == stale.due_at
 
 
-def test_run_is_retried_when_the_application_dies(nodes: Nodes) -> None:
-    port = free_port()
-    nodes.start_server("app", [sys.executable, "-c", DYING_APPLICATION, port], port, HORAE_SIGNING_SECRET=SECRET)
-    nodes.client.run_job(nodes.client.get_job("dying.long.k")["job_id"])
-    eventually(lambda: "started 1" in nodes.output("app"))
-    nodes.kill("app")
-    eventually(lambda: outcomes(nodes.run_of("dying.long.k", "queued"))[:2] == ["timed_out", "unreachable"])
-    nodes.client.delete_job("dying.long.k")
-
-
-def test_result_is_reported_during_an_election(nodes: Nodes) -> None:
-    """The application knows only the leader's address, and the function returns just after the leader has died."""
-    leader, calls, killed = nodes.client.cluster()["leader"], [], threading.Event()
-    with flask_application(nodes, addresses=nodes.cluster.urls[leader]) as (tasks, _):
-        long = tasks.task(name="long")(lambda: (calls.append(current_run().attempt), killed.wait(60)))
-        long.schedule("k", "0s")
-        eventually(lambda: calls)
-        nodes.kill(leader)
-        killed.set()
-        run = nodes.run_of(long.jobs.name("long", "k"), "succeeded")
-    nodes.restart(leader)
-    assert (outcomes(run), calls) == (["succeeded"], [1])
-
-
-def test_task_runs_once_if_its_node_dies_before_the_202_is_committed(nodes: Nodes) -> None:
-    """The first process accepts the request, but the node never sees the response. Another gets the redelivery."""
-    first, calls, callers, killed = nodes.tasks("window"), [], [], threading.Event()
-    with flask_application(nodes, name="window") as (second, app):
-        first.task(name="long")(lambda: calls.append(("first", current_run().attempt)))
-        long = second.task(name="long", lease_s=10)(lambda: calls.append(("second", current_run().attempt)))
-
-        @app.before_request
-        def give_the_first_request_to_the_first_process() -> tuple | None:
-            if callers:
-                return None
-            response = first.handle(dict(flask.request.headers), flask.request.get_data())
-            callers.append((flask.request.headers["Horae-Callback-Url"], response.status))
-            killed.wait(60)
-            return tuple(response)
-
-        second.sync()
-        long.schedule("k", "0s")
-        [(callback, status)] = eventually(lambda: callers)
-        [caller] = [name for name, url in nodes.cluster.urls.items() if callback.startswith(f"{url}/")]
-        nodes.kill(caller)
-        killed.set()
-        run = nodes.run_of("window.long.k", "succeeded")
-        eventually(lambda: not first._runner._attempts)
-        first.close()
-    nodes.restart(caller)
-    assert (status, outcomes(run), calls) == (202, ["lost", "succeeded"], [("second", 2)])
+def test_jobs_of_sdk_05_are_moved(nodes: Nodes, application: Application, caplog: pytest.LogCaptureFixture) -> None:
+    tasks, later = application("legacy"), datetime(2035, 1, 1, tzinfo=UTC)
+    remind = tasks.cron("@every 365d", name="remind")(lambda text="": text)
+    nodes.client.put_secret("legacy.signing-key", "a signing secret for tests")
+    target = {"type": "http", "url": "http://127.0.0.1:9/horae", "signing_secret": "${secret:legacy.signing-key}"}
+    labels = {"app": "legacy", "task": "remind"}
+    job = {"target": target, "labels": labels, "args": {"task": "remind", "arguments": {"text": "a"}}, "max_retries": 7}
+    schedule = {"schedule": "@every 365d", "labels": labels | {"horae/schedule-of": "legacy"}}
+    nodes.client.put_job(job | schedule | {"name": "legacy.remind"})
+    for name, when in {
+        "legacy.remind.1": {"run_at": later},
+        "legacy.remind.2": {"run_in": 0},
+        "copy": {"run_at": later},
+    }.items():
+        nodes.client.put_job(job | when | {"name": name, "after_completion": "delete"})
+    eventually(lambda: nodes.run_of("legacy.remind.2", "queued")["attempts"])
+    with working(tasks):
+        assert "horae_sdk migrate" in caplog.text
+        assert (migrate(tasks.jobs), migrate(tasks.jobs)) == (2, 0)
+        assert reaches(remind, 2, "succeeded").result == "a"
+    pending = remind.status(1)
+    assert (pending.due_at, pending.arguments, pending.job["max_retries"]) == (later, {"text": "a"}, 7)
+    assert [nodes.client.get_job(name)["target"]["type"] for name in ("legacy.remind", "copy")] == ["task", "http"]

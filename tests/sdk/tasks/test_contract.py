@@ -15,10 +15,10 @@ from zoneinfo import ZoneInfo
 import pydantic
 import pytest
 
-from horae_sdk import BadArgument, Client, Invalid, NotFound
+from horae_sdk import Client, Conflict, Invalid, NotFound
 from horae_sdk.tasks import DoNotRetry, Scheduled, Task, Tasks, current_run
 from horae_sdk.testing import FakeCluster, horae  # noqa: F401
-from tests.support.applications import SECRET, Nodes, eventually, flask_application, running_nodes
+from tests.support.applications import Nodes, eventually, running_nodes, working
 
 LATER = datetime(2035, 1, 1, 9, tzinfo=ZoneInfo("Europe/Berlin"))
 
@@ -40,7 +40,7 @@ class Fake:
     client: Client
 
     def application(self, name: str) -> Tasks:
-        return Tasks(name, url="http://127.0.0.1:9/horae", signing_secret=SECRET)
+        return Tasks(name)
 
     def run(self, task: Task[..., Any], key: str) -> str:
         try:
@@ -60,9 +60,9 @@ class Real:
         return self.nodes.tasks(name)
 
     def run(self, task: Task[..., Any], key: str) -> str:
-        self.tasks.sync()
         assert task.reschedule(key, "0s")
-        run = self.nodes.run_of(task.jobs.name(task.name, key), "succeeded", "dead")
+        with working(self.tasks):
+            run = self.nodes.run_of(task.jobs.name(task.name, key), "succeeded", "dead")
         return (run["attempts"][-1].get("detail") or run["state"]).partition(":")[0].rpartition(".")[2]
 
 
@@ -76,10 +76,10 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 def backend(request: pytest.FixtureRequest) -> Iterator[Fake | Real]:
     if request.param == "fake":
         cluster = request.getfixturevalue("horae")
-        yield Fake(cluster, Tasks("app", url="http://127.0.0.1:9/horae"), cluster.client)
+        yield Fake(cluster, Tasks("app"), cluster.client)
     else:
         nodes = request.getfixturevalue("nodes")
-        with flask_application(nodes) as (tasks, _):
+        with closing(nodes.tasks()) as tasks:
             yield Real(nodes, tasks, nodes.client)
 
 
@@ -133,11 +133,29 @@ def test_delays(remind: Task[..., None]) -> None:
         remind.schedule("k", "1h", "x" * 65_536)
 
 
-def test_past_time_is_due_now(remind: Task[..., None]) -> None:
+def test_past_time_is_due_now_and_can_be_moved_while_it_waits(remind: Task[..., None]) -> None:
     for key, when in enumerate((datetime(2020, 1, 1, tzinfo=UTC), timedelta(hours=-1))):
         remind.schedule(key, when)
-        eventually(lambda: remind.get(key) is None)  # noqa: B023
-        assert (remind.reschedule(key, LATER), remind.cancel(key)) == (False, False)
+        eventually(lambda: remind.status(key).state == "waiting")  # noqa: B023
+        assert (remind.reschedule(key, LATER), remind.status(key).state) == (True, "scheduled")
+        assert (remind.schedule(key, when), remind.cancel(key), remind.status(key)) == (True, True, None)
+
+
+def test_status_after_success(backend: Fake | Real) -> None:
+    @backend.tasks.task(name="shop.tasks.bill")
+    def bill(day: date) -> Line:
+        assert (bill.status(7).state, bill.get(7), bill.reschedule(7, LATER)) == ("running", None, False)
+        return Line(Decimal(1), day)
+
+    bill.schedule(7, LATER, LATER.date())
+    assert (bill.status(7).state, bill.status(7).attempts, bill.status(8)) == ("scheduled", 0, None)
+    assert backend.run(bill, "7") == "succeeded"
+    eventually(lambda: stored(backend, bill.jobs.name(bill.name, "7")) is None)
+    status = bill.status(7)
+    assert (status.state, status.attempts, status.error, status.output) == ("succeeded", 1, None, "")
+    assert (status.arguments, status.result) == ({"day": LATER.date()}, Line(Decimal(1), LATER.date()))
+    assert status.started_at <= status.finished_at
+    assert (bill.get(7), bill.reschedule(7, LATER), bill.cancel(7)) == (None, False, False)
 
 
 def test_arguments_arrive_unchanged_and_the_one_off_is_removed(backend: Fake | Real) -> None:
@@ -159,7 +177,7 @@ def test_arguments_arrive_unchanged_and_the_one_off_is_removed(backend: Fake | R
 def test_task_can_schedule_its_own_key_again(backend: Fake | Real) -> None:
     @backend.tasks.task
     def poll(count: int) -> None:
-        poll.schedule("k", LATER, count + 1)
+        assert poll.schedule("k", LATER, count + 1) is False
 
     poll.schedule("k", "1h", 1)
     assert backend.run(poll, "k") == "succeeded"
@@ -174,6 +192,8 @@ def test_failed_one_off_is_kept(backend: Fake | Real) -> None:
     fail.schedule("k", LATER)
     assert backend.run(fail, "k") == "DoNotRetry"
     assert stored(backend, fail.jobs.name("fail", "k")) is not None
+    assert (fail.status("k").state, fail.status("k").error.endswith("DoNotRetry: no")) == ("dead", True)
+    assert (fail.schedule("k", LATER), fail.status("k").state) == (True, "scheduled")
 
 
 def test_sync_removes_only_its_own_stale_schedules(backend: Fake | Real) -> None:
@@ -206,8 +226,9 @@ def test_sync_removes_only_its_own_stale_schedules(backend: Fake | Real) -> None
         deploy("a", kept="@yearly", changed="@monthly")
         assert versions() == expected
     assert stored(backend, "a.kept")["max_retries"] == 7
-    with pytest.raises(BadArgument, match=r"a\.manual"):
-        deploy("a", manual="@daily")
+    if isinstance(backend, Real):
+        with pytest.raises(Conflict, match=r"a\.manual"):
+            deploy("a", manual="@daily")
     assert versions() == expected
 
 

@@ -13,8 +13,7 @@ from horae_sdk.tasks import Tasks, current_run
 from horae_sdk.testing import FakeCluster, horae  # noqa: F401
 
 NOW = datetime(2035, 1, 1, tzinfo=UTC)
-URL = "http://127.0.0.1:9/horae"
-tasks = Tasks("app", url=URL)
+tasks = Tasks("app")
 
 
 @tasks.task
@@ -70,7 +69,7 @@ def test_invalid_declarations() -> None:
 
     for declare, named in [
         (lambda: tasks.task(remind.function), "Two tasks"),
-        (lambda: tasks.task(name="a.b")(lambda: None), "name"),
+        (lambda: tasks.task(name="a:b")(lambda: None), "name"),
         (lambda: tasks.task(name="a", retries=3)(lambda: None), "mean max_retries"),
         (lambda: tasks.task(name="a", timeout=3)(lambda: None), "mean timeout_s"),
         (lambda: tasks.task(name="a", bind=True)(lambda: None), "one of .*max_retries"),
@@ -79,19 +78,28 @@ def test_invalid_declarations() -> None:
         (lambda: tasks.task(generator), "generator"),
         (lambda: tasks.cron("@daily", name="a")(lambda day: None), "day"),
         (lambda: tasks.cron(generator), "schedule"),
-        (lambda: Tasks("a.b", url=URL), "name"),
-        (lambda: Tasks("empty", url=URL).sync(), "no tasks"),
+        (lambda: Tasks("a.b"), "name"),
+        (lambda: Tasks("a", environment="Staging 2"), "environment"),
+        (lambda: remind.using(max_concurrent=1), "decorator"),
+        (lambda: Tasks("empty").sync(), "no tasks"),
     ]:
         with pytest.raises((TypeError, ValueError, BadArgument), match=named):
             declare()
 
 
-@pytest.mark.parametrize("secret", ["", "short", "long enough to be a secret,"])
-def test_signing_secret_is_required(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, secret: str) -> None:
-    monkeypatch.setenv("HORAE_SIGNING_SECRET", secret)
-    with pytest.raises(BadArgument, match="HORAE_SIGNING_SECRET"):
-        tasks.sync()
-    assert (tasks.handle({}, b"{}").status, cluster.jobs) == (500, {})
+@pytest.mark.parametrize("settings", [{"token": "t"}, {"addresses": "127.0.0.1:9,horae.invalid"}])
+def test_environment_is_required_outside_development(settings: dict[str, Any]) -> None:
+    unnamed = Tasks("app", **settings)
+    task = unnamed.task(remind.function)
+    for call in (unnamed.sync, lambda: task.schedule("k", "1h", 1), lambda: task.cancel("k")):
+        with pytest.raises(BadArgument, match="HORAE_ENVIRONMENT"):
+            call()
+
+
+async def test_lifespan_runs_nothing_under_the_fixture(cluster: FakeCluster) -> None:
+    async with tasks.lifespan():
+        remind.schedule("k", "0s", 1)
+    assert (list(cluster.jobs), remind.status("k").state) == (["app.report", "app.remind.k"], "waiting")
 
 
 async def test_fixture_lists_and_runs_tasks(cluster: FakeCluster) -> None:

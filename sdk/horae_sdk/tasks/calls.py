@@ -1,0 +1,145 @@
+"""One call of a task's function, and the report of how it ended."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import traceback
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
+from contextvars import copy_context
+from datetime import datetime
+from typing import Any
+
+import msgspec
+
+from horae_sdk.tasks.context import CURRENT_RUN, DoNotRetry, Run
+from horae_sdk.tasks.jobs import log
+from horae_sdk.tasks.task import Task
+
+Assignment = Mapping[str, Any]
+"""An item of `runs` in the response to a poll."""
+Report = dict[str, Any]
+"""An item of `results` in a poll, without its run. The supervisor translates the outcomes STOPPED and MISMATCH."""
+AroundRun = Callable[[], AbstractContextManager[object]]
+
+STOPPED = "stopped"
+"""The function was asked to stop, so even a normal return may have left work undone."""
+MISMATCH = "mismatch"
+"""The stored arguments do not fit this release's function."""
+DETAIL_LENGTH_MAX = 500
+RESULT_BYTES_MAX = 16 * 1024
+OUTPUT_BYTES_MAX = 60_000
+
+
+class Output:
+    """The start and the end of what a function has written."""
+
+    def __init__(self) -> None:
+        self._data = bytearray()
+
+    def add(self, data: bytes) -> None:
+        self._data += data
+        if len(self._data) > OUTPUT_BYTES_MAX:
+            self._data[OUTPUT_BYTES_MAX // 2 : -OUTPUT_BYTES_MAX // 2] = b"\n[truncated]\n"
+
+    def text(self) -> str:
+        return self._data.decode(errors="replace")
+
+
+class Call:
+    """An attempt, in the process that runs its function. No exception of the function escapes."""
+
+    def __init__(self, task: Task[..., Any], assignment: Assignment, around: AroundRun) -> None:
+        self._task = task
+        self._stored = assignment["args"] or {}
+        self._around = around
+        self._run = Run(
+            run_id=assignment["run_id"],
+            attempt=assignment["attempt"],
+            due_at=datetime.fromisoformat(assignment["due_at"]),
+            fence_token=assignment["fence_token"],
+        )
+        self._awaiting: asyncio.Task[Any] | None = None
+        self._report: Report = {"outcome": "failed"}
+        self._error: BaseException | None = None
+
+    def run(self, runner: asyncio.Runner) -> Report:
+        """Call the function in this thread. An async function gets the event loop of `runner`."""
+        with self._reporting(), self._around():
+            value = self._begin()
+            if inspect.iscoroutine(value):
+                value = runner.run(self._await(value), context=copy_context())
+            self._succeed(value)
+        return self._report
+
+    async def arun(self) -> Report:
+        """Call an async function on the running event loop."""
+        with self._reporting(), self._around():
+            self._succeed(await self._await(self._begin()))
+        return self._report
+
+    def stop(self) -> bool:
+        """Ask the function to stop, from any thread. Return whether it is async, and will therefore be cancelled."""
+        self._run.stop.set()
+        if (task := self._awaiting) is not None:
+            with suppress(RuntimeError):  # Its loop has closed.
+                task.get_loop().call_soon_threadsafe(task.cancel)
+        return task is not None
+
+    def log_failure(self) -> None:
+        """Log the function's exception, for the application's own log and its error tracker."""
+        if self._error is not None and not self._run.stop.is_set():
+            log.error("Task %s failed in run %s", self._task.name, self._run.run_id, exc_info=self._error)
+
+    def _begin(self) -> Any:
+        try:
+            arguments = self._task.parameters.decode(self._stored)
+        except TypeError:
+            self._report["outcome"] = MISMATCH
+            raise
+        return self._task.function(**arguments)
+
+    async def _await(self, coroutine: Any) -> Any:
+        self._awaiting = asyncio.current_task()
+        if self._run.stop.is_set():
+            self.stop()
+        return await coroutine
+
+    def _succeed(self, value: object) -> None:
+        """The work is done, so a result that cannot be stored must not cause a retry."""
+        self._report = {"outcome": "succeeded"}
+        try:
+            if (result := self._task.parameters.encode_result(value)) is None:
+                return
+            if len(msgspec.json.encode(result)) > RESULT_BYTES_MAX:
+                raise TypeError(f"{self._task.name}: the result exceeds {RESULT_BYTES_MAX} bytes. Return an ID.")
+            self._report["result"] = result
+        except TypeError as error:
+            self._report["detail"] = _line(f"The result was not stored. {error}")
+            log.warning("%s", self._report["detail"])
+
+    @contextmanager
+    def _reporting(self) -> Iterator[None]:
+        CURRENT_RUN.set(self._run)
+        try:
+            yield
+        except BaseException as error:  # SystemExit and CancelledError also end the attempt, not the worker.
+            self._report = _failure(error, MISMATCH if self._report["outcome"] == MISMATCH else "failed")
+            self._error = error
+        if self._run.stop.is_set():
+            self._report = {"outcome": STOPPED, "output": self._report.get("output", "")}
+
+
+def _failure(error: BaseException, outcome: str) -> Report:
+    frames = error.__traceback__
+    while frames is not None and frames.tb_frame.f_globals.get("__name__") == __name__:
+        frames = frames.tb_next
+    trace = Output()
+    trace.add("".join(traceback.format_exception(type(error), error, frames)).encode(errors="backslashreplace"))
+    detail = _line("".join(traceback.format_exception_only(error)))
+    return {"outcome": outcome, "detail": detail, "output": trace.text(), "retry": not isinstance(error, DoNotRetry)}
+
+
+def _line(text: str) -> str:
+    return text.partition("\n")[0].encode(errors="backslashreplace").decode()[:DETAIL_LENGTH_MAX]

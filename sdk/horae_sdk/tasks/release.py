@@ -1,0 +1,60 @@
+"""The tasks and schedules that one version of an application declares."""
+
+from __future__ import annotations
+
+import hashlib
+import inspect
+from collections.abc import Mapping
+from typing import Any, cast
+
+import msgspec
+
+from horae_sdk._sync.client import Client
+from horae_sdk.errors import BadArgument
+from horae_sdk.models import ReleaseRequest
+from horae_sdk.tasks.jobs import Jobs, log
+from horae_sdk.tasks.migration import pushed_one_offs
+from horae_sdk.tasks.task import Task
+
+
+class Release:
+    """A release, named by a digest of its declarations. The constructor raises BadArgument."""
+
+    def __init__(self, jobs: Jobs, tasks: Mapping[str, Task[..., Any]]) -> None:
+        if not tasks:
+            raise BadArgument("The application has no tasks. Import the modules that declare them.")
+        self.jobs = jobs
+        self._tasks = [tasks[name] for name in sorted(tasks)]
+        self._declarations = {
+            "tasks": [{"name": task.name, **task.limit} for task in self._tasks],
+            "schedules": [
+                jobs.spec(name, None, {}, {**tasks[name].options, "schedule": schedule})
+                for name, schedule in sorted(jobs.schedules.items())
+            ],
+        }
+        parameters = [sorted(inspect.signature(task.function).parameters) for task in self._tasks]
+        content = msgspec.json.encode([self._declarations, parameters], order="sorted", enc_hook=str)
+        self.name = hashlib.sha256(content).hexdigest()[:12]
+        self.is_registered = False
+        self.is_current = False
+
+    def register(self, client: Client, *, force: bool = False) -> None:
+        """Store the declarations, unless a newer release is alive. Raises ClientError."""
+        if not self.is_registered:
+            for task in self._tasks:
+                if task.options or task.name in self.jobs.schedules:
+                    self.jobs.check_options(client, task.name, task.options)
+            if next(pushed_one_offs(self.jobs, client), None):
+                log.warning("One-offs of SDK 0.5 still call the endpoint. Move them with `python -m horae_sdk migrate`")
+        body = self.jobs.scope | self._declarations | {"release": self.name, "force": force}
+        response = client.register_release(self.jobs.application, cast(ReleaseRequest, body))
+        for name in response["saved"]:
+            log.info("Saved the schedule %s", name)
+        for name in response["deleted"]:
+            log.warning("Deleted the schedule %s, which the application no longer declares", name)
+        if response["is_current"]:
+            for warning in response["warnings"]:
+                log.warning("%s", warning)
+        elif not self.is_registered:
+            log.warning("The newer release %s is running, so its schedules stay", response["current_release"])
+        self.is_registered, self.is_current = True, response["is_current"]

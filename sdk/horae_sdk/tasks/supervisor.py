@@ -1,0 +1,287 @@
+"""Pull runs for free slots, renew their leases and report their results. See "Tasks" in sdk/DESIGN.md."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+import os
+import re
+import secrets
+import socket
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from typing import Any, cast
+
+import msgspec
+
+from horae_sdk.errors import BadArgument, ClientError, Invalid, Refused, Unreachable
+from horae_sdk.models import PollRequest, PollResponse
+from horae_sdk.tasks.attempts import Attempt, Slot
+from horae_sdk.tasks.calls import MISMATCH, Report
+from horae_sdk.tasks.jobs import log
+from horae_sdk.tasks.release import Release
+from horae_sdk.tasks.threads import in_daemon_thread
+
+CONCURRENCY = 4
+CONCURRENCY_MAX = 1000
+GRACE_S = 27.0
+"""Kubernetes and gunicorn kill a process 30 s after SIGTERM."""
+STOP_S, FLUSH_S = 1.0, 1.5
+"""The waits after the grace period, for interrupted functions and then for the last reports."""
+WAIT_S = 10.0
+"""The length of an idle poll, and so the time for which a frozen node can keep a worker waiting."""
+REQUEST_TIMEOUT_S = 5.0
+RETRY_S_MIN, RETRY_S_MAX = 0.05, 1.0
+RESTART_S = 5.0
+REGISTER_EVERY_S = 30.0
+WARN_EVERY_S = 30.0
+LINGER_S = 0.002
+"""A poll waits this long for other short functions to end, because each poll costs a commit."""
+BATCH_RUNS_MAX = 100
+BATCH_BYTES_MAX = 200_000
+_SHUTDOWN = {"outcome": "interrupted", "detail": "The worker shut down."}
+
+
+def check_limits(concurrency: int, grace_s: float) -> None:
+    """Raise BadArgument unless a worker can run with these settings."""
+    if not 1 <= concurrency <= CONCURRENCY_MAX:
+        raise BadArgument(f"The concurrency must be from 1 to {CONCURRENCY_MAX}.")
+    if not 0 <= grace_s < math.inf:
+        raise BadArgument("The grace period must be 0 or more seconds.")
+
+
+def is_temporary(error: ClientError) -> bool:
+    """Return whether a request can succeed later without a change of configuration."""
+    if isinstance(error, Unreachable):
+        return not error.certificate_rejected
+    return isinstance(error, Refused) and (error.status == 429 or error.status >= 500)
+
+
+class Supervisor:
+    """A worker, apart from where its functions run. No function runs on its event loop."""
+
+    def __init__(self, release: Release, tasks: Iterable[str], slots: Sequence[Slot], grace_s: float) -> None:
+        host = re.sub(r"[^A-Za-z0-9_.-]", "-", socket.gethostname())[:44]
+        self.name = f"{host}-{os.getpid()}-{secrets.token_hex(3)}"
+        self._release = release
+        self._application = release.jobs.application
+        self._client = release.jobs.connect(timeout_s=REQUEST_TIMEOUT_S, retry_s=0)
+        self._tasks = set(tasks)
+        self._outdated: set[str] = set()
+        """The tasks left to a newer release, because it passes arguments that this one does not take."""
+        self._slots = slots
+        self._grace_s = grace_s
+        self._idle: list[Slot] = []
+        self._attempts: set[Attempt] = set()
+        self._reports: deque[Report] = deque()
+        self._unreported = 0
+        """The runs that were taken and whose results are not committed yet."""
+        self._sequences = itertools.count(1)
+        self._is_waiting = False
+        """Whether a poll is open that may wait for work, so that results need a request of their own."""
+        self._stops = 0
+        self._warned_s = -math.inf
+        self._changed = asyncio.Event()
+        self._running: set[asyncio.Task[None]] = set()
+        self._failure: BaseException | None = None
+
+    def stop(self) -> None:
+        """Take no more runs, and end `run` within the grace period. A second call ends the grace period."""
+        self._stops += 1
+        self._notify()
+
+    async def run(self) -> None:
+        """Work until `stop`. Raises ClientError if the cluster rejects the release at the start."""
+        with closing(self._client):
+            try:
+                for slot in self._slots:
+                    self._spawn(self._offer(slot))
+                self._spawn(self._start())
+                await self._until(lambda: self._stops)
+                if self._release.is_registered:
+                    await self._drain()
+            finally:
+                for task in self._running:
+                    task.cancel()
+                await asyncio.gather(*self._running, return_exceptions=True)
+        if self._failure is not None:
+            raise self._failure
+
+    async def _start(self) -> None:
+        while not self._release.is_registered:
+            try:
+                await in_daemon_thread(partial(self._release.register, self._client))
+            except ClientError as error:
+                if not is_temporary(error):
+                    raise
+                await self._back_off(error, RETRY_S_MAX)
+        log.info("Worker %s of %s runs %s", self.name, self._application, ", ".join(sorted(self._tasks)))
+        self._spawn(self._pull())
+        self._spawn(self._keep_leases())
+        while not await self._until(lambda: self._stops, REGISTER_EVERY_S):
+            if not self._release.is_current:  # After a rollback, it becomes current once the newer workers are gone.
+                try:
+                    await in_daemon_thread(partial(self._release.register, self._client))
+                except ClientError as error:
+                    await self._back_off(error, 0)
+
+    async def _drain(self) -> None:
+        log.info("Shutting down. Running tasks (%d) have %g s to finish", len(self._attempts), self._grace_s)
+        end_s = time.monotonic() + self._grace_s
+        if self._is_waiting:
+            self._spawn(self._send_once(sequence=next(self._sequences)))  # A newer poll ends the open one.
+            await self._until(lambda: not self._is_waiting, FLUSH_S)
+        await self._until(lambda: not self._unreported or self._stops > 1, end_s - time.monotonic())
+        for attempt in self._attempts:
+            attempt.stop(**_SHUTDOWN, grace_s=STOP_S / 2)
+        await self._until(lambda: not self._attempts, STOP_S)
+        for attempt in list(self._attempts):
+            if not attempt.assignment["holds_lock"]:  # Its thread is still running, so a lock must run out instead.
+                self._finish(attempt, _SHUTDOWN)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FLUSH_S):
+                await self._until(lambda: self._unreported == len(self._attempts))
+                await self._send_once(leaving=True, sequence=next(self._sequences))
+        if self._unreported:
+            log.warning("Runs without a result (%d) will be redelivered when their leases end", self._unreported)
+
+    # Slots
+
+    async def _offer(self, slot: Slot) -> None:
+        while not self._stops:
+            if await slot.prepare():
+                self._idle.append(slot)
+                self._notify()
+                return
+            await asyncio.sleep(RESTART_S)
+
+    async def _work(self, attempt: Attempt) -> None:
+        report = await attempt.run()
+        if report["outcome"] == MISMATCH:
+            report["outcome"] = "failed" if self._release.is_current else "interrupted"
+            if not self._release.is_current:
+                self._outdated.add(attempt.assignment["task"])
+        self._finish(attempt, report)
+        await self._offer(attempt.slot)
+
+    def _finish(self, attempt: Attempt, report: Report) -> None:
+        if attempt in self._attempts:
+            self._attempts.remove(attempt)
+            self._reports.append(attempt.identity | report)
+            self._notify()
+
+    # Requests. One loop takes runs, and another renews leases, so that an open poll delays no heartbeat.
+
+    def _capacity(self) -> int:
+        return 0 if self._stops else min(len(self._idle), BATCH_RUNS_MAX)
+
+    async def _pull(self) -> None:
+        while True:
+            await self._until(lambda: self._capacity() or self._reports)
+            await self._until(lambda: not self._attempts, LINGER_S)
+            capacity, results = self._capacity(), self._take_reports()
+            if not capacity and not results:
+                continue
+            poll = partial(self._send, results, capacity=capacity, sequence=next(self._sequences), wait_s=WAIT_S)
+            self._is_waiting = not results
+            response, leased_s = await poll()
+            while any(time.monotonic() - leased_s > run["lease_s"] / 2 for run in response["runs"]):
+                response, leased_s = await poll()  # The response was slow. A repeat renews the leases.
+            self._is_waiting = False
+            self._unreported += len(response["runs"]) - len(results)
+            for run in response["runs"]:
+                self._attempts.add(attempt := Attempt(run, self._idle.pop(), leased_s))
+                self._spawn(self._work(attempt))
+            self._notify()
+
+    def _heartbeat_due_s(self) -> float:
+        return min((one.heartbeat_due_s for one in self._attempts if not one.is_fenced), default=math.inf)
+
+    async def _keep_leases(self) -> None:
+        while True:
+            results = self._take_reports() if self._is_waiting else []
+            wait_s = self._heartbeat_due_s() - time.monotonic()
+            if wait_s > 0 and not results:
+                await self._until(lambda: self._is_waiting and self._reports, min(wait_s, RETRY_S_MAX))
+                continue
+            held = [one for one in self._attempts if not one.is_fenced] if wait_s <= 0 else []
+            response, leased_s = await self._send(results, heartbeats=[one.identity for one in held])
+            self._unreported -= len(results)
+            fenced = {(one["run_id"], one["fence_token"]) for one in response["fenced"]}
+            for attempt in held:
+                attempt.is_fenced = tuple(attempt.identity.values()) in fenced
+                if attempt.is_fenced:
+                    attempt.stop("failed", "The run was cancelled or replaced, or its lease ran out.")
+                else:
+                    attempt.renew(leased_s)
+            self._notify()
+
+    def _take_reports(self) -> list[Report]:
+        batch: list[Report] = []
+        size = 0
+        while self._reports and len(batch) < BATCH_RUNS_MAX and size < BATCH_BYTES_MAX:
+            batch.append(self._reports.popleft())
+            size += len(msgspec.json.encode(batch[-1]))
+        return batch
+
+    async def _send(self, results: list[Report], **fields: Any) -> tuple[PollResponse, float]:
+        """Repeat a poll until it succeeds. Return its response and the earliest start of its leases."""
+        retry_s = RETRY_S_MIN
+        while True:
+            sent_s = time.monotonic()
+            try:
+                response = await self._request(results=results, **fields)
+            except ClientError as error:
+                if isinstance(error, Invalid):  # For example, a proxy limits the size. The outcomes must still arrive.
+                    kept = ("run_id", "fence_token", "outcome", "retry")
+                    results = [{name: one[name] for name in kept if name in one} for one in results]
+                await self._back_off(error, retry_s)
+                retry_s = min(2 * retry_s, RETRY_S_MAX)
+                continue
+            self._release.is_current = response["is_current"]
+            if self._release.is_current:
+                self._outdated.clear()
+            return response, sent_s + response["waited_s"]
+
+    async def _send_once(self, **fields: Any) -> None:
+        with suppress(ClientError):
+            await self._request(**fields)
+
+    async def _request(self, **fields: Any) -> PollResponse:
+        body = self._release.jobs.scope | fields | ({"capacity": 0, "wait_s": 0} if self._stops else {})
+        body |= {"worker": self.name, "release": self._release.name, "concurrency": len(self._slots)}
+        body["tasks"] = sorted(self._tasks - self._outdated)
+        return await in_daemon_thread(partial(self._client.poll_tasks, self._application, cast(PollRequest, body)))
+
+    async def _back_off(self, error: ClientError, delay_s: float) -> None:
+        if time.monotonic() - self._warned_s > WARN_EVERY_S:
+            self._warned_s = time.monotonic()
+            log.warning("A request to Horae failed and will be retried: %s", error)
+        await asyncio.sleep(delay_s)
+
+    # Coordination
+
+    def _spawn(self, coroutine: Any) -> None:
+        self._running.add(task := asyncio.create_task(coroutine))
+        task.add_done_callback(self._reap)
+
+    def _reap(self, task: asyncio.Task[None]) -> None:
+        self._running.discard(task)
+        if not task.cancelled() and task.exception() is not None:
+            self._failure = self._failure or task.exception()
+            self.stop()
+
+    def _notify(self) -> None:
+        self._changed.set()
+        self._changed.clear()
+
+    async def _until(self, condition: Callable[[], object], timeout_s: float | None = None) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not condition():
+                    await self._changed.wait()
+        return bool(condition())

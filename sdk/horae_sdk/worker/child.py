@@ -1,0 +1,60 @@
+"""A child process, which calls one function at a time in its main thread.
+
+It exchanges lines of JSON with the supervisor: an empty line when it is ready, and then a report for each assignment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+import sys
+from contextlib import closing, suppress
+from contextvars import copy_context
+from functools import partial
+from typing import Any, cast
+
+import msgspec
+
+from horae_sdk.tasks.calls import Call
+from horae_sdk.worker.loading import load
+
+INTERRUPT = signal.SIGINT
+
+
+class Stopped(BaseException):
+    """Raised in a plain function to stop it. `finally` blocks run, and `except Exception` does not catch it."""
+
+
+def main(locator: str, descriptor: int) -> None:
+    """Serve the supervisor until it closes the socket."""
+    os.set_inheritable(descriptor, False)
+    cast(Any, sys.stdout).reconfigure(line_buffering=True, errors="backslashreplace")
+    tasks = load(locator)
+    call: Call | None = None
+
+    def interrupt(*_: object) -> None:
+        if call is not None and not call.stop():
+            raise Stopped
+
+    signal.signal(INTERRUPT, interrupt)
+    # systemd sends SIGTERM to every process of a service. A function's own subprocesses must still obey it.
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    os.register_at_fork(after_in_child=partial(signal.signal, signal.SIGTERM, signal.SIG_DFL))
+    # The event loop is kept, because an application's connection pools belong to it.
+    with socket.socket(fileno=descriptor) as channel, closing(asyncio.Runner()) as runner, suppress(Stopped, OSError):
+        channel.sendall(b"\n")
+        lines = channel.makefile("rb")
+        for line in lines:
+            assignment = msgspec.json.decode(line)
+            call = Call(tasks.declared[assignment["task"]], assignment, tasks.around_run)
+            report = copy_context().run(call.run, runner)
+            ended, call = call, None
+            sys.stdout.flush()
+            sys.stderr.flush()
+            channel.sendall(msgspec.json.encode(report) + b"\n")
+            if "output" in report:  # The report has the traceback, so log it after the supervisor has cut the output.
+                lines.readline()
+                ended.log_failure()
+                channel.sendall(b"\n")

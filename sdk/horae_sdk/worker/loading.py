@@ -1,0 +1,33 @@
+"""Find the application that a command names."""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import logging
+
+from horae_sdk.errors import BadArgument
+from horae_sdk.tasks.app import Tasks
+
+
+def load(locator: str) -> Tasks:
+    """Import MODULE:NAME, a `Tasks` object or a function that returns one. Raises BadArgument.
+
+    An exception in the application's own code is passed on, because its traceback is what the developer needs.
+    """
+    module, _, name = locator.partition(":")
+    if not module or module.startswith(".") or not name.isidentifier():
+        raise BadArgument(f"{locator!r} must have the form MODULE:NAME, such as app:tasks.")
+    try:
+        found = getattr(importlib.import_module(module), name, None)
+    except ModuleNotFoundError as error:
+        if not f"{module}.".startswith(f"{error.name}."):
+            raise
+        raise BadArgument(f"There is no module {module}. Start in its folder, or set PYTHONPATH.") from None
+    if inspect.isfunction(found) and not inspect.signature(found).parameters:
+        found = found()
+    if not isinstance(found, Tasks):
+        raise BadArgument(f"{locator} must be a Tasks object, or a function without parameters that returns one.")
+    # This has no effect if the application has configured logging.
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    return found

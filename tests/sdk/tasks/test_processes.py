@@ -1,0 +1,88 @@
+"""Attempts in real child processes, without a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from horae_sdk.__main__ import main
+from horae_sdk.tasks.attempts import Attempt
+from horae_sdk.worker.processes import ProcessSlot, start_watchdog
+from tests.support.applications import eventually
+from tests.support.worker_tasks import is_held
+
+LOCATOR = "tests.support.worker_tasks:tasks"
+
+
+@pytest.fixture
+async def slot() -> AsyncIterator[ProcessSlot]:
+    guard = await start_watchdog()
+    yield (slot := ProcessSlot(LOCATOR, guard))
+    await slot.close()
+    guard.stdin.close()
+    await guard.wait()
+
+
+def attempt(slot: ProcessSlot, task: str, args: dict[str, Any] | None = None, **fields: Any) -> Attempt:
+    run = {"run_id": "r", "fence_token": 1, "attempt": 1, "due_at": "2030-01-01T00:00:00Z", "job_name": task}
+    limits = {"timeout_s": 60, "kill_grace_s": 60, "lease_s": 60, "holds_lock": False}
+    return Attempt(run | limits | {"task": task, "args": args} | fields, slot, time.monotonic())
+
+
+async def printed(capsys: pytest.CaptureFixture[bytes], text: bytes) -> None:
+    async with asyncio.timeout(60):
+        while text not in capsys.readouterr().out:  # noqa: ASYNC110
+            await asyncio.sleep(0.02)
+
+
+@pytest.mark.slow
+async def test_child_is_reused_and_each_run_gets_its_own_output(slot: ProcessSlot) -> None:
+    first = await attempt(slot, "speak", {"text": "a"}).run()
+    assert (first["outcome"], first["output"]) == ("succeeded", "a\n\ufffd from C\n")
+    failed = await attempt(slot, "speak", {"text": "b", "times": 10**6, "fails": True}).run()
+    assert (failed["outcome"], failed["detail"]) == ("failed", "SystemExit: 3")
+    assert [failed["output"].count(text) for text in ("[truncated]", "from C", "Traceback")] == [1, 1, 1]
+    assert len(failed["output"]) < 2**16
+    assert await attempt(slot, "speak", {"text": "a"}).run() == first
+    without_lease = attempt(slot, "loop_id", {"sleep_s": 0.05}, lease_s=0)
+    assert await without_lease.run() == await attempt(slot, "loop_id").run()
+    assert await attempt(slot, "crash").run() == {
+        "outcome": "lost",
+        "detail": "The task's process was killed by signal 9.",
+    }
+    timed_out = await attempt(slot, "loop_id", {"sleep_s": 60}, timeout_s=0.1).run()
+    assert (timed_out["outcome"], "CancelledError" in timed_out["output"]) == ("timed_out", True)
+
+
+@pytest.mark.slow
+async def test_lock_holder_is_killed_at_the_end_of_its_lease_while_the_supervisor_is_frozen(
+    slot: ProcessSlot, tmp_path: Path, capsysbinary: pytest.CaptureFixture[bytes]
+) -> None:
+    holder = attempt(slot, "hold", {"path": str(tmp_path / "lock")}, holds_lock=True)
+    running = asyncio.create_task(holder.run())
+    await printed(capsysbinary, b"holding")
+    assert is_held(tmp_path / "lock")
+    holder.renew(time.monotonic() - 58.9)
+    eventually(lambda: not is_held(tmp_path / "lock"), 20)  # This blocks the event loop.
+    assert (await running)["outcome"] == "lost"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "named"),
+    [
+        ("app.py", "MODULE:NAME"),
+        ("missing.module:tasks", "PYTHONPATH"),
+        ("os:missing", "Tasks object"),
+        (f"{LOCATOR} --task missing", "one of crash"),
+        (f"{LOCATOR} --concurrency 0", "concurrency"),
+        (f"{LOCATOR} --grace nan", "grace"),
+    ],
+)
+def test_command_explains_bad_arguments(arguments: str, named: str) -> None:
+    with pytest.raises(SystemExit, match=named):
+        main(["worker", *arguments.split()])
