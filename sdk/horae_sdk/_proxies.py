@@ -47,6 +47,11 @@ def proxy_for(node: httpx.URL) -> Proxy | None:
     )
 
 
+def is_loopback(node: httpx.URL) -> bool:
+    """Return whether a node is on this machine."""
+    return any(_matches(entry, node) for entry in ALWAYS_DIRECT.split())
+
+
 def _matches(entry: str, node: httpx.URL) -> bool:
     """Return whether a NO_PROXY entry covers a node. The matchers of httpx and urllib do not support networks."""
     if with_port := re.fullmatch(r"(\[.*\]|[^:]*):(\d+)", entry):

@@ -59,7 +59,7 @@ class Jobs:
     ) -> None:
         addresses = (os.environ.get("HORAE_URL") or DEFAULT_ADDRESS) if addresses is None else addresses
         token = os.environ.get("HORAE_TOKEN", "").strip() if token is None else token
-        is_development = not token and all(is_loopback(httpx.URL(one).host) for one in parse_addresses(addresses))
+        is_development = not token and all(is_loopback(httpx.URL(one)) for one in parse_addresses(addresses))
         self._environment = environment or os.environ.get("HORAE_ENVIRONMENT") or (PRODUCTION if is_development else "")
         if not re.fullmatch(r"[a-z0-9][a-z0-9_-]{0,39}", name):
             raise BadArgument(f"The application name {name!r} must be 1 to 40 characters from a-z 0-9 _ -.")
