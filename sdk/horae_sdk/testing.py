@@ -9,7 +9,7 @@ import re
 import traceback
 import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any
@@ -21,6 +21,7 @@ import pytest
 from horae_sdk._sync.client import Client
 from horae_sdk.tasks.context import CURRENT_RUN, Run
 from horae_sdk.tasks.jobs import Jobs
+from horae_sdk.tasks.status import NOT_STORED
 from horae_sdk.tasks.task import Key, Scheduled, Task
 
 ARGS_BYTES_MAX = 64 * 1024
@@ -91,8 +92,10 @@ class FakeCluster:
 
         def succeed(value: object) -> object:
             run.update(state="succeeded", attempts=[{"attempt": attempt}])
-            with suppress(TypeError):  # A worker also drops a result that it cannot store.
+            try:
                 run["result"] = task.parameters.encode_result(value)
+            except TypeError as error:
+                run["attempts"][0]["detail"] = f"{NOT_STORED} {error}"
             return value
 
         try:

@@ -15,6 +15,7 @@ import msgspec
 
 from horae_sdk.tasks.context import CURRENT_RUN, DoNotRetry, Run
 from horae_sdk.tasks.jobs import log
+from horae_sdk.tasks.status import NOT_STORED
 from horae_sdk.tasks.task import Task
 
 Assignment = Mapping[str, Any]
@@ -116,7 +117,7 @@ class Call:
                 raise TypeError(f"{self._task.name}: the result exceeds {RESULT_BYTES_MAX} bytes. Return an ID.")
             self._report["result"] = result
         except TypeError as error:
-            self._report["detail"] = _line(f"The result was not stored. {error}")
+            self._report["detail"] = _line(f"{NOT_STORED} {error}")
             log.warning("%s", self._report["detail"])
 
     @contextmanager

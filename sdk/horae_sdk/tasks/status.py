@@ -14,6 +14,7 @@ from horae_sdk.models import JobResponse, RunResponse
 from horae_sdk.tasks.arguments import Parameters
 
 State = Literal["scheduled", "waiting", "running", "succeeded", "dead", "cancelled", "skipped"]
+NOT_STORED = "The result was not stored."
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,7 +43,9 @@ class Status:
 
     @cached_property
     def result(self) -> Any:
-        """What the function returned, or None. Raises TypeError if it no longer fits the return annotation."""
+        """What the function returned, or None. Raises TypeError if it was not stored, or does not fit its type."""
+        if self.run and self.state == "succeeded" and NOT_STORED in self.run["attempts"][-1].get("detail", ""):
+            raise TypeError(self.run["attempts"][-1]["detail"])
         return self._parameters.decode_result(self.run.get("result") if self.run else None)
 
 

@@ -42,7 +42,7 @@ WARN_EVERY_S = 30.0
 LINGER_S = 0.002
 """A poll waits this long for other short functions to end, because each poll costs a commit."""
 BATCH_RUNS_MAX = 100
-BATCH_BYTES_MAX = 200_000
+BATCH_BYTES_MAX = 150_000
 _SHUTDOWN = {"outcome": "interrupted", "detail": "The worker shut down."}
 
 
@@ -69,7 +69,7 @@ class Supervisor:
         self.name = f"{host}-{os.getpid()}-{secrets.token_hex(3)}"
         self._release = release
         self._application = release.jobs.application
-        self._client = release.jobs.connect(timeout_s=REQUEST_TIMEOUT_S, retry_s=0)
+        self._client = release.jobs.connect(timeout_s=REQUEST_TIMEOUT_S, retry_s=RETRY_S_MAX)
         self._tasks = set(tasks)
         self._outdated: set[str] = set()
         """The tasks left to a newer release, because it passes arguments that this one does not take."""
@@ -186,7 +186,8 @@ class Supervisor:
             capacity, results = self._capacity(), self._take_reports()
             if not capacity and not results:
                 continue
-            poll = partial(self._send, results, capacity=capacity, sequence=next(self._sequences), wait_s=WAIT_S)
+            wait_s = 0 if results else WAIT_S
+            poll = partial(self._send, results, capacity=capacity, sequence=next(self._sequences), wait_s=wait_s)
             self._is_waiting = not results
             response, leased_s = await poll()
             while any(time.monotonic() - leased_s > run["lease_s"] / 2 for run in response["runs"]):

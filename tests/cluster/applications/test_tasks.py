@@ -76,7 +76,8 @@ def test_result_that_cannot_be_stored_causes_no_retry(tasks: Tasks) -> None:
         for index in range(2):
             task.schedule(index, "0s", index)
             status = reaches(task, index, "succeeded")
-            assert (status.result, "not stored" in status.run["attempts"][0]["detail"]) == (None, True)
+            with pytest.raises(TypeError, match="not stored"):
+                _ = status.result
 
 
 @pytest.mark.parametrize(("options", "expected"), [({}, 6), ({"max_concurrent": 2}, 2)])
