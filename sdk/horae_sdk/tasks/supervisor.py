@@ -128,6 +128,9 @@ class Supervisor:
                     await in_daemon_thread(partial(self._release.register, self._client))
                 except ClientError as error:
                     await self._back_off(error, 0)
+            if self._release.is_current:
+                self._outdated.clear()
+                self._notify()
 
     async def _drain(self) -> None:
         log.info("Shutting down. Running tasks (%d) have %g s to finish", len(self._attempts), self._grace_s)
@@ -177,7 +180,7 @@ class Supervisor:
     # Requests. One loop takes runs, and another renews leases, so that an open poll delays no heartbeat.
 
     def _capacity(self) -> int:
-        return 0 if self._stops else min(len(self._idle), BATCH_RUNS_MAX)
+        return 0 if self._stops or self._outdated == self._tasks else min(len(self._idle), BATCH_RUNS_MAX)
 
     async def _pull(self) -> None:
         while True:
@@ -244,8 +247,6 @@ class Supervisor:
                 retry_s = min(2 * retry_s, RETRY_S_MAX)
                 continue
             self._release.is_current = response["is_current"]
-            if self._release.is_current:
-                self._outdated.clear()
             return response, sent_s + response["waited_s"]
 
     async def _send_once(self, **fields: Any) -> None:
@@ -255,7 +256,7 @@ class Supervisor:
     async def _request(self, **fields: Any) -> PollResponse:
         body = self._release.jobs.scope | fields | ({"capacity": 0, "wait_s": 0} if self._stops else {})
         body |= {"worker": self.name, "release": self._release.name, "concurrency": len(self._slots)}
-        body["tasks"] = sorted(self._tasks - self._outdated)
+        body["tasks"] = sorted(self._tasks - self._outdated or self._tasks)
         return await in_daemon_thread(partial(self._client.poll_tasks, self._application, cast(PollRequest, body)))
 
     async def _back_off(self, error: ClientError, delay_s: float) -> None:

@@ -15,7 +15,7 @@ from functools import partial, update_wrapper
 from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast
 from uuid import UUID
 
-from horae_sdk.errors import Conflict, NotFound
+from horae_sdk.errors import NotFound
 from horae_sdk.models import JobRequestPatch, TaskOptions
 from horae_sdk.tasks.arguments import Parameters
 from horae_sdk.tasks.jobs import OPTIONS, Jobs
@@ -101,7 +101,7 @@ class Task(Generic[P, R]):
     def get(self, key: Key) -> Scheduled | None:
         """Return the one-off with this key, or None if there is none, or it is running or finished."""
         found = self._pending(self._key(key))
-        return found and Scheduled(key=found.key, at=found.due_at, arguments=found.arguments)
+        return None if found is None else Scheduled(key=found.key, at=found.due_at, arguments=found.arguments)
 
     def status(self, key: Key) -> Status | None:
         """Return a one-off's state, times, output and result. None: unknown, cancelled by key, or over 7 days old."""
@@ -109,7 +109,10 @@ class Task(Generic[P, R]):
         return found and replace(found, output=read_output(self.jobs.client, found.run))
 
     def reschedule(self, key: Key, when: When) -> bool | None:
-        """Move a one-off and keep its arguments. Return False if there is none, or it is running or finished."""
+        """Move a one-off and keep its arguments. Return False if there is none, or it is running or finished.
+
+        If it starts during this call, the result is False too, and it also runs at the new time unless it is cancelled.
+        """
         _time(when)
         return self._write(partial(self._move, self._key(key), when))
 
@@ -143,13 +146,10 @@ class Task(Generic[P, R]):
     def _move(self, key: str, when: When) -> bool:
         if (found := self._pending(key)) is None:
             return False
-        patch = partial(self.jobs.client.patch_job, found.job["job_id"])
+        patch = cast(JobRequestPatch, {"run_at": None, **_time(when)})
         with suppress(NotFound):
-            moved = patch(cast(JobRequestPatch, {"run_at": None, **_time(when)}))
-            if not moved.get("already_started"):
-                return True
-            with suppress(Conflict):  # A worker took it just now, so withdraw the second run.
-                patch({"run_at": found.due_at, "finished": True}, version=moved["version"])
+            # Undoing a late move could lose the work: if the started attempt fails, the new time is its only retry.
+            return not self.jobs.client.patch_job(found.job["job_id"], patch).get("already_started")
         return False
 
     def _delete(self, key: str) -> bool:

@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager, suppress
+from itertools import compress
 from pathlib import Path
 
 import httpx
@@ -215,7 +216,9 @@ def moves(shop: Shop) -> None:
         work.schedule(key, f"{5 * key}ms")
         time.sleep(0.1)
         moved.append(work.reschedule(key, "5s"))
-    for key in range(50):
+        if not moved[-1]:
+            work.cancel(key)
+    for key in compress(range(50), moved):
         shop.finished("work", key)
     time.sleep(6)
     assert (shop.nodes.output(worker).count("started"), set(moved)) == (50, {True, False})

@@ -6,7 +6,6 @@ import asyncio
 import signal
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime
@@ -185,7 +184,7 @@ def test_old_release_leaves_new_schedules_tasks_and_arguments_alone(nodes: Nodes
         eventually(lambda: reaches(changed, "k", "waiting").attempts)
         assert nodes.client.get_job("rolling.added")["version"] == 1
         with working(new):
-            assert [reaches(task, "k", "succeeded").attempts for task in (added, changed)] == [1, 2]
+            assert (reaches(added, "k", "succeeded").attempts, reaches(changed, "k", "succeeded").result) == (1, 1)
     assert old.sync(force=True)
     assert not nodes.client.get_jobs(["rolling.added"])
 
@@ -218,26 +217,14 @@ def test_one_off_that_waits_for_a_retry_is_replaced(tasks: Tasks) -> None:
     assert tasks.jobs.client.run(old.run["run_id"])["state"] != "retrying"
 
 
-@pytest.mark.parametrize("fails", [False, True])
-def test_one_off_that_starts_during_a_move_runs_once(
-    tasks: Tasks, monkeypatch: pytest.MonkeyPatch, fails: bool
-) -> None:
-    moved = threading.Event()
-
-    @tasks.task(backoff_base_s=0, misfire_grace_s=2)
-    def remind() -> None:
-        moved.wait(30)
-        assert current_run().attempt > fails
-
+def test_caller_is_told_of_a_start_during_a_move(tasks: Tasks, monkeypatch: pytest.MonkeyPatch) -> None:
+    remind = tasks.task(name="remind")(lambda: current_run().stop.wait(30))
     remind.schedule("k", "0s")
     stale = reaches(remind, "k", "waiting")
     monkeypatch.setattr(remind, "_pending", lambda key: stale)
     with working(tasks):
         reaches(remind, "k", "running")
-        eventually(lambda: fails or time.time() > stale.due_at.timestamp() + 2)  # The old time is no longer valid.
-        assert remind.reschedule("k", "3d") is False
-        moved.set()
-        assert reaches(remind, "k", "succeeded").due_at == stale.due_at
+        assert (remind.reschedule("k", "3d"), remind.cancel("k")) == (False, True)
 
 
 def test_jobs_of_sdk_05_are_moved(nodes: Nodes, application: Application, caplog: pytest.LogCaptureFixture) -> None:
