@@ -30,7 +30,8 @@ class Stopped(BaseException):
 def main(locator: str, descriptor: int) -> None:
     """Serve the supervisor until it closes the socket."""
     os.set_inheritable(descriptor, False)
-    cast(Any, sys.stdout).reconfigure(line_buffering=True, errors="backslashreplace")
+    for stream in (sys.stdout, sys.stderr):  # Whole lines do not get mixed with those of other children.
+        cast(Any, stream).reconfigure(line_buffering=True, write_through=False, errors="backslashreplace")
     tasks = load(locator)
     call: Call | None = None
 
