@@ -40,6 +40,7 @@ SECTIONS = {
     "Jobs and runs": {
         "job": LazyCommand("horae.cli.job.group", "Manage jobs."),
         "run": LazyCommand("horae.cli.run.group", "Inspect and manage runs (to start one, use `horae job run`)."),
+        "task": LazyCommand("horae.cli.commands.task", "Inspect applications' tasks and the workers that run them."),
         "schedule": LazyCommand("horae.cli.commands.schedule", "Preview schedule expressions without a server."),
         "backfill": LazyCommand(
             "horae.cli.commands.backfill", "List and cancel backfills (runs for a past time range)."

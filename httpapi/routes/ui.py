@@ -41,6 +41,7 @@ PAGE_PATHS = (
     "/ui/runs",
     "/ui/runs/{run_id}",
     "/ui/new",
+    "/ui/tasks",
     "/ui/upcoming",
     "/ui/cluster",
     "/ui/audit",

@@ -14,6 +14,7 @@ import { showJobs } from "./pages/jobs.js";
 import { showOverview } from "./pages/overview.js";
 import { showRun } from "./pages/run.js";
 import { showRuns } from "./pages/runs.js";
+import { showTasks } from "./pages/tasks.js";
 import { showUpcoming } from "./pages/upcoming.js";
 
 const ROUTES = [
@@ -24,6 +25,7 @@ const ROUTES = [
   [/^\/ui\/jobs\/([^/]+)$/, "jobs", showJob],
   [/^\/ui\/runs$/, "runs", showRuns],
   [/^\/ui\/runs\/([^/]+)$/, "runs", showRun],
+  [/^\/ui\/tasks$/, "tasks", showTasks],
   [/^\/ui\/upcoming$/, "upcoming", showUpcoming],
   [/^\/ui\/dead$/, "dead", showDead],
   [/^\/ui\/cluster$/, "cluster", showCluster],

@@ -62,6 +62,7 @@ PAGES = {
 DIALOGS = {
     "/ui/jobs/{job_id}": ("Pause", "Roll back to version 1"),
     "/ui/teams": ("New team",),
+    "/ui/tasks": ("workers poll",),
     "/ui/groups": ("New group",),
     "/ui/tokens": ("New token",),
     "/ui/secrets": ("New secret",),

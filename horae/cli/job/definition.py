@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 def create(server: str, output: str | None, idempotency_key: str | None, **options: Any) -> None:
     """Create a job from options or from a JSON file.
 
-    Select the target with --url, --image, --command, --namespace, --grpc or --noop. A DURATION is a number with units,
-    such as 90s, 5m, 1h30m or 2d. A plain number means seconds, or days for --keep-days.
+    Select the target with --url, --image, --command, --namespace, --grpc, --application or --noop. A DURATION is a
+    number with units, such as 90s, 5m, 1h30m or 2d. A plain number means seconds, or days for --keep-days.
 
     \b
     Examples:

@@ -130,6 +130,8 @@ def _error(error: Json) -> str:
 
 
 def _target(target: Json) -> str:
+    if target["type"] == "task":
+        return f"task {target['application']} {target['task']}"
     return f"{target['method']} {target['url']}" if target["type"] == "http" else str(target["type"])
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.support.api import CommandFailed, call, client_options, find_job_id
-from horae.cli.support.completers import complete_dead_runs, complete_jobs
+from horae.cli.support.completers import complete_applications, complete_dead_runs, complete_jobs
 from horae.cli.support.options import optional_job_argument
 from horae.cli.support.output import (
     PROGRESS_MIN_ITEMS,
@@ -90,7 +90,7 @@ def dismiss(
       horae run dismiss --job nightly-report --cause 'HTTP 503'
       horae run dismiss --team billing --yes
     """
-    _check_selection(run_ids, job, cause, team)
+    _check_selection(run_ids, cause, job=job, team=team)
     if not (run_ids or yes or sys.stdin.isatty()):
         raise click.UsageError("Dismissing needs confirmation, but input is not interactive. Pass --yes.")
 
@@ -116,13 +116,26 @@ def dismiss(
 
 @click.command()
 @_selection_options("Retry")
+@click.option(
+    "--application",
+    shell_complete=complete_applications,
+    help="Retry all dead runs of this application's tasks. --team then selects its team.",
+)
+@click.option("--task", help="With --application, only the runs of this task.")
 @client_options
 def redrive(
-    server: str, output: str | None, run_ids: tuple[str, ...], job: str | None, cause: str | None, team: str | None
+    server: str,
+    output: str | None,
+    run_ids: tuple[str, ...],
+    job: str | None,
+    cause: str | None,
+    team: str | None,
+    application: str | None,
+    task: str | None,
 ) -> None:
     """Retry dead (permanently failed) runs using the job's current definition.
 
-    --job and --team also retry runs whose result was lost (reason `lost`), which may repeat work that was already done.
+    Filters also retry runs whose result was lost (reason `lost`), which may repeat work that was already done.
     They leave out dismissed runs. Exits with 1 if any run cannot be retried.
 
     \b
@@ -131,8 +144,11 @@ def redrive(
       horae run redrive --job nightly-report
       horae run redrive --job nightly-report --cause 'HTTP 503'
       horae run redrive --team billing
+      horae run redrive --application shop --task remind
     """
-    _check_selection(run_ids, job, cause, team)
+    if task is not None and application is None:
+        raise click.UsageError("--task requires --application.")
+    _check_selection(run_ids, cause, job=job, team=team, application=application)
 
     async def work(client: AsyncClient) -> Json:
         if run_ids:
@@ -141,7 +157,9 @@ def redrive(
         scope = await _scope(client, job, team)
         if cause is not None:
             await _selected_groups(client, scope, cause)
-        return await _redrive_all(client, scope, cause)
+        if application is not None:
+            await _require_task(client, application, task, team)
+        return await _redrive_all(client, {**scope, "application": application, "task": task}, cause)
 
     done = call(server, work)
     show(done, output, _redriven)
@@ -149,11 +167,19 @@ def redrive(
         raise CommandFailed("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
 
 
-def _check_selection(run_ids: tuple[str, ...], job: str | None, cause: str | None, team: str | None) -> None:
-    if cause is not None and job is None:
+def _check_selection(run_ids: tuple[str, ...], cause: str | None, **filters: str | None) -> None:
+    if cause is not None and filters["job"] is None:
         raise click.UsageError("--cause requires --job.")
-    if bool(run_ids) == (job is not None or team is not None):
-        raise click.UsageError(f"Specify either run IDs or a filter (--job, --team){', but not both' * bool(run_ids)}.")
+    if bool(run_ids) == any(value is not None for value in filters.values()):
+        flags = ", ".join(f"--{name}" for name in filters)
+        raise click.UsageError(f"Specify either run IDs or a filter ({flags}){', but not both' * bool(run_ids)}.")
+
+
+async def _require_task(client: AsyncClient, application: str, task: str | None, team: str | None) -> None:
+    """Fail for a misspelt name, which would otherwise look like a task without dead runs."""
+    tasks = (await client.application(application, team=team))["tasks"]
+    if task is not None and all(item["name"] != task for item in tasks):
+        raise CommandFailed(f"The application has no task '{task}'. Run `horae task list` to see its tasks.")
 
 
 async def _one_by_one(label: str, run_ids: tuple[str, ...], request: Callable[[str], Awaitable[Json]]) -> int:

@@ -26,7 +26,7 @@ from horae.cli.support.output import (
     wide_output_option,
 )
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
-from horae.cli.support.times import parse_time
+from horae.cli.support.times import format_elapsed, parse_time
 from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
@@ -148,14 +148,9 @@ def _reason(run: Json) -> str:
 
 
 def _time_between(start: str | None, end: str | None) -> str | None:
-    """Format the time between two instants, such as 12ms, 4.2s, 3m05s or 26h10m."""
     if start is None or end is None:
         return None
-    seconds = max((datetime.fromisoformat(end) - datetime.fromisoformat(start)).total_seconds(), 0)
-    if seconds < 60:
-        return f"{seconds * 1000:.0f}ms" if seconds < 1 else f"{seconds:.1f}s"
-    minutes, rest = divmod(int(seconds), 60)
-    return f"{minutes}m{rest:02}s" if minutes < 60 else f"{minutes // 60}h{minutes % 60:02}m"
+    return format_elapsed(max((datetime.fromisoformat(end) - datetime.fromisoformat(start)).total_seconds(), 0))
 
 
 @click.command("show")

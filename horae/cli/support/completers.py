@@ -100,6 +100,12 @@ async def complete_groups(client: AsyncClient, team: str | None, prefix: str) ->
 
 
 @_completer
+async def complete_applications(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
+    page = await client.applications(team=team, limit=CANDIDATES_MAX)
+    return [CompletionItem(item["name"], help=f"team {item['team']}") for item in page["items"]]
+
+
+@_completer
 async def complete_secrets(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
     page = await client.secrets(team=team, limit=CANDIDATES_MAX)
     return [CompletionItem(secret["name"], help=f"team {secret['team']}") for secret in page["items"]]

@@ -63,3 +63,11 @@ def _in_named_zone(text: str, name: str) -> datetime:
         if moment.tzname() == name:
             return moment
     raise ValueError(f"{name} is not the local time zone")
+
+
+def format_elapsed(seconds: float) -> str:
+    """Format a measured time, such as 12ms, 4.2s, 3m05s or 26h10m."""
+    if seconds < 60:
+        return f"{seconds * 1000:.0f}ms" if seconds < 1 else f"{seconds:.1f}s"
+    minutes, rest = divmod(int(seconds), 60)
+    return f"{minutes}m{rest:02}s" if minutes < 60 else f"{minutes // 60}h{minutes % 60:02}m"

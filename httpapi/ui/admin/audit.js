@@ -18,6 +18,7 @@ const SUBJECTS = [
   [/_team$/, ({ about }) => ["/ui/teams", { q: about }]],
   [/_calendar$/, ({ about }) => ["/ui/calendars", { q: about }]],
   [/_group$/, ({ about, team }) => ["/ui/groups", { q: about, team }]],
+  [/^register_release$|_application$/, ({ about, team }) => ["/ui/tasks", { q: about, team }]],
   [/_secret$/, ({ about, team }) => ["/ui/secrets", { q: about, team }]],
   [/_token$/, ({ about }) => ["/ui/tokens", { q: about }]],
   [/drain$|_member$|^(clear_alarm|purge|transfer_leadership)$/, () => ["/ui/cluster", {}]],

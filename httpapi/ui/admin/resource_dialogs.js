@@ -26,12 +26,12 @@ export function closeButton(label) {
   return element("button", { type: "button", on: { click: (event) => event.target.closest("dialog").close() } }, label);
 }
 
-/** Show a form for the request type `schema`, after the `extra` field specs. `omitted` and `overrides` are as for specsOf().
+/** Show a form for the request type `schema`, if any, after the `extra` field specs. `omitted` and `overrides` are as for specsOf().
  * `save(body)` is called on submit, and the dialog stays open with its errors if it throws. */
 export async function showForm(page, { title, verb, schema, extra = [], omitted, overrides, values = {}, save }) {
   const { schemas } = (await loadOpenApi(page.signal)).components;
   if (page.signal.aborted) return;
-  const specs = [...extra, ...specsOf(schemas[schema], { omitted, overrides, schemas })];
+  const specs = [...extra, ...(schema ? specsOf(schemas[schema], { omitted, overrides, schemas }) : [])];
   const fields = specs.map((spec) => new FormField(spec, at(values, spec.path)));
   const summary = element("div", { role: "alert" });
   const submit = element("button", { type: "submit", class: "primary" }, verb);

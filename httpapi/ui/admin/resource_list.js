@@ -1,4 +1,4 @@
-// The list page that teams, groups, tokens, secrets, calendars and the audit log share.
+// The list page that tasks, teams, groups, tokens, secrets, calendars and the audit log share.
 
 import { element, keepFocus } from "../lib/dom.js";
 import { read } from "../lib/api.js";
@@ -17,8 +17,8 @@ const REQUESTS_MAX = 20;
  *
  * `columns` are as for table(), plus `cell(item)`. `filters` are as for filterBar(), and are sent to the API. If there is a
  * `searchText(item)`, a search field matches against it in the browser. `create` is the page's main button, if any. `none` is
- * the title and the advice for an empty list. */
-export function showList(page, { title, intro, path, columns, filters = [], searchText = null, create = null, none }) {
+ * the title and the advice for an empty list. `render(items)` replaces the table. */
+export function showList(page, { title, intro, path, columns, render = (items) => itemTable(title, columns, items), filters = [], searchText = null, create = null, none }) {
   const search = searchText ? [{ name: "q", label: "Search", type: "search" }] : [];
   const bar = filterBar(page, [...search, ...filters], () => load({ wanted: ROWS }));
   const content = element("div", { class: "place" }, loading(title.toLowerCase()));
@@ -65,9 +65,7 @@ export function showList(page, { title, intro, path, columns, filters = [], sear
       if (shown.cursor !== null) return empty("No matches so far.", "Select Show more to search further.");
       return Object.keys(bar.values()).length ? empty("No matches.", button("Clear the filters", bar.clear)) : empty(...none);
     }
-    const { root, body } = table(title, columns);
-    body.append(...shown.items.map((item) => row(columns, columns.map((column) => column.cell(item)))));
-    return root;
+    return render(shown.items);
   }
 
   page.title(title);
@@ -75,6 +73,12 @@ export function showList(page, { title, intro, path, columns, filters = [], sear
   page.show(head, element("p", { class: "soft" }, intro), bar.root, content, more);
   load();
   return () => load();
+}
+
+export function itemTable(title, columns, items) {
+  const { root, body } = table(title, columns);
+  body.append(...items.map((item) => row(columns, columns.map((column) => column.cell(item)))));
+  return root;
 }
 
 export function button(label, act, attributes = {}) {

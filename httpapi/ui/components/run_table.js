@@ -27,7 +27,7 @@ export function runRow(run, explain) {
     run.kind !== "scheduled" && run.kind,
     run.count > 1 && count(run.count, "tick"),
     run.attempt > 1 && `attempt ${run.attempt}`,
-    run.nodes ? count(run.nodes.total, "node") : run.node && `on ${run.node}`,
+    run.nodes ? count(run.nodes.total, "node") : run.node && `on ${run.worker ?? run.node}`,
   ].filter(Boolean);
   return row(COLUMNS, [
     element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.due_at)),

@@ -76,6 +76,13 @@ export async function write(method, path, body, { version = null, key = null, si
   return response.json();
 }
 
+/** Send a bulk request until it has no cursor, and return a function that sums a field of the responses. */
+export async function writeAll(path, body) {
+  const responses = [await write("POST", path, body)];
+  while (responses.at(-1).next_cursor) responses.push(await write("POST", path, { ...body, cursor: responses.at(-1).next_cursor }));
+  return (name) => responses.reduce((sum, response) => sum + response[name], 0);
+}
+
 /** Return a new idempotency key. crypto.randomUUID is available only on HTTPS and localhost. */
 export function newIdempotencyKey() {
   return [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");

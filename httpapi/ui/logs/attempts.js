@@ -29,7 +29,7 @@ export function timelineOf(run, selected, choose) {
     bar.style.left = `${(100 * (startOf(attempt) - firstMs)) / spanMs}%`;
     bar.style.width = `${(100 * Math.max(endOf(attempt) - startOf(attempt), 0)) / spanMs}%`;
     const wait = index > 0 && attempt.started_at && `after a wait of ${duration(startOf(attempt) - endOf(attempts[index - 1]))}`;
-    const notes = [detail ? localizeTimes(detail) : status !== null && `status ${status}`, node && `on ${node}`, wait];
+    const notes = [detail ? localizeTimes(detail) : status !== null && `status ${status}`, node && `${run.worker ? "through" : "on"} ${node}`, wait];
     const button = { type: "button", class: "small", "aria-pressed": String(number === selected), "data-key": `attempt ${number}` };
     return element(
       "li",

@@ -2,13 +2,14 @@
 
 import { element, keepFocus } from "../lib/dom.js";
 import { jobUrl, pageUrl, runUrl } from "../lib/urls.js";
-import { LIST_LIMIT_MAX, read, runPath, write } from "../lib/api.js";
+import { LIST_LIMIT_MAX, read, runPath, write, writeAll } from "../lib/api.js";
 import { coalesce } from "../lib/clock.js";
 import { may } from "../lib/identity.js";
 import { liveRuns } from "../lib/live.js";
 import { count, formatTime, localizeTimes, timeElement } from "../lib/format.js";
 import { confirmAction, toast, withAction } from "../components/dialogs.js";
 import { jobField, suggestJobs, teamFilterBar, withJobId } from "../components/team_filter.js";
+import { REDRIVE_WARNING, redriveAll } from "../components/run_actions.js";
 import { reasonOf } from "../components/run_table.js";
 import { row, table } from "../components/table.js";
 import { empty, failed, loading, staleNotice } from "../components/view.js";
@@ -23,8 +24,6 @@ const COLUMNS = [
   { title: "Last failure", class: "column-name column-time" },
   { title: "Actions", hidden: true, class: "column-narrow column-actions" },
 ];
-const REDRIVE_WARNING =
-  "Each run starts again with the job's current definition and all of its retries. A lost run may already have done its work.";
 const DISMISS_WARNING =
   "They leave this list but stay in the history, where you can still redrive them one by one. Runs that die from now on are not dismissed.";
 
@@ -223,19 +222,6 @@ class GroupRuns {
 
 function nameOf(group) {
   return group?.job_name ?? "a deleted job";
-}
-
-/** Send a bulk request until it has no cursor, and return a function that sums a field of the responses. */
-async function writeAll(path, body) {
-  const responses = [await write("POST", path, body)];
-  while (responses.at(-1).next_cursor) responses.push(await write("POST", path, { ...body, cursor: responses.at(-1).next_cursor }));
-  return (name) => responses.reduce((sum, response) => sum + response[name], 0);
-}
-
-async function redriveAll(body) {
-  const sum = await writeAll("/v1/runs:redrive", body);
-  const rest = sum("refused") ? ` ${count(sum("refused"), "run")} could not be redriven; redrive one to see why.` : "";
-  toast(`${count(sum("redriven"), "run")} redriven.${rest}`, rest ? "warn" : "good");
 }
 
 async function dismissAll(body) {

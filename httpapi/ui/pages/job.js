@@ -178,6 +178,7 @@ function optionalFacts(job) {
   const tags = Object.entries(job.run_on).map(([name, value]) => `${name}=${value}`).join(", ");
   const nodes = `${job.all_nodes ? "all nodes" : "one node"}${tags && ` with ${tags}`}`;
   const facts = [["Runs on", (job.all_nodes || tags) && nodes], ["User", job.target.user]];
+  facts.push(["Application", job.target.application && element("a", { href: pageUrl("/ui/tasks", { q: job.target.application, team: job.team }) }, job.target.application)]);
   facts.push(["Group", job.group && element("a", { href: pageUrl("/ui/groups", { team: job.team }) }, job.group)]);
   facts.push(["Source", job.source && element("span", { class: "job-source" }, sourceOf(job))]);
   facts.push(["Runs used", job.max_runs && `${job.runs_used} of ${job.max_runs}`]);
@@ -191,7 +192,7 @@ function optionalFacts(job) {
 function describeTarget(target) {
   const images = target.job_template?.spec?.template?.spec?.containers?.map((container) => container.image).join(", ");
   const [command, script] = splitScript(target.argv ?? []);
-  const descriptions = { http: `${target.method} ${target.url}`, grpc: `${target.address} ${target.rpc}`, kubernetes: `${images} in ${target.namespace}`, container: target.image, command, noop: "does nothing" };
+  const descriptions = { http: `${target.method} ${target.url}`, grpc: `${target.address} ${target.rpc}`, kubernetes: `${images} in ${target.namespace}`, container: target.image, task: target.task, command, noop: "does nothing" };
   const description = element("code", {}, descriptions[target.type] ?? String(Object.values(target)[1] ?? ""));
   const block = target.type === "command" && script && element("pre", { class: "json", tabindex: "0" }, script);
   return element("div", { class: "job-target" }, `${target.type}: `, description, block);

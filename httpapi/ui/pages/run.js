@@ -71,6 +71,7 @@ export function showRun(page) {
       staleNotice(staleSeconds),
       explanation?.findings.length && explanationOf(explanation, { logs, omitRun: run.run_id, buttonOf }),
       factsCard(run),
+      "result" in run && resultCard(run.result),
     ].filter(Boolean);
   }
 
@@ -131,7 +132,7 @@ function factsCard(run) {
     ["Started", run.started_at && [timeElement(run.started_at), lateness === null ? null : element("span", { class: "soft below" }, run.attempts.length > 1 ? `the first attempt ${duration(lateness)} late` : `${duration(lateness)} late`)]],
     ["Finished", run.finished_at && [timeElement(run.finished_at), took === null ? null : element("span", { class: "soft below" }, `after ${duration(took)}`)]],
     ["Attempt", !run.nodes && run.attempt > 0 && String(run.attempt)],
-    ["Node", run.node],
+    run.worker ? ["Worker", run.worker] : ["Node", run.node],
     ["Nodes", run.nodes && `${run.nodes.succeeded} of ${run.nodes.total} succeeded`],
     ["Trigger", run.parent_run_id ? element("a", { href: runUrl(run.parent_run_id), "data-key": "parent" }, "run on all nodes") : ({ scheduled: "schedule" }[run.kind] ?? run.kind)],
     ["Fencing token", !run.nodes && String(run.fence_token)],
@@ -145,6 +146,11 @@ function factsCard(run) {
     element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value)))),
     element("p", { class: "soft" }, "Run ", element("code", {}, run.run_id)),
   );
+}
+
+function resultCard(result) {
+  const text = element("pre", { class: "json", tabindex: "0" }, JSON.stringify(result, null, 2));
+  return element("section", { class: "card", "aria-label": "Result" }, element("h2", {}, "Result"), text);
 }
 
 function actions(run, changed) {

@@ -1,0 +1,41 @@
+"""The Tasks page, and the pages of a task's run and job."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support.browser.dev_node import DevNode
+from tests.support.browser.screen import Screen
+
+
+def work(node: DevNode, sequence: int, **result: Any) -> None:
+    path, poll = "/v1/applications/shop:poll", {"worker": "web1-4711", "concurrency": 4, "tasks": ["remind"]}
+    [run] = node.call("POST", path, poll | {"capacity": 1, "sequence": sequence, "wait_s": 20})["runs"]
+    node.call(
+        "POST", path, poll | {"results": [{"run_id": run["run_id"], "fence_token": run["fence_token"], **result}]}
+    )
+
+
+def test_a_dead_task_is_redriven_and_found_by_key(screen: Screen, node: DevNode) -> None:
+    target = {"type": "task", "application": "shop", "task": "remind"}
+    job_id = node.create("shop.remind.order/7", target=target, schedule=None, tz=None, run_in=0, max_retries=0)
+    work(node, 1, outcome="failed")
+    screen.open(f"/ui/jobs/{job_id}")
+    screen.see("task: remind")
+    screen.click("main a[href^='/ui/tasks']")
+    screen.see("web1-4711", "[aria-label='Workers of shop']")
+    assert [*screen.check("contrast"), *screen.check("accessibility"), *screen.check("overflow")] == []
+    screen.press("Redrive default/shop/remind")
+    screen.press("Redrive", "dialog")
+    screen.see("1", "[data-title=Waiting]")
+    work(node, 2, outcome="succeeded", output="sent to Ada\n", result={"message": 3})
+    screen.press("Find by key default/shop/remind")
+    screen.fill("Key", "order/7")
+    screen.press("Show status")
+    screen.see('"message": 3', "[aria-label=Result]")
+    screen.see("web1-4711", ".facts")
+    screen.see("sent to Ada")
+    screen.open(f"/ui/jobs/{job_id}/edit")
+    screen.fill("Task", "nudge")
+    screen.press("Save")
+    screen.see("task: nudge")
