@@ -110,7 +110,8 @@ def measure_peer(root: Path, starts: Path, count: int, concurrency: int, program
     with postgres(root, programs):
         call(*cli, "schema", "--apply")
         with running(*cli, "worker", "--concurrency", concurrency):
-            call(programs / "python", "-m", f"{PACKAGE}.peer_app", count, due_s := burst_due_s(count))
+            due_s = burst_due_s(count)
+            call(programs / "python", "-c", f"from {PACKAGE}.peer_app import defer; defer({count}, {due_s})")
             call(programs / "vacuumdb", "--analyze-only")
             delays_s = take_delays(starts, count, due_s)
     # Its polling interval is left out, because that is only a setting.

@@ -45,11 +45,13 @@ def _save(ctx: ApplyContext, name: bytes, position: bytes) -> None:
 
 def _scan(ctx: ApplyContext, prefix: bytes, position: bytes, limit: int) -> bytes:
     """Check a team's next rows. Return the key to resume at, or b"" at the end."""
-    for _ in range(limit):
+    while limit > 0:
         found = next(ctx.transaction.rows(prefix, position or prefix, db=ctx.tables.task_queue), None)
         if found is None:
             return b""
         row = QueueRow.of(found[0])
+        # While a task runs, its results make maintenance frequent, and each step delays the polls.
+        limit -= LATE_ROWS_MAX // STALL_ROWS_MAX if ctx.tasks[row.task].running else 1
         if ctx.now_ms - row.release_ms < LATE_THRESHOLD_MS:
             position = row.lane + LANE_END
         else:
