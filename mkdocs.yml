@@ -84,6 +84,7 @@ nav:
           - reference/schedules.md
           - reference/targets.md
           - reference/http-targets.md
+          - reference/task-workers.md
           - reference/health.md
       - Interfaces:
           - reference/cli.md

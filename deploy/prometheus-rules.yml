@@ -229,6 +229,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} runs of team {{ $labels.team }} wait for {{ $labels.destination }}"
+      - alert: HoraeTasksWaiting
+        expr: max by (team, application) (horae_application_oldest_waiting_seconds{job="horae"}) > 300
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tasks of {{ $labels.team }}/{{ $labels.application }} have waited over five minutes for a worker"
       - alert: HoraeQueueLong
         expr: max(sum by (instance) (horae_queue_depth{job="horae"})) > 10000
         for: 10m

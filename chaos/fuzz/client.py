@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import partial
 from math import inf
+from random import Random
 from typing import Any
 from urllib.parse import parse_qs
 
@@ -14,6 +15,7 @@ from chaos.fuzz import sign_on
 from chaos.fuzz.api import Api, Response
 from chaos.fuzz.checks import dry_runs, reads
 from chaos.fuzz.checks.access import OUTSIDERS, check_access, sweep
+from chaos.fuzz.checks.tasks import check_tasks
 from chaos.fuzz.cluster import CLUSTER_SECRET, MemoryCluster
 from chaos.fuzz.definitions import ALL_GRANTS
 from chaos.fuzz.model import FINAL, PROMPT_MS, Exchange, Finding, JobModel, Model, Span, Token
@@ -145,6 +147,17 @@ class Client:
         for job in jobs:
             _require(reads.check_versions(self._model, job, self._get))
         return unaccounted
+
+    def run_tasks(self) -> None:
+        """Act as an application and its worker. The model does not know their jobs, so call it last. Raises Failed."""
+
+        def send(verb: str, path: str, body: Any) -> Any:
+            response, _ = self._send(verb, path, body)
+            if not response.ok:
+                raise Failed("tasks", f"{verb} {path} returned {response.body}")
+            return response.body
+
+        _require(check_tasks(send, Random(len(self._model.exchanges))))
 
     def _report_foreign_runs(self, token: Token) -> None:
         """Check that a team's worker can use its name, and cannot report the last attempt of a foreign job."""

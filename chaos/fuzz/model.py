@@ -286,7 +286,7 @@ class Model:
                 types = ["http"] if self.requires_tokens else [target["type"]]
             if namespaces is None and not self.requires_tokens:
                 namespaces = [target.get("namespace")]
-            return target["type"] in (*types, "noop") and target.get("namespace") in (*(namespaces or ()), None)
+            return target["type"] in (*types, "noop", "task") and target.get("namespace") in (*(namespaces or ()), None)
 
         return set(map(is_granted, self.values(f"/v1/teams/{team}", first_ms, last_ms)))
 

@@ -63,6 +63,9 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
             for check in (check_model, check_receivers, check_previous_successes, check_timing, check_policies):
                 findings += check(model)
             findings += unaccounted
+            if not findings:
+                client.run_tasks()
+                findings += _check_state(cluster)
         except Failed as failure:
             findings.append(failure.finding)
         except Exception as error:

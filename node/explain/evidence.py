@@ -112,3 +112,8 @@ def duration(ms: float) -> str:
 
 def sentence(clause: str) -> str:
     return f"{clause[:1].upper()}{clause[1:].rstrip('.')}."
+
+
+def place_of(run: Run) -> str:
+    """Return where the run's last attempt ran, such as "node n1"."""
+    return f"node {run.node}" if run.pull is None else f"worker {run.pull.worker}"

@@ -75,6 +75,9 @@ def why_dead(evidence: Evidence, run: Run) -> list[Finding]:
     elif code == UNAVAILABLE:
         message = sentence(f"its destination did not return within a day, or before the run's deadline: {detail}")
         found.append(Finding(code="destination_unavailable", severity="error", message=message))
+    elif code == "no_task_worker":
+        remedy = "Start a worker of a release that has the task."
+        found.append(Finding(code="no_task_worker", severity="error", message=sentence(detail), remedy=remedy))
     elif code == "quarantined":
         at_ms = run.finished_ms or run.due_ms
         periods = [one for one in interruptions_between(evidence, at_ms, at_ms) if one.code == "quarantined"]
@@ -120,7 +123,8 @@ def attempt_finding(evidence: Evidence, run: Run, attempt: Attempt) -> Finding:
     detail = attempt.detail or ("no details" if attempt.status is None else f"status {attempt.status}")
     verb = _VERBS.get(attempt.outcome)
     when = "" if attempt.finished_ms is None else f" at {instant(attempt.finished_ms)}"
-    what = f"Attempt {attempt.attempt} {verb or f'was {attempt.outcome}'} on node {attempt.node}{when}"
+    where = f"node {attempt.node}" if run.pull is None else "a worker"
+    what = f"Attempt {attempt.attempt} {verb or f'was {attempt.outcome}'} on {where}{when}"
     code, remedy, commands = _diagnose(evidence, run, attempt)
     if attempt.outcome is AttemptOutcome.LOST:
         detail = detail.partition(": ")[2] or detail

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, sentence, worst
+from node.explain.evidence import LATE_MS, Evidence, duration, instant, place_of, ranked, sentence, worst
 from node.explain.failures import attempt_finding, why_dead
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.explain.waits import (
@@ -106,7 +106,7 @@ def _running(evidence: Evidence, run: Run) -> Finding:
         message = f"Its node runs: {run.fan_out.summary() if run.fan_out else 'none yet'}."
     else:
         since = f"since {instant(run.started_ms)} ({duration(evidence.now_ms - run.started_ms)})"
-        message = f"Attempt {run.attempt} has been running on node {run.node} {since}."
+        message = f"Attempt {run.attempt} has been running on {place_of(run)} {since}."
     if run.lease is not None:
         message += f" The target accepted it, and must report by {instant(run.lease.until_ms)}."
     if run.stop is not None:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from node.base.wording import plural
-from node.explain.evidence import LATE_MS, Evidence, duration, instant, sentence
+from node.explain.evidence import LATE_MS, Evidence, duration, instant, place_of, sentence
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.interface.explanations import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait
@@ -257,7 +257,7 @@ def _activity(evidence: Evidence, run: Run) -> str:
     if run.state in FINAL_STATES and run.finished_ms is not None:
         if start_ms is None:
             return f"ended at {instant(run.finished_ms)} without starting"
-        return f"ran on node {run.node} from {instant(start_ms)} to {instant(run.finished_ms)}"
+        return f"ran on {place_of(run)} from {instant(start_ms)} to {instant(run.finished_ms)}"
     if run.state is RunState.RETRYING and run.retry_at_ms is not None:
         return f"failed and is retried at {instant(run.retry_at_ms)}"
     if run.lease is not None and run.ending is not None:
@@ -272,7 +272,7 @@ def _activity(evidence: Evidence, run: Run) -> str:
         started = f"started on node {run.node} at {instant(run.started_ms)}"
         return f"{started}. That node is down, and {_lease_end(evidence, run)}"
     running_for = duration(evidence.now_ms - run.started_ms)
-    return f"has been running on node {run.node} since {instant(run.started_ms)} ({running_for})"
+    return f"has been running on {place_of(run)} since {instant(run.started_ms)} ({running_for})"
 
 
 def _lease_end(evidence: Evidence, run: Run) -> str:

@@ -9,10 +9,12 @@ from prometheus_client.core import GaugeMetricFamily
 
 from statemachine.model.limits import APPLICATION_TASKS_MAX, TEAM_APPLICATIONS_MAX
 from statemachine.queries.read_view import ReadView
+from statemachine.queries.task_index import FUTURE_COUNTED_MAX
 from statemachine.store.keys import team_prefix
 from statemachine.store.tasks import application_key, task_key
 
 TEAMS_MAX = 200
+TEAM_ROWS_MAX = 10 * FUTURE_COUNTED_MAX
 TEAM_TASKS_MAX = 4 * APPLICATION_TASKS_MAX
 """Tasks read per team. Jobs can name any number, and one team must not hide the applications of another."""
 
@@ -39,11 +41,16 @@ def application_gauges(view: ReadView, now_ms: int) -> list[GaugeMetricFamily]:
 
 
 def _of_team(view: ReadView, team: str, now_ms: int) -> Iterator[tuple[str, tuple[float, ...]]]:
-    index, tasks_left = view.task_index, TEAM_TASKS_MAX
+    index, tasks_left, rows_left = view.task_index, TEAM_TASKS_MAX, TEAM_ROWS_MAX
     for _, name in islice(index.names(team), TEAM_APPLICATIONS_MAX):
         key = application_key(team, name)
         tasks = dict(islice(index.tasks(key), tasks_left))
-        backlogs = [index.backlog(task_key(key, one), now_ms) for one, task in tasks.items() if task.queued]
+        backlogs = []
+        for task_name, task in tasks.items():
+            if task.queued:
+                limit = min(task.queued, rows_left, FUTURE_COUNTED_MAX)
+                backlogs.append(index.backlog(task_key(key, task_name), now_ms, limit))
+                rows_left -= limit
         age_s = max((backlog.age_ms for backlog in backlogs), default=0) / 1000
         yield name, (sum(backlog.runs for backlog in backlogs), age_s, sum(task.running for task in tasks.values()))
         if not (tasks_left := tasks_left - len(tasks)):

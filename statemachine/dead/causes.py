@@ -19,6 +19,7 @@ _BY_REASON = {
     "quarantined": "job quarantined",
     "no_matching_node": "no matching node",
     "node_unavailable": "node unavailable",
+    "no_task_worker": "no worker",
 }
 _BY_DETAIL = [
     (re.compile(pattern, re.ASCII | re.DOTALL), cause)

@@ -86,14 +86,14 @@ class TaskIndex(TableReader):
             return True
         return next(rows, None) is not None and self.task(task).seen_ms > cutoff_ms
 
-    def backlog(self, task: bytes, now_ms: int) -> Backlog:
-        """Count a task's due runs. If both they and the future ones exceed FUTURE_COUNTED_MAX, it is too high."""
+    def backlog(self, task: bytes, now_ms: int, limit: int = FUTURE_COUNTED_MAX) -> Backlog:
+        """Count a task's due runs. If both they and the future ones exceed `limit`, the count is too high."""
         heads, table = list(queue_heads(self._transaction, self._tables, [task])), self._tables.task_queue
         ends = [(head.lane, head.lane + U64.pack(now_ms + 1)) for head in heads]
         due = (row for lane, end in ends for row in self._transaction.rows_before(lane, end, db=table))
         future = (row for lane, end in ends for row in self._transaction.rows(lane, end, db=table))
         age_ms, count = max([0, *(now_ms - head.release_ms for head in heads)]), 0
-        while count < FUTURE_COUNTED_MAX and next(future, None):
+        while count < limit and next(future, None):
             if next(due, None) is None:
                 return Backlog(count, age_ms)
             count += 1

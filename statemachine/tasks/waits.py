@@ -5,7 +5,7 @@ from __future__ import annotations
 from statemachine.dispatch.dispatcher import skip_if_obsolete
 from statemachine.misfires import is_outdated
 from statemachine.model.limits import DESTINATION_WAIT_MS
-from statemachine.model.records import NO_WORKER_MISFIRE, UNAVAILABLE, Job, Run, Team, Wait
+from statemachine.model.records import NO_WORKER_MISFIRE, Job, Run, Team, Wait
 from statemachine.model.tasks import Task, is_at_quota
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
@@ -42,7 +42,7 @@ def end_if_abandoned(ctx: ApplyContext, run: Run, since_ms: int) -> bool:
     if task.running or max(since_ms, task.seen_ms) > ctx.age_cutoff_ms(DESTINATION_WAIT_MS):
         return False
     attempt = run.attempts[-1].attempt if run.attempts else run.attempt
-    reason = f"{UNAVAILABLE}: no worker asked for {_describe(run)} for a day"
+    reason = f"no_task_worker: no worker asked for {_describe(run)} for a day"
     change(ctx, run, Transition.EXHAUST, reason=reason, attempt=attempt, finished_ms=ctx.now_ms)
     return True
 

@@ -23,4 +23,6 @@ async def test_a_noop_succeeds() -> None:
 
 
 def test_types_that_need_no_setting_are_enabled_outside_an_event_loop() -> None:
-    assert set(build_executors()) == {kind for kind, registration in REGISTRY.items() if registration.setting is None}
+    assert {*build_executors(), "task"} == {
+        kind for kind, registration in REGISTRY.items() if registration.setting is None
+    }

@@ -29,8 +29,8 @@ _RULES = (
     (r"GET /(metrics|v1/cluster/.*)", "viewer", False),
     (r"GET .*|POST /v1/(jobs|changes):(validate|batchGet)", "viewer", True),
     (r"POST /v1/jobs/.*:rollback", "editor", True),
-    (r"POST /v1/(jobs/|runs|backfills|groups).*:\w+", "operator", True),
-    (r"\w+ /v1/(jobs|groups|secrets|notifications).*", "editor", True),
+    (r"POST /v1/(jobs/|runs|backfills|groups|applications).*:\w+", "operator", True),
+    (r"\w+ /v1/(jobs|groups|applications|secrets|notifications).*", "editor", True),
     (r"\w+ /v1/calendars/.*", "editor", False),
     (r".*", "admin", False),
 )
@@ -158,6 +158,8 @@ def _variants(model: Model, route: Route, job: JobModel, history_file: str | Non
         calendar="off",
         group="shared",
         secret="key",
+        application="shop",
+        task="remind",
     )
     operation, owner = route.operation or Operation(summary="", tag=""), {"team": job.team, "job_id": job.job_id}
     path += "".join(f"?{one.name}=n9" for one in operation.parameters if one.required)

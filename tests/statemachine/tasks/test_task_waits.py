@@ -42,6 +42,7 @@ def test_a_run_alerts_and_dies_after_a_day_without_a_worker(shop: Shop) -> None:
         ("dead", "no_task_worker"),
         ("queued", "task_workers_busy"),
     ]
+    assert shop.driver.run(run_ids[0]).death.cause == "no worker"
 
 
 def test_a_long_queue_does_not_hide_the_late_jobs_of_other_teams(shop: Shop) -> None:

@@ -67,6 +67,7 @@ TARGETS = {
         {"type": "command", "argv": ["ls", "1"]}, env=ENVIRONMENT, stdin=TEXT, cpu_s=[1], allow_daemons=st.booleans()
     ),
     "kubernetes": struct({"type": "kubernetes", "namespace": "no", "job_template": TEMPLATE}),
+    "task": struct({"type": "task", "application": "no", "task": "1.0"}),
     "grpc": struct({"type": "grpc", "address": "a.example:1", "rpc": "a.B/C"}, request=["{}"], tls=TLS),
 }
 SCHEDULES = st.sampled_from(
