@@ -81,7 +81,8 @@ test-upgrade: $(DEV)  ## Upgrade from the previous release under load, roll back
 
 .PHONY: newest-python test-newest-python test-newest-python-full
 PYTEST_NEWEST := PATH="$$PATH:$(abspath $(VENV))/bin" $(NEWEST)/bin/python -m pytest
-NEWEST_TESTS := $(addprefix tests/,horae/test_working_directory.py horae/server/test_restart_in_place.py \
+NEWEST_TESTS := $(addprefix tests/,cluster/applications/test_django.py sdk/tasks/test_arguments.py \
+	horae/test_working_directory.py horae/server/test_restart_in_place.py \
 	executor/base/test_watchdog.py executor/supervisor/test_listener.py sdk/tasks/test_declarations.py)
 
 newest-python: $(NEWEST)/.installed

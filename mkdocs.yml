@@ -38,6 +38,7 @@ nav:
   - How-to guides:
       - Write jobs:
           - how-to/applications.md
+          - how-to/django.md
           - how-to/jobs-as-files.md
           - how-to/kubernetes.md
           - how-to/all-nodes.md

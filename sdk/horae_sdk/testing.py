@@ -24,7 +24,6 @@ from horae_sdk.tasks.jobs import Jobs
 from horae_sdk.tasks.status import NOT_STORED
 from horae_sdk.tasks.task import Key, Scheduled, Task
 
-ARGS_BYTES_MAX = 64 * 1024
 _UNITS_S = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 _NUMBER = r"(?:[0-9]+\.?[0-9]*|\.[0-9]+)"
 _TERM = re.compile(rf"({_NUMBER})({'|'.join(_UNITS_S)})")
@@ -148,8 +147,6 @@ class FakeCluster:
         return httpx.Response(200, json={"is_current": True, "saved": [], "deleted": [], "warnings": []})
 
     def _put(self, name: str, job: dict[str, Any]) -> httpx.Response:
-        if len(json.dumps(job.get("args"), ensure_ascii=False, separators=(",", ":")).encode()) > ARGS_BYTES_MAX:
-            return _invalid("args", f"must be at most {ARGS_BYTES_MAX} bytes")
         if (delay := job.pop("run_in", None)) is not None:
             if (delay_s := _seconds(delay)) is None:
                 return _invalid("run_in", "must be a duration such as 90s, 1h30m or 3d")

@@ -3,7 +3,8 @@ from pathlib import Path
 
 SECRET_KEY = os.environ["DJANGO_SECRET_KEY"]
 ALLOWED_HOSTS = ["127.0.0.1"]
-INSTALLED_APPS = ["shop"]
+INSTALLED_APPS = ["horae_sdk.django", "shop"]
+HORAE = {"name": "django-shop"}
 MIDDLEWARE = ["django.middleware.csrf.CsrfViewMiddleware"]
 ROOT_URLCONF = "shop.urls"
 DATABASES = {

@@ -1,13 +1,6 @@
-from django.conf import settings
-
-from horae_sdk.tasks import DoNotRetry, Tasks, current_run
+from horae_sdk.django import tasks
+from horae_sdk.tasks import DoNotRetry, current_run
 from shop.models import Cart
-
-tasks = Tasks(
-    "django-shop",
-    url="http://127.0.0.1:8000/horae",
-    signing_secret=[settings.SECRET_KEY, *settings.SECRET_KEY_FALLBACKS],
-)
 
 
 @tasks.cron("0 2 * * *", tz="Europe/Berlin", overlap_policy="skip")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import sys
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from functools import cached_property, partial
@@ -11,6 +12,16 @@ from typing import Any
 
 import msgspec
 
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _unresolved_signature = partial(inspect.signature, annotation_format=Format.FORWARDREF)
+else:
+    _unresolved_signature = inspect.signature
+
+ARGUMENTS_BYTES_MAX = 64 * 1024
+DEPTH_MAX = 60
+"""The API accepts 64 levels, including those of the request around a value."""
 _NAMED = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 _RESULT = "return"
 
@@ -21,7 +32,7 @@ class Parameters:
     def __init__(self, task: str, function: Callable[..., object]) -> None:
         self._task = task
         self._function = function
-        self._signature = inspect.signature(function)
+        self._signature = _unresolved_signature(function)
         for parameter in self._signature.parameters.values():
             if parameter.kind not in _NAMED:
                 raise TypeError(f"{task}: parameter {parameter} cannot be passed by name. Use a named parameter.")
@@ -46,7 +57,10 @@ class Parameters:
 
     def encode(self, arguments: Mapping[str, object]) -> dict[str, Any]:
         """Return JSON values. Raises TypeError unless the function would receive equal arguments."""
-        return {name: self._encode(name, value) for name, value in arguments.items()}
+        stored = {name: self._encode(name, value) for name, value in arguments.items()}
+        if len(msgspec.json.encode(stored)) > ARGUMENTS_BYTES_MAX:  # The cluster would object only after a commit.
+            raise TypeError(f"{self._task}: the arguments exceed {ARGUMENTS_BYTES_MAX} bytes. Pass an ID instead.")
+        return stored
 
     def decode(self, stored: Mapping[str, Any]) -> dict[str, Any]:
         """Return the arguments for a call. Raises TypeError if they do not fit the function."""
@@ -71,6 +85,8 @@ class Parameters:
             stored = msgspec.json.decode(msgspec.json.encode(value, enc_hook=partial(_dump_model, by_alias=by_alias)))
         except Exception as error:  # A model's serializers and validators can raise anything.
             raise self._error(name, f": {error}") from None
+        if _is_deeper(stored, DEPTH_MAX):
+            raise self._error(name, f" is nested more than {DEPTH_MAX} levels deep. Flatten it.")
         if (path := _difference(value, self._decode(name, stored))) is not None:
             raise self._error(
                 name,
@@ -99,6 +115,11 @@ def _dump_model(value: Any, *, by_alias: bool) -> Any:
 
 def _load_model(model: Any, value: object) -> Any:
     return model.model_validate_json(msgspec.json.encode(value)) if hasattr(model, "model_validate_json") else value
+
+
+def _is_deeper(stored: object, levels: int) -> bool:
+    parts = stored.values() if isinstance(stored, dict) else stored if isinstance(stored, list) else ()
+    return levels < 0 or any(_is_deeper(part, levels - 1) for part in parts)
 
 
 def _difference(sent: Any, received: Any) -> str | None:

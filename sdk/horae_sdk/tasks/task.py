@@ -103,10 +103,13 @@ class Task(Generic[P, R]):
         found = self._pending(self._key(key))
         return None if found is None else Scheduled(key=found.key, at=found.due_at, arguments=found.arguments)
 
-    def status(self, key: Key) -> Status | None:
-        """Return a one-off's state, times, output and result. None: unknown, cancelled by key, or over 7 days old."""
+    def status(self, key: Key, *, with_output: bool = True) -> Status | None:
+        """Return a one-off's state, times, output and result. None: unknown, cancelled by key, or over 7 days old.
+
+        The output is on one node. Without it, the call does not wait for that node.
+        """
         found = self._find(self._key(key))
-        return found and replace(found, output=read_output(self.jobs.client, found.run))
+        return found and replace(found, output=read_output(self.jobs.client, found.run) if with_output else None)
 
     def reschedule(self, key: Key, when: When) -> bool | None:
         """Move a one-off and keep its arguments. Return False if there is none, or it is running or finished.
@@ -124,9 +127,9 @@ class Task(Generic[P, R]):
         """Call `schedule` without blocking the event loop."""
         return await _in_thread(partial(self.schedule, key, when, *args, **kwargs))
 
-    async def astatus(self, key: Key) -> Status | None:
+    async def astatus(self, key: Key, *, with_output: bool = True) -> Status | None:
         """Call `status` without blocking the event loop."""
-        return await _in_thread(partial(self.status, key))
+        return await _in_thread(partial(self.status, key, with_output=with_output))
 
     async def aget(self, key: Key) -> Scheduled | None:
         """Call `get` without blocking the event loop."""

@@ -1,4 +1,4 @@
-"""Generate the client of examples/typescript from a real node, compile it and run it."""
+"""Generate the client of examples/typescript from a real node, compile it, and run it and the worker."""
 
 from __future__ import annotations
 
@@ -7,10 +7,13 @@ import os
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from horae_sdk import Client
 from node.launcher.cluster import LocalCluster
+from tests.support.applications import eventually
 from tests.support.examples import EXAMPLES
 from tests.support.programs import program
 
@@ -25,6 +28,18 @@ def npm(folder: Path, script: str, server: str) -> str:
     return done.stdout
 
 
+def check_worker(client: Client) -> None:
+    def run(key: str, args: object) -> Any:
+        target = {"type": "task", "application": "shop", "task": "remind"}
+        client.put_job({"name": f"shop.remind.{key}", "run_in": 0, "target": target, "args": args, "max_retries": 0})
+        eventually(lambda: (client.task_status("shop", "remind", key)["run"] or {}).get("finished_at"))
+        return client.task_status("shop", "remind", key)["run"]
+
+    failed, succeeded = run("1", {}), run("2", {"customer": 42})
+    assert failed["state"] == "dead" and "customer" in failed["attempts"][0]["detail"]
+    assert (succeeded["state"], succeeded["result"]) == ("succeeded", {"reminded": 42})
+
+
 @pytest.mark.long
 async def test_generated_client_compiles_and_manages_a_job(tmp_path: Path) -> None:
     if not (EXAMPLE / "node_modules").exists():
@@ -37,5 +52,11 @@ async def test_generated_client_compiles_and_manages_a_job(tmp_path: Path) -> No
         [server] = cluster.urls.values()
         await asyncio.to_thread(npm, folder, "generate", server)
         scheduled, read, cancelled = (await asyncio.to_thread(npm, folder, "start", server)).splitlines()
+        cluster.node_environments["worker"] = {"HORAE_SERVER": server}
+        cluster.start_process("worker", [str(program("node")), str(folder / "build" / "worker.js")])
+        with Client(server) as client:
+            await asyncio.to_thread(check_worker, client)
+        await cluster.stop("worker")
+        assert await cluster.wait_exit("worker") == 0
     assert scheduled.startswith("scheduled for 2") and cancelled.startswith("cancelled 0")
     assert read == "remind customer 42 calls https://shop.example/remind"

@@ -1,6 +1,7 @@
 """An argument or a result survives its round trip through JSON, or is refused."""
 
 import json
+import sys
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -99,6 +100,7 @@ def test_value_arrives_equal(kind: Any, value: object) -> None:
         (Price, Price(1), ".cents"),
         (set[Any], {uuid4()}, " "),
         (Any, (1, 2), " "),
+        (Any, json.loads("[" * 62 + "]" * 62), " is nested"),
         (Any, cycle, ":"),
     ],
 )
@@ -110,6 +112,19 @@ def test_value_that_would_change_is_refused(kind: Any, value: object, path: str)
     assert str(argument.value).startswith(f"task: argument value{path}")
     assert str(result.value).startswith(f"task: result{path}")
     assert SECRET not in f"{argument.value}{result.value}"
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="needs lazy annotations")
+def test_annotation_may_name_a_later_class() -> None:
+    def function(value: Later) -> None: ...  # noqa: F821
+
+    parameters = Parameters("task", function)
+
+    @dataclass
+    class Later:
+        x: int
+
+    assert parameters.encode({"value": Later(1)}) == {"value": {"x": 1}}
 
 
 def test_time_in_the_repeated_hour_keeps_its_instant() -> None:

@@ -129,7 +129,7 @@ def test_delays(remind: Task[..., None]) -> None:
     for delay in ("", "3 days", "-1h", "1h30", "2035-01-01"):
         with pytest.raises(Invalid, match=r"\.remind\.k: .*\n  run_in"):
             remind.schedule("k", delay)
-    with pytest.raises(Invalid, match="args"):
+    with pytest.raises(TypeError, match="65536 bytes"):
         remind.schedule("k", "1h", "x" * 65_536)
 
 

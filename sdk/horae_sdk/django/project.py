@@ -1,0 +1,90 @@
+"""The tasks of a Django project: their settings, discovery, transactions and database connections."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from importlib import import_module
+
+import django
+from asgiref.sync import SyncToAsync
+from django.apps import apps
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.db import close_old_connections, connections, reset_queries
+from django.utils.module_loading import autodiscover_modules
+
+from horae_sdk.errors import BadArgument, ClientError
+from horae_sdk.tasks import Tasks
+from horae_sdk.tasks.calls import AroundRun
+
+
+def defer_until_commit(send: Callable[[], object]) -> bool:
+    """Call `send` once the open transactions of all databases have committed. Return False if there are none."""
+    uncommitted = {one.alias for one in connections.all(initialized_only=True) if one.in_atomic_block}
+
+    def committed(alias: str) -> None:
+        uncommitted.discard(alias)
+        if not uncommitted:
+            try:
+                send()
+            except ClientError as error:
+                error.add_note("The transaction has committed. Its later tasks and on_commit callbacks were skipped.")
+                raise
+
+    for alias in uncommitted:
+        connections[alias].on_commit(partial(committed, alias))
+    return bool(uncommitted)
+
+
+@contextmanager
+def _like_a_request(inner: AroundRun) -> Iterator[None]:
+    """Close broken and expired connections before and after a run, as Django does for a request."""
+    _reset_connections()
+    try:
+        with inner():
+            yield
+    finally:
+        _reset_connections()
+
+
+def _reset_connections() -> None:
+    def reset() -> None:
+        reset_queries()
+        close_old_connections()
+
+    reset()
+    # Async functions reach the ORM through this thread, which has connections of its own.
+    SyncToAsync.single_thread_executor.submit(reset).result()
+
+
+def _from_settings() -> Tasks:
+    try:
+        configured = Tasks(**getattr(settings, "HORAE", {}))
+    except (TypeError, BadArgument) as error:
+        raise ImproperlyConfigured(
+            f'The setting HORAE must have the arguments of Tasks, as in HORAE = {{"name": "shop"}}. {error}'
+        ) from None
+    configured.around_run = partial(_like_a_request, configured.around_run)
+    configured.defer = defer_until_commit
+    return configured
+
+
+tasks = _from_settings()
+
+
+def discover() -> None:
+    """Import the modules that may declare tasks: each app's `tasks`, and the views."""
+    autodiscover_modules("tasks")
+    if isinstance(urls := getattr(settings, "ROOT_URLCONF", None), str):
+        import_module(urls)
+
+
+def load() -> Tasks:
+    """Set up a process of the worker, and return the project's tasks."""
+    if not apps.ready:
+        django.setup()
+    discover()
+    connections.close_all()  # An import may have made a query, and the supervisor would keep its connection forever.
+    return tasks

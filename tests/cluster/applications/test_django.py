@@ -1,0 +1,183 @@
+"""The Django app and examples/django, with a real node and real workers. `django.tasks` needs the newest Python."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import django
+import httpx
+import pytest
+from django.core.management import CommandError, call_command
+from django.db import connections
+from django.db.transaction import atomic
+
+from horae_sdk import Unreachable
+from horae_sdk.tasks import DoNotRetry
+from tests.support.applications import Nodes, copy_example, eventually, running_nodes
+from tests.support.ports import free_port
+
+PROJECT = "tests.support.django_project"
+needs_django_6 = pytest.mark.skipif(django.VERSION < (6,), reason="needs Django 6 (make test-newest-python)")
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
+    with running_nodes(tmp_path_factory.mktemp("nodes"), size=1) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def app(nodes: Nodes, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
+    """The project's module of tasks, with a worker that has one child process."""
+    own = {"DJANGO_SETTINGS_MODULE": f"{PROJECT}.settings", "PROJECT_FOLDER": str(tmp_path_factory.mktemp("project"))}
+    nodes.start_worker("project", [sys.executable, "-m", "django", "horae_worker", "--concurrency=1"], **own)
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in (nodes.environment | own).items():
+            patch.setenv(name, value)
+        django.setup()
+    module = import_module(f"{PROJECT}.tasks")
+    yield module
+    module.tasks.close()
+    connections.close_all()
+
+
+def finished(result: Any) -> Any:
+    eventually(lambda: result.refresh() or result.is_finished, timeout_s=30)
+    return result
+
+
+def test_writes_take_effect_on_commit_in_order(app: Any) -> None:
+    app.connect.schedule("old", "1h")
+    with atomic():
+        app.connect.schedule("new", "1h")
+        app.connect.reschedule("new", at := datetime(2099, 1, 1, tzinfo=UTC))
+        app.connect.cancel("old")
+        with pytest.raises(TypeError, match="leaks"):
+            app.connect.schedule("invalid", "1h", leaks="yes")
+        assert app.connect.get("old") and not app.connect.get("new")
+    assert (app.connect.get("old"), app.connect.get("new").at) == (None, at)
+
+
+@pytest.mark.parametrize("inner", ["default", "persistent"], ids=["savepoint", "two databases"])
+@pytest.mark.parametrize("fails", ["inner", "outer", None])
+def test_any_rollback_drops_the_write(app: Any, inner: str, fails: str | None) -> None:
+    key = f"{inner} {fails}"
+    with suppress(KeyError), atomic():
+        with suppress(KeyError), atomic(inner):
+            app.connect.schedule(key, "1h")
+            if fails == "inner":
+                raise KeyError
+        if fails == "outer":
+            raise KeyError
+    assert bool(app.connect.get(key)) is (fails is None)
+
+
+@pytest.mark.parametrize("name", ["connect", "aconnect"])
+def test_only_a_clean_persistent_connection_is_reused(app: Any, name: str) -> None:
+    task = getattr(app, name)
+
+    def run(key: int, leaks: bool) -> list[str]:
+        task.schedule(key, "0s", leaks)
+        eventually(lambda: task.status(key).state == "succeeded", timeout_s=30)
+        return task.status(key).result
+
+    assert [run(1, False), run(2, True), run(3, False)] == [[], ["persistent"], []]
+
+
+def test_command_reports_a_wrong_option(app: Any) -> None:
+    with pytest.raises(CommandError, match="concurrency"):
+        call_command("horae_worker", concurrency=0)
+
+
+@needs_django_6
+def test_enqueued_task_runs_after_the_commit(app: Any, nodes: Nodes) -> None:
+    from django.tasks.exceptions import TaskResultDoesNotExist
+
+    values = [2**63 - 1, 0.1, "${secret:a} \x00é", None]
+    with atomic():
+        result = app.echo.enqueue(*values, password="a")
+        for unknown in (result.id, "../jobs", f"{'0' * 16}-{'0' * 32}"):
+            with pytest.raises(TaskResultDoesNotExist):
+                app.echo.get_result(unknown)
+    assert finished(result).return_value == [values, {"password": "a"}]
+    assert result.started_at <= result.finished_at and len(result.id) < 64
+    assert (result.attempts, all(result.worker_ids), result.errors) == (1, True, [])
+    assert app.echo.get_result(result.id) == result
+    for state in ("RUNNING", "SUCCESSFUL"):  # Django logs its signals.
+        assert f"id={result.id} path={app.echo.module_path} state={state}" in nodes.output("project")
+
+
+@needs_django_6
+def test_deferred_tasks_start_by_priority(app: Any) -> None:
+    at = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=3)
+    results = [app.echo.using(run_after=at, priority=priority).enqueue() for priority in (0, -100, 100, -1, 1)]
+    assert app.echo.get_result(results[-1].id) == results[-1]
+    started = sorted(map(finished, results), key=lambda result: result.started_at)
+    assert [result.task.priority for result in started] == [100, 1, 0, -1, -100]
+    assert started[0].started_at >= at
+
+
+@needs_django_6
+@pytest.mark.parametrize(
+    ("expression", "kind", "text"),
+    [
+        ("1 / 0", ZeroDivisionError, "in evaluate"),
+        ("__import__('json').loads('')", json.JSONDecodeError, "in evaluate"),
+        ("object()", DoNotRetry, "result"),
+        ("'a' * 20_000", TypeError, "result"),
+        ("{1: 2}", TypeError, "result"),
+    ],
+)
+def test_failure_is_in_the_result(app: Any, expression: str, kind: type, text: str) -> None:
+    result = finished(app.evaluate.enqueue(expression))
+    [error] = result.errors
+    assert (result.status, result.attempts, error.exception_class) == ("FAILED", 1, kind)
+    assert text in error.traceback
+
+
+@needs_django_6
+def test_retry_has_a_context(app: Any) -> None:
+    result = finished(app.fail_once.enqueue())
+    assert (result.return_value, result.attempts) == (result.id, 2)
+    assert [error.exception_class for error in result.errors] == [KeyError]
+    assert result.started_at < result.last_attempted_at
+
+
+def test_example(nodes: Nodes, tmp_path: Path) -> None:
+    port, folder, own = free_port(), copy_example("django", tmp_path), {"DJANGO_SECRET_KEY": "for tests"}
+    manage = [sys.executable, folder / "manage.py"]
+    subprocess.run([*manage, "migrate", "--run-syncdb"], env=os.environ | own, check=True)
+    nodes.start_worker("worker", [*manage, "horae_worker", "--concurrency=1"], **own)
+    server = [sys.executable, "-m", "uvicorn", "--app-dir", folder, "--port", port, "shop.asgi:application"]
+    nodes.start_server("web", server, port, **own)
+    with httpx.Client(base_url=f"http://127.0.0.1:{port}") as http:
+        cart = http.post("/carts", data={"email": "bob@example.com"}).json()["id"]
+        assert nodes.client.get_job(f"django-shop.remind.{cart}")["args"] == {"cart_id": cart}
+        http.post(f"/carts/{cart}/checkout").raise_for_status()
+        assert nodes.client.get_jobs([f"django-shop.remind.{cart}"]) == []
+        cart = http.post("/carts", data={"email": "ada@example.com", "delay": "0s"}).json()["id"]
+    nodes.run_of(f"django-shop.remind.{cart}", "succeeded")
+    nodes.client.run_job(nodes.client.get_job("django-shop.nightly_report")["job_id"])
+    eventually(lambda: "1 carts are open" in nodes.output("worker"))
+    assert nodes.output("worker").count("Reminding ada@example.com") == nodes.output("worker").count("Reminding") == 1
+
+
+def test_commit_keeps_the_data_and_raises_if_horae_is_unreachable(app: Any, nodes: Nodes) -> None:
+    [node] = nodes.cluster.urls
+    nodes.cluster.pause(node)
+    try:
+        with pytest.raises(Unreachable, match="has committed"), atomic():
+            connections["default"].cursor().execute("CREATE TABLE orders (id)")
+            app.connect.schedule("lost", "1h")
+    finally:
+        nodes.cluster.resume(node)
+    assert connections["default"].introspection.table_names() == ["orders"]

@@ -1,0 +1,1 @@
+"""A Django project with two databases, whose tasks show what a worker does."""
