@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from statemachine.model.records import RunState
 from statemachine.protocol.commands import Deadline
 from statemachine.queries.read_view import ReadView
 
@@ -21,6 +22,8 @@ class DeadlineWatch:
     def __init__(self) -> None:
         self._in_flight: set[tuple[int, str]] = set()
         self._repeat_at_s: dict[tuple[int, str], float] = {}
+        self.expires_leases = True
+        """False while targets may not have been able to report. The caller sets it before each step."""
 
     def step(self, now_s: float, now_ms: int, view: ReadView, owned: Collection[int]) -> list[Deadline]:
         """Return the commands to propose. `now_s` is monotonic; `now_ms` is the wall clock, for timestamps."""
@@ -34,6 +37,8 @@ class DeadlineWatch:
                 break
             key = (at_ms, run_id)
             if bucket in owned and key not in self._in_flight and key not in self._repeat_at_s:
+                if not self.expires_leases and (run := view.run(run_id)) is not None and run.state is RunState.RUNNING:
+                    continue  # Its result may have waited for the election.
                 self._in_flight.add(key)
                 proposed.append(Deadline(now_ms=now_ms, run_id=run_id, at_ms=at_ms))
         return proposed

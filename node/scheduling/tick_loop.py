@@ -96,7 +96,7 @@ class TickLoop:
             self._read_owned(view)
             self._ticker.scheduling = view.scheduling()
             self._ticker.load = self._log.load
-            self._ticker.expires_leases = self._has_stable_leader()
+            self._ticker.expires_leases = self._deadlines.expires_leases = self._has_stable_leader()
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned)

@@ -18,9 +18,11 @@ from statemachine.model.records import DISCONNECTED, Run
 from statemachine.model.targets import KubernetesTarget
 from statemachine.protocol.commands import REAP_SLICE_MAX, ExpireLeases, PlainReply, Reply
 from statemachine.runs.abort import abort_run
-from statemachine.runs.lifecycle import move_claim, next_token
-from statemachine.runs.losses import revoke_claim
+from statemachine.runs.lifecycle import is_held, move_claim, next_token
+from statemachine.runs.locks import holds_lock
+from statemachine.runs.losses import lose_in_quarantine, may_have_started, revoke_claim
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.errors import best_effort
 from statemachine.store.keys import session_prefix
 from statemachine.store.usage import TeamUse
 
@@ -74,13 +76,23 @@ def claimed_run_ids(ctx: ApplyContext, prefix: bytes) -> list[str]:
 
 
 def claimed_runs(ctx: ApplyContext, prefix: bytes, run_ids: Sequence[str]) -> Iterator[Run]:
-    """Yield the runs of one batch of claims. Runs of quarantined jobs are aborted instead."""
+    """Yield the runs of one batch of claims. Runs of quarantined jobs leave their node instead."""
     for run_id in ctx.each(run_ids[:REAP_SLICE_MAX]):
-        if ctx.is_quarantined(run_id):
+        if not ctx.is_quarantined(run_id):
+            yield ctx.listed_run(run_id)
+        elif _must_keep_lock(ctx, run_id):
+            lose_in_quarantine(ctx, ctx.listed_run(run_id))  # If this fails too, recovery aborts the run.
+        else:
             ctx.transaction.delete(prefix + run_id.encode(), db=ctx.tables.claims)
             abort_run(ctx, run_id)
-            continue
-        yield ctx.listed_run(run_id)
+
+
+def _must_keep_lock(ctx: ApplyContext, run_id: str) -> bool:
+    """Return whether a quarantined job's run holds a lock. No lease ends a remote attempt, which would run twice."""
+    with best_effort():
+        run = ctx.listed_run(run_id)
+        return is_held(run) and not run.is_remote and holds_lock(ctx, run) and may_have_started(ctx, run)
+    return False
 
 
 class _Claimant(NamedTuple):

@@ -11,9 +11,11 @@ from typing import Any
 
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, Run, RunKind, SkipReason
+from statemachine.model.transitions import Transition
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
 from statemachine.runs.destinations import give_up
-from statemachine.runs.lifecycle import is_unstarted, skip
+from statemachine.runs.lifecycle import change, is_unstarted, skip
+from statemachine.runs.locks import outage_grace_until_ms
 from statemachine.store.apply_context import ApplyContext
 
 
@@ -23,6 +25,8 @@ def enforce(ctx: ApplyContext, run: Run) -> None:
         give_up(ctx, run)
     elif missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
+    elif run.lease is not None and (ctx.clock_ms or 0) < (until_ms := outage_grace_until_ms(ctx, run, run.lease)):
+        change(ctx, run, Transition.EXTEND, end_by_ms=until_ms)  # The target may have finished in time.
     else:
         stop(ctx, run, RUN_TIMEOUT)
 

@@ -12,6 +12,7 @@ from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import DISCONNECTED, Attempt, AttemptOutcome, Ending, Run, RunState
 from statemachine.model.targets import CALL_TYPES
 from statemachine.model.transitions import Transition
+from statemachine.protocol.events import StopRequested
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
 from statemachine.runs.lifecycle import change, reason_code, requeue, with_attempt
 from statemachine.runs.locks import holds_lock, keep_lock
@@ -50,15 +51,16 @@ _PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED, LossCause.WORKER_SH
 
 def revoke_claim(ctx: ApplyContext, run: Run) -> None:
     """Revoke the claim on a held run, then queue the run for redelivery or end it."""
-    if _may_have_started(ctx, run):
-        lose_attempt(ctx, run, _cause(ctx, run), has_lease_ended=run.session == DISCONNECTED)
+    if may_have_started(ctx, run):
+        lose_attempt(ctx, run, _cause(ctx, run))
     elif _must_stop(run):
         end_stopped(ctx, run, finished_ms=ctx.now_ms)
     else:
         requeue(ctx, run, Transition.LOSE, stop=None, redelivered=True)
 
 
-def _may_have_started(ctx: ApplyContext, run: Run) -> bool:
+def may_have_started(ctx: ApplyContext, run: Run) -> bool:
+    """Return whether the holder of a run may have begun its attempt."""
     return run.started_ms is not None or (not run.commit_start and run.release_ms <= ctx.now_ms)
 
 
@@ -72,13 +74,22 @@ def _must_stop(run: Run) -> bool:
     return run.stop is not None
 
 
-def lose_attempt(ctx: ApplyContext, run: Run, cause: LossCause, *, has_lease_ended: bool = False) -> None:
-    """End a held run's attempt as lost. The target of a call may outlast its caller, so a lock is kept."""
+def lose_attempt(ctx: ApplyContext, run: Run, cause: LossCause) -> None:
+    """End a held run's attempt as lost. The target of a call may outlast its caller, so a lock is kept.
+
+    That also applies after an attempt lease, because a node that is cut off hangs up only at the end of it.
+    """
     attempt, stop = _lost_attempt(ctx, run, cause), run.stop if _must_stop(run) else None
-    if not has_lease_ended and holds_lock(ctx, run) and kind_of_lane(run.lane) in CALL_TYPES:
+    if holds_lock(ctx, run) and kind_of_lane(run.lane) in CALL_TYPES:
         keep_lock(ctx, run, Ending(attempt=attempt), stop=stop)
     else:
         record_loss(ctx, run, attempt)
+
+
+def lose_in_quarantine(ctx: ApplyContext, run: Run) -> None:
+    """Take a run from its node, but keep its lock for a lease, by the end of which the attempt has been killed."""
+    ctx.emit(str(run.node), StopRequested(run_id=run.run_id, token=run.token))
+    keep_lock(ctx, run, Ending(attempt=_lost_attempt(ctx, run, _cause(ctx, run))))
 
 
 def record_loss(ctx: ApplyContext, run: Run, attempt: Attempt) -> None:

@@ -51,7 +51,7 @@ async def test_runs_of_a_job_never_overlap_when_the_leader_is_killed(
     else:
         raise AssertionError("the leader does not hold a run of each policy")
     await cluster.kill(leader)
-    await until("the killed leader holds no runs", lambda: taken_over(api, list(held), leader), 25)
+    await until("the killed leader holds no runs", lambda: taken_over(api, list(held), leader), 35)  # two leases
     gate.open.set()
     for job_id in policies:
         await until(

@@ -141,7 +141,7 @@ def overlap_s(receiver: Receiver, kind: str, ending: str, rng: random.Random, de
             cluster.stop(first.node, downtime_s=600)
         case "drain":
             cluster.wait_for(cluster.nodes[first.node].node.service.cluster.drain(deadline_s=0.1))
-    cluster.run(LEASE_S + 8)
+    cluster.run(LEASE_S * (2 if ending == "kill" else 1) + 8)  # A silent node has a lease of its own.
     assert len(receiver.work) > 1, "the lock must be free after the lease"
     return max(before.until_s - after.from_s for before, after in pairwise(receiver.work))
 
@@ -164,12 +164,14 @@ def test_holders_overlap_at_cluster_version_5(tmp_path: Path, kind: str, ending:
         assert overlap_s(receiver, kind, ending, random.Random(f"{kind} {ending} 0"), 0.5) > 0
 
 
-@pytest.mark.parametrize(("outage_s", "timeout_s"), [(8, 600), (40, 600), (40, 15)])
-def test_an_outage_does_not_count_against_a_holder(tmp_path: Path, outage_s: float, timeout_s: float) -> None:
+@pytest.mark.parametrize(
+    ("outage_s", "limit"), [(8, {}), (40, {}), (40, {"timeout_s": 15}), (10, {"run_timeout_s": 11})], ids=str
+)
+def test_an_outage_does_not_count_against_a_holder(tmp_path: Path, outage_s: float, limit: dict[str, int]) -> None:
     with started(tmp_path) as receiver:
         cluster, receiver.async_s = receiver.cluster, 10
         for job_id in "ABCDEF":
-            receiver.create(job_id, "async", timeout_s=timeout_s)
+            receiver.create(job_id, "async", **{"timeout_s": 600} | limit)
             receiver.start(job_id)
         cluster.run(1.5)
         for name in NAMES[:2]:

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import asdict, replace
 
 from chaos.fuzz.invariants import check
 from statemachine.model.groups import GroupSpec
-from statemachine.model.records import AttemptOutcome, Run
+from statemachine.model.records import AttemptLease, AttemptOutcome, Run
 from statemachine.model.targets import CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
-from tests.support.statemachine.driver import NOW_MS, Driver
+from statemachine.store.apply_context import ApplyContext
+from tests.support.statemachine.driver import NOW_MS, Driver, open_session
 from tests.support.statemachine.runs import claims, finish, manual, run_now
 
 RUN, NEXT = manual("A", "1"), manual("A", "2")
@@ -22,6 +24,9 @@ TIMEOUT = c.FinishUnconfirmed(**asdict(finish(RUN, AttemptOutcome.TIMED_OUT)))
 LOSS = c.Abandon(**ABOUT, cause="node_shutdown")
 DETACH = c.Detach(**ABOUT, started_ms=NOW_MS, left_ms=7_200_000, heartbeat_ms=10_000, backoff_ms=0)
 CANCEL = c.CancelRun(now_ms=NOW_MS, run_id=RUN)
+LEASED = c.Start(**ABOUT, started_ms=NOW_MS, lease=AttemptLease(length_ms=10_000, host="h"))
+SESSION: dict[str, Any] = {"now_ms": NOW_MS, "node": "n1", "incarnation": 1, "renewal": 0}
+STALL = c.ReportStall(now_ms=NOW_MS, run_id=RUN, reason="stalled")
 
 
 def begin(driver: Driver, limit: int | None = 1, **fields: Any) -> None:
@@ -48,6 +53,7 @@ def release(driver: Driver, after_ms: int) -> Run:
         ([DETACH, CANCEL], "cancelled", "cancelled"),
         ([CANCEL, DETACH], "cancelled", "cancelled"),
         ([replace(DETACH, left_ms=0), c.Release(**ABOUT)], "retrying", "timed_out"),
+        ([LEASED, c.ExpireSession(**SESSION), c.ExpireLeases(**SESSION, run_ids=(RUN,))], "queued", "lost"),
         ([LOSS], "claimed", "lost"),
         ([c.DeleteJob(now_ms=NOW_MS, job_id="A"), TIMEOUT], "retrying", "timed_out"),
     ],
@@ -69,6 +75,37 @@ def test_an_answered_or_unsent_call_frees_the_lock_at_once(owned: Driver, report
     owned.put("B", group="g")  # NEXT would wait for the same destination.
     owned.apply(replace(CANCEL, run_id=NEXT), run_now("B", "1"))
     assert claims(owned.apply(report)) == [("n1", manual("B", "1"))]
+
+
+@pytest.mark.parametrize("target", [HttpTarget(url="http://a"), CommandTarget(argv=("true",))])
+def test_a_quarantined_run_keeps_its_lock_without_its_node(owned: Driver, target: object) -> None:
+    begin(owned, target=target)
+    owned.put("B", group="g")
+    owned.apply(LEASED, run_now("B", "1"), STALL)
+    assert not claims(owned.apply(open_session("n1", 2, slots=8, ahead=0)))
+    assert {release(owned, after_ms).state for after_ms in range(999, 10_000, 1000)} == {"running"}
+    assert release(owned, 10_000).attempts[0].outcome == "lost"
+    other = owned.run(manual("B", "1"))
+    assert owned.apply(finish(other.run_id, token=other.token)).reply.code == "ok"
+    assert owned.run(RUN).reason == "quarantined"
+
+
+def test_a_quarantined_run_is_aborted_if_its_lock_cannot_be_read(owned: Driver) -> None:
+    begin(owned)
+    owned.apply(STALL)
+    with patch.object(ApplyContext, "listed_run", side_effect=KeyError):
+        owned.apply(c.ExpireSession(**SESSION))
+    assert owned.run(RUN).reason == "quarantined"
+
+
+def test_a_run_timeout_is_extended_once_after_an_outage(owned: Driver) -> None:
+    begin(owned, None, run_timeout_s=5)
+    owned.apply(DETACH)
+    for after_ms, state in (3_600_000, "running"), (3_615_000, "running"), (3_630_000, "dead"):
+        now_ms, at_ms = NOW_MS + after_ms, owned.run(RUN).end_by_ms or 0
+        owned.apply(c.SetClock(now_ms=now_ms, epoch=0), c.Deadline(now_ms=now_ms, run_id=RUN, at_ms=at_ms))
+        assert owned.run(RUN).state == state
+        check(owned)
 
 
 def test_a_killed_command_frees_the_lock_at_once(owned: Driver) -> None:

@@ -1053,7 +1053,7 @@ class Model:
         self.revoke_claim(run, command.cause)
         return c.PlainReply()
 
-    def revoke_claim(self, run: Run, cause: str | None = None, *, is_expired: bool = False) -> None:
+    def revoke_claim(self, run: Run, cause: str | None = None) -> None:
         if run.stop == "run_timeout" and run.state is RunState.CLAIMED and not run.has_started:
             run = self.set(run, stop=None)
         if cause is None and run.started_ms is None and (run.commit_start or run.release_ms > self.now_ms):
@@ -1069,7 +1069,7 @@ class Model:
         known_ms = run.started_ms if run.state is RunState.RUNNING or run.delivery == "at_most_once" else None
         lost = self.end_attempt(run, AttemptOutcome.LOST, known_ms, self.now_ms, detail=cause)
         run = self.set(lost, started_ms=run.started_ms)
-        if not is_expired and self.need_of(run).kind == "http" and self.holds_lock(run):
+        if self.need_of(run).kind == "http" and self.holds_lock(run):
             self.keep_lock(run)
         else:
             self.after_loss(run)
@@ -1178,7 +1178,7 @@ class Model:
             return c.PlainReply(code="renewed")
         for run_id in command.run_ids:
             if (run := self.runs[run_id]) in self.claims(command.node, 0):
-                self.revoke_claim(run, "node_shutdown" if session.draining else "lease_expired", is_expired=True)
+                self.revoke_claim(run, "node_shutdown" if session.draining else "lease_expired")
         return c.PlainReply()
 
     def end(self, session: Session) -> None:
@@ -1266,7 +1266,10 @@ class Model:
         if isinstance(run, c.Reply):
             return run
         if run.ending is not None and not has_succeeded:
-            self.free_lock(run, run.ending, command.token)
+            attempt = run.ending.attempt
+            if command.log_node:
+                attempt = replace(attempt, log_node=command.log_node, log_bytes=command.log_bytes)
+            self.free_lock(run, replace(run.ending, attempt=attempt), command.token)
             return c.PlainReply()
         run = self.end_attempt(
             run,
@@ -1283,14 +1286,18 @@ class Model:
         self.after_attempt(run, command.outcome, self.retry_at(command))
         return c.PlainReply()
 
+    def grace_ms(self, run: Run) -> int:
+        _, back_ms = self.absences.outage or (0, 0)
+        if run.lease is None or back_ms <= (run.claimed_ms or 0):
+            return 0
+        return max(back_ms + 30 * SECOND, min(back_ms + run.lease.heartbeat_ms, run.lease.ends_ms))
+
     def expire_lease(self, run: Run) -> c.Reply:
         lease = run.lease
         assert lease is not None
         if self.clock_ms < lease.until_ms:
             return c.PlainReply(code="leased")
-        _, back_ms = self.absences.outage or (0, 0)
-        grace_ms = max(back_ms + 30 * SECOND, min(back_ms + lease.heartbeat_ms, lease.ends_ms))
-        if (run.claimed_ms or 0) < back_ms and self.clock_ms < grace_ms:
+        if self.clock_ms < (grace_ms := self.grace_ms(run)):
             self.set(run, lease=replace(lease, until_ms=grace_ms))
             return c.PlainReply()
         if lease.ending is not None:
@@ -1366,6 +1373,8 @@ class Model:
             return c.PlainReply(code="clock_off")
         if begins:
             self.skip(run, "deadline")
+        elif self.clock_ms < self.grace_ms(run):
+            self.set(run, end_by_ms=self.grace_ms(run))
         else:
             self.stop(run, "run_timeout")
         return c.PlainReply()
