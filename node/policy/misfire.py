@@ -81,10 +81,20 @@ def account_ticks(
             skips.append(skip_range(ticks, due_ms, past_ms, SkipReason.CALENDAR))
             due_ms = ticks.next(skips[-1].until_ms)
             continue
-        is_missed = is_catching_up and due_ms <= late_ms
+        is_missed = is_catching_up and due_ms <= max(late_ms, held_until_ms(job) - jitter_ms)
         runs.append(FireRun(due_ms=due_ms, release_ms=due_ms + jitter_ms, catch_up=is_missed))
         due_ms = ticks.next(_replaced_ms(ticks, due_ms) if due_ms == expected_ms else due_ms)
     return Account(runs=tuple(runs), skips=tuple(skips), next_ms=due_ms)
+
+
+def held_until_ms(job: Job) -> int:
+    """Return the end of the job's last pause or quarantine if its ticks catch up even within their grace, or else -1.
+
+    Those ticks are released together, so an overlap policy would drop all but one.
+    """
+    if job.interruptions and job.misfire_policy == "catch_up" and job.overlap_policy != "allow":
+        return (job.interruptions[-1].until_ms or 0) - 1
+    return -1
 
 
 def _replaced_ms(ticks: Schedule, run_ms: int) -> int:

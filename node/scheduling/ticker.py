@@ -20,7 +20,7 @@ from node.base.config import COVER_MS, NodeConfig
 from node.base.isolation import contain
 from node.cron.schedule import Schedule
 from node.policy.excluded_days import ExcludedDays
-from node.policy.misfire import Account, account_ticks, is_only_backlogged, skip_range, without_recorded
+from node.policy.misfire import Account, account_ticks, held_until_ms, is_only_backlogged, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
 from node.scheduling.due_queue import (
     FIRE_RECORDS_MAX,
@@ -466,7 +466,7 @@ def _interruptions(view: ReadView, now_ms: int) -> list[Interruption]:
 def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, runs_max: int, memo: Memo) -> Account:
     """Return a job's runs and skips up to `until_ms`. Jobs with equal schedules and settings share one result."""
     job, ticks = plan.job, plan.due_ticks
-    rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s)
+    rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s, held_until_ms(job))
     key = (id(ticks), id(plan.excluded), due_ms, until_ms, runs_max, *rules, plan.jitter_ms)
     known = memo.get(key)
     if known is not None:

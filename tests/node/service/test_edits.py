@@ -52,6 +52,17 @@ async def pause_during_catch_up(site: Site, until: str | None = None) -> None:
     assert due_times(site, job)[:20] == missed
 
 
+async def pause_within_the_grace(site: Site, policy: str) -> None:
+    first_ms = site.now_ms() // 1000 * 1000 + 2000
+    fields = CATCH_UP | {"misfire_grace_s": 60, "overlap_policy": policy, "ends_at": rfc3339(first_ms + 3000)}
+    job = await site.create(f"short-{policy}", "300", starts_at=rfc3339(first_ms), **fields)
+    await site.send("POST", f"{job}:pause")
+    await sleep(6)
+    await site.send("POST", f"{job}:resume", FROM_PAUSE)
+    await sleep(3)
+    assert due_times(site, job) == list(range(first_ms, first_ms + 4000, 1000))
+
+
 async def new_schedules_before_due_ticks_are_fired(site: Site, policy: str = "catch_up") -> None:
     first_ms = site.now_ms() // 1000 * 1000 + 2000
     await site.send("POST", "/v1/cluster:pause")
@@ -143,6 +154,7 @@ async def dropped_runs_are_counted(site: Site, operation: str = "delete_job") ->
 INPUTS = [
     label_during_catch_up,
     pause_during_catch_up,
+    *(partial(pause_within_the_grace, policy=policy) for policy in ("skip", "replace", "queue_one")),
     partial(pause_during_catch_up, until="4s"),
     new_schedules_before_due_ticks_are_fired,
     partial(new_schedules_before_due_ticks_are_fired, policy="skip"),
