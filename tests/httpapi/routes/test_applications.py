@@ -101,3 +101,21 @@ async def test_an_open_poll_delays_neither_writes_nor_shutdown(
         await create_job(api)
         await api.app.shutdown()
         assert (await poll)["runs"] == []
+
+
+async def test_output_is_readable_as_soon_as_its_result_is(
+    api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_id = backend.fire((await create_job(api, target=TARGET, schedule=None, run_in=0))["job_id"])
+    await send(api, "POST", f"{SHOP}:poll", POLL)
+    propose, reads = backend.log.propose, []
+
+    async def read_before_the_reply(command: bytes, **options: Any) -> bytes:
+        reply = await propose(command, **options)
+        reads.append(asyncio.create_task(backend.service.logs.read(run_id)))
+        await asyncio.wait(reads, timeout=0.05)
+        return reply
+
+    monkeypatch.setattr(backend.log, "propose", read_before_the_reply)
+    await send(api, "POST", f"{SHOP}:poll", POLL | {"results": [REPORT | {"run_id": run_id, "output": "sent"}]})
+    assert (await reads[0]).output == b"sent"

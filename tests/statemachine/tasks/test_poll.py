@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from node.archive.parquet.columns import runs_of, table_of
 from statemachine.model.groups import GroupSpec
 from statemachine.model.limits import ARGS_BYTES_MAX, LOSSES_MAX, POLL_ARGS_BYTES_MAX
 from statemachine.model.records import AttemptOutcome
@@ -96,6 +97,7 @@ def test_a_repeated_result_moves_only_the_log(shop: Shop) -> None:
     assert (shop.report(run_id, log_bytes=3), shop.report(run_id, "failed")) == (0, None)
     run = shop.driver.run(run_id)
     assert (run.pull.result, [one.log_node for one in run.attempts]) == (b"n1", ["n2"])
+    assert runs_of(table_of([run])) == [run]
 
 
 @pytest.mark.parametrize("sender", [{"team": "u"}, {"application": "sho"}])

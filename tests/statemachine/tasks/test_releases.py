@@ -6,6 +6,7 @@ import pytest
 
 from statemachine.access.idempotency import last_job_key
 from statemachine.model.limits import TEAM_APPLICATIONS_MAX
+from statemachine.model.tasks import task_job_name
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from statemachine.tasks import applications
@@ -77,3 +78,7 @@ def test_the_last_completed_job_of_a_name_is_remembered(shop: Shop) -> None:
         with shop.driver.read_view() as view:
             assert view.idempotency_entry("t", last_job_key("key")).job_id == job_id
     assert len(shop.driver.table("idempotency_times")) == 1
+
+
+def test_a_dotted_task_and_a_key_get_different_job_names() -> None:
+    assert (task_job_name("shop", "a.b"), task_job_name("shop", "a", "b")) == ("shop.a:b", "shop.a.b")
