@@ -167,9 +167,7 @@ MUTANTS: dict[str, Mutant] = {
     "repeated-put-runs-again": Mutant(
         "statemachine.jobs.completed:record_completion", "job.is_put_by_name", "False", NAMES
     ),
-    "unchanged-put-is-written": Mutant(
-        "node.service.jobs:Jobs._plan", "is_same_definition(job, stored)", "False", FUZZ
-    ),
+    "unchanged-put-is-written": Mutant("node.service.jobs:Jobs.plan", "is_same_definition(job, stored)", "False", FUZZ),
     # Job history
     "history-loses-author": Mutant("statemachine.jobs.crud:_replace", "ctx.caller", "None", FUZZ),
     "rollback-undoes-every-edit": Mutant("node.interface.edits:find_pair", "edits[-1]", "edits[0]", FUZZ),
@@ -213,7 +211,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.history.notifications:_end_events", "consecutive_failures >=", "consecutive_failures >"
     ),
     # Health and alerts
-    "waiting-job-stays-healthy": Mutant("statemachine.history.lateness:_check", "_mark_job(ctx, job, run)", "pass"),
+    "waiting-job-stays-healthy": Mutant("statemachine.history.lateness:note_late", "_mark_job(ctx, job, run)", "pass"),
     "failing-job-stays-healthy": Mutant(
         "statemachine.model.health:health_of", "if stats.failed_attempts:", "if False:"
     ),

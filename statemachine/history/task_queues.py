@@ -8,17 +8,20 @@ from statemachine.history.lateness import note_late, queued_since_ms
 from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS, STALL_ROWS_MAX
 from statemachine.runs.lifecycle import with_wait
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, SEPARATOR
-from statemachine.store.tables import LATE_TASKS_KEY
+from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, SEPARATOR, U64
+from statemachine.store.tables import LATE_TASKS_KEY, TASKS_SCANNED_KEY
 from statemachine.store.tasks import QueueRow
 from statemachine.tasks.applications import has_worker
 from statemachine.tasks.waits import current_run, end_if_abandoned, task_wait
 
 
 def scan_task_queues(ctx: ApplyContext) -> None:
-    """Continue the scan with the next few teams."""
+    """Continue the scan with the next few teams, at most once a second: busy workers cause far more maintenance."""
     if not ctx.transaction.count(ctx.tables.task_queue) or ctx.scheduling.pause is not None:
         return
+    if abs(ctx.now_ms - ctx.transaction.number(TASKS_SCANNED_KEY, ctx.tables.meta)) < LATE_THRESHOLD_MS:
+        return
+    ctx.transaction.put(TASKS_SCANNED_KEY, U64.pack(ctx.now_ms), db=ctx.tables.meta)
     cursor, start = ctx.transaction.cursor(db=ctx.tables.task_queue), _position(ctx, b"")
     teams: list[bytes] = []
     while len(teams) < LATE_ROWS_MAX // STALL_ROWS_MAX and (cursor.set_range(start) or cursor.first()):

@@ -42,7 +42,7 @@ async def test_node_publishes_its_tags_and_slots_by_target_type(tmp_path: Path) 
         node.node.runtime.stop()
         await working
     assert view.tags == {"zone": "eu"}
-    assert view.kind_slots == {"http": 3, "container": 0, "command": 0, "kubernetes": 0}
+    assert view.kind_slots == {"http": 3, "container": 0, "command": 0, "kubernetes": 0, "task": 0}
 
 
 async def test_exhausted_team_quota_is_explained(live: LiveNode) -> None:

@@ -50,6 +50,8 @@ def test_a_long_queue_does_not_hide_the_late_jobs_of_other_teams(shop: Shop) -> 
     for team in "bcdefghijk":
         shop.queue(team, team=team)
     shop.wait(61, scans=2)
+    assert len(shop.driver.table("late_jobs")) == 8  # The second scan came too soon.
+    shop.wait(1)
     assert len(shop.driver.table("late_jobs")) == 11
 
 
