@@ -178,7 +178,7 @@ class History:
         for run in self.shop.poll(worker=self.random.choice("vw"), capacity=self.random.randint(1, 3)).runs:
             assert run.token > self.tokens[run.run_id] and run.run_id not in self.cancelled
             self.tokens[run.run_id], self.working[run] = run.token, self.shop.now_ms + 10_000
-        assert sum(run.task == "a" for run in self.working) <= 2
+        assert sum(run.task == "a" for run in self.working) <= 1
         assert len({run.run_id for run in self.working}) == len(self.working)
 
     def report(self) -> None:
@@ -205,7 +205,7 @@ class History:
 
 @pytest.mark.parametrize("seed", [*range(3), *long_cases(*range(3, 100))])
 def test_limits_hold_and_no_run_is_lost_in_a_random_history(shop: Shop, seed: int) -> None:
-    shop.register(tasks={"a": 2})
+    shop.register(tasks={"a": 1})
     shop.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=2))
     one = History(shop, seed)
     steps = [one.queue, one.take, one.report, one.edit, one.wait, one.cancel]
