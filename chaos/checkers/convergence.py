@@ -8,6 +8,7 @@ from itertools import pairwise
 
 from chaos.history.events import (
     PROCESS_NAMES,
+    Completed,
     FinalState,
     History,
     Operation,
@@ -16,7 +17,7 @@ from chaos.history.events import (
     SessionOpened,
     Violation,
 )
-from chaos.history.queries import latest_state, redriven_runs
+from chaos.history.queries import accepted_claims, latest_state, pulled_claims, redriven_runs
 from chaos.workload.hostile import STALL_TIMEOUT_S
 from chaos.workload.requests import REQUEST_TIMEOUT_S, RETRIES_MAX, RETRY_DELAY_S
 from statemachine.model.records import FINAL_STATES, Run
@@ -35,6 +36,8 @@ CAUGHT_UP_S = 30.0
 """Time after healing for every node to catch up."""
 DRAINED_S = 30.0
 """Time after healing to start all runs that were released before it."""
+DEAD_WORKER_S = 30.0 + LEADER_S
+"""Time after healing for which a dead worker may keep its task: the documented lease after an outage."""
 DRAIN_EXIT_S = 15.0
 """Upper bound on the time that a draining node takes to exit."""
 LEADER_CHANGES_MAX = 1
@@ -76,7 +79,7 @@ def no_stuck_runs(history: History) -> Iterator[Violation]:
             if run.waits_for_resume and (job := state.jobs[run.job_id]).paused_ms and not job.deleted_ms:
                 continue
             stuck_s = history.healthy_s_since(run.release_ms)
-            if stuck_s > SETTLED_S + _lock_kept_s(state, run):
+            if stuck_s > SETTLED_S + _lock_kept_s(state, run) + _dead_worker_s(history, run):
                 message = f"{state.node}: run {run.run_id} is stuck in {run.state.value} for {stuck_s:.0f} s"
                 yield Violation("at-least-once", message)
 
@@ -87,6 +90,22 @@ def _lock_kept_s(state: FinalState, run: Run) -> float:
     if job is None or job.target_type != "http" or not (run.exclusive or job.group):
         return 0
     return job.lease_s * (sum(one.outcome in ("timed_out", "lost") for one in run.attempts) + (run.ending is not None))
+
+
+def _dead_worker_s(history: History, run: Run) -> float:
+    """Return for how long after healing an attempt of the run's task was leased to a worker that never reported."""
+    state = latest_state(history)
+    if (job := state.jobs.get(run.job_id)) is None or job.target_type != "task":
+        return 0
+    reported, healed_ms = accepted_claims(history, Completed), history.wall_ms(history.healed_s)
+    ends_ms = (
+        attempt.finished_ms or 0
+        for key, claim in pulled_claims(history).items()
+        if key not in reported and claim.run_id in state.runs and state.jobs[claim.job_id].target == job.target
+        for attempt in state.runs[claim.run_id].attempts
+        if attempt.attempt == claim.attempt
+    )
+    return min((max([healed_ms, *ends_ms]) - healed_ms) / 1000, DEAD_WORKER_S)
 
 
 def acknowledged_writes_are_durable(history: History) -> Iterator[Violation]:
@@ -148,7 +167,7 @@ def backlog_drains(history: History) -> Iterator[Violation]:
         run = runs.get(run_id)
         if run is None or run.release_ms >= history.wall_ms(history.healed_s):
             continue
-        if started_s - history.healed_s > DRAINED_S:
+        if started_s - history.healed_s > DRAINED_S + _dead_worker_s(history, run):
             message = (
                 f"run {run_id} was released before healing at {history.healed_s:.3f}, but started at {started_s:.3f}"
             )

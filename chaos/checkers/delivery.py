@@ -76,7 +76,7 @@ class _Claim:
     @property
     def is_lost(self) -> bool:
         """True if no result was accepted for this claim, even if the claim is still held."""
-        return self.report is None or (isinstance(self.report, Finished) and self.report.outcome == "lost")
+        return self.report is None or (isinstance(self.report, Finished | Completed) and self.report.outcome == "lost")
 
 
 @dataclass(kw_only=True, slots=True)

@@ -30,7 +30,7 @@ from chaos.history.events import (
     Violation,
     Withdrawn,
 )
-from chaos.history.queries import jobs_with_constant, latest_state, redriven_runs
+from chaos.history.queries import jobs_with_constant, latest_state, pulled_claims, redriven_runs
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
 
 REASONS = frozenset(reason.value for reason in SkipReason)
@@ -70,6 +70,7 @@ def calls_do_not_overlap(history: History) -> Iterator[Violation]:
     """
     ends_s = {(end.run_id, end.token): end.at_s for end in history.call_ends}
     completed = {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed)}
+    completed -= pulled_claims(history).keys()
     previous: dict[str, TargetCall] = {}
     for call in exclusive_calls(history):
         other, previous[call.job_id] = previous.get(call.job_id), call

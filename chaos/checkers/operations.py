@@ -21,7 +21,17 @@ from chaos.history.events import (
     TargetCall,
     Violation,
 )
-from chaos.history.queries import accepted_claims, acknowledged, claims_of, first_deliveries, first_tries, latest_state
+from chaos.history.queries import (
+    accepted_claims,
+    acknowledged,
+    claims_of,
+    first_deliveries,
+    first_tries,
+    latest_state,
+    leased_claims,
+    pulled_claims,
+    with_pulls_as_calls,
+)
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 
 CHANGES = ("pause", "resume", "update")
@@ -51,13 +61,15 @@ def cancelled_runs_stop(history: History) -> Iterator[Violation]:
     """Check that once a cancellation is acknowledged as effective, no attempt of the run starts or is still running.
 
     A suspended node may kill its attempt when it resumes. Requests that a killed node had already sent are exempt, and
-    so is a completed attempt whose 202 response is still in flight.
+    so is a completed attempt whose 202 response is still in flight. A task without a lock stops at its next heartbeat.
     """
+    stoppable = leased_claims(history) & {(call.run_id, call.token) for call in history.calls}
+    exempt = accepted_claims(history, Completed) | (pulled_claims(history).keys() - stoppable)
+    history = with_pulls_as_calls(history)
     effects: defaultdict[str, list[TargetCall]] = defaultdict(list)
     for call in history.calls:
         effects[call.run_id].append(call)
     ends = {(end.run_id, end.token, end.node): end.at_s for end in history.call_ends}
-    completed = accepted_claims(history, Completed)
     for cancel in acknowledged(history, "cancel"):
         if not cancel.effective:
             continue
@@ -66,7 +78,7 @@ def cancelled_runs_stop(history: History) -> Iterator[Violation]:
             if call.at_s > cancel.ended_s:
                 message = f"run {call.run_id} started at {call.at_s:.3f}, after its cancel at {cancel.ended_s:.3f}"
                 yield Violation("effective-changes", message)
-            elif (call.run_id, call.token) in completed:
+            elif (call.run_id, call.token) in exempt:
                 continue
             elif ended_s > _kill_deadline_s(history, cancel, call) and not history.went_down(
                 call.node, call.at_s, ended_s
@@ -88,7 +100,7 @@ def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
     """
     runs = latest_state(history).runs
     claims = claims_of(history)
-    for change, call in _calls_after_changes(history, history.calls):
+    for change, call in _calls_after_changes(history, with_pulls_as_calls(history).calls):
         claim = claims.get((call.run_id, call.token))
         use_run = claim is None or history.is_preempted_start(call.node, call.at_s, claim.release_ms)
         started = runs.get(call.run_id) if use_run else claim
@@ -103,7 +115,7 @@ def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
 def paused_jobs_start_no_ticks(history: History) -> Iterator[Violation]:
     """Check that no scheduled run starts between an effective pause and the next change request."""
     runs = latest_state(history).runs
-    for change, call in _calls_after_changes(history, first_tries(history)):
+    for change, call in _calls_after_changes(history, first_tries(with_pulls_as_calls(history))):
         run = runs.get(call.run_id)
         if change.kind != "pause" or run is None or run.kind is not RunKind.SCHEDULED:
             continue
@@ -117,7 +129,7 @@ def paused_cluster_starts_nothing(history: History) -> Iterator[Violation]:
     resumes_s = [op.invoked_s for op in history.operations if op.kind == "resume_cluster"]
     for pause in acknowledged(history, "pause_cluster"):
         until_s = min((at_s for at_s in resumes_s if at_s > pause.invoked_s), default=history.end_s)
-        for call in history.calls:
+        for call in with_pulls_as_calls(history).calls:
             if pause.ended_s + IN_FLIGHT_S < call.at_s < until_s:
                 message = f"run {call.run_id} started at {call.at_s:.3f}, after the pause at {pause.ended_s:.3f}"
                 yield Violation("effective-changes", message)
@@ -126,7 +138,7 @@ def paused_cluster_starts_nothing(history: History) -> Iterator[Violation]:
 def deleted_jobs_start_nothing(history: History) -> Iterator[Violation]:
     """Check that no run of a job has its first delivery after the job's deletion is acknowledged."""
     deleted = {op.subject: op.ended_s for op in acknowledged(history, "delete") if op.effective is not False}
-    for call in first_deliveries(history):
+    for call in first_deliveries(with_pulls_as_calls(history)):
         deleted_s = deleted.get(call.job_id)
         if deleted_s is not None and call.at_s > deleted_s:
             message = f"run {call.run_id} started at {call.at_s:.3f}, after its job was deleted at {deleted_s:.3f}"

@@ -204,7 +204,7 @@ def _distribution(delays_s: Iterable[float]) -> StartDelay:
 
 
 def start_delays(history: History) -> Iterator[tuple[float, float]]:
-    """Yield (release time, start delay) in seconds for each first delivery, excluding the hostile team's."""
+    """Yield (release time, start delay) in seconds for each first delivery, except of tasks and hostile jobs."""
     return ((release_s, late_s) for _, release_s, late_s in _first_starts(history))
 
 
@@ -213,7 +213,7 @@ def _first_starts(history: History) -> Iterator[tuple[str, float, float]]:
     hostile = set(latest_state(history).hostile_jobs)
     for call in first_deliveries(history):
         claim = claims.get((call.run_id, call.token))
-        if claim is not None and call.job_id not in hostile:
+        if claim is not None and not claim.is_pulled and call.job_id not in hostile:
             release_s = (claim.release_ms - history.epoch_ms) / 1000
             yield call.run_id, release_s, (history.wall_ms(call.at_s) - claim.release_ms) / 1000
 

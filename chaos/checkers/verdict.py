@@ -21,6 +21,7 @@ from chaos.checkers import (
     reads,
     retention,
     stops,
+    tasks,
     ticks,
     timing,
 )
@@ -45,7 +46,7 @@ from chaos.history.events import (
     Truth,
     Violation,
 )
-from chaos.history.queries import leased_claims
+from chaos.history.queries import leased_claims, pulled_claims
 from statemachine.model.records import RunState
 
 Checker = Callable[[History], Iterator[Violation]]
@@ -159,6 +160,10 @@ def _calls(history: History) -> int:
     return len(history.calls)
 
 
+def _pulls(history: History) -> int:
+    return len(pulled_claims(history))
+
+
 def _group_calls(history: History) -> int:
     return sum(map(len, groups.attempts_by_group(history).values()))
 
@@ -209,6 +214,7 @@ CHECKS: tuple[Check, ...] = (
     Check("at-least-once", delivery.retries_stay_within_budget, _calls, "target calls"),
     Check("at-least-once", delivery.refused_runs_are_not_retried, delivery.refused_retries, "refused retries"),
     Check("at-least-once", delivery.at_most_once_is_not_repeated, delivery.at_most_once_calls, "at_most_once calls"),
+    Check("at-least-once", tasks.repeated_tasks_have_a_cause, _pulls, "pulled runs"),
     Check("at-least-once", attempts.successes_match_target, _runs(RunState.SUCCEEDED), "successful runs"),
     Check("at-least-once", attempts.attempts_are_sequential, _runs(), "stored runs"),
     Check("at-least-once", attempts.completions_are_durable, _operations("complete"), "acknowledged completions"),
@@ -257,6 +263,7 @@ CHECKS: tuple[Check, ...] = (
     Check("concurrency-limits", dispatch.catch_up_runs_in_order, _catch_up_runs, "catch-up runs"),
     Check("concurrency-limits", groups.groups_stay_within_max_concurrent, _group_calls, "calls in groups"),
     Check("concurrency-limits", groups.groups_stay_within_rate, _group_calls, "calls in groups"),
+    Check("concurrency-limits", tasks.tasks_stay_within_max_concurrent, _pulls, "pulled runs"),
     Check("effective-changes", groups.paused_groups_start_nothing, _group_calls, "calls in groups"),
     Check("effective-changes", operations.cancels_are_durable, _operations("cancel"), "cancels"),
     Check("effective-changes", operations.cancelled_runs_stop, _operations("cancel"), "cancels"),

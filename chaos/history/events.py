@@ -225,7 +225,7 @@ class Fired:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Claimed:
-    """Dispatch of a run to a session."""
+    """Dispatch of a run to a session, or to the task worker `node` if `is_pulled`."""
 
     index: int
     at_s: float
@@ -238,11 +238,12 @@ class Claimed:
     release_ms: int
     job_version: int
     """Version of the job definition that the node runs. A later claim of the same run may have a newer one."""
+    is_pulled: bool = False
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Started:
-    """The start of an attempt was committed. If `leased`, the attempt may outlast its session."""
+    """The start of an attempt was committed. If `leased`, the attempt may outlast its session, but not its lease."""
 
     index: int
     run_id: str
@@ -653,7 +654,7 @@ class History:
     """Applied index of each real node before the final shutdown, during which some go on for longer than others."""
     verification: Sequence[VerificationResponse] = field(default=())
     """The pages of `horae verify` at the end."""
-    recorded_targets: Sequence[str] = field(default=("http", "noop", "command"))
+    recorded_targets: Sequence[str] = field(default=("http", "noop", "command", "task"))
     """Target types whose calls are recorded."""
     preemptive_pauses: bool = False
     """True if a node can be suspended between a check and the next step, as a real process can."""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from chaos.history.events import (
+    OBSERVATION_LAG_S,
     Claimed,
     Completed,
     Detached,
@@ -37,6 +39,26 @@ def redriven_runs(history: History) -> set[str]:
 def claims_of(history: History) -> dict[tuple[str, int], Claimed]:
     """Map (run ID, token) to the claim."""
     return {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
+
+
+def pulled_claims(history: History) -> dict[tuple[str, int], Claimed]:
+    """Map (run ID, token) to each claim that a task worker took."""
+    return {key: claim for key, claim in claims_of(history).items() if claim.is_pulled}
+
+
+def with_pulls_as_calls(history: History) -> History:
+    """Return the history in which a task starts when its poll commits, because no change can recall the response."""
+    pulled = pulled_claims(history)
+    lag_s = OBSERVATION_LAG_S if history.metadata and history.metadata.harness == "live" else 0.0
+    pulls = (
+        TargetCall(
+            at_s=one.at_s - lag_s, node=one.node, run_id=run_id, job_id=one.job_id, attempt=one.attempt, token=token
+        )
+        for (run_id, token), one in pulled.items()
+    )
+    return replace(
+        history, calls=[*(call for call in history.calls if (call.run_id, call.token) not in pulled), *pulls]
+    )
 
 
 def accepted_claims(history: History, kind: type[Finished | Completed | Withdrawn | Detached]) -> set[tuple[str, int]]:

@@ -6,8 +6,10 @@ Each node runs in its own network namespace, or all run on loopback.
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import shutil
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
@@ -16,8 +18,9 @@ from typing import Any
 
 import aiohttp
 
+import horae_sdk
 from chaos.history.events import LeaderObserved, Operation, Sample
-from chaos.live import sink, slow_syncs
+from chaos.live import application, sink, slow_syncs
 from chaos.live.clock import delete_stale_faketime_files, faketime_environment, libfaketime, write_offset
 from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, log_in, open_session
@@ -28,6 +31,7 @@ from chaos.recording.archived import missing_files
 from chaos.recording.replica_log import Replica, SharedLog
 from chaos.workload.jobs import PINNED_TAGS
 from chaos.workload.requests import NodeUnreachable
+from chaos.workload.tasks import TASK_WORKERS
 from executor.base.helper_process import module_command
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.interface.errors import HoraeError
@@ -60,6 +64,7 @@ NODE_FLAGS = (
     *("--raft-log-mib", str(RAFT_LOG_MIB), "--archive-after-s", "30", "--archive-wait-s", "2"),
 )
 WORKER_FLAGS = ("--insecure", "--slots", str(WORKER_SLOTS), "--shutdown-timeout", "5")
+TASK_WORKER_ARGUMENTS = ("worker", f"{application.__name__}:load", "--concurrency", "2", "--grace", "1")
 
 
 class LiveCluster:
@@ -76,6 +81,8 @@ class LiveCluster:
         """The environment variables that make Python import the build in `plan.upgrade_to`."""
         self.nodes: dict[str, LiveNode] = {}
         self.workers: dict[str, LiveNode] = {}
+        self.task_workers: dict[str, LiveNode] = {}
+        """The SDK's workers. They reach the members as the clients do, so partitions do not cut them off."""
         self.replicas: dict[str, Replica] = {}
         self.disks: dict[str, SmallDisk] = {}
         self.clock_offsets: dict[str, float] = {}
@@ -238,10 +245,33 @@ class LiveCluster:
             for worker in self.workers.values():
                 await self.issue_token(worker, rng)
                 worker.up()
+            # The standalone binary cannot start the SDK's child interpreters.
+            if self.workers and not self._plan.hostile and not getattr(sys, "frozen", False):
+                await self._start_task_workers(rng)
         except FaultFailed as error:
             raise TimeoutError(f"the workers could not be started: {error}") from None
         if not await self.wait_workers():
             raise TimeoutError(f"the workers did not become ready within {READY_S:g} s; check their logs")
+
+    async def _start_task_workers(self, rng: random.Random) -> None:
+        created = await self.retry_request(rng, "POST", "/v1/tokens", {"role": "editor", "team": "default"})
+        urls = [node.place.url for node in self.nodes.values()]
+        sdk_path = str(Path(horae_sdk.__file__).parents[1])  # The server's wheel does not put its copy on the path.
+        for name in TASK_WORKERS:
+            urls = [*urls[1:], urls[0]]
+            environment = {
+                "HORAE_URL": ",".join(urls),
+                "HORAE_TOKEN": created["token"],
+                "no_proxy": "*",
+                "PYTHONPATH": os.pathsep.join(filter(None, (sdk_path, os.environ.get("PYTHONPATH")))),
+                application.SINK_VARIABLE: self.sink_url.removeprefix("http://"),
+            }
+            place, command = NodePlace(root=self.root, name=name), module_command("horae_sdk", *TASK_WORKER_ARGUMENTS)
+            self.task_workers[name] = worker = LiveNode(
+                place, command, environment=environment, enter=None, now=self.now
+            )
+            self._stack.push_async_callback(worker.close)
+            worker.up()
 
     async def issue_token(self, worker: LiveNode, rng: random.Random) -> None:
         """Create the token of a worker's next start. Raises FaultFailed."""
@@ -438,18 +468,17 @@ class LiveCluster:
 
     def check_exits(self) -> None:
         """Report each new node exit that no injected fault explains."""
-        for name, node in self.processes.items():
+        for name, node in (self.processes | self.task_workers).items():
             for end in node.exits[self._exits_seen.get(name, 0) :]:
-                if end.code not in (0, -9) and not self._is_expected(end):
+                if end.code not in (0, -9) and not self._is_expected(node, end):
                     self.errors.append(
                         f"{name} exited unexpectedly with code {end.code} at {end.at_s:.1f} s; see its log"
                     )
             self._exits_seen[name] = len(node.exits)
 
-    def _is_expected(self, end: Exit) -> bool:
+    def _is_expected(self, node: LiveNode, end: Exit) -> bool:
         return any(
-            name == end.node
-            and from_s <= end.at_s <= from_s + seconds + self.processes[name].paused_s(from_s, end.at_s)
+            name == end.node and from_s <= end.at_s <= from_s + seconds + node.paused_s(from_s, end.at_s)
             for name, from_s, seconds in self._expected_exits
         )
 

@@ -42,6 +42,7 @@ from chaos.workload.hostile import HostileWorkload
 from chaos.workload.jobs import ABSENT_TAGGED, PINNED_TAGS
 from chaos.workload.observer import Observer
 from chaos.workload.requests import Call, NodeUnreachable, Send
+from chaos.workload.tasks import hold_lock, use_tasks
 from node.base.clock import SystemClock, rfc3339
 from node.interface.responses import VerificationResponse
 
@@ -150,15 +151,17 @@ class LiveRun:
         names = tuple(cluster.nodes)
         clients = [
             LiveClient(f"c{number}", names, reach, cluster.now, random.Random(rng.random()), self._epoch_ms)
-            for number in range(CLIENTS + 1)
+            for number in range(CLIENTS + 3)
         ]
         self._clients += clients
         for client in clients:
             client.sink_url = cluster.sink_url
         pinned = ABSENT_TAGGED in self._plan.nemeses
+        owner, task_user, lock_holder = clients[CLIENTS:]
         works = [
-            *(client.work(every_s, JOBS_PER_CLIENT, pinned=pinned) for client in clients[:-1]),
-            clients[-1].keep_stopped_jobs(),
+            *(client.work(every_s, JOBS_PER_CLIENT, pinned=pinned) for client in clients[:CLIENTS]),
+            owner.keep_stopped_jobs(),
+            *((use_tasks(task_user, rng), hold_lock(lock_holder)) if cluster.task_workers else ()),
         ]
         return [asyncio.create_task(work) for work in works]
 
@@ -168,7 +171,7 @@ class LiveRun:
         The cluster counts as healed once every process responds, because Python's start-up time is not under test.
         """
         cluster = self._cluster
-        for node in cluster.processes.values():
+        for node in (cluster.processes | cluster.task_workers).values():
             node.resume()
             node.up()
         if not await cluster.wait_responding(READY_S):
@@ -239,7 +242,7 @@ class LiveRun:
         cluster.check_exits()
         self._progress(f"{cluster.now():7.1f} s  stopping")
         self._indexes_before_stop = [cluster.applied(name) for name in cluster.nodes]
-        for nodes in (cluster.workers, cluster.nodes):
+        for nodes in (cluster.workers | cluster.task_workers, cluster.nodes):
             left = await asyncio.gather(*(node.stop() for node in nodes.values()))
             for name, in_time in zip(nodes, left, strict=True):
                 if not in_time:
@@ -297,7 +300,7 @@ class LiveRun:
             caught_up_s=self._caught_up_s,
             indexes_before_stop=self._indexes_before_stop,
             verification=self._verification,
-            recorded_targets=("http",),
+            recorded_targets=("http", "task"),
             preemptive_pauses=True,
             metadata=Metadata(
                 harness="live",

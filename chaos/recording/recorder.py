@@ -7,7 +7,7 @@ index becomes history events; later applies are compared with it.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from hashlib import blake2b
 from typing import Any
@@ -49,6 +49,8 @@ from statemachine.queries.read_view import ReadView
 from statemachine.recovery.rollback import ApplyFailure
 
 REPORTS_KEPT = 200
+RunOf = Callable[[str], Run | None]
+"""Function that reads a run as the entry has left it."""
 
 
 class PrunedRecords:
@@ -106,6 +108,7 @@ class TruthLog:
         self._on_entry = on_entry
         self._digests: dict[int, bytes] = {}
         self._proposal_ids: set[tuple[str, int, int]] = set()
+        self._pulled: set[tuple[str, int, str, int]] = set()
 
     @property
     def last_index(self) -> int:
@@ -115,7 +118,7 @@ class TruthLog:
         text = f"{failure.operation} raised {failure.error!r} at index {failure.log_index} (job {failure.job_id})"
         self.failures.setdefault(failure.log_index, text)
 
-    def applied(self, node: str, index: int, proposal: Proposal | None, applied: Applied) -> None:
+    def applied(self, node: str, index: int, proposal: Proposal | None, applied: Applied, run_of: RunOf) -> None:
         """Record the first apply of an index, or compare a later one with it."""
         digest = _digest(proposal, applied)
         known = self._digests.setdefault(index, digest)
@@ -126,9 +129,9 @@ class TruthLog:
         elif known is digest:
             self._on_entry(digest)
             if proposal is not None:
-                self._record(index, proposal, applied)
+                self._record(index, proposal, applied, run_of)
 
-    def _record(self, index: int, proposal: Proposal, applied: Applied) -> None:
+    def _record(self, index: int, proposal: Proposal, applied: Applied, run_of: RunOf) -> None:
         name = (proposal.node, proposal.incarnation, proposal.seq)
         if name in self._proposal_ids:
             return  # A duplicate proposal gets the cached reply and has no effect.
@@ -138,6 +141,8 @@ class TruthLog:
             command, token_id = _unwrap(content)
             if isinstance(command, c.Finish):
                 self.reports.append(content)
+            if isinstance(command, c.PollTasks) and isinstance(polled := decode_reply(reply), c.PollReply):
+                self.truth.extend(self._of_poll(index, command, polled, run_of))
             commanded |= _jobs_changed_by(command)
             self.truth.extend(_of_command(index, self._now(), command, decode_reply(reply), token_id))
         for event in applied.events:
@@ -147,6 +152,33 @@ class TruthLog:
                     self.on_claimed(entry)
         self.truth.extend(self.pruned_records.events(index, self._now(), applied))
         self.truth.extend(self.archive.events(index, self._now(), proposal, applied))
+
+    def _of_poll(self, index: int, command: c.PollTasks, reply: c.PollReply, run_of: RunOf) -> Iterator[Truth]:
+        for result, log in zip(command.results, reply.logs, strict=True):
+            outcome = "lost" if result.outcome == "interrupted" else result.outcome
+            code = "fenced" if log is None else "ok"
+            yield Completed(index=index, run_id=result.run_id, token=result.token, outcome=outcome, code=code)
+        for taken in reply.runs:
+            if (key := (command.worker, command.sequence, taken.run_id, taken.token)) in self._pulled:
+                continue  # A repeated poll gets the same runs.
+            self._pulled.add(key)
+            run = run_of(taken.run_id)
+            assert run is not None
+            yield Claimed(
+                index=index,
+                at_s=self._now(),
+                run_id=run.run_id,
+                job_id=run.job_id,
+                token=taken.token,
+                attempt=taken.attempt,
+                node=command.worker,
+                session=0,
+                release_ms=run.release_ms,
+                job_version=run.job_version,
+                is_pulled=True,
+            )
+            # Only a lock obliges a worker to stop at the end of its lease.
+            yield Started(index=index, run_id=run.run_id, token=taken.token, leased=taken.holds_lock)
 
 
 class RecordingMachine(Machine):
@@ -165,7 +197,7 @@ class RecordingMachine(Machine):
         applied: Any = super().apply(transaction, index=index, proposal=proposal)
         self._log.archive.after_apply(self, transaction)
         self._charge()
-        self._log.applied(self._node, index, proposal, applied)
+        self._log.applied(self._node, index, proposal, applied, lambda run_id: view_of(self, transaction).run(run_id))
         return applied
 
 

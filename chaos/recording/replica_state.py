@@ -108,7 +108,9 @@ def _unfinished(view: ReadView, job_ids: Iterable[str], released_before_ms: int)
 
 
 def _is_unfinished(run: Run | None, released_before_ms: int) -> bool:
-    return run is not None and run.state not in FINAL_STATES and run.release_ms < released_before_ms
+    if run is None or run.waits_for_resume:  # No client resumes a job after the faults.
+        return False
+    return run.state not in FINAL_STATES and run.release_ms < released_before_ms
 
 
 class Backlog:

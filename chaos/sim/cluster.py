@@ -22,6 +22,7 @@ from chaos.sim.environment.world import World
 from chaos.sim.faults import LEARNER, FaultInjector
 from chaos.sim.hosts.host import Host
 from chaos.sim.hosts.node import SimulatedNode
+from chaos.sim.hosts.task_worker import SimulatedTaskWorker
 from chaos.sim.hosts.worker import SimulatedWorker
 from chaos.sim.plan import HEAL_S, Plan
 from chaos.workload.completions import finish_attempt
@@ -32,6 +33,7 @@ from chaos.workload.leases import EDITOR_CLIENTS, LONG_JOBS, keep_changing, run_
 from chaos.workload.names import CONTENDERS, NameClient
 from chaos.workload.observer import Observer
 from chaos.workload.requests import Call, Requests
+from chaos.workload.tasks import TASK_WORKERS, hold_lock, use_tasks
 from chaos.workload.workload import Client
 from executor.base.interface import Assignment
 from node.base.isolation import error_counts
@@ -179,7 +181,14 @@ class SimulatedCluster:
         works = [client.work(self.plan.call_every_s, jobs, pinned=pinned) for client in clients[:CLIENTS]]
         self.clients.append(owner := self._client(len(clients)))
         works.append(owner.keep_stopped_jobs())
-        return works + [client.read_only(READ_EVERY_S) for client in clients[CLIENTS:]]
+        return works + [client.read_only(READ_EVERY_S) for client in clients[CLIENTS:]] + self._task_workload()
+
+    def _task_workload(self) -> list[Coroutine[None, None, None]]:
+        user, holder = (self._client(len(self.clients) + number) for number in range(2))
+        self.clients += [user, holder]
+        workers = [SimulatedTaskWorker(name, self.world, self.call_node) for name in TASK_WORKERS]
+        self.faults.task_workers += workers
+        return [use_tasks(user, self.world.rng("tasks")), hold_lock(holder), *(worker.run() for worker in workers)]
 
     def _lease_workload(self) -> list[Coroutine[None, None, None]]:
         clients = [self._client(number) for number in range(LONG_JOBS + EDITOR_CLIENTS)]

@@ -20,6 +20,7 @@ from chaos.sim.environment.world import World
 from chaos.sim.hosts.host import Host
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.hosts.raft_process import BEFORE_APPEND, EDGES, MOMENTS, CrashPoint, RaftProcess
+from chaos.sim.hosts.task_worker import SimulatedTaskWorker
 from chaos.sim.hosts.worker import SimulatedWorker
 from chaos.workload.jobs import ABSENT_S, ABSENT_TAGGED
 from executor.http.dialer import CONNECT_TIMEOUT_S
@@ -73,6 +74,7 @@ WORKER_PAUSES_S = (0.5, 4.0, 9.0)
 REMOVAL_RATE = 0.4
 """Probability that a `learner` fault removes the learner permanently, if the plan allows that."""
 LEARNER_FAULTS = ("is killed", "is restarted", "is paused", "is cut off", "loses its disk")
+TASK_WORKER_AWAY_S = (0.5, 6.0, 14.0)
 WORKER_FAULTS = (
     *("is killed", "is killed in a call", "is removed", "reboots", "is restarted", "is paused", "is cut off"),
     *("is cut off from its member", "has its member killed", "has its member paused", "has its token revoked"),
@@ -92,6 +94,7 @@ class FaultInjector:
         self.world = world
         self.nodes = nodes
         self.workers = workers
+        self.task_workers: list[SimulatedTaskWorker] = []
         self.rng = self.world.rng("fault", "none yet")
         """Random generator of the current fault. Do not use it in a delayed step: the next fault replaces it."""
         self.skewed_node: SimulatedNode | None = None
@@ -675,10 +678,16 @@ def learner(faults: FaultInjector) -> str:
 
 
 def worker(faults: FaultInjector) -> str:
-    """Inject one of WORKER_FAULTS into a stateless worker, or into the member that it is connected to."""
+    """Inject one of WORKER_FAULTS into a stateless worker, or into the member that it is connected to.
+
+    A task worker is also killed or suspended.
+    """
     rng = faults.rng
     which, pick, edge = rng.choice(WORKER_FAULTS), rng.random(), rng.choice(TARGET_CRASH_POINTS)
     cut_s, pause_s, by_s = rng.choice(WORKER_CUTS_S), rng.choice(WORKER_PAUSES_S), rng.choice(JUMPS_S)
+    if faults.task_workers:
+        victim = rng.choice(faults.task_workers)
+        rng.choice((victim.kill, victim.suspend))(rng.choice(TASK_WORKER_AWAY_S))
     if not faults.workers:
         return "skipped"
     node = list(faults.workers.values())[int(pick * len(faults.workers))]

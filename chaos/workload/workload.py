@@ -362,7 +362,10 @@ class Client:
             await self.create(definition)
         while not self.stopping:  # noqa: ASYNC110
             await asyncio.sleep(1.0)
-        # A create that got no response may have taken effect, so the jobs are found by name.
+        await self.delete_all()
+
+    async def delete_all(self) -> None:
+        """Delete the client's jobs. They are found by name, because a create without a response may have succeeded."""
         names = {operation.name for operation in self.operations}
         for _ in range(LIFTS_MAX):
             page = await self._requests.repeat("list", lambda scheduler: scheduler.jobs.list(limit=LIST_LIMIT_MAX))

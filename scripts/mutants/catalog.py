@@ -421,6 +421,8 @@ MUTANTS: dict[str, Mutant] = {
     "group-strands-one-priority": Mutant(
         "statemachine.dispatch.groups:_next_due", "<= now_ms", "<= now_ms and head.class_ > 0", GROUPS
     ),
+    "task-limit-ignored": Mutant("statemachine.tasks.poll:_due_rows", " and not ctx.tasks[row.task].is_full", ""),
+    "task-heartbeat-dropped": Mutant("statemachine.tasks.poll:_extend", ' and heartbeat(ctx, beat).code == "ok"', ""),
     "new-limit-resumes-group": Mutant("node.service.groups:Groups.put", "stored.paused", "False", FUZZ),
     "read-without-barrier": Mutant(
         "node.service.core.reads:Reads.read_index", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"

@@ -1,4 +1,4 @@
-"""Nemeses that attack a stateless worker, its token or the member that it is connected to."""
+"""Nemeses that attack a worker, its token or the member that it is connected to."""
 
 from __future__ import annotations
 
@@ -16,23 +16,25 @@ from chaos.live.plan import FaultFailed, PlannedFault
 
 @asynccontextmanager
 async def kill_worker(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
-    """Send SIGKILL to a worker, or SIGTERM if the fault's `variant` is set. It restarts when the fault ends."""
-    worker = _pick(cluster, rng)
-    worker.wanted.clear()
-    cluster.expect_exit(worker.name, planned.lasts_s + READY_S)  # SIGTERM kills a process that is still starting.
-    worker.terminate() if planned.variant else worker.kill()
+    """Send SIGKILL to a worker of each kind, or SIGTERM if `variant` is set. They restart when the fault ends."""
+    workers = _pick_of_each_kind(cluster, rng)
+    for worker in workers:
+        worker.wanted.clear()
+        cluster.expect_exit(worker.name, planned.lasts_s + READY_S)  # SIGTERM kills a process that is still starting.
+        worker.terminate() if planned.variant else worker.kill()
     try:
-        yield f"{worker.name} {'SIGTERM' if planned.variant else 'SIGKILL'}"
+        yield f"{' and '.join(worker.name for worker in workers)} {'SIGTERM' if planned.variant else 'SIGKILL'}"
     finally:
-        worker.up()
+        for worker in workers:
+            worker.up()
 
 
 @asynccontextmanager
 async def pause_worker(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
-    """Send SIGSTOP to a worker, and SIGCONT when the fault ends."""
-    worker = _pick(cluster, rng)
-    with paused(worker):
-        yield f"{worker.name} {planned.lasts_s:.1f} s"
+    """Send SIGSTOP to a worker of each kind, and SIGCONT when the fault ends."""
+    workers = _pick_of_each_kind(cluster, rng)
+    with paused(*workers):
+        yield f"{' and '.join(worker.name for worker in workers)} {planned.lasts_s:.1f} s"
 
 
 @asynccontextmanager
@@ -85,6 +87,12 @@ def _pick(cluster: LiveCluster, rng: random.Random) -> LiveNode:
     if not cluster.workers:
         raise FaultFailed("the cluster has no workers")
     return rng.choice(list(cluster.workers.values()))
+
+
+def _pick_of_each_kind(cluster: LiveCluster, rng: random.Random) -> list[LiveNode]:
+    """Return a stateless worker and, if there is any, a task worker."""
+    others = list(cluster.task_workers.values())
+    return [_pick(cluster, rng), *rng.sample(others, min(len(others), 1))]
 
 
 async def _status_of(cluster: LiveCluster, worker: LiveNode, rng: random.Random) -> Mapping[str, Any]:

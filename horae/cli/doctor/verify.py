@@ -55,7 +55,7 @@ def verify(
     team: str | None,
     require_success: bool,
 ) -> None:
-    """Check that every tick has exactly one run or recorded skip, and count the results.
+    """Check that every tick has exactly one run or recorded skip.
 
     Ticks are recomputed from the jobs' past definitions and compared with the run history. Exits with status 1 if any
     tick is unaccounted for. Manual runs and backfills are not ticks.
