@@ -390,7 +390,10 @@ def expire_lease(ctx: ApplyContext, run: Run) -> Reply:
     if clock_ms < lease.until_ms:
         return PlainReply(code="leased")
     if clock_ms < (until_ms := outage_grace_until_ms(ctx, run, lease)):
-        change(ctx, run, Transition.EXTEND, lease=replace(lease, until_ms=until_ms))
+        # A lease that reaches `ends_ms` reads as a timeout, but a task's silent worker must remain a loss.
+        is_loss = is_task_run(run) and lease.until_ms < lease.ends_ms
+        ends_ms = max(lease.ends_ms, min(until_ms + 1, TIME_MS_MAX)) if is_loss else lease.ends_ms
+        change(ctx, run, Transition.EXTEND, lease=replace(lease, until_ms=until_ms, ends_ms=ends_ms))
     elif lease.ending is not None:
         _record_ending(ctx, run, lease.ending)
     elif lease.until_ms >= lease.ends_ms and holds_lock(ctx, run):  # The timeout has cut the lease short.

@@ -89,6 +89,23 @@ def test_a_worker_that_ignores_the_timeout_is_fenced_and_keeps_its_lock(shop: Sh
     assert (shop.driver.run(first).attempts[0].outcome, shop.take()) == ("timed_out", [second])
 
 
+@pytest.mark.parametrize(("limit", "timeout_s", "lease_s"), [(None, 4, 10), (1, 4, 10), (None, 3600, 60), (1, 60, 60)])
+def test_a_worker_that_dies_in_an_outage_uses_no_retry(
+    shop: Shop, limit: int | None, timeout_s: int, lease_s: int
+) -> None:
+    shop.register(tasks={"a": limit})
+    [run_id] = shop.queue(timeout_s=timeout_s, lease_s=lease_s)
+    shop.take()
+    shop.now_ms += 7_200_000
+    shop.send(c.SetClock, epoch=0)
+    shop.release(run_id)
+    assert shop.driver.run(run_id).state == "running"
+    shop.wait(31)
+    shop.release(run_id)
+    run = shop.driver.run(run_id)
+    assert ([one.outcome for one in run.attempts], run.retries) == (["lost"], 0)
+
+
 def test_a_repeated_result_moves_only_the_log(shop: Shop) -> None:
     [run_id] = shop.queue()
     shop.take()
