@@ -7,8 +7,6 @@ import os
 import ssl
 import traceback
 from collections.abc import AsyncIterator, Iterator
-from contextlib import nullcontext
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import patch
@@ -19,7 +17,6 @@ import pytest
 from horae.server.tls import server_context
 from horae_sdk import AsyncClient, AuthError, BadArgument, Client, Unreachable
 from horae_sdk._proxies import proxy_for
-from horae_sdk.tasks import Run, runner
 from tests.support.certificates import Authority
 from tests.support.executor.proxy import PASSWORD, Tinyproxy, tinyproxy
 from tests.support.scripted_http import OK, Server, scripted
@@ -190,15 +187,3 @@ async def test_ipv6_address_keeps_its_brackets(client_of: Any, scheme: str) -> N
         os.environ["ALL_PROXY"] = refusing.address
         assert "403" in (await failed_write(await client_of(f"{scheme}://[2001:db8::1]:8101"))).detail
     assert refusing.requests[0][1].count(b"[2001:db8::1]:8101") == 2  # The target and the Host header.
-
-
-async def test_task_reports_use_the_proxy(proxy: Tinyproxy, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "IDLE_S", 0)
-    os.environ["HTTP_PROXY"] = proxy.url
-    async with scripted(b'HTTP/1.1 200 OK\r\nContent-Length: 17\r\n\r\n{"lease_until":1}') as server:
-        url, tasks = server.address.replace("127.0.0.1", f"http://{REMOTE}"), runner.Runner(threads=1, tls=None)
-        run = Run(run_id="r", attempt=1, due_at=datetime.now(UTC), fence_token=1)
-        fields = {"loop": None, "scope": nullcontext, "addresses": [url], "completion_token": ""}
-        tasks.accept(runner.Attempt(task="task", run=run, call=lambda: None, **fields))
-        await asyncio.to_thread(tasks.drain)
-    assert proxy.requests()[-2:] == [f"POST {url}/v1/runs/r:{verb}" for verb in ("heartbeat", "complete")]

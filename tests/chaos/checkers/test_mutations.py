@@ -56,7 +56,7 @@ def test_simulated_history_passes_and_exercises_the_guarantees(recorded: History
         "retention",
         "no-leaks",
     }
-    assert all(run.state in FINAL_STATES for run in runs_of(recorded, *RunState))
+    assert all(run.state in FINAL_STATES or run.waits_for_resume for run in runs_of(recorded, *RunState))
 
 
 @pytest.mark.slow

@@ -14,12 +14,14 @@ from typing import Any
 
 import flask
 import pytest
+import yaml
 
 from horae_sdk import Client, Invalid, Unreachable
 from horae_sdk.tasks import DoNotRetry, Status, Task, Tasks, attempts, current_run
 from horae_sdk.tasks.migration import migrate
 from tests.support import worker_tasks
 from tests.support.applications import Nodes, eventually, running_nodes, working
+from tests.support.examples import example_file
 
 pytestmark = pytest.mark.slow
 Application = Callable[..., Tasks]
@@ -250,3 +252,12 @@ def test_jobs_of_sdk_05_are_moved(nodes: Nodes, application: Application, caplog
     pending = remind.status(1)
     assert (pending.due_at, pending.arguments, pending.job["max_retries"]) == (later, {"text": "a"}, 7)
     assert [nodes.client.get_job(name)["target"]["type"] for name in ("legacy.remind", "copy")] == ["task", "http"]
+
+
+def test_example_job_runs_its_task(application: Application, nodes: Nodes, tmp_path: Path) -> None:
+    tasks = application("example")
+    tasks.task(name="report")(lambda days: days + 1)
+    file = example_file("task", tmp_path, {"application: shop": "application: example"})
+    nodes.client.run_job(nodes.client.put_job(yaml.safe_load(file.read_text()))["job_id"])
+    with working(tasks):
+        assert nodes.client.run(nodes.run_of("task-example", "succeeded")["run_id"])["result"] == 2

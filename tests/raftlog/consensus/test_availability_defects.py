@@ -124,29 +124,13 @@ def test_node_with_a_higher_term_rejoins_the_cluster(bench: Bench) -> None:
     assert statuses[0].term > 7
 
 
-class CallsBack:
-    """An applier that calls back into its node, as a transport or client callback might."""
-
-    def __init__(self, inner: Any, call: Any) -> None:
-        self.inner = inner
-        self.call = call
-
-    def applied_index(self, transaction: Any) -> int:
-        return self.inner.applied_index(transaction)
-
-    def apply(self, transaction: Any, *, index: int, proposal: Any) -> Applied:
-        self.call()
-        applied: Applied = self.inner.apply(transaction, index=index, proposal=proposal)
-        return applied
-
-
 def test_reentrant_call_during_a_step_is_fatal(bench: Bench, guard: Any) -> None:
     guard.remove(adapter.LibraryContext, "__enter__", lambda self: _enter_again(self))
     guard.remove(adapter.LibraryContext, "__exit__", lambda self, *error: None)
     bench.elect("n1")
     node = bench.nodes["n1"]
     connection = bench.connections["n2", "n1"]
-    node._applier = CallsBack(bench.appliers["n1"], lambda: node.peer_disconnected("n2", connection=connection))
+    node._outbox.put = lambda *_: node.peer_disconnected("n2", connection=connection)
     bench.propose("n1", 1)
     try:
         with guard.verdict(), must_raise(LogFatalError):

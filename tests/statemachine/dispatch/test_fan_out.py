@@ -659,7 +659,7 @@ def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monke
 def test_fast_encoder_of_runs_matches_the_general_one(run: Run) -> None:
     versioned = {field.name for field in versioned_fields(Run)}
     special = {"lease", "attempt_lease", "fan_out", "waits", "death", "previous_success_ms", "turn", "earlier_claims"}
-    assert versioned == special | {"destination_wait", "passed_over"}, "update encode_run"
+    assert versioned == special | {"destination_wait", "passed_over", "pull"}, "update encode_run"
     assert not may_omit_fields(Attempt), "update encode_run"
     assert encode_run(run) == encode(run) and decode_run(encode_run(run)) == run
 

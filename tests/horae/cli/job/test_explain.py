@@ -111,9 +111,12 @@ def test_remedy_lets_a_waiting_run_continue(horae: Horae, server: Server, code: 
 
 def test_cancelling_the_blocking_run_ends_an_overlap(horae: Horae, server: Server) -> None:
     server.backend.create_job(overlap_policy="queue_one")
-    server.backend.detach(run_now(horae))
+    blocking = server.backend.detach(run_now(horae))
     parked = run_now(horae)
     follow(horae, explain(horae)["overlap"])
+    assert server.backend.run(parked).parked, "the target has not confirmed that it stopped"
+    token = server.backend.run(blocking).token
+    server.backend.apply(c.Complete(now_ms=NOW_MS, run_id=blocking, token=token, outcome="failed"))
     assert not server.backend.run(parked).parked
 
 

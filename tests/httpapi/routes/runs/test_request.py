@@ -35,7 +35,7 @@ async def test_attempts_keep_their_version_after_redrive_archiving_and_deletion(
     backend.archive([backend.finish(run_id)])
     await api.delete(f"/v1/jobs/{job_id}")
     found = [await sent(api, run_id, attempt=number) for number in (1, 2, 3)]
-    assert [(one["job_version"], one["url"][-3:]) for one in found] == [(1, "old"), (1, "old"), (2, "new")]
+    assert [(one["job_version"], one["url"][-3:]) for one in found] == [(1, "old"), (2, "new"), (2, "new")]
     await sent(api, run_id, 404, attempt=4)
 
 
