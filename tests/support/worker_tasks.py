@@ -30,6 +30,18 @@ async def loop_id(sleep_s: float = 0) -> int:
 
 
 @tasks.task
+def fork() -> list[int]:
+    """Return the statuses of copies that exit, raise and return. Close the output too."""
+    statuses = []
+    for end in (lambda: sys.exit(7), [].pop, list):
+        if not (pid := os.fork()):
+            return end()
+        statuses.append(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+    sys.stdout.close()
+    return statuses
+
+
+@tasks.task
 def crash() -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 

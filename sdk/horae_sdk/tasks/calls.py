@@ -93,6 +93,13 @@ class Call:
         if self._error is not None and not self._run.stop.is_set():
             log.error("Task %s failed in run %s", self._task.name, self._run.run_id, exc_info=self._error)
 
+    def exit_status(self) -> int:
+        """Return the status of a process that ends with this call, and log an exception other than `sys.exit(n)`."""
+        if isinstance(self._error, SystemExit) and isinstance(self._error.code, int | None):
+            return self._error.code or 0
+        self.log_failure()
+        return int(self._error is not None)
+
     def _begin(self) -> Any:
         try:
             arguments = self._task.parameters.decode(self._stored)

@@ -13,7 +13,7 @@ import sys
 from contextlib import closing, suppress
 from contextvars import copy_context
 from functools import partial
-from typing import Any, cast
+from typing import Any, TextIO, cast
 
 import msgspec
 
@@ -27,12 +27,20 @@ class Stopped(BaseException):
     """Raised in a plain function to stop it. `finally` blocks run, and `except Exception` does not catch it."""
 
 
+def _flushed(stream: TextIO, descriptor: int) -> TextIO:
+    """Flush and return a standard stream, or a new one if the function has closed it."""
+    with suppress(ValueError):
+        stream.flush()
+        return stream
+    return open(descriptor, "w", buffering=1, errors="backslashreplace", closefd=False)
+
+
 def main(locator: str, descriptor: int) -> None:
     """Serve the supervisor until it closes the socket."""
     os.set_inheritable(descriptor, False)
     for stream in (sys.stdout, sys.stderr):  # Whole lines do not get mixed with those of other children.
         cast(Any, stream).reconfigure(line_buffering=True, write_through=False, errors="backslashreplace")
-    tasks = load(locator)
+    tasks, pid = load(locator), os.getpid()
     call: Call | None = None
 
     def interrupt(*_: object) -> None:
@@ -52,8 +60,9 @@ def main(locator: str, descriptor: int) -> None:
             call = Call(tasks.declared[assignment["task"]], assignment, tasks.around_run)
             report = copy_context().run(call.run, runner)
             ended, call = call, None
-            sys.stdout.flush()
-            sys.stderr.flush()
+            sys.stdout, sys.stderr = _flushed(sys.stdout, 1), _flushed(sys.stderr, 2)
+            if os.getpid() != pid:  # The function has forked. The copy must neither report nor take the next run.
+                os._exit(ended.exit_status())  # noqa: TID251 - cleanup would break the event loop that both share
             channel.sendall(msgspec.json.encode(report) + b"\n")
             if "output" in report:  # The report has the traceback, so log it after the supervisor has cut the output.
                 lines.readline()

@@ -48,6 +48,7 @@ async def test_child_is_reused_and_each_run_gets_its_own_output(slot: ProcessSlo
     assert (failed["outcome"], failed["detail"]) == ("failed", "SystemExit: 3")
     assert [failed["output"].count(text) for text in ("[truncated]", "from C", "Traceback")] == [1, 1, 1]
     assert len(failed["output"]) < 2**16
+    assert (await attempt(slot, "fork").run()).get("result") == [7, 1, 0]
     assert await attempt(slot, "speak", {"text": "a"}).run() == first
     without_lease = attempt(slot, "loop_id", {"sleep_s": 0.05}, lease_s=0)
     assert await without_lease.run() == await attempt(slot, "loop_id").run()
