@@ -128,7 +128,7 @@ def _run_row(run: Json) -> Json:
         "DUE": format_time(run["due_at"][:19] + "Z"),
         "DELAY": _time_between(run["release_at"], first["started_at"]),
         "DURATION": _time_between(run["started_at"], ended_at),
-        "NODE": f"all ({run['nodes']['total']})" if "nodes" in run else run["node"],
+        "NODE": f"all ({run['nodes']['total']})" if "nodes" in run else run.get("worker") or run["node"],
         "TEAM": run["team"],
         "RUN ID": run["run_id"],
         "REASON": _reason(run),

@@ -61,6 +61,7 @@ def test_status_is_found_by_key(horae: Horae, server: Server) -> None:
     server.backend.fire(job_id, is_last=True)
     work(server, "w1", "remind", outcome="succeeded", output="one\n\x1b]0;two\n", result={"id": 3})
     assert {"state succeeded", "worker w1", 'result {"id":3}', "one", "]0;two"} <= set(lines(horae, *status))
+    assert "w1" in lines(horae, "run", "list")[1].split()
     assert json.loads(horae(*status).stdout)["output"] == "one\n\x1b]0;two\n"
 
 
