@@ -11,7 +11,13 @@ from collections.abc import Iterator, Set
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS, LAST_HEARD_MAX_MS, LATER_TICKS_SCAN_MAX, TIME_MS_MAX
+from statemachine.model.limits import (
+    CLOCK_SKEW_MAX_MS,
+    LAST_HEARD_MAX_MS,
+    LATER_TICKS_SCAN_MAX,
+    TASK_WORKER_SILENT_MS,
+    TIME_MS_MAX,
+)
 from statemachine.model.records import AttemptOutcome, Job, Run, RunKind, RunState, Session, SkipReason
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
@@ -132,6 +138,17 @@ def has_no_node(ctx: ApplyContext, job: Job, run: Run | None = None) -> bool:
     """Return whether no node can start the job's runs, or this run, now."""
     node = None if run is None else _node_of(run)
     return _node_absence(ctx, job, node, TIME_MS_MAX) is not None
+
+
+def silent_until_ms(ctx: ApplyContext) -> int:
+    """Return the time after which a task's worker must have been seen to count as alive."""
+    return ctx.age_cutoff_ms(TASK_WORKER_SILENT_MS)
+
+
+def has_worker(ctx: ApplyContext, key: bytes) -> bool:
+    """Return whether a live worker knows the task with this key."""
+    task = ctx.tasks[key]
+    return task.running > 0 or task.seen_ms > silent_until_ms(ctx)
 
 
 # The policy

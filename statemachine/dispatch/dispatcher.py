@@ -388,6 +388,8 @@ def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
     now_ms, job = ctx.now_ms, ctx.job(run.job_id)
     if job is not None and job.uses_previous_success and job.version == run.job_version:
         run = replace(run, previous_success_ms=previous_success_ms(ctx, run))
+    if run.pull is not None:  # An edit has moved the run from a task's workers to the nodes.
+        run = replace(run, pull=None)
     token = next_token(ctx, run)
     turn = {} if run.turn is None else groups.take_turn(ctx, run, token)
     claimed = change(

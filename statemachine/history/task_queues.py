@@ -5,13 +5,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from statemachine.history.lateness import note_late, queued_since_ms
+from statemachine.misfires import has_worker
 from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS, STALL_ROWS_MAX
 from statemachine.runs.lifecycle import with_wait
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, SEPARATOR, U64
 from statemachine.store.tables import LATE_TASKS_KEY, TASKS_SCANNED_KEY
 from statemachine.store.tasks import QueueRow
-from statemachine.tasks.applications import has_worker
 from statemachine.tasks.waits import current_run, end_if_abandoned, task_wait
 
 

@@ -64,8 +64,22 @@ def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
         _malformed(command)
         or replay_idempotent(ctx, command.job.team, command)
         or _rejection(ctx, command, set())
+        or _update_rejection(ctx, command)
         or _replace(ctx, command)
     )
+
+
+def put_rejection(ctx: ApplyContext, command: PutJob, added: int) -> JobReply | None:
+    """Return why `put_job` would fail once the team has `added` more jobs, or None. A new job's id is not checked."""
+    if rejection := _malformed(command) or _rejection(ctx, command, set()):
+        return rejection
+    if command.expected_version:
+        return _update_rejection(ctx, command)
+    job, team = command.job, ctx.team_record(command.job.team)
+    if job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None:
+        return JobReply(code="name_taken")
+    is_full = team is not None and team.max_jobs is not None and ctx.usage[job.team].jobs + added >= team.max_jobs
+    return JobReply(code="jobs_limit") if is_full else None
 
 
 def create_jobs(ctx: ApplyContext, command: CreateJobs) -> CreateJobsReply:
@@ -106,13 +120,22 @@ def _hides_active_runs(transaction: Transaction, tables: Tables, before: Job, jo
     return is_rescoped and has_active_runs(transaction, tables, job.job_id)
 
 
-def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
-    """Delete a job. Its last version is archived for its run history."""
+def delete_rejection(ctx: ApplyContext, command: DeleteJob) -> JobReply | None:
+    """Return the reply with which `delete_job` would reject the command, or None."""
     job = ctx.job(command.job_id)
     if job is None:
         return JobReply(code="unknown_job")
     if command.expected_version not in (None, job.version):
         return JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
+    return None
+
+
+def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
+    """Delete a job. Its last version is archived for its run history."""
+    if rejection := delete_rejection(ctx, command):
+        return rejection
+    job = ctx.job(command.job_id)
+    assert job is not None
     remove_job(ctx, job)
     return JobReply(job_id=job.job_id, version=job.version)
 
@@ -252,7 +275,7 @@ class _NewJobs:
         return prefixes_in(self._ctx.transaction.cursor(db=table), prefixes)
 
 
-def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
+def _update_rejection(ctx: ApplyContext, command: PutJob) -> JobReply | None:
     job, before = command.job, ctx.job(command.job.job_id)
     if before is None:
         return JobReply(code="unknown_job")
@@ -266,6 +289,12 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
         return JobReply(code="runs_active")
     if not _is_accounted_for(ctx, before, command) or revisits_skipped_range(ctx, before, job.first_due_ms):
         return JobReply(code="not_due", job_id=job.job_id, version=before.version)
+    return None
+
+
+def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
+    job, before = command.job, ctx.job(command.job.job_id)
+    assert before is not None
     clear_next_due(ctx, before)
     if command.skip is not None:
         record_skip(ctx, before, command.skip, pack_row(before.version, None))

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from statemachine.jobs.post_run import maybe_remove
 from statemachine.jobs.skips import collides, is_valid_skip, record_skip
-from statemachine.misfires import has_no_node
+from statemachine.misfires import has_no_node, has_worker
 from statemachine.model.limits import (
     BURST_AHEAD_MAX_MS,
     CATCH_UP_PARKED_MAX,
@@ -23,6 +23,7 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import FINAL_STATES, Job, RunKind, RunState, SkipReason
+from statemachine.model.targets import TaskTarget
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
 from statemachine.runs.abort import QUARANTINED
@@ -39,6 +40,7 @@ from statemachine.store.destinations import ticks_prefix
 from statemachine.store.job_health import watch_overdue
 from statemachine.store.keys import SEPARATOR, bucket_of, due_key, pack_row, run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import is_archived_tick, set_next_due
+from statemachine.store.tasks import application_key, task_key
 
 _QUEUED = RunState.QUEUED  # see runs/lifecycle.py
 _is_catch_up = attrgetter("catch_up")
@@ -96,11 +98,13 @@ def _is_ahead_of(ctx: ApplyContext, item: FireItem) -> bool:
 
 
 def _must_catch_up(ctx: ApplyContext, job: Job | None, item: FireItem) -> bool:
-    """Return whether the ticks were missed, or will be for lack of a node or destination, and must run in order."""
+    """Return whether the ticks must run in order: they were missed, or lack a node, worker or destination."""
     if any(map(_is_catch_up, item.runs)):
         return True
     if job is None or job.misfire_policy != "catch_up" or job.all_nodes:
         return False
+    if isinstance(target := job.target, TaskTarget):
+        return not has_worker(ctx, task_key(application_key(job.team, target.application), target.task))
     return has_no_node(ctx, job) or ctx.destinations.has_ticks(ticks_prefix(job.job_id, job.version))
 
 

@@ -758,7 +758,7 @@ class RegisterRelease(Command, frozen=True, kw_only=True, tag="register_release"
     """Change an application's schedules, and make a release its current one. `tasks` has each task's limit.
 
     Rejected with `version_conflict` if the application has another version or, without `force`, a newer live release.
-    If a change is rejected, the earlier ones stay, the release is not registered, and the reply is that change's.
+    Each change must be about another job. If one is rejected, nothing changes, and the reply is that change's.
     """
 
     team: TeamName

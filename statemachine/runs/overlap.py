@@ -164,10 +164,15 @@ def apply_misfire_policy(ctx: ApplyContext, job: Job, run: Run) -> bool:
         return True
     if job.misfire_policy != "catch_up" or run.catch_up or not can_catch_up(ctx, job, run):
         return False
+    catch_up(ctx, run)
+    return True
+
+
+def catch_up(ctx: ApplyContext, run: Run) -> None:
+    """Make a queued tick run alone, in the order of due times."""
     deactivate(ctx, run)
     # A promotion has moved the release time, by which parked runs are ordered.
     apply_overlap_policy(ctx, change(ctx, run, Transition.REARM, catch_up=True, exclusive=False, release_ms=run.due_ms))
-    return True
 
 
 def promote_freed(ctx: ApplyContext) -> None:
@@ -299,10 +304,10 @@ def _is_in_order(ctx: ApplyContext, run: Run, job: Job, blockers: _Blockers) -> 
         return True
     if run.overlap_policy == "allow":
         return False
-    return blockers.is_catching_up or (job.misfire_policy == "catch_up" and _awaits_catching_up(ctx, run))
+    return blockers.is_catching_up or (job.misfire_policy == "catch_up" and awaits_catching_up(ctx, run))
 
 
-def _awaits_catching_up(ctx: ApplyContext, run: Run) -> bool:
+def awaits_catching_up(ctx: ApplyContext, run: Run) -> bool:
     """Return whether any parked run in the run's scope, not only the first, is a catch-up run."""
     rows = _scan_prefix(ctx, ctx.tables.parked, parked_prefix(overlap_scope(run)))
     return any(value == CATCHING_UP for _, value in islice(rows, _scan_limit(ctx)))

@@ -6,13 +6,13 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from statemachine.jobs.crud import delete_job, put_job
+from statemachine.jobs.crud import delete_job, delete_rejection, put_job, put_rejection
+from statemachine.misfires import has_worker, silent_until_ms
 from statemachine.model.limits import (
     APPLICATION_WORKERS_MAX,
     JOB_ID_LENGTH_MAX,
     RELEASES_KEPT,
     TASK_WORKER_SEEN_MS,
-    TASK_WORKER_SILENT_MS,
     TASK_WORKERS_SWEPT,
     TEAM_APPLICATIONS_MAX,
 )
@@ -20,6 +20,7 @@ from statemachine.model.tasks import Application, SeenRelease, TaskWorker, task_
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import (
     DeleteApplication,
+    DeleteJob,
     JobReply,
     PlainReply,
     PollTasks,
@@ -49,11 +50,6 @@ def _store(ctx: ApplyContext, key: bytes, application: Application) -> None:
     ctx.transaction.put(key, encode(application), db=ctx.tables.applications)
 
 
-def silent_until_ms(ctx: ApplyContext) -> int:
-    """Return the time after which a worker must have been seen to count as alive."""
-    return ctx.age_cutoff_ms(TASK_WORKER_SILENT_MS)
-
-
 # Releases
 
 
@@ -65,6 +61,8 @@ def register_release(ctx: ApplyContext, command: RegisterRelease) -> Reply:
     is_outdated = not command.force and application.has_newer_release(command.release, silent_until_ms(ctx))
     if is_outdated or application.version != command.expected_version:
         return PlainReply(code="version_conflict")
+    if rejection := _check_schedules(ctx, command):
+        return rejection
     if command.changes or application.release != command.release:
         application = replace(application, version=application.version + 1)
     rejection = _change_schedules(ctx, command)
@@ -72,19 +70,37 @@ def register_release(ctx: ApplyContext, command: RegisterRelease) -> Reply:
     return rejection or PlainReply()
 
 
-def _change_schedules(ctx: ApplyContext, command: RegisterRelease) -> JobReply | None:
-    """Apply the changes up to the first that is rejected, and return its reply."""
+def _check_schedules(ctx: ApplyContext, command: RegisterRelease) -> JobReply | None:
+    """Return the first rejection without changing anything, so that a failed deploy leaves the old schedules."""
+    added = 0
     for change in command.changes:
-        job_id = change.job.job_id[:JOB_ID_LENGTH_MAX] if isinstance(change, PutJob) else change.job_id
+        job_id = _job_id(change)
         ctx.subject = job_id if change.expected_version else None
         if isinstance(change, PutJob):
-            reply = JobReply(code=QUARANTINED) if ctx.is_quarantined(job_id) else put_job(ctx, change)
+            reply = JobReply(code=QUARANTINED) if ctx.is_quarantined(job_id) else put_rejection(ctx, change, added)
+            added += not change.expected_version
         else:
-            reply = delete_job(ctx, change)
+            reply = delete_rejection(ctx, change)
+            added -= 1
         ctx.subject = None
-        if reply.code != "ok":
+        if reply is not None:
             return replace(reply, job_id=job_id)
     return None
+
+
+def _change_schedules(ctx: ApplyContext, command: RegisterRelease) -> JobReply | None:
+    """Apply the checked changes. One is still rejected if it reuses an id or contradicts an earlier one."""
+    for change in command.changes:
+        ctx.subject = _job_id(change) if change.expected_version else None
+        reply = put_job(ctx, change) if isinstance(change, PutJob) else delete_job(ctx, change)
+        ctx.subject = None
+        if reply.code != "ok":
+            return replace(reply, job_id=_job_id(change))
+    return None
+
+
+def _job_id(change: PutJob | DeleteJob) -> str:
+    return change.job.job_id[:JOB_ID_LENGTH_MAX] if isinstance(change, PutJob) else change.job_id
 
 
 def _with_release(ctx: ApplyContext, key: bytes, application: Application, command: RegisterRelease) -> Application:
@@ -159,12 +175,6 @@ def note_task_seen(ctx: ApplyContext, key: bytes) -> None:
     if task is not None and abs(ctx.now_ms - task.seen_ms) >= TASK_WORKER_SEEN_MS // 2:
         returned_ms = min(task.returned_ms, ctx.now_ms) if has_worker(ctx, key) else ctx.now_ms
         ctx.tasks.update(key, seen_ms=ctx.now_ms, returned_ms=returned_ms)
-
-
-def has_worker(ctx: ApplyContext, key: bytes) -> bool:
-    """Return whether a live worker knows the task with this key."""
-    task = ctx.tasks[key]
-    return task.running > 0 or task.seen_ms > silent_until_ms(ctx)
 
 
 def _without_silent_workers(ctx: ApplyContext, key: bytes, application: Application) -> Application:

@@ -136,7 +136,7 @@ def _completion(ctx: ApplyContext, command: PollTasks, result: TaskResult) -> Co
 
 
 def _repeat(ctx: ApplyContext, key: bytes, worker: TaskWorker) -> Iterator[PulledRun]:
-    """Yield the runs of the worker's last poll that it still holds, with their leases extended."""
+    """Yield the runs of the worker's last poll that it still holds. They start only now, and so do their timeouts."""
     for run_id, token in ctx.each(worker.taken, itemgetter(0)):
         run = _own_run(ctx, key, run_id)
         if run is None:
@@ -144,7 +144,11 @@ def _repeat(ctx: ApplyContext, key: bytes, worker: TaskWorker) -> Iterator[Pulle
         ctx.charge_bulk(run.team, run)
         job = definition_at(ctx, run.job_id, run.job_version)
         if job is not None and _extend(ctx, key, Heartbeat(now_ms=ctx.now_ms, run_id=run_id, token=token)):
-            yield _describe(ctx, job, run)
+            run = ctx.listed_run(run_id)
+            assert run.lease is not None
+            lease = max(run.lease, _new_lease(job, ctx.now_ms), key=attrgetter("ends_ms"))
+            lease = replace(lease, until_ms=max(lease.until_ms, run.lease.until_ms))
+            yield _describe(ctx, job, change(ctx, run, Transition.EXTEND, lease=lease))
 
 
 def _pull(ctx: ApplyContext, key: bytes, command: PollTasks) -> Iterator[PulledRun]:
@@ -185,19 +189,13 @@ def _due_rows(ctx: ApplyContext, team: str, tasks: list[bytes]) -> Iterator[Queu
 
 def _start(ctx: ApplyContext, worker: str, job: Job, run: Run) -> PulledRun | None:
     """Give a queued run a lease and the next fencing token, or return it to its group."""
-    now_ms, lease_ms = ctx.now_ms, round(job.lease_s * 1000)
+    now_ms = ctx.now_ms
     # A worker starts at once, so under `max_per_s` it can only take the start times that have almost come.
     if ctx.groups.has_any and not groups.admits(ctx, run, by_ms=now_ms + GROUP_WINDOW_MS // 2):
         groups.rejoin(ctx, run)
         return None
     token = next_token(ctx, run)
     turn = None if run.turn is None else groups.take_turn(ctx, run, token)["turn"]
-    # The worker enforces the timeout. It has one more lease to report that.
-    ends_ms = min(now_ms + round((job.timeout_s + job.kill_grace_s) * 1000) + lease_ms, TIME_MS_MAX)
-    backoff_ms = round(min(job.backoff_base_s, job.backoff_max_s) * 1000)
-    lease = Lease(
-        until_ms=min(now_ms + lease_ms, ends_ms), ends_ms=ends_ms, heartbeat_ms=lease_ms, backoff_ms=backoff_ms
-    )
     started = change(
         ctx,
         run,
@@ -205,7 +203,7 @@ def _start(ctx: ApplyContext, worker: str, job: Job, run: Run) -> PulledRun | No
         node=ctx.proposer,
         token=token,
         turn=turn,
-        lease=lease,
+        lease=_new_lease(job, now_ms),
         pull=Pull(worker=worker),
         claimed_ms=now_ms,
         started_ms=now_ms,
@@ -213,6 +211,16 @@ def _start(ctx: ApplyContext, worker: str, job: Job, run: Run) -> PulledRun | No
     )
     record_change(ctx, replace(run, state=RunState.CLAIMED), started)  # Statistics count a start when a claim ends.
     return _describe(ctx, job, started)
+
+
+def _new_lease(job: Job, now_ms: int) -> Lease:
+    lease_ms = round(job.lease_s * 1000)
+    # The worker enforces the timeout. It has one more lease to report that.
+    ends_ms = min(now_ms + round((job.timeout_s + job.kill_grace_s) * 1000) + lease_ms, TIME_MS_MAX)
+    backoff_ms = round(min(job.backoff_base_s, job.backoff_max_s) * 1000)
+    return Lease(
+        until_ms=min(now_ms + lease_ms, ends_ms), ends_ms=ends_ms, heartbeat_ms=lease_ms, backoff_ms=backoff_ms
+    )
 
 
 def _describe(ctx: ApplyContext, job: Job, run: Run) -> PulledRun:

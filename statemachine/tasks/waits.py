@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from statemachine.dispatch.dispatcher import skip_if_obsolete
-from statemachine.misfires import is_outdated
+from statemachine.misfires import has_worker, is_outdated, may_misfire
 from statemachine.model.limits import DESTINATION_WAIT_MS
 from statemachine.model.records import NO_WORKER_MISFIRE, Job, Run, Team, Wait
 from statemachine.model.tasks import Task, is_at_quota
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.lifecycle import change, rows_of, skip
+from statemachine.runs.overlap import awaits_catching_up, catch_up
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.tasks import QueueRow, task_key_of
-from statemachine.tasks.applications import has_worker
 
 
 def current_run(ctx: ApplyContext, row: QueueRow) -> tuple[Job, Run] | None:
@@ -33,6 +33,11 @@ def current_run(ctx: ApplyContext, row: QueueRow) -> tuple[Job, Run] | None:
     if had_no_worker and is_outdated(ctx, job, run):
         skip(ctx, run, NO_WORKER_MISFIRE)
         return None
+    if job.misfire_policy == "catch_up" and may_misfire(run) and not run.catch_up:
+        is_missed = had_no_worker and ctx.now_ms - run.due_ms > (job.misfire_grace_s + job.jitter_s) * 1000
+        if is_missed or awaits_catching_up(ctx, run):  # A newer tick in the queue must not overtake the missed ones.
+            catch_up(ctx, run)
+            return None
     return job, run
 
 

@@ -152,7 +152,7 @@ class Applications(BaseService):
                 application=name,
                 release=request.release,
                 tasks={task.name: task.max_concurrent for task in request.tasks},
-                changes=(*puts.values(), *deletes),
+                changes=(*deletes, *puts.values()),  # Deletions make room under `max_jobs`.
                 expected_version=stored.version,
                 force=request.force,
             )

@@ -204,6 +204,12 @@ async def a_waiting_poll_resumes_after_a_quota_or_a_pause(site: Site) -> None:
     assert await waiting
 
 
+async def a_schedule_is_renamed_at_the_job_limit(site: Site) -> None:
+    await site.send("PUT", "/v1/teams/default", {"max_jobs": 1})
+    await register(site, "1", "old")
+    assert (await register(site, "2", "new"))["saved"] == ["shop.new"]
+
+
 async def a_group_paces_workers(site: Site) -> None:
     await site.send("PUT", "/v1/groups/g", {"max_per_s": 2})
     for key in range(10):
@@ -228,6 +234,7 @@ async def a_group_paces_workers(site: Site) -> None:
         dead_runs_are_counted_and_redriven_by_task,
         an_old_release_takes_over_only_when_the_new_one_is_gone,
         a_waiting_poll_resumes_after_a_quota_or_a_pause,
+        a_schedule_is_renamed_at_the_job_limit,
         a_group_paces_workers,
     ],
 )

@@ -55,6 +55,18 @@ def test_a_repeat_gets_the_runs_that_are_left_and_an_older_poll_none(shop: Shop)
     shop.wait(5)
     assert (shop.take(sequence=49), shop.take(sequence=50)) == ([], [kept])
     assert (shop.driver.run(kept).lease.until_ms, shop.driver.run(moved).state) == (shop.now_ms + 10_000, "claimed")
+    assert shop.driver.run(moved).pull is None
+
+
+@pytest.mark.parametrize("outage_s", [9, 3600])
+def test_the_timeout_counts_from_a_repeated_poll(shop: Shop, outage_s: int) -> None:
+    [run_id] = shop.queue(timeout_s=60, kill_grace_s=1)
+    shop.take(sequence=50)
+    shop.now_ms += outage_s * 1000
+    shop.send(c.SetClock, epoch=0)
+    assert shop.take(sequence=50) == [run_id]
+    lease = shop.driver.run(run_id).lease
+    assert (lease.until_ms - shop.now_ms, lease.ends_ms - shop.now_ms) == (10_000, 71_000)
 
 
 @pytest.mark.parametrize(

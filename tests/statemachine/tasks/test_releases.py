@@ -11,6 +11,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from statemachine.tasks import applications
 from tests.support.statemachine.driver import NOW_MS, fire, put_job, tick
+from tests.support.statemachine.runs import set_team
 from tests.support.statemachine.tasks import SHOP, Shop, task
 
 DELETE = (c.DeleteJob(now_ms=NOW_MS, job_id="A", expected_version=1),)
@@ -31,12 +32,31 @@ def test_an_older_release_changes_nothing_while_a_newer_one_lives(shop: Shop) ->
     assert [shop.register("old", force=True).code, shop.register("new").code] == ["ok", "version_conflict"]
 
 
-def test_a_rejected_schedule_keeps_the_previous_release(shop: Shop) -> None:
+@pytest.mark.parametrize(
+    ("change", "code"),
+    [
+        (put_job("B", group="missing"), "unknown_group"),
+        (put_job("B", name="taken"), "name_taken"),
+        (put_job("B"), "jobs_limit"),
+        (put_job("B", version=2), "unknown_job"),
+        (c.DeleteJob(now_ms=NOW_MS, job_id="B"), "unknown_job"),
+    ],
+)
+def test_a_rejected_schedule_changes_nothing(shop: Shop, change: c.Command, code: str) -> None:
+    set_team(shop.driver, max_jobs=2)
+    shop.register(changes=(put_job(target=task()), put_job("D", name="taken")))
+    before = shop.driver.table("jobs"), shop.driver.table("applications")
+    reply = shop.register("2", changes=(*DELETE, put_job("C"), change))
+    assert (reply.code, reply.job_id) == (code, "B")
+    assert (shop.driver.table("jobs"), shop.driver.table("applications")) == before
+    assert shop.register("2", changes=(*DELETE, put_job("C"))).code == "ok"
+
+
+def test_contradictory_changes_do_not_register_the_release(shop: Shop) -> None:
     shop.register(changes=(put_job(target=task()),))
-    reply = shop.register("2", changes=(put_job("B", group="missing"), *DELETE))
+    assert shop.register("2", changes=DELETE * 2).code == "unknown_job"
     with shop.driver.read_view() as view:
-        assert (reply.code, reply.job_id, view.task_index.application(SHOP).release) == ("unknown_group", "B", "1")
-        assert view.jobs()
+        assert view.task_index.application(SHOP).release == "1"
 
 
 def test_a_team_has_a_limit_on_applications(shop: Shop) -> None:

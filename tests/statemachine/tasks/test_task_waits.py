@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 
-from statemachine.model.limits import DAY_S, LATE_ROWS_MAX
+from statemachine.model.groups import GroupSpec
+from statemachine.model.limits import CATCH_UP_PARKED_MAX, DAY_S, LATE_ROWS_MAX
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
-from statemachine.store.keys import due_ms_of
+from statemachine.store.keys import due_ms_of, run_id_of
 from tests.support.statemachine.driver import NOW_MS, fire, tick
 from tests.support.statemachine.runs import NOTIFY
 from tests.support.statemachine.tasks import SHOP, Shop, task
@@ -29,6 +30,36 @@ def test_ticks_are_missed_only_without_a_worker(
         shop.driver.apply(fire(tick(shop.now_ms, shop.now_ms + 80_000), now_ms=shop.now_ms))
         shop.wait(80, scans=scans)
     assert [(due_ms_of(run_id) - NOW_MS) // 80_000 for run_id in shop.take()] == ticks
+
+
+def release_ticks(shop: Shop, count: int, every_s: int, scans: int) -> list[str]:
+    """Fire and release the next ticks of job A, and return those that were accepted."""
+    run_ids = []
+    for _ in range(count):
+        shop.driver.apply(fire(tick(shop.now_ms, shop.now_ms + every_s * 1000), now_ms=shop.now_ms))
+        if (run_id := run_id_of("A", shop.now_ms)).encode() in shop.driver.table("runs"):
+            shop.release(run_id)
+            run_ids.append(run_id)
+        shop.wait(every_s, scans=scans)
+    return run_ids
+
+
+@pytest.mark.parametrize("scans", [0, 1])
+@pytest.mark.parametrize("fields", [{}, {"max_concurrent": 2, "overlap_policy": "queue_all"}, {"group": "g"}])
+def test_ticks_catch_up_one_at_a_time_when_a_worker_returns(shop: Shop, fields: dict[str, Any], scans: int) -> None:
+    shop.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=2))
+    shop.put(first_due_ms=NOW_MS, misfire_policy="catch_up", misfire_grace_s=60, **fields)
+    shop.poll()
+    run_ids = release_ticks(shop, 5, 40, scans)
+    assert len(run_ids) == 5
+    for run_id in run_ids:
+        assert [taken for _ in range(4) for taken in shop.take()] == [run_id]
+        shop.report(run_id)
+
+
+def test_catch_up_defers_ticks_during_a_long_absence(shop: Shop) -> None:
+    shop.put(first_due_ms=NOW_MS, misfire_policy="catch_up", misfire_grace_s=1)
+    assert len(release_ticks(shop, CATCH_UP_PARKED_MAX + 5, 2, scans=1)) == CATCH_UP_PARKED_MAX + 2
 
 
 def test_a_run_alerts_and_dies_after_a_day_without_a_worker(shop: Shop) -> None:
