@@ -44,7 +44,7 @@ say "retention: this job keeps one of its three runs (checked at the end, becaus
 horae job create --name short-history --schedule '@every 1s' --noop --max-runs 3 --keep-runs 1 -o json >/dev/null
 within 15 '^3 succeeded' count short-history succeeded
 
-say "pause and resume: unstarted runs are withdrawn, and one skipped record covers the pause"
+say "pause and resume: no tick starts, and one skipped record covers the pause"
 horae job create --name beat --schedule '@every 1s' --noop -o json >/dev/null
 within 10 succeeded runs beat
 horae job pause beat --reason 'warehouse migration' -o table
