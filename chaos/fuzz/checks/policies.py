@@ -109,6 +109,9 @@ class _Policies:
             yield Finding("backfill-overlap", "was skipped instead of queued")
         limit = self.settings["max_concurrent"] or (inf if policy == "allow" else 1)
         others = [one for one in self.job.runs.values() if one is not run]
+        # A replaced call may answer within `kill_grace_s`, but its run must then end as cancelled.
+        has_grace = self.settings["target"]["type"] in ("http", "grpc") and run["state"] == "cancelled"
+        grace_ms = 1000 * self.settings["kill_grace_s"] if has_grace else 0
         for call in self.calls[run["run_id"]]:
             active = sum(
                 one.outcome is not None and one.at_ms <= call.at_ms < one.at_ms + one.duration_ms - 1
@@ -122,7 +125,7 @@ class _Policies:
             replacing = sum(
                 call.at_ms < self._release_ms(one) < end_ms
                 and not any(later.started.meets(call.at_ms, end_ms) for later in self.job.revisions)
-                for end_ms in [call.at_ms + call.duration_ms - PROMPT_MS]
+                for end_ms in [call.at_ms + call.duration_ms - grace_ms - PROMPT_MS]
                 for one in others
                 if one["kind"] == "scheduled"
                 and (self.calls[one["run_id"]] or (one["reason"] or "").startswith("overlap"))

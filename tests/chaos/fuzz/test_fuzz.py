@@ -109,6 +109,18 @@ def test_planted_all_nodes_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: s
     assert check in {finding.check for finding in run_scenario(steps)}
 
 
+@pytest.mark.parametrize("name", ["statemachine.runs.overlap.stop", "node.worker.attempts.Attempts._stop_now"])
+def test_a_call_that_is_not_replaced_is_found(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    """Its run is never stopped, or the call outlasts its grace."""
+    monkeypatch.setattr(name, lambda *_: None)
+    steps = parse_scenario(
+        '4 POST /v1/jobs {"name": "a", "target": {"type": "http", "url": "http://target.test/"}, "max_runs": 2, '
+        '"schedule": "@every 1s", "overlap_policy": "replace", "args": {"takes_s": 7}, '
+        f'"kill_grace_s": {10 if "overlap" in name else 1}}}'
+    )
+    assert "not-replaced" in {finding.check for finding in run_scenario(steps)}
+
+
 def test_a_dry_run_that_misses_a_rejection_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.dry_run._Jobs.create", AsyncMock())
     job = '{"name": "a", "target": {"type": "noop"}, "schedule": "@every 1s", "exclude_calendars": ["none"]}'
