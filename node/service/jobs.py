@@ -484,6 +484,7 @@ class Jobs(BaseService):
             idempotency_key=key,
             body_digest=digest,
             skip=skip,
+            unless_started=_is_task_move(put, stored),
         )
 
     def _plan_create(self, view: ReadView, put: JobPut, digest: bytes, now_ms: int) -> PutJob | JobCreated:
@@ -772,6 +773,11 @@ def _check_preconditions(put: JobPut, stored: Job | None) -> None:
         raise PreconditionFailed
 
 
+def _is_task_move(put: JobPut, stored: Job) -> bool:
+    """Return whether a patch changes only a task's time. Other jobs are claimed early, and may set their next time."""
+    return stored.target_type == "task" and put.patch is not None and put.patch.keys() <= {"run_at", "run_in"}
+
+
 def _unchanged(view: ReadView, job: Job) -> JobCreated:
     next_ms = job_view(view, job).next_run_ms
     return JobCreated(job_id=job.job_id, version=job.version, next_run_ms=next_ms, created=False)
@@ -816,6 +822,8 @@ def _check_reply(job_id: str, reply: AnyReply) -> None:
     if reply.code == "runs_active":
         message = "all_nodes cannot change while a run is active, as the next could overlap it; pause the job and wait"
         raise Conflict.of_field("all_nodes", message)
+    if reply.code == "already_started":
+        raise Conflict.of_field("run_at", "the task has already started; to run it again, schedule it or use PUT")
     if reply.code == "unknown_group":
         message = f"the job's team has no group {reply.detail}; create it with `horae group set` or `kind: Group`"
         raise Invalid(errors=[FieldError(path="group", message=message)])

@@ -39,7 +39,7 @@ from statemachine.runs.supersede import has_moved, supersede, supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.errors import best_effort
-from statemachine.store.job_health import forget_health, index_health, read_health
+from statemachine.store.job_health import forget_health, index_health, read_health, read_stats
 from statemachine.store.keys import pack_row, prefixes_in, run_id_of
 from statemachine.store.schedule_cursor import (
     clear_next_due,
@@ -287,6 +287,8 @@ def _update_rejection(ctx: ApplyContext, command: PutJob) -> JobReply | None:
         return JobReply(code="name_taken")
     if _hides_active_runs(ctx.transaction, ctx.tables, before, job):
         return JobReply(code="runs_active")
+    if command.unless_started and _may_have_started(ctx, before):
+        return JobReply(code="already_started")
     if not _is_accounted_for(ctx, before, command) or revisits_skipped_range(ctx, before, job.first_due_ms):
         return JobReply(code="not_due", job_id=job.job_id, version=before.version)
     return None
@@ -324,6 +326,14 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
     store_idempotency_key(ctx, job, command)
     ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=job.version))
     return JobReply(job_id=job.job_id, version=job.version, next_ms=next_ms)
+
+
+def _may_have_started(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether it is too late to move a one-off job. A claim counts, because only its holder knows."""
+    run = ctx.run(run_id := run_id_of(job.job_id, job.run_at_ms or 0))
+    if run is None:  # It was archived, or never fired.
+        return read_stats(ctx.transaction, ctx.tables, job.job_id).last_success_run_id == run_id
+    return run.state in (RunState.CLAIMED, RunState.RUNNING, RunState.SUCCEEDED)
 
 
 def _skip_moved_run(ctx: ApplyContext, before: Job, job: Job) -> None:

@@ -267,6 +267,8 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     """The previous version's overdue ticks, to record as skipped. An update that would lose one gets `not_due`."""
     runs_used: Annotated[Count, OMIT_DEFAULT] = 0
     """The part of `max_runs` that a new job has already used elsewhere. An update ignores it."""
+    unless_started: Annotated[bool, since(6)] = False
+    """Reject an update with `already_started` if the one-off job's run is claimed, is running or has succeeded."""
 
 
 class CreateJobs(Command, frozen=True, kw_only=True, tag="create_jobs"):
@@ -331,7 +333,7 @@ class ReportStall(Command, frozen=True, kw_only=True, tag="report_stall"):
 
 class JobReply(Reply, frozen=True, kw_only=True, tag="job"):
     """code: ok | existing | idempotency_conflict | name_taken | version_conflict | unknown_job | jobs_limit |
-    runs_active | clock_off."""
+    runs_active | already_started | clock_off."""
 
     job_id: str | None = None
     version: int | None = None
@@ -1379,6 +1381,7 @@ ERROR_CODES = {
     "jobs_limit": "the team has reached its job limit",
     "teams_limit": "the cluster has reached its team limit",
     "name_taken": "another job of the team has this name",
+    "already_started": "the run of the one-off job is claimed, is running or has succeeded",
     "runs_active": "all_nodes cannot change while runs count towards the job's concurrency limit",
     "unknown_backfill": "no such backfill",
     "backfills_limit": "the limit on running backfills is reached",

@@ -19,7 +19,13 @@ from msgspec.structs import replace
 from statemachine.misfires import SUPERSEDED, can_catch_up, has_no_node, is_missed, may_misfire, misfire_reason
 from statemachine.model.health import REPLACED, WAITING, WAITING_DETAIL
 from statemachine.model.job_spec import OverlapPolicy, concurrency_limit
-from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX, POSTPONED_SCOPES_MAX
+from statemachine.model.limits import (
+    CLOCK_SKEW_MAX_MS,
+    OVERLAP_SCAN_MAX,
+    OVERLAP_SCAN_MIN,
+    PARKED_MAX,
+    POSTPONED_SCOPES_MAX,
+)
 from statemachine.model.records import (
     DESTINATION_MISFIRE,
     FINAL_STATES,
@@ -54,6 +60,7 @@ from statemachine.runs.lifecycle import (
 from statemachine.runs.supersede import has_moved, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
+from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.job_health import late_after_ms, mark_late, read_stats
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
@@ -131,12 +138,23 @@ def _overflows_group(ctx: ApplyContext, job: Job, run: Run) -> bool:
 def _follow_missed_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
     """Keep the overlap policy from dropping a due tick that the misfire policy wants to run. Return the tick."""
     if job.misfire_policy == "catch_up":
-        return replace(run, catch_up=True) if has_no_node(ctx, job, run) or is_missed(ctx, job, run) else run
+        is_held = has_no_node(ctx, job, run) or is_missed(ctx, job, run) or _is_held_by_cluster_pause(ctx, job, run)
+        return replace(run, catch_up=True) if is_held else run
     if job.overlap_policy == "skip" and (active_id := _blockers_of(ctx, overlap_scope(run)).active_id):
         active = ctx.listed_run(active_id)
         if is_unstarted(active) and is_missed(ctx, job, active):
             skip(ctx, active, SUPERSEDED)
     return run
+
+
+def _is_held_by_cluster_pause(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether a cluster pause, however short, has delayed a tick that an overlap policy could then drop."""
+    if ctx.version < 6:
+        return False
+    ends_ms = (pause.until_ms or 0 for pause in read_cluster_pauses(ctx.transaction, ctx.tables))
+    # An end in the future is from before the clock was set back.
+    was_paused = any(run.ready_ms < end_ms <= ctx.now_ms + CLOCK_SKEW_MAX_MS for end_ms in ends_ms)
+    return job.overlap_policy != "allow" and (was_paused or ctx.scheduling.pause is not None)
 
 
 def _follow_waiting_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:

@@ -7,7 +7,6 @@ import inspect
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from difflib import get_close_matches
@@ -15,7 +14,7 @@ from functools import partial, update_wrapper
 from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast
 from uuid import UUID
 
-from horae_sdk.errors import NotFound
+from horae_sdk.errors import Conflict, NotFound
 from horae_sdk.models import JobRequestPatch, TaskOptions
 from horae_sdk.tasks.arguments import Parameters
 from horae_sdk.tasks.jobs import OPTIONS, Jobs
@@ -114,7 +113,7 @@ class Task(Generic[P, R]):
     def reschedule(self, key: Key, when: When) -> bool | None:
         """Move a one-off and keep its arguments. Return False if there is none, or it is running or finished.
 
-        If it starts during this call, the result is False too, and it also runs at the new time unless it is cancelled.
+        The move is atomic: after False, nothing has changed.
         """
         _time(when)
         return self._write(partial(self._move, self._key(key), when))
@@ -150,10 +149,15 @@ class Task(Generic[P, R]):
         if (found := self._pending(key)) is None:
             return False
         patch = cast(JobRequestPatch, {"run_at": None, **_time(when)})
-        with suppress(NotFound):
-            # Undoing a late move could lose the work: if the started attempt fails, the new time is its only retry.
-            return not self.jobs.client.patch_job(found.job["job_id"], patch).get("already_started")
-        return False
+        try:
+            self.jobs.client.patch_job(found.job["job_id"], patch)
+        except NotFound:
+            return False
+        except Conflict as error:
+            if any(field["path"] == "run_at" for field in error.problem.get("errors", ())):
+                return False  # It has started since the read.
+            raise
+        return True
 
     def _delete(self, key: str) -> bool:
         try:

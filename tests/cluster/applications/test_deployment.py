@@ -216,8 +216,6 @@ def moves(shop: Shop) -> None:
         work.schedule(key, f"{5 * key}ms")
         time.sleep(0.1)
         moved.append(work.reschedule(key, "5s"))
-        if not moved[-1]:
-            work.cancel(key)
     for key in compress(range(50), moved):
         shop.finished("work", key)
     time.sleep(6)

@@ -17,7 +17,7 @@ from statemachine.store.keys import run_id_of
 from statemachine.store.version_history import write_version
 from tests.support.marks import at_version_5
 from tests.support.statemachine.damage import find_stuck
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 from tests.support.statemachine.runs import finish, manual, run_now
 
 FIRST_MS = NOW_MS - 5000
@@ -141,6 +141,18 @@ def test_an_edit_passes_over_archived_ticks(owned: Driver) -> None:
     assert backlog.drain() == [(ticks[1], 2)]
 
 
+@pytest.mark.parametrize("cluster_version", [5, 6])
+@pytest.mark.parametrize("is_fired_late", [False, True])
+def test_ticks_of_a_short_cluster_pause_catch_up(backlog: Backlog, cluster_version: int, is_fired_late: bool) -> None:
+    ticks, pause, resume = [FIRST_MS, FIRST_MS + 1], c.PauseCluster(now_ms=NOW_MS), c.ResumeCluster(now_ms=NOW_MS)
+    fires = [fire(tick(due_ms, due_ms + 1)) for due_ms in ticks]
+    releases = [c.Release(now_ms=NOW_MS, run_id=run_id_of("A", due_ms), token=0) for due_ms in ticks]
+    backlog.driver.put("A", first_due_ms=FIRST_MS, misfire_policy="catch_up", overlap_policy="skip")
+    for command in (pause, resume, *fires, *releases) if is_fired_late else (*fires, pause, *releases, resume):
+        backlog.driver.apply(command)
+    assert [due_ms for due_ms, _ in backlog.drain()] == (ticks if cluster_version >= 6 else ticks[:1])
+
+
 def test_waiting_ticks_follow_all_nodes(backlog: Backlog) -> None:
     ticks = backlog.fill(2)
     backlog.edit(all_nodes=True)
@@ -200,6 +212,25 @@ def test_a_moved_one_off_does_not_start_again_at_its_old_time(backlog: Backlog, 
     backlog.driver.apply(finish(FIRST, FAILED))
     assert backlog.driver.apply(c.Redrive(now_ms=NOW_MS, run_id=FIRST)).reply.code == "illegal_state"
     assert backlog.drain() == []
+
+
+@pytest.mark.parametrize("state", ["unfired", "queued", "retrying", "claimed", "succeeded", "archived"])
+def test_a_conditional_move_changes_nothing_once_the_run_may_have_started(owned: Driver, state: str) -> None:
+    if state == "unfired":
+        owned.put("A", run_at_ms=NOW_MS + 1000, first_due_ms=NOW_MS + 1000)
+    else:
+        Backlog(owned).fill(1, run_at_ms=FIRST_MS, max_retries=1, run_on={"zone": "none"} if state == "queued" else {})
+    if state in ("retrying", "succeeded", "archived"):
+        owned.apply(finish(FIRST, FAILED if state == "retrying" else AttemptOutcome.SUCCEEDED))
+    if state == "archived":
+        owned.renew(renewal=1)  # rolls up the result
+        with owned.machine.begin(write=True) as transaction:
+            transaction.delete(FIRST.encode(), db=transaction.tables.runs)
+    move = put_job("A", version=2, run_at_ms=NOW_MS + 9000, first_due_ms=NOW_MS + 9000)
+    code = owned.apply(replace(move, unless_started=True)).reply.code
+    is_waiting = state in ("unfired", "queued", "retrying")
+    with owned.read_view() as view:
+        assert (code, view.job("A").version) == (("ok", 2) if is_waiting else ("already_started", 1))
 
 
 def test_a_moved_one_off_is_not_skipped_for_its_old_run(backlog: Backlog) -> None:
