@@ -17,6 +17,7 @@ from chaos.history.tick_oracle import ticks_of
 from node.base.clock import unix_ms
 from node.cron.schedule import stable_jitter_ms
 
+_SCHEDULE = ("schedule", "run_at", "tz", "dst_gap", "dst_fold", "starts_at", "ends_at")
 FINAL = ("succeeded", "dead", "cancelled", "skipped")
 PROMPT_MS = 1_500
 """A healthy cluster starts a run, or records a result, within this time."""
@@ -178,7 +179,7 @@ class JobModel:
         """Record a create or an update.
 
         An update takes over the ticks that are not yet released; for a paused job, those not released when the pause
-        started. A schedule that replaces a one-off time takes over none that were due by then.
+        started, unless the schedule is new. A schedule that replaces a one-off time takes over none that were due.
         """
         jitter_ms = stable_jitter_ms(self.job_id, definition["jitter_s"])
         before = self.current if self.revisions else None
@@ -187,7 +188,8 @@ class JobModel:
             before.ended = when
             becomes_recurring = before["run_at"] is not None and definition["run_at"] is None
             back_ms = 0 if becomes_recurring else min(jitter_ms, before.jitter_ms)
-            since = before.paused or when
+            is_new_schedule = definition["run_at"] is None and any(before[one] != definition[one] for one in _SCHEDULE)
+            since = when if is_new_schedule else before.paused or when
             after = Span(*(max(old, new - back_ms) for old, new in zip(before.ticks_after, since, strict=True)))
         is_new_time = not self.starts_finished if before is None else before["run_at"] != definition["run_at"]
         if definition["run_at"] is not None and is_new_time:

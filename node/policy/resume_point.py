@@ -49,13 +49,18 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
     The range is the old time of a moved one-off job. Raises Conflict if too many schedules still have due ticks.
     """
     old, first_ms = before.job, before.unrecorded_ms
+    is_new_schedule = not has_same_ticks(spec_of(job), old)
+    keeps_ticks = before.can_keep_ticks and None in (old.run_at_ms, job.run_at_ms)
+    if is_new_schedule and keeps_ticks and old.paused_ms is not None:
+        # The old schedule keeps the ticks of the pause so far, including those that the pause withdrew.
+        job, first_ms = _starting_now(job, old, now_ms), resume_point(before, "paused_at", now_ms)[0]
     if first_ms is None:
         return job, None
     earlier = [one for one in old.earlier_schedules or () if one.until_ms >= first_ms]
-    if not has_same_ticks(spec_of(job), old):
+    if is_new_schedule:
         plan = make_plan(old)
-        until_ms = (now_ms if old.paused_ms is None else old.paused_ms) - plan.jitter_ms
-        if before.can_keep_ticks and None in (old.run_at_ms, job.run_at_ms):
+        until_ms = (now_ms if keeps_ticks or old.paused_ms is None else old.paused_ms) - plan.jitter_ms
+        if keeps_ticks:
             after_ms, until_ms = earlier[-1].until_ms if earlier else first_ms - 1, max(until_ms, job.ticks_after_ms)
             if after_ms < until_ms:
                 earlier.append(EarlierSchedule(after_ms, until_ms, json.encode(spec_of(old))))
@@ -71,6 +76,16 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
     return replace(
         job, earlier_schedules=tuple(earlier), first_due_ms=min(first_ms, job.first_due_ms or first_ms)
     ), None
+
+
+def _starting_now(job: Job, old: Job, now_ms: int) -> Job:
+    """Return a paused job whose new schedule starts at the edit instead of the pause."""
+    if job.run_at_ms is not None:
+        return job
+    plan = make_plan(job)
+    jitter_ms = min(plan.jitter_ms, stable_jitter_ms(old.job_id, old.jitter_s)) if old.run_at_ms is None else 0
+    after_ms = max(job.ticks_after_ms, now_ms - jitter_ms)
+    return replace(job, ticks_after_ms=after_ms, first_due_ms=plan.ticks.next(after_ms))
 
 
 def check_new_run_at(view: ReadView, before: Before, run_at_ms: int | None, now_ms: int) -> None:
@@ -100,7 +115,8 @@ def _may_have_fired(view: ReadView, before: Before, at_ms: int, now_ms: int) -> 
         elif successor is not None and may_be_archived:
             until_ms = successor.updated_ms + ahead_ms
         stayed_paused = job.paused_ms is not None and job.paused_ms < at_ms and (successor or job).paused_ms is not None
-        if not stayed_paused and job.ticks_after_ms < at_ms <= until_ms:
+        is_kept = successor is not None and bool(successor.earlier_schedules)
+        if (is_kept or not stayed_paused) and job.ticks_after_ms < at_ms <= until_ms:
             try:
                 if make_plan(job).ticks.next(at_ms - 1) == at_ms:
                     return True

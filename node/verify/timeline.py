@@ -87,7 +87,8 @@ class Timeline:
                 periods[-1].after_ms = min(periods[-1].after_ms, version.ticks_after_ms)
                 continue
             if before is not None:
-                self._end_period(before, version.paused_ms, at_ms)
+                keeps_ticks = version.earlier_schedules and None in (before.run_at_ms, version.run_at_ms)
+                self._end_period(before, None if keeps_ticks else version.paused_ms, at_ms)
             try:
                 periods.append(Period(version, make_plan(version).ticks, version.ticks_after_ms))
             except InvalidSchedule:  # This node may not know its time zone.
@@ -99,7 +100,7 @@ class Timeline:
         self._remove_shared_ticks()
 
     def _end_period(self, last: Job, paused_ms: int | None, at_ms: int) -> None:
-        """End the last period. A tick is due under the schedule that applies at its release, or when a pause ends."""
+        """End the last period at a change, or at `paused_ms` if the change discarded the ticks of that pause."""
         period = self.periods[-1]
         period.until_ms = min(paused_ms or at_ms, at_ms) - stable_jitter_ms(last.job_id, last.jitter_s)
         period.fired_until_ms = at_ms + AHEAD_MS

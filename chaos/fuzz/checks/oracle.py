@@ -92,9 +92,7 @@ class _JobOracle:
         until_ms: float = unix_ms(run["until_at"])
         for one in reversed(self.job.revisions[: run["job_version"]]):
             ticks |= one.ticks(max(due_ms, one.ticks_after.first_ms + 1), until_ms)
-            until_ms = min(
-                until_ms, (one.paused or one.started).first_ms if one["run_at"] else one.ticks_after.first_ms
-            )
+            until_ms = min(until_ms, one.started.first_ms if one["run_at"] else one.ticks_after.first_ms)
         return {due_ms} | (ticks - self.records.keys())
 
     def _possible_ticks(self, revision: Revision) -> set[int]:
@@ -312,7 +310,9 @@ class _JobOracle:
             return True
         # A tick that was due before an update runs under the new definition, unless a one-off job is moved.
         overdue = [
-            one for one in self.active if one.started.first_ms < revision.started.first_ms and tick <= one.ended.last_ms
+            one
+            for one in self.job.revisions
+            if one.started.first_ms < revision.started.first_ms and tick <= one.ended.last_ms
         ]
         overdue = [one for one in overdue if not one["run_at"] or revision["run_at"] in (None, one["run_at"])]
         is_due = any(

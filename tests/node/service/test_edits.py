@@ -63,6 +63,37 @@ async def pause_within_the_grace(site: Site, policy: str) -> None:
     assert due_times(site, job) == list(range(first_ms, first_ms + 4000, 1000))
 
 
+async def cluster_pause_within_the_grace(site: Site, policy: str) -> None:
+    """The first ticks are fired before the pause, and the others after it."""
+    first_ms = site.now_ms() // 1000 * 1000 + 2000
+    fields = CATCH_UP | {"misfire_grace_s": 60, "overlap_policy": policy, "ends_at": rfc3339(first_ms + 11_000)}
+    job = await site.create(f"cluster-{policy}", "300", starts_at=rfc3339(first_ms), **fields)
+    await sleep(0.8)
+    await site.send("POST", "/v1/cluster:pause")
+    await sleep(12)
+    await site.send("POST", "/v1/cluster:resume", status=204)
+    await sleep(6)
+    assert due_times(site, job) == list(range(first_ms, first_ms + 12_000, 1000))
+
+
+async def new_schedule_during_a_pause(site: Site, old_s: int, new_s: int, since: str = "paused_at") -> None:
+    first_ms = site.now_ms() // 1000 * 1000 + 2000
+    period = {"starts_at": rfc3339(first_ms), "ends_at": rfc3339(first_ms + 12_000)}
+    job = await site.create(f"edited-{old_s}-{since}", **CATCH_UP | period | {"schedule": f"@every {old_s}s"})
+    await sleep(0.8)
+    await site.send("POST", f"{job}:pause")
+    await sleep((first_ms + 8500 - site.now_ms()) / 1000)
+    for edit in ({"schedule": f"@every {new_s}s"}, LABEL):
+        await site.send("PATCH", job, edit)
+        await sleep(2)
+    dropped = (await site.send("POST", f"{job}:resume", {"from": since})).get("dropped_runs", 0)
+    await sleep(3)
+    ticks = [first_ms + 1000 * at_s for at_s in range(13) if at_s % (old_s if at_s < 9 else new_s) == 0]
+    assert (due_times(site, job), dropped) == (([], len(ticks)) if since == "now" else (ticks, 0))
+    receipt = await site.send("GET", f"/v1/verification?job_id={job.rpartition('/')[2]}")
+    assert (receipt["due"], bool(receipt["unaccounted"])) == (len(ticks), False)
+
+
 async def new_schedules_before_due_ticks_are_fired(site: Site, policy: str = "catch_up") -> None:
     first_ms = site.now_ms() // 1000 * 1000 + 2000
     await site.send("POST", "/v1/cluster:pause")
@@ -155,6 +186,10 @@ INPUTS = [
     label_during_catch_up,
     pause_during_catch_up,
     *(partial(pause_within_the_grace, policy=policy) for policy in ("skip", "replace", "queue_one")),
+    *(partial(cluster_pause_within_the_grace, policy=policy) for policy in ("skip", "replace", "queue_one")),
+    partial(new_schedule_during_a_pause, old_s=1, new_s=3),
+    partial(new_schedule_during_a_pause, old_s=30, new_s=1),
+    partial(new_schedule_during_a_pause, old_s=2, new_s=3, since="now"),
     partial(pause_during_catch_up, until="4s"),
     new_schedules_before_due_ticks_are_fired,
     partial(new_schedules_before_due_ticks_are_fired, policy="skip"),
