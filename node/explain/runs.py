@@ -107,13 +107,17 @@ def _running(evidence: Evidence, run: Run) -> Finding:
     else:
         since = f"since {instant(run.started_ms)} ({duration(evidence.now_ms - run.started_ms)})"
         message = f"Attempt {run.attempt} has been running on {place_of(run)} {since}."
-    if run.lease is not None:
+    remedy = "Follow its log."
+    if run.lease is not None and run.pull is not None:
+        message += f" The attempt ends at {instant(run.lease.until_ms)} unless the worker renews its lease."
+        remedy = "See the worker's output. The run's log gets it when the attempt ends."
+    elif run.lease is not None:
         message += f" The target accepted it, and must report by {instant(run.lease.until_ms)}."
     if run.stop is not None:
         message += f" It is being stopped ({run.stop})."
     commands = [f"horae run logs -f {run.run_id}"]
     return Finding(
-        code="running", severity="info", message=message, remedy="Follow its log.", commands=commands, run_id=run.run_id
+        code="running", severity="info", message=message, remedy=remedy, commands=commands, run_id=run.run_id
     )
 
 

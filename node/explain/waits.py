@@ -205,7 +205,8 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
             remedy = "Bring the service back, or correct the job's address. Runs wait for up to a day."
             return f"{remedy} If the service limits its rate, put the jobs in a group with max_per_s.", []
         case "no_task_worker":
-            return "Start a worker of a release that has the task, in this team. Runs wait for up to a day.", []
+            remedy = "Start a worker that has this task, in the same team and HORAE_ENVIRONMENT."
+            return f"{remedy} If one is running, check the task's name. Runs wait for up to a day.", []
         case "task_workers_busy":
             return "Check that the application's workers are running. Add workers, or raise their concurrency.", [
                 running

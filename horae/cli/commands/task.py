@@ -158,6 +158,8 @@ def _status_text(found: Json) -> str:
         return fields(pairs)
     pairs += [(name, run.get(name)) for name in ("started_at", "finished_at", "run_id", "attempt", "worker", "result")]
     head = fields([*pairs, ("reason", format_cause(run) or None)])
+    if not found["output"] and run["attempts"] and (last := run["attempts"][-1])["outcome"] == "lost":
+        return f"{head}\n\nAttempt {last['attempt']} was lost. Look for its output in the worker's own log."
     if found["output"] is None:
         return f"{head}\n\nThe output could not be read. Try `horae run logs {run['run_id']}`."
     return "\n".join([head, "", *map(sanitize, found["output"].splitlines())]).rstrip()

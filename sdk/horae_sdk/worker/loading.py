@@ -23,7 +23,9 @@ def load(locator: str) -> Tasks:
     except ModuleNotFoundError as error:
         if not f"{module}.".startswith(f"{error.name}."):
             raise
-        raise BadArgument(f"There is no module {module}. Start in its folder, or set PYTHONPATH.") from None
+        dotted = module.removesuffix(".py").replace("/", ".").lstrip(".")
+        remedy = "Start in its folder, or set PYTHONPATH" if dotted == module else f"Use a module name: {dotted}:{name}"
+        raise BadArgument(f"There is no module {module}. {remedy}.") from None
     if inspect.isfunction(found) and not inspect.signature(found).parameters:
         found = found()
     if not isinstance(found, Tasks):

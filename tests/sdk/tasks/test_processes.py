@@ -78,6 +78,8 @@ async def test_lock_holder_is_killed_at_the_end_of_its_lease_while_the_superviso
     [
         ("app.py", "MODULE:NAME"),
         ("missing.module:tasks", "PYTHONPATH"),
+        ("os.py:tasks", "module name: os:tasks"),
+        ("shop/app.py:tasks", "module name: shop.app:tasks"),
         ("os:missing", "Tasks object"),
         (f"{LOCATOR} --task missing", "one of crash"),
         (f"{LOCATOR} --concurrency 0", "concurrency"),

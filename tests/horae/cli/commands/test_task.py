@@ -65,6 +65,12 @@ def test_status_is_found_by_key(horae: Horae, server: Server) -> None:
     assert json.loads(horae(*status).stdout)["output"] == "one\n\x1b]0;two\n"
 
 
+def test_status_says_why_a_lost_attempt_has_no_output(horae: Horae, server: Server) -> None:
+    server.backend.fire(schedule(horae, "remind", "7"), is_last=True)
+    work(server, "w1", "remind", outcome="lost")
+    assert lines(horae, "task", "status", "shop", "remind", "7")[-1].startswith("Attempt 1 was lost.")
+
+
 def test_a_task_job_is_listed_and_updated(horae: Horae) -> None:
     schedule(horae, "remind", "7")
     horae("job", "update", "shop.remind.7", "--task", "nudge")
