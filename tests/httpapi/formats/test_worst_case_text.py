@@ -48,6 +48,7 @@ TARGETS: dict[object, dict[str, Any]] = {
     "command": {"argv": ["/bin/true"]},
     "kubernetes": {"namespace": "a", "job_template": {}},
     "grpc": {"address": "a.example:443", "rpc": "a.B/C"},
+    "task": {"application": "shop", "task": "remind"},
     "noop": {},
 }
 JSON_TYPE = {"Content-Type": "application/json"}

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Any
 
+import msgspec
 import pytest
 from aiohttp.test_utils import TestClient
 
@@ -15,6 +16,7 @@ from httpapi.app import ROUTE_TABLES
 from httpapi.formats.operations import NDJSON, operation_of
 from httpapi.framework.routing import endpoint_of
 from httpapi.middleware.authorization import Access
+from node.interface.tasks import ReleaseRequest
 from node.policy.resources import CalendarRequest, GroupRequest, TeamRequest
 from node.service.secrets import SecretRequest
 from node.service.tokens import TokenRequest
@@ -186,6 +188,9 @@ async def red(backend: Backend) -> dict[str, str]:
     await service.teams.put(RED, TeamRequest())
     await service.calendars.put("holidays", CalendarRequest(days=[]))
     await service.groups.put("mailer", GroupRequest(max_concurrent=1, team=RED))
+    await service.applications.register(
+        RED, "shop", msgspec.convert({"release": "0", "tasks": [{"name": "remind"}]}, ReleaseRequest)
+    )
     await service.secrets.put("key", SecretRequest(value="hunter2", team=RED))
     token = await service.tokens.create(TokenRequest(name="ci", role="viewer", team=RED))
     job_id = await backend.create_job(team=RED, labels={"owner": RED})
@@ -266,7 +271,7 @@ async def test_resource_of_another_team_looks_like_a_missing_one(
     for route, query, body, expected in CASES:
         if expected == 404:
             _, text = await send(api, blue, red, route, query, body)
-            for name in ("run_id", "job_id", "backfill_id", "token_id", "team", "secret", "group"):
+            for name in ("run_id", "job_id", "backfill_id", "token_id", "team", "secret", "group", "application"):
                 text = text.replace(red[name], missing[name])
             assert await send(api, blue, missing, route, query, body) == (404, text), (route, query)
 
