@@ -122,10 +122,11 @@ def test_an_unfinished_run_is_indexed_in_every_state(owned: Driver) -> None:
     owned.put("A", misfire_policy="catch_up")
     owned.apply(fire(tick(DUE_MS)))
     with owned.read_view() as view:
-        assert [timer.run_id for timer in view.timers_until(DUE_MS)] == [RUN_ID]
+        [first] = view.timers_until(DUE_MS)
+        assert (first.run_id, view.has_timer(first), view.has_timer(first._replace(token=1))) == (RUN_ID, True, False)
     owned.apply(Release(now_ms=DUE_MS, run_id=RUN_ID, token=0))
     with owned.read_view() as view:
-        assert list(view.claims_of("n1", 1)) == [(RUN_ID, 1)]
+        assert list(view.claims_of("n1", 1)) == [(RUN_ID, 1)] and not view.has_timer(first)
     owned.apply(finish(1, AttemptOutcome.FAILED, now_ms=DUE_MS + 5))
     with owned.read_view() as view:
         assert [timer.run_id for timer in view.timers_until(DUE_MS + 5)] == [RUN_ID]
