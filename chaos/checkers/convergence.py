@@ -98,10 +98,11 @@ def _dead_worker_s(history: History, run: Run) -> float:
     if (job := state.jobs.get(run.job_id)) is None or job.target_type != "task":
         return 0
     reported, healed_ms = accepted_claims(history, Completed), history.wall_ms(history.healed_s)
+    of_task = {job_id for job_id, other in state.jobs.items() if other.target == job.target}
     ends_ms = (
         attempt.finished_ms or 0
         for key, claim in pulled_claims(history).items()
-        if key not in reported and claim.run_id in state.runs and state.jobs[claim.job_id].target == job.target
+        if key not in reported and claim.run_id in state.runs and claim.job_id in of_task
         for attempt in state.runs[claim.run_id].attempts
         if attempt.attempt == claim.attempt
     )

@@ -226,7 +226,7 @@ def test_caller_is_told_of_a_start_during_a_move(tasks: Tasks, monkeypatch: pyte
     monkeypatch.setattr(remind, "_pending", lambda key: stale)
     with working(tasks):
         reaches(remind, "k", "running")
-        assert (remind.reschedule("k", "3d"), remind.cancel("k")) == (False, True)
+        assert (remind.reschedule("k", "3d"), remind.cancel("k")) == (False, False), "nothing is left to cancel"
 
 
 def test_jobs_of_sdk_05_are_moved(nodes: Nodes, application: Application, caplog: pytest.LogCaptureFixture) -> None:

@@ -242,20 +242,19 @@ async def test_changed_job_continues_after_ticks_that_were_skipped_ahead(idle: L
     assert changed.view.next_run_ms == due_ms + 11_000
 
 
-@pytest.mark.parametrize(("is_paused", "offset_ms"), [(False, 1), (True, 0)])
-async def test_one_off_can_be_moved_to_an_unused_past_time(idle: LiveNode, is_paused: bool, offset_ms: int) -> None:
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_one_off_can_be_moved_to_an_unused_past_time(idle: LiveNode, is_paused: bool) -> None:
     jobs, due_ms = idle.service.jobs, idle.clock.wall_ms() + 20_000
     job_id = (await jobs.create(job_request(schedule=None, run_at=rfc3339(due_ms)))).job_id
     if is_paused:
         await jobs.pause(job_id)
     advance_clock(idle, 21)
     await jobs.update(job_id, job_request())
-    if not is_paused:
-        with pytest.raises(Invalid) as rejected:
-            await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms)))
-        assert "may already have run" in rejected.value.errors[0].message
-    changed = await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms + offset_ms)))
-    assert changed.view.job.run_at_ms == due_ms + offset_ms >= changed.view.job.first_due_ms  # A due tick goes first.
+    with pytest.raises(Invalid) as rejected:  # The edit has kept that tick, even in a pause.
+        await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms)))
+    assert "may already have run" in rejected.value.errors[0].message
+    changed = await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms + 1)))
+    assert changed.view.job.run_at_ms == due_ms + 1 >= changed.view.job.first_due_ms  # A due tick goes first.
 
 
 @pytest.mark.parametrize(
@@ -313,7 +312,7 @@ async def test_update_keeps_a_job_paused(idle: LiveNode) -> None:
     assert (changed.view.job.pause_reason, changed.view.next_run_ms) == ("x", None)
     await idle.service.jobs.resume(job_id)
     ((reason, count),) = await skips_of(idle, job_id)
-    assert (reason, count) in ((SkipReason.PAUSED, 6), (SkipReason.PAUSED, 7)), "ticks of the new schedule"
+    assert (reason, count) == (SkipReason.PAUSED, 3), "ticks of the schedule that applied during the pause"
 
 
 async def test_pause_with_the_same_key_applies_once(idle: LiveNode) -> None:

@@ -212,7 +212,7 @@ def test_edits_near_a_tick_and_pauses(cluster: Cluster, small_pages: None) -> No
     cluster.until(59.9)
     cluster.send("DELETE", job)
     cluster.until(75)
-    assert cluster.verify() == {"due": 7, "ran": 5, "skipped paused": 2}
+    assert cluster.verify() == {"due": 10, "ran": 5, "skipped paused": 5}
 
 
 def test_no_tick_is_due_while_max_runs_is_used_up(cluster: Cluster) -> None:
