@@ -13,8 +13,9 @@ from node.interface.explanations import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait
 from statemachine.dispatch.obstacles import format_tags
 from statemachine.model.records import DISCONNECTED, FINAL_STATES, Run, RunKind, RunState, Wait, has_concurrency_limit
-from statemachine.model.targets import GrpcTarget, HttpTarget
+from statemachine.model.targets import CALL_TYPES, GrpcTarget, HttpTarget
 from statemachine.model.workers import WorkerSession
+from statemachine.store.keys import kind_of_lane
 
 HOLDERS_NAMED_MAX = 3
 _STATUS = "horae cluster status"
@@ -277,12 +278,14 @@ def _activity(evidence: Evidence, run: Run) -> str:
 
 
 def _lease_end(evidence: Evidence, run: Run) -> str:
-    """Say when a disconnected run leaves its node. It is an estimate, because the leader times leases in memory."""
+    """Say when a disconnected run frees its lock. It is an estimate, because the leader times leases in memory."""
     session = evidence.view.session(str(run.node))
     if run.is_remote or run.attempt_lease is None or session is None:
         return "the run waits for another node to take it over"
     length_ms = run.attempt_lease.length_ms
     end_ms = (session.renewed_ms if isinstance(session, WorkerSession) else session.wall_ms) + length_ms
+    is_kept = evidence.view.cluster_version() >= 6 and kind_of_lane(run.lane) in CALL_TYPES
+    kept_ms = length_ms if is_kept else 0  # The target of a call gets a lease after that of its node.
     if end_ms < evidence.now_ms:  # A new leader starts the lease again.
-        return f"the run's lease ends within {duration(length_ms)}"
-    return f"the run's lease ends at about {instant(end_ms)}"
+        return f"the run's lease ends within {duration(length_ms + kept_ms)}"
+    return f"the run's lease ends at about {instant(end_ms + kept_ms)}"
