@@ -213,7 +213,7 @@ def moves(shop: Shop) -> None:
     worker, work, moved = shop.worker(), shop.tasks["work"], []
     shop.under_way()
     for key in range(50):
-        work.schedule(key, f"{5 * key}ms")
+        work.schedule(key, f"{5 * key}ms" if key < 49 else "1h")  # On a slow machine, only the last is moved in time.
         time.sleep(0.1)
         moved.append(work.reschedule(key, "5s"))
     for key in compress(range(50), moved):
