@@ -1,4 +1,4 @@
-"""What the default workload's application declares. Every task process imports this module, so it imports nothing."""
+"""The tasks of the default workload's application. Every task process imports this module, so it imports nothing."""
 
 APPLICATION = "chaos"
 TASK_LIMITS = {"failing": None, "hang": None, "stall": None, "slow": 1}

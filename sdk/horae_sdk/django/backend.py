@@ -43,7 +43,7 @@ _declared: dict[str, Task] = {}
 
 @dataclass(frozen=True, kw_only=True)
 class _Enqueued:
-    """What a one-off stores, beside the arguments, to rebuild its TaskResult."""
+    """The data that a one-off stores, beside the arguments, to rebuild its TaskResult."""
 
     key: str
     at: datetime

@@ -1,4 +1,4 @@
-"""What has become of a one-off."""
+"""The status of a one-off."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Status:
 
     @cached_property
     def result(self) -> Any:
-        """What the function returned, or None. Raises TypeError if it was not stored, or does not fit its type."""
+        """The function's result, or None. Raises TypeError if it was not stored, or does not fit its type."""
         if self.run and self.state == "succeeded" and NOT_STORED in self.run["attempts"][-1].get("detail", ""):
             raise TypeError(self.run["attempts"][-1]["detail"])
         return self._parameters.decode_result(self.run.get("result") if self.run else None)

@@ -1,4 +1,4 @@
-"""Which runs a poll takes, and what a worker's reports do."""
+"""The selection of runs by a poll, and the effects of a worker's reports."""
 
 from __future__ import annotations
 
