@@ -114,12 +114,13 @@ def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
 
 def paused_jobs_start_no_ticks(history: History) -> Iterator[Violation]:
     """Check that no scheduled run starts between an effective pause and the next change request."""
-    runs = latest_state(history).runs
+    runs, pulled = latest_state(history).runs, pulled_claims(history)
     for change, call in _calls_after_changes(history, first_tries(with_pulls_as_calls(history))):
         run = runs.get(call.run_id)
         if change.kind != "pause" or run is None or run.kind is not RunKind.SCHEDULED:
             continue
-        if call.at_s < _next_change_s(history, change):
+        pull = pulled.get((call.run_id, call.token))  # Its time is uncertain, but its version is not.
+        if (pull or call).at_s < _next_change_s(history, change) or (pull and pull.job_version == change.version):
             message = f"run {run.run_id} started at {call.at_s:.3f}, after its job was paused at {change.ended_s:.3f}"
             yield Violation("effective-changes", message)
 
@@ -127,10 +128,12 @@ def paused_jobs_start_no_ticks(history: History) -> Iterator[Violation]:
 def paused_cluster_starts_nothing(history: History) -> Iterator[Violation]:
     """Check that no attempt starts between an effective pause of the cluster and the next request to resume it."""
     resumes_s = [op.invoked_s for op in history.operations if op.kind == "resume_cluster"]
+    pulled = pulled_claims(history)
     for pause in acknowledged(history, "pause_cluster"):
         until_s = min((at_s for at_s in resumes_s if at_s > pause.invoked_s), default=history.end_s)
         for call in with_pulls_as_calls(history).calls:
-            if pause.ended_s + IN_FLIGHT_S < call.at_s < until_s:
+            latest_s = pulled.get((call.run_id, call.token), call).at_s
+            if pause.ended_s + IN_FLIGHT_S < call.at_s and latest_s < until_s:
                 message = f"run {call.run_id} started at {call.at_s:.3f}, after the pause at {pause.ended_s:.3f}"
                 yield Violation("effective-changes", message)
 

@@ -47,7 +47,10 @@ def pulled_claims(history: History) -> dict[tuple[str, int], Claimed]:
 
 
 def with_pulls_as_calls(history: History) -> History:
-    """Return the history in which a task starts when its poll commits, because no change can recall the response."""
+    """Return the history in which a task starts when its poll commits, because no change can recall the response.
+
+    A live test observes the commit late, so each such call has its earliest possible time. The claim has the latest.
+    """
     pulled = pulled_claims(history)
     lag_s = OBSERVATION_LAG_S if history.metadata and history.metadata.harness == "live" else 0.0
     pulls = (

@@ -8,12 +8,16 @@ from typing import Any
 import pytest
 
 from chaos.checkers.dispatch import calls_do_not_overlap
-from chaos.checkers.operations import deleted_jobs_start_nothing
+from chaos.checkers.operations import (
+    deleted_jobs_start_nothing,
+    paused_cluster_starts_nothing,
+    paused_jobs_start_no_ticks,
+)
 from chaos.checkers.tasks import repeated_tasks_have_a_cause, tasks_stay_within_max_concurrent
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Completed, History, Operation
+from chaos.history.events import Completed, History, Metadata, Operation
 from statemachine.model.targets import TaskTarget
-from tests.support.chaos.cases import InvalidCase, assert_violation, params
+from tests.support.chaos.cases import InvalidCase, assert_violation, change_op, params
 from tests.support.chaos.histories import GOOD, JOB, claimed, job, run, state, target_call, target_call_end
 
 TASK_JOB = job(target=TaskTarget(application="chaos", task="slow"), overlap_policy="skip", lease_s=10)
@@ -53,3 +57,29 @@ def test_valid_histories_pass() -> None:
     assert not list(repeated_tasks_have_a_cause(history(FAILED, AGAIN)))
     assert not list(repeated_tasks_have_a_cause(history(replace(AGAIN, at_s=11.0))))
     assert not list(deleted_jobs_start_nothing(history(operations=[replace(DELETE, ended_s=3.5)])))
+
+
+@pytest.mark.parametrize(
+    ("scope", "observed_s", "version", "is_valid"),
+    [
+        ("", 2.7, 1, True),
+        ("", 6.9, 2, False),
+        ("", 7.7, 2, False),
+        ("", 7.7, 3, True),
+        ("_cluster", 2.7, 1, True),
+        ("_cluster", 6.9, 1, False),
+        ("_cluster", 7.7, 1, True),
+    ],
+)
+def test_a_pull_that_is_observed_late_may_lie_on_either_side_of_a_pause(
+    scope: str, observed_s: float, version: int, is_valid: bool
+) -> None:
+    paused = replace(
+        GOOD,
+        metadata=Metadata(harness="live", seed=1, nodes=3, commit="", command=""),
+        operations=[change_op(f"pause{scope}", 1.0, 2.0), change_op(f"resume{scope}", 7.0, 7.6, version=3)],
+        truth=[claimed(2, at_s=observed_s, job_version=version, is_pulled=True)],
+        calls=[],
+        states=[state([run(2)])],
+    )
+    assert (not [*paused_jobs_start_no_ticks(paused), *paused_cluster_starts_nothing(paused)]) is is_valid
