@@ -18,7 +18,7 @@ from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
 from statemachine.cluster.backups import claim_backup, forget_backups, report_backup
 from statemachine.cluster.buckets import assign_buckets
-from statemachine.cluster.integrity import clear_alarm, raise_alarm
+from statemachine.cluster.integrity import clear_alarm, forget_replicas, raise_alarm
 from statemachine.cluster.leases import expire_leases
 from statemachine.cluster.pause import pause_cluster, pause_restored, resume_cluster, skip_fencing_tokens
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, retire_member, suspect_session
@@ -333,10 +333,11 @@ class Machine:
         skip_fencing_tokens(state, state.tables)
         state.save()
 
-    def forget_backups(self, transaction: Any) -> None:
-        """Make a new cluster's first backup due, before its first start. Every member must do the same."""
+    def forget_old_cluster(self, transaction: Any) -> None:
+        """Drop the backup status and the alarms before a new cluster's first start. Every member must do the same."""
         state = self.wrap(transaction)
         forget_backups(state, state.tables)
+        forget_replicas(state, state.tables)
         state.save()
 
     def discard(self, transaction: Any) -> bool:

@@ -68,6 +68,13 @@ def clear_alarm(ctx: ApplyContext, command: ClearAlarm) -> Reply:
     return PlainReply()
 
 
+def forget_replicas(transaction: Transaction, tables: Tables) -> None:
+    """Delete the alarms and comparisons that a new cluster inherited. They describe its predecessor's databases."""
+    transaction.delete(ALARMS_KEY, db=tables.meta)
+    for node, _ in list(transaction.rows(b"", db=tables.replica_checks)):
+        transaction.delete(node, db=tables.replica_checks)
+
+
 def read_alarms(transaction: Transaction, tables: Tables) -> tuple[Alarm, ...]:
     """Return the alarms, least recently changed first."""
     return transaction.read(ALARMS_KEY, tables.meta, decode_alarms) or ()

@@ -279,7 +279,7 @@ def _write_state(backup: Path, database: Path) -> BackupHeader:
         if not machine.install(disk.transaction, index=header.applied_index):
             raise BadBackup(f"the file is corrupt: its data is not at Raft index {header.applied_index}")
         machine.skip_fencing_tokens(disk.transaction)
-        machine.forget_backups(disk.transaction)
+        machine.forget_old_cluster(disk.transaction)
         machine.pause_restored(disk.transaction, "restored from a backup")
         incarnation = machine.newest_incarnation(disk.transaction)
         disk.commit()

@@ -40,7 +40,7 @@ def recover(data_dir: Path, *, pause: bool, ignore_alarm: bool = False) -> tuple
         survivor = _verified(store, machine)
         with store.forcing_new_cluster(cast(Applier, machine)) as (transaction, cluster_id):
             machine.skip_fencing_tokens(transaction)
-            machine.forget_backups(transaction)
+            machine.forget_old_cluster(transaction)
             if pause:
                 machine.pause_restored(transaction, f"recovered from node {survivor.position.node}")
     return survivor, cluster_id

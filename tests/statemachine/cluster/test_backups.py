@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from statemachine.model.limits import BACKUP_MS_MAX, FENCING_TOKENS_SKIPPED
-from statemachine.protocol.commands import ClaimBackup, ExpireSession, ReportBackup
+from statemachine.model.records import DigestReport
+from statemachine.protocol.commands import ClaimBackup, ExpireSession, RenewSession, ReportBackup
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 
@@ -54,7 +55,7 @@ def test_new_cluster_takes_its_own_backup_in_the_same_interval(owned: Driver) ->
     claim(owned, "n1")
     report(owned, "n1")
     with owned.environment.begin(write=True) as transaction:
-        owned.machine.forget_backups(transaction)
+        owned.machine.forget_old_cluster(transaction)
     assert claim(owned, "n2") == "ok"
 
 
@@ -65,3 +66,15 @@ def test_each_restore_skips_more_fencing_tokens(owned: Driver) -> None:
             owned.machine.skip_fencing_tokens(transaction)
     owned.apply(fire(tick(NOW_MS + 1000)))
     assert owned.run(run_id_of("A", NOW_MS + 1000)).token == 2 * FENCING_TOKENS_SKIPPED + 1
+
+
+def test_new_cluster_forgets_the_comparisons_of_the_old_replicas(owned: Driver) -> None:
+    for renewal in (1, 2):
+        other = DigestReport(index=2**30, digest=b"other")
+        owned.apply(RenewSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=renewal, digest=other))
+    with owned.read_view() as view:
+        assert not view.replica_checks()["n1"].matches
+    with owned.environment.begin(write=True) as transaction:
+        owned.machine.forget_old_cluster(transaction)
+    with owned.read_view() as view:
+        assert not view.replica_checks()

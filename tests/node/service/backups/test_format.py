@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from contextlib import aclosing
+from contextlib import aclosing, closing
 from pathlib import Path
 
 import pytest
 
 import node.service.backups.format
+from node.base.clock import SystemClock
 from node.interface.errors import Overloaded, Unavailable
 from node.service.backups.format import BadBackup, NotEmpty, check, read_backup, restore
+from node.session.alarms import record_alarm
 from raftlog.base.errors import NoQuorum
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
 from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Alarm
 from statemachine.model.targets import NoopTarget
 from statemachine.reader import StateReader
 from tests.support.node.fixtures import LiveNode
@@ -51,6 +54,14 @@ async def test_restore_reproduces_the_state(idle: LiveNode, tmp_path: Path, monk
         assert restored.jobs() == state.jobs()
         assert list(restored.waiting_run_ids()) == list(state.waiting_run_ids())
     reader.close()
+
+
+@pytest.mark.parametrize("rebuilt", [False, True])
+async def test_restore_drops_the_alarms_of_the_old_cluster(idle: LiveNode, tmp_path: Path, rebuilt: bool) -> None:
+    assert await record_alarm(idle.log, SystemClock(), Alarm(node="n2", raised_ms=1, reason="bad", rebuilt=rebuilt))
+    restore(await backed_up(idle, tmp_path / "backup"), tmp_path / "n1")
+    with closing(StateReader(str(database_path(tmp_path / "n1")))) as reader, reader.read_view() as restored:
+        assert not restored.alarms()
 
 
 async def test_restored_log_starts_after_the_state_with_unused_incarnations(idle: LiveNode, tmp_path: Path) -> None:
