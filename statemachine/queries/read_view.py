@@ -131,6 +131,7 @@ from statemachine.store.keys import (
     group_key,
     job_backfill_key,
     need_of,
+    node_scopes_prefix,
     outbox_key,
     overlap_scope,
     parent_id_of,
@@ -494,6 +495,11 @@ class ReadView(TableReader):
     def stored_runs_of_job(self, job_id: str) -> Iterator[Run]:
         """Yield the job's runs that have not been archived, newest first."""
         return filter(None, map(self.run, self._run_ids(job_id, None, None)))
+
+    def has_parked_runs(self, job_id: str) -> bool:
+        """Return whether a run of the job waits for another of its runs."""
+        prefixes = (parked_prefix(job_id), node_scopes_prefix(job_id))
+        return any(any(self._transaction.rows(prefix, db=self._tables.parked)) for prefix in prefixes)
 
     def blocking_run_id(self, run: Run) -> str | None:
         """Return the oldest active run in the scope of a parked run."""

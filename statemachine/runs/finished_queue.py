@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import ceil
+
 from msgspec.structs import replace
 
 from statemachine.model.health import WAITING
@@ -11,6 +13,8 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.schedule_cursor import request_completion_check
 
 _NODE, _CLAIMED = RunKind.NODE, RunState.CLAIMED  # see lifecycle.py
+_GAVE_UP = ("misfire", "deadline", "node_unavailable")
+"""The reasons with which a run ends because it has waited too long."""
 
 
 def record_creation(ctx: ApplyContext, run: Run) -> None:
@@ -28,6 +32,8 @@ def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
     if before.late_noted:
         _record_start_delay(ctx, run, _late_ms(replace(before, late_noted=False), run))
     if run.state in FINAL_STATES:
+        if run.reason is not None and run.reason.startswith(_GAVE_UP) and ctx.version >= 6:
+            _record_never_started(ctx, run)
         _record(ctx, run, "node_ended" if run.kind is _NODE else "ended", late_ms=_late_ms(before, run))
     elif run.state is RunState.RETRYING:
         _record(ctx, run, "retried", late_ms=_late_ms(before, run))
@@ -46,6 +52,14 @@ def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
 def record_late_wait(ctx: ApplyContext, run: Run, late_ms: int) -> None:
     """Queue an entry for a waiting run that is already late."""
     _record(ctx, replace(run, reason=WAITING), "waiting", late_ms=late_ms)
+
+
+def _record_never_started(ctx: ApplyContext, run: Run) -> None:
+    """Report a run that gives up waiting as late. It would pass `late_s`, but no scan will see it again."""
+    job = ctx.job(run.job_id)
+    notify = None if job is None else ctx.notify_of(job)
+    if notify is not None and "late" in notify.on and not (run.has_started or run.late_noted):
+        record_late_wait(ctx, run, max(ctx.now_ms - run.release_ms, ceil(notify.late_s * 1000)))
 
 
 def record_unavailable(ctx: ApplyContext, run: Run, error: str | None) -> None:

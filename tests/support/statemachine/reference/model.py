@@ -339,8 +339,18 @@ class Model:
         if fields.get("state") is RunState.QUEUED:
             self.needs[run.run_id] = self.need_now(self.runs[run.run_id])
         if run.state is not self.runs[run.run_id].state:
+            self.note_never_started(run, self.runs[run.run_id])
             self.history.changes.append(Change(run, self.runs[run.run_id]))
         return self.runs[run.run_id]
+
+    def note_never_started(self, before: Run, run: Run) -> None:
+        notify = self.jobs[run.job_id].notify if run.job_id in self.jobs else None
+        gave_up = run.state in FINAL and str(run.reason).split(":")[0] in ("misfire", "deadline")
+        if gave_up and notify and "late" in notify.on and not (run.has_started or run.late_noted):
+            self.history.waiting[len(self.history.changes)] = max(
+                self.now_ms - run.release_ms, int(notify.late_s * 1000)
+            )
+            self.history.changes.append(Change(before, replace(before, state=RunState.QUEUED)))
 
     def place_in_line(self, run: Run) -> str | None:
         return "parked" if run.parked else "active" if run.exclusive and run.state not in FINAL else None
