@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
 from aiohttp import web
 
@@ -108,7 +108,6 @@ def build_app(
     requests_per_s: float = REQUESTS_PER_S_DEFAULT,
     peer_tls: ssl.SSLContext | None = None,
     more_metrics: Callable[[], bytes] = bytes,
-    certificates: Callable[[], Mapping[str, float]] = dict,
 ) -> web.Application:
     """Build the HTTP API for `scheduler`. Serve it with httpapi.server.
 
@@ -116,7 +115,6 @@ def build_app(
     the `advertised` address or the public URL's host.
     `requests_per_s` is the rate limit per client (0 for none). `peer_tls` verifies other nodes when requests
     are forwarded (None for plain HTTP). `more_metrics` returns Prometheus text to append to /metrics.
-    `certificates` returns the expiry time of each certificate setting in Unix seconds.
     """
     slices = TimeSlices()
     middlewares = [logged()] if access_log else []
@@ -128,6 +126,9 @@ def build_app(
     app[SCHEDULER] = scheduler
     app[PROXY] = proxy
     app[SIGN_ON] = sign_on or SignOn()
+    if sign_on is not None and sign_on.providers:
+        scheduler.diagnosis.conditions.add(lambda: sign_on.findings(node))
+        scheduler.diagnosis.conditions.settings["--sso-config"] = sign_on.digest()
     app[login.LIMITS] = login.LoginLimits()
     app[SLICES] = slices
     app[CONNECTIONS] = Connections()
@@ -138,7 +139,6 @@ def build_app(
     app[logs.REMOTE_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
     app[notifications.TEST_RATE] = RateLimit(notifications.TESTS_PER_S, loop_time_s, notifications.TESTS_BURST)
     app[health.MORE_METRICS] = more_metrics
-    app[health.CERTIFICATES] = certificates
     app[ui.DOCS] = ui.Docs(app, version)
     for table in ROUTE_TABLES:
         app.add_routes(table)

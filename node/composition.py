@@ -27,6 +27,7 @@ from node.service.backfills import Backfills
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
 from node.service.calendars import Calendars
 from node.service.cluster.archive import Archive
+from node.service.cluster.diagnosis import Diagnosis
 from node.service.cluster.pause import Pause
 from node.service.cluster.service import Cluster
 from node.service.core.base import Dependencies, Identity
@@ -155,6 +156,16 @@ def compose(
     if deps.backups is not None:
         runtime.add_loop("backup", ScheduledBackups(shared, deps.backups).run)
     logs, cipher, jobs = deps.logs, SecretCipher(config.keys), Jobs(shared, history=history)
+    cluster = Cluster(
+        shared,
+        archive=archive,
+        skews=skews,
+        heartbeats=runtime.heartbeats,
+        set_draining=runtime.set_draining,
+        drain_worker=runtime.gateway.drain,
+        not_ready=runtime.not_ready,
+        metrics_text=metrics.text,
+    )
     service = Scheduler(
         jobs=jobs,
         applications=Applications(shared, jobs=jobs, history=history),
@@ -178,15 +189,16 @@ def compose(
         audit=Audit(shared),
         archive=archive,
         workers=runtime.gateway,
-        cluster=Cluster(
+        cluster=cluster,
+        diagnosis=Diagnosis(
             shared,
-            archive=archive,
+            cluster=cluster,
+            conditions=runtime.conditions,
+            probe=runtime.probe,
             skews=skews,
-            heartbeats=runtime.heartbeats,
-            set_draining=runtime.set_draining,
-            drain_worker=runtime.gateway.drain,
-            not_ready=runtime.not_ready,
-            metrics_text=metrics.text,
+            logs=logs,
+            archive_status=archive.status,
+            executors_down=runtime.reaper.unavailable,
         ),
     )
     return Node(runtime=runtime, service=service, skews=skews)

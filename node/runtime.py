@@ -25,6 +25,7 @@ from node.scheduling.backfill_steps import BackfillSteps
 from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import BucketsReassigned, DueAdded, Ticker
 from node.session.clock_skew import ClockSkews, ReportedClock
+from node.session.conditions import Conditions
 from node.session.divergence import watch_replica
 from node.session.heartbeats import Heartbeat, Heartbeats
 from node.session.key_check import KeyCheck
@@ -105,6 +106,7 @@ class Runtime(NodePart):
         self.loop_lag = LoopLag(clock.monotonic)
         self.probe = QuorumProbe(log, clock, every_s=config.quorum_probe_every_s)
         self.heartbeats = Heartbeats(context)
+        self.conditions = Conditions(context, self.heartbeats)
         session_client = SessionClient(
             config=config,
             log=log,
@@ -213,6 +215,7 @@ class Runtime(NodePart):
                     supervise("keys", self._reencryption.run),
                     supervise("keys", lambda: self._key_check.run(lambda: self.probe.is_current)),
                     supervise("gateway", self.gateway.run),
+                    supervise("diagnosis", self.conditions.run),
                     self.probe.run(),
                     self.loop_lag.run(),
                     supervise("reaper", self.reaper.run),
@@ -324,6 +327,7 @@ class Runtime(NodePart):
                 pass
 
     def _on_heartbeat(self, heartbeat: Heartbeat) -> None:
+        self.conditions.on_heartbeat(heartbeat)
         if not self._leader.on_heartbeat(heartbeat.nodes) and heartbeat.sender in heartbeat.nodes:
             self._observe_session(heartbeat.sender)
         if heartbeat.reading is not None and self.probe.is_current:  # Otherwise it may be old.

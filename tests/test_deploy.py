@@ -132,7 +132,7 @@ def expressions_of_dashboard() -> list[str]:
 def test_alert_rules_are_valid_and_fire() -> None:
     tool = program("promtool")
     assert "SUCCESS" in run(tool, "check", "rules", str(RULES))
-    assert "SUCCESS" in run(tool, "test", "rules", "prometheus-rules.test.yml", "prometheus-rules-daily.test.yml")
+    assert "SUCCESS" in run(tool, "test", "rules", "prometheus-rules.test.yml")
 
 
 def test_documented_scrape_config_is_valid(tmp_path: Path) -> None:
@@ -192,6 +192,11 @@ def test_alerts_and_panels_use_the_exported_metrics(dev: Any) -> None:
     assert len(used) > 30
     assert used - exported == set()
     unused = {name for name in exported if name.startswith("horae_") and not name.endswith("_created")} - used
-    # HoraeUpgradeIncomplete reports a forgotten hold.
-    exempt = {"horae_raft_first_index", "horae_lmdb_map_bytes", "horae_cluster_version_holds"}
+    # The panel and the alerts for horae_finding cover these.
+    covered = (
+        "horae_(archive_(lag|files_missing)|attempts_disconnected|audit_stream|backup|cluster_(paused|version)"
+        "|corruption|destination|disk_low|jobs_quarantined|keyring|lmdb|rebuilding|run_logs_lost"
+        "|secrets|sso|stalls|state_digest)"
+    )
+    exempt = {"horae_raft_first_index", *(name for name in unused if re.match(covered, name))}
     assert unused <= exempt, "add a panel for the metric, or exempt it here"

@@ -26,7 +26,9 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from httpapi.formats import render
 from node.base.config import ConfigError
+from node.interface.explanations import warning
 from node.runlogs.truncated import replace_file
+from node.session.conditions import Conditions
 from statemachine.model.records import AuditEntry
 from statemachine.reader import StateReader
 
@@ -44,6 +46,7 @@ PIPE_BACKLOG_BYTES_MAX = 16 * 1024
 """Unread bytes in the node's log above which the stream waits. With one more chunk, a 64 KiB pipe still has room."""
 PIPE_CHUNK_BYTES_MAX = 32 * 1024
 PIPE_POLL_S = 0.005
+STALLED_S = 60.0
 
 logger = logging.getLogger(__name__)
 
@@ -188,6 +191,15 @@ class AuditStream:
                 threading.Event().wait(PIPE_POLL_S)
             end = self._unwritten.rindex(b"\n", 0, PIPE_CHUNK_BYTES_MAX) + 1
             self._unwritten = self._unwritten[os.write(log, self._unwritten[:end]) :]
+
+    def report_to(self, conditions: Conditions, node: str) -> None:
+        """Make a stall or a gap of this stream a finding."""
+        message, remedy = f"Node {node} is not writing its audit stream.", "Fix the cause that its log names."
+        stalled = warning("audit_stream_stalled", message, remedy, node)
+        conditions.add(lambda: [stalled] if self._monotonic() - self._current_s > STALLED_S else [])
+        remedy = "Take the numbers in its `audit_gap` lines from another node's stream."
+        gap = warning("audit_stream_gap", f"The audit stream of {node} has a gap.", remedy, node)
+        conditions.add_counter(lambda: self._missed, gap)
 
     def metrics_text(self) -> bytes:
         """Return the metrics in Prometheus text format."""

@@ -31,6 +31,7 @@ from executor.base.interface import Executor
 from executor.grpc import library as grpc_library
 from executor.http.dialer import Dialer
 from executor.http.webhook import WebhookSender
+from horae.server.api_probe import ApiProbe
 from horae.server.audit_stream import AuditStream, check_destination
 from horae.server.bind_policy import open_probes
 from horae.server.execution import (
@@ -175,6 +176,9 @@ async def _serve(
         local_workers = LocalWorkers(settings, node.service.tokens)
         node.runtime.add_loop("gateway", local_workers.run)
         node.runtime.add_shutdown_step(local_workers.stop)
+        api_probe = ApiProbe(Peers(settings.node_id, tls.peers), node.service.cluster.node_addresses)
+        node.runtime.add_loop("diagnosis", api_probe.run)
+        node.runtime.conditions.add(lambda: [*api_probe.findings, *tls.expiry.findings(settings.node_id)])
         audit_metrics = _stream_audit_log(stack, settings, node, log, reader)
         for provider in sign_on.providers:
             stack.callback(asyncio.create_task(provider.run()).cancel)
@@ -190,7 +194,6 @@ async def _serve(
             sign_on=sign_on,
             requests_per_s=settings.requests_per_s,
             peer_tls=tls.peers,
-            certificates=tls.expiry.expiry_times_s,
             more_metrics=lambda: tls.expiry.metrics_text() + audit_metrics(),
         )
         await stack.enter_async_context(serving(app, listening, close_s=API_CLOSE_S, tls=tls.listener))
@@ -217,6 +220,7 @@ def _stream_audit_log(
     monotonic = SystemClock().monotonic
     stream = AuditStream(settings.audit_log, settings.data_dir, reader, lambda: log.status.cluster_id, monotonic)
     node.runtime.add_loop("audit", stream.run)
+    stream.report_to(node.runtime.conditions, settings.node_id)
     stack.push_async_callback(stream.close)
     return stream.metrics_text
 

@@ -15,7 +15,7 @@ from node.interface.access import Caller
 from node.interface.cluster import ClusterView
 from node.interface.dead_runs import DeadGroups
 from node.interface.edits import Step
-from node.interface.explanations import Explanation
+from node.interface.explanations import Explanation, Verdict
 from node.interface.jobs import JobChanged, JobCreated, JobDeleted, JobValidated, JobView, Preview, Upcoming, job_state
 from node.interface.runs import Heartbeat, RunCancelled
 from node.policy.resources import days_of
@@ -123,6 +123,11 @@ def job_validated(found: JobValidated) -> Json:
 def explanation(found: Explanation) -> Json:
     findings = [_fill(responses.FindingResponse, finding) for finding in found.findings]
     return _fill(responses.ExplanationResponse, found, findings=findings)
+
+
+def verdict(found: Verdict) -> Json:
+    findings = [_fill(responses.FindingResponse, finding) for finding in found.findings]
+    return _fill(responses.VerdictResponse, found, severity=found.severity, findings=findings)
 
 
 def _stats(stats: JobStats) -> Json:

@@ -330,6 +330,8 @@ class FindingResponse(ResponseBody, frozen=True, kw_only=True):
     commands: Annotated[list[str], doc("Shell commands that carry out the remedy, in order.")]
     run_id: Annotated[str | None, doc("The run that the message is about, such as the blocking run.")]
     attempt: Annotated[int | None, doc("An attempt of that run whose log may show the cause.")]
+    node: Annotated[str | None, doc("The node that a finding about the cluster concerns, if any.")]
+    team: Annotated[str | None, doc("The team that a finding about the cluster concerns, if any.")]
 
 
 class ExplanationResponse(ResponseBody, frozen=True, kw_only=True):
@@ -808,31 +810,14 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     tzdata_after_restart: Annotated[str | None, doc("Version that was installed since the node started, or null.")]
 
 
-class ProviderReportResponse(ResponseBody, frozen=True, kw_only=True):
-    """A node's view of an identity provider."""
+class VerdictResponse(ResponseBody, frozen=True, kw_only=True):
+    """The cluster's health."""
 
-    issuer: Annotated[str, doc("The provider's URL.")]
-    problem: Annotated[str | None, doc("Why the node's last check failed, or null.")]
-    config_digest: Annotated[str, doc("Digest of the settings that must be the same on every node.")]
-
-
-class NodeReportResponse(ResponseBody, frozen=True, kw_only=True):
-    """A node's report about itself."""
-
-    status: Annotated[ClusterResponse, doc("The node's local view of the cluster.")]
-    not_ready: Annotated[str | None, doc("Why /readyz fails, or null.")]
-    certificates: Annotated[dict[str, float], doc("Expiry time of each certificate setting, in Unix seconds.")]
-    sso: Annotated[list[ProviderReportResponse], doc("The identity providers of --sso-config.")]
-    clock_s: Annotated[float, doc("The node's uncorrected clock in Unix seconds, at the start of the collection.")]
-    clock_error_s: Annotated[float, doc("Maximum error of `clock_s` that is due to network delay.")]
-
-
-class DiagnosticsResponse(ResponseBody, frozen=True, kw_only=True):
-    """The reports of all nodes."""
-
-    node: Annotated[str, doc("ID of the node that collected the reports.")]
-    reports: Annotated[dict[str, NodeReportResponse], doc("Reports by node ID.")]
-    errors: Annotated[dict[str, str], doc("Why a node sent no report, by node ID.")]
+    node: Annotated[str, doc("ID of the responding node.")]
+    cluster_id: Annotated[str, doc("Cluster ID.")]
+    quorum: Annotated[bool, doc("True if the node's data is current. Otherwise, findings about jobs are omitted.")]
+    severity: Annotated[Severity, doc("Severity of the worst finding, or `ok` if there is none.")]
+    findings: Annotated[list[FindingResponse], doc("The current problems, most severe first.")]
 
 
 class MembersResponse(ResponseBody, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from httpapi.formats.problem import Forbidden
 from node.interface.access import CALLER, Caller
 from node.interface.cluster import ClusterView
 from node.interface.errors import Malformed, NotFound
+from node.interface.explanations import Verdict
 from node.interface.jobs import JobName, JobRef
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page, PageOptions
 from node.service.scheduler import Scheduler
@@ -36,6 +37,11 @@ TEAM_NODE_FIELDS = frozenset((
     "cluster_version_min", "cluster_version_max", "slow_commit_s", "timeout_scale",
 ))  # fmt: skip
 """The fields that a team token sees. The others are null, so that a new field is hidden until it is listed here."""
+TEAM_FINDINGS = frozenset((
+    "no_quorum", "quorum_at_risk", "node_draining", "runs_held", "workers_unavailable", "clock_skew", "clock_jump",
+    "disk_full", "disk_slow", "rebuilding", "corruption_alarm", "upgrade_unfinished", "cluster_paused", "tick_overdue",
+))  # fmt: skip
+"""The findings whose text a team token sees, besides its own. Others may quote a path, an address or another team."""
 
 
 # --- Scopes
@@ -204,6 +210,17 @@ def visible_status(view: ClusterView) -> dict[str, Any]:
         return body
     body["unreachable"] = [item for item in body["unreachable"] if may_access(item["team"])]
     return _only(TEAM_FIELDS, body) | {"nodes": [_only(TEAM_NODE_FIELDS, node) for node in body["nodes"]]}
+
+
+def visible_verdict(verdict: Verdict) -> dict[str, Any]:
+    """Render the findings for the current caller. They must already be limited to the caller's team."""
+    body = render.verdict(verdict)
+    for one in body["findings"]:
+        if caller_team() is not None and one["team"] is None and one["code"] not in TEAM_FINDINGS:
+            subject = f"Node {one['node']}" if one["node"] else "The cluster"
+            one["message"] = f"{subject} has a problem: {one['code'].replace('_', ' ')}."
+            one["remedy"] = "Tell the cluster's operators, who can see the details."
+    return body
 
 
 def _only(names: frozenset[str], body: dict[str, Any]) -> dict[str, Any]:

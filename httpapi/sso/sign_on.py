@@ -17,6 +17,7 @@ from httpapi.sso.config import Claims, ProviderConfig
 from httpapi.sso.provider import Provider, read_unverified
 from node.interface.access import JWT_PREFIX, PERSON_PREFIX, Caller
 from node.interface.errors import Unauthorized
+from node.interface.explanations import Finding, warning
 from statemachine.model.limits import NAME_LENGTH_MAX, TIME_MS_MAX
 
 SESSION_COOKIE = "horae-session"
@@ -37,12 +38,19 @@ class SignOn:
                 return caller_of(provider.config, await provider.verify(text), JWT_PREFIX)
         raise Unauthorized("The JWT's issuer (iss) is not a provider that has an audience in --sso-config.")
 
-    def report(self) -> list[dict[str, str | None]]:
-        """Return each provider's `issuer`, `problem` and `config_digest`, for `horae doctor`."""
-        return [
-            {"issuer": one.config.issuer, "problem": one.problem, "config_digest": _digest(one.config)}
-            for one in self.providers
-        ]
+    def findings(self, node: str) -> Iterable[Finding]:
+        """Yield a finding for each provider that this node cannot use."""
+        remedy = "Check the provider and --sso-config. Jobs, API tokens and existing sessions keep working."
+        for one in self.providers:
+            if one.problem:
+                message = f"Node {node} cannot use the provider {one.config.issuer}: {one.problem}."
+                yield warning("sso_unavailable", message, remedy, node)
+
+    def digest(self) -> str:
+        """Return a digest of the settings that all members must share."""
+        configs = (provider.config for provider in self.providers)
+        shared = [(one.issuer, one.client_id, one.scopes, one.audience, one.rules) for one in configs]
+        return sha256(msgspec.json.encode(shared)).hexdigest()[:8]
 
     def metrics_text(self) -> bytes:
         """Return the metrics in Prometheus text format."""
@@ -58,11 +66,6 @@ class SignOn:
 
 
 SIGN_ON = web.AppKey("sign_on", SignOn)
-
-
-def _digest(config: ProviderConfig) -> str:
-    shared = (config.client_id, config.scopes, config.audience, config.rules)
-    return sha256(msgspec.json.encode(shared)).hexdigest()[:8]
 
 
 def caller_of(config: ProviderConfig, claims: Claims, prefix: str = PERSON_PREFIX) -> Caller:

@@ -26,6 +26,7 @@ Component = Literal[
     "keys",
     "archive",
     "gateway",
+    "diagnosis",
 ]
 
 RESTART_DELAY_S = 5.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from node.interface.responses import KeyUseResponse, NodeResponse, UnreachableResponse
@@ -39,6 +39,7 @@ class ClusterView:
     cluster_version_held_by: list[str]
     tzdata: str
     tzdata_after_restart: str | None
+    tzdata_by_node: Mapping[str, str]
     nodes: Sequence[NodeResponse]
     workers: WorkerTotals
     pause: ClusterPause | None

@@ -1,4 +1,4 @@
-"""Explanations of a job's state, of a tick and of a run."""
+"""Explanations of a job's state, of a tick and of a run, and the verdict on the cluster."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Literal
 from statemachine.model.records import WaitCause
 
 Severity = Literal["ok", "info", "warning", "error"]
-FindingCode = Literal[
+JobCode = Literal[
     # The job or the cluster is stopped.
     "job_paused", "paused_on_failure", "cluster_paused", "quarantined", "job_deleted",
     # The schedule
@@ -25,6 +25,25 @@ FindingCode = Literal[
     "attempt_failed", "target_unreachable", "sandbox", "not_retryable", "failing_since_edit",
 ]  # fmt: skip
 """Each code is documented in docs/reference/health.md."""
+ClusterCode = Literal[
+    # Members
+    "no_quorum", "member_down", "quorum_at_risk", "node_not_ready", "peer_unreachable", "api_unreachable",
+    "node_draining", "node_stalled", "runs_held", "workers_unavailable", "clock_skew", "clock_jump",
+    # Storage
+    "disk_full", "disk_low", "disk_slow", "database_filling", "database_fragmented", "state_mismatch", "rebuilding",
+    "corruption_alarm", "archive_files_missing", "archive_failed", "archive_behind", "backup_failed", "backup_overdue",
+    "run_logs_lost", "audit_stream_stalled", "audit_stream_gap",
+    # Configuration
+    "certificate_expiring", "certificate_expired", "key_missing", "key_file_invalid", "key_rotation_unfinished",
+    "sso_unavailable", "upgrade_unfinished", "settings_differ", "tzdata_outdated", "target_type_down",
+    # Work
+    "cluster_paused", "tick_overdue", "started_late", "jobs_late", "runs_unplaceable", "wrong_next_tick", "quarantined",
+    "destination_unavailable", "target_unreachable", "no_task_worker", "task_workers_busy", "notification_failed",
+    # The outside view of `horae doctor`
+    "server_unavailable", "different_clusters", "no_matching_node",
+]  # fmt: skip
+"""Each code is documented in docs/runbooks/diagnose.md."""
+FindingCode = Literal[JobCode, ClusterCode]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -39,6 +58,32 @@ class Finding:
     run_id: str | None = None
     attempt: int | None = None
     """The attempt of `run_id` whose log may show the cause."""
+    node: str | None = None
+    team: str | None = None
+
+
+def warning(code: ClusterCode, message: str, remedy: str, node: str | None = None, team: str | None = None) -> Finding:
+    """Return a finding about the cluster that needs attention the same day."""
+    return Finding(code=code, severity="warning", message=message, remedy=remedy, node=node, team=team)
+
+
+def error(code: ClusterCode, message: str, remedy: str, node: str | None = None, team: str | None = None) -> Finding:
+    """Return a finding about the cluster that needs attention now."""
+    return Finding(code=code, severity="error", message=message, remedy=remedy, node=node, team=team)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Verdict:
+    """The cluster's findings, most severe first. See VerdictResponse for the fields."""
+
+    node: str
+    cluster_id: str
+    quorum: bool
+    findings: Sequence[Finding]
+
+    @property
+    def severity(self) -> Severity:
+        return self.findings[0].severity if self.findings else "ok"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -103,7 +103,7 @@ class Overview(BaseService):
                 longest_running=[run for run_id in longest if (run := view.run(run_id))],
                 queued=view.queued_runs(team, now_ms),
                 dead=view.dead_list.count(team),
-                failing_destinations=await _failing_destinations(view, team, now_ms),
+                failing_destinations=await failing_destinations(view, team, now_ms),
                 unavailable_destinations=list(map(_outage, unavailable_destinations(view, team, OVERVIEW_LISTED_MAX))),
                 step_ms=resolution.step_ms,
                 intervals=[_statistics(interval) for interval in series],
@@ -138,7 +138,7 @@ def _outage(known: Destination) -> UnavailableDestinationResponse:
     )
 
 
-async def _failing_destinations(view: ReadView, team: str | None, now_ms: int) -> list[tuple[Job, NotificationFailure]]:
+async def failing_destinations(view: ReadView, team: str | None, now_ms: int) -> list[tuple[Job, NotificationFailure]]:
     """Return a recent failure, and its job, for each of the first few destinations that notifications do not reach."""
     found: dict[tuple[str, str], tuple[Job, NotificationFailure]] = {}
     async for job_id in in_turns(islice(view.jobs_with_notification_failures(), UNDELIVERED_ROWS_MAX)):

@@ -9,6 +9,7 @@ from node.service.audit import Audit
 from node.service.backfills import Backfills
 from node.service.calendars import Calendars
 from node.service.cluster.archive import Archive
+from node.service.cluster.diagnosis import Diagnosis
 from node.service.cluster.pause import Pause
 from node.service.cluster.service import Cluster
 from node.service.dead_runs import DeadRuns
@@ -56,3 +57,4 @@ class Scheduler:
     workers: Gateway
     cluster: Cluster
     archive: Archive
+    diagnosis: Diagnosis

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from typing import Any
 
 import msgspec
 
@@ -20,6 +21,14 @@ HEARD_KEPT_S = 60.0
 logger = logging.getLogger(__name__)
 
 
+class Report(msgspec.Struct, frozen=True, kw_only=True):
+    """A member's local conditions (conditions.py)."""
+
+    findings: list[tuple[Any, Any, str | None, str, str | None]] = []
+    """The code, severity, node, message and remedy of each. A later release may send codes that this one lacks."""
+    settings: dict[str, str] = {}
+
+
 class Heartbeat(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """The note that every node receives with a renewal. New fields are appended with a default."""
 
@@ -29,6 +38,8 @@ class Heartbeat(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """The sender itself, or some of its workers."""
     reading: ClockReading | None = None
     """The sender's clocks, if it renews its own session."""
+    reports: dict[str, Report] = {}
+    """Reports by member, including the sender's. Such a heartbeat renews no session."""
 
 
 _decode = msgspec.msgpack.Decoder(Heartbeat).decode
@@ -90,3 +101,9 @@ class Heartbeats(NodePart):
         heartbeat = Heartbeat(sender=self._config.node, applied_index=applied_index, nodes=nodes, reading=reading)
         timeout_s = self._config.cluster.suspect_after_s * self._config.timeout_scale
         return await self._log.poll_leases(leases, note=msgspec.msgpack.encode(heartbeat), timeout_s=timeout_s)
+
+    async def send_reports(self, reports: dict[str, Report], timeout_s: float) -> None:
+        """Send reports to every connected node. Raises LogError."""
+        index = self._log.status.applied_index
+        heartbeat = Heartbeat(sender=self._config.node, applied_index=index, nodes=(), reports=reports)
+        await self._log.poll_leases([], note=msgspec.msgpack.encode(heartbeat), timeout_s=timeout_s)

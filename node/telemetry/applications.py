@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
+from typing import NamedTuple
 
 from prometheus_client.core import GaugeMetricFamily
 
@@ -19,6 +20,18 @@ TEAM_TASKS_MAX = 4 * APPLICATION_TASKS_MAX
 """Tasks read per team. Jobs can name any number, and one team must not hide the applications of another."""
 
 
+class Load(NamedTuple):
+    """An application's due runs, the wait of the oldest, and its attempts in progress."""
+
+    team: str
+    name: str
+    waiting: int
+    oldest_s: float
+    running: int
+    unserved_s: float
+    """The longest wait for a task that no live worker knows."""
+
+
 def application_gauges(view: ReadView, now_ms: int) -> list[GaugeMetricFamily]:
     """Return the depth and age of each application's queue, and its attempts in progress."""
     gauges = [
@@ -29,29 +42,37 @@ def application_gauges(view: ReadView, now_ms: int) -> list[GaugeMetricFamily]:
             ("horae_application_running_runs", "Attempts that an application's workers hold."),
         )
     ]
-    after = b""
-    for _ in range(TEAMS_MAX):
-        if (first := next(view.task_index.names(None, after), None)) is None:
-            break
-        team, after = first[0], team_prefix(first[0])
-        for name, values in _of_team(view, team, now_ms):
-            for gauge, value in zip(gauges, values, strict=True):
-                gauge.add_metric((team, name), value)
+    for load in application_loads(view, None, now_ms):
+        for gauge, value in zip(gauges, (load.waiting, load.oldest_s, load.running), strict=True):
+            gauge.add_metric((load.team, load.name), value)
     return gauges
 
 
-def _of_team(view: ReadView, team: str, now_ms: int) -> Iterator[tuple[str, tuple[float, ...]]]:
+def application_loads(view: ReadView, team: str | None, now_ms: int) -> Iterator[Load]:
+    """Yield the load of each application of one team, or of the first TEAMS_MAX."""
+    after = b""
+    for _ in range(TEAMS_MAX):
+        if (first := next(view.task_index.names(team, after), None)) is None:
+            break
+        after = team_prefix(first[0])
+        yield from _of_team(view, first[0], now_ms)
+
+
+def _of_team(view: ReadView, team: str, now_ms: int) -> Iterator[Load]:
     index, tasks_left, rows_left = view.task_index, TEAM_TASKS_MAX, TEAM_ROWS_MAX
     for _, name in islice(index.names(team), TEAM_APPLICATIONS_MAX):
         key = application_key(team, name)
         tasks = dict(islice(index.tasks(key), tasks_left))
-        backlogs = []
+        backlogs, unserved_s = [], 0.0
         for task_name, task in tasks.items():
             if task.queued:
                 limit = min(task.queued, rows_left, FUTURE_COUNTED_MAX)
                 backlogs.append(index.backlog(task_key(key, task_name), now_ms, limit))
                 rows_left -= limit
+                if backlogs[-1].age_ms / 1000 > unserved_s and not index.has_worker(task_key(key, task_name), now_ms):
+                    unserved_s = backlogs[-1].age_ms / 1000
         age_s = max((backlog.age_ms for backlog in backlogs), default=0) / 1000
-        yield name, (sum(backlog.runs for backlog in backlogs), age_s, sum(task.running for task in tasks.values()))
+        running = sum(task.running for task in tasks.values())
+        yield Load(team, name, sum(backlog.runs for backlog in backlogs), age_s, running, unserved_s)
         if not (tasks_left := tasks_left - len(tasks)):
             return

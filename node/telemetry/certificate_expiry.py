@@ -15,10 +15,11 @@ from cryptography import x509
 from prometheus_client import generate_latest
 from prometheus_client.core import GaugeMetricFamily, Metric
 
+from node.interface import explanations
 from statemachine.model.limits import DAY_S
 
 WARN_BEFORE_S = 14 * DAY_S
-"""Time before expiry at which warnings start. Matches the alert rule in deploy/."""
+"""Time before expiry at which warnings start."""
 WARN_EVERY_S = DAY_S
 
 logger = logging.getLogger(__name__)
@@ -76,6 +77,17 @@ class CertificateExpiry:
             if warning is not None and now_s - self._warned_s.get(setting, -WARN_EVERY_S) >= WARN_EVERY_S:
                 self._warned_s[setting] = now_s
                 logger.warning("%s %s: %s", setting, file.path, warning)
+
+    def findings(self, node: str) -> Iterable[explanations.Finding]:
+        """Yield a finding for each certificate that has expired or expires soon."""
+        now_s, remedy = self._wall_ms() / 1000, "See docs/runbooks/install.md#renew-certificates."
+        for setting, file in self._used.items():
+            if file.expires_s is not None and (warning := file.warning(now_s)):
+                message = f"The {setting} of {node}: {warning}."
+                if file.expires_s <= now_s:
+                    yield explanations.error("certificate_expired", message, remedy, node)
+                else:
+                    yield explanations.warning("certificate_expiring", message, remedy, node)
 
     def expiry_times_s(self) -> dict[str, float]:
         """Return the known expiry times by setting, in Unix seconds."""

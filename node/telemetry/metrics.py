@@ -22,6 +22,7 @@ from node.base.isolation import error_counts
 from node.base.keyring import KeyStore
 from node.base.version_hold import holders
 from node.interface.cluster import ArchiveStatus
+from node.interface.explanations import Finding
 from node.policy.pending_reasons import unavailable_destinations, unplaceable
 from node.runlogs.store import RunLogStats
 from node.session.alarms import current_alarms
@@ -29,7 +30,7 @@ from node.telemetry.applications import application_gauges
 from raftlog.base.interface import LogStatus, Role
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.health import HEALTHS
-from statemachine.model.records import Counters, DiskUsage, KeyReport
+from statemachine.model.records import Counters, DiskUsage, KeyReport, SkipReason
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 from statemachine.repair.defects import Defect
@@ -246,7 +247,7 @@ def _counters(counters: Counters) -> Iterable[Metric]:
         "cancelled": counters.runs_cancelled,
     }
     yield _labelled(CounterMetricFamily, "horae_runs", "Finished runs in the cluster.", "outcome", runs)
-    skipped = counters.ticks_skipped
+    skipped = {reason.value: 0 for reason in SkipReason} | counters.ticks_skipped  # Alerts need the zeros too.
     yield _labelled(CounterMetricFamily, "horae_ticks_skipped", "Ticks that were skipped.", "reason", skipped)
     for name, text, value in (
         ("horae_retries", "Retries of failed attempts, and redeliveries after node loss.", counters.attempts_retried),
@@ -349,6 +350,15 @@ def _keys(view: ReadView, store: KeyStore) -> Iterable[Metric]:
         ("horae_keyring_file_invalid", "1 if the cluster secret file on disk is unusable.", keys.file_invalid),
         ("horae_secrets_without_key", "Stored secrets whose key is not in that file.", without_key),
     )
+
+
+def findings_text(findings: Iterable[Finding]) -> bytes:
+    """Return the cluster's findings in Prometheus text format."""
+    registry, text = CollectorRegistry(), "1 for each current finding, as in `horae doctor`."
+    gauge = Gauge("horae_finding", text, ("code", "severity", "node", "team"), registry=registry)
+    for one in findings:
+        gauge.labels(one.code, one.severity, one.node or "", one.team or "").set(1)
+    return generate_latest(registry)
 
 
 def rebuilding_metrics() -> tuple[bytes, str]:

@@ -15,10 +15,11 @@ from httpapi.sso.provider import Provider
 from httpapi.sso.sign_on import SignOn
 from node.base.clock import SystemClock
 from node.base.keyring import KeyStore
+from node.interface.explanations import warning
 from node.runlogs.remote import UploadStats
 from node.runlogs.store import RunLogStats
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
-from node.telemetry.metrics import Metrics
+from node.telemetry.metrics import Metrics, findings_text
 from raftlog.base.interface import LogStatus, Role
 from scripts.generate.performance_page import performance_files
 from statemachine.model.targets import Target
@@ -148,7 +149,10 @@ def _exposition(reader: StateReader) -> str:
     expiry.use(CertificateFile(setting="tls-cert", path=Path("node.pem"), expires_s=1.0))
     audit = AuditStream(NODE_LOG, Path("unused"), reader, str, float)
     sign_on = SignOn([Provider(ProviderConfig(issuer="https://login.example.com", rules=[]), int)])
-    return (metrics.text()[0] + expiry.metrics_text() + audit.metrics_text() + sign_on.metrics_text()).decode()
+    findings = findings_text([warning("disk_low", "", "", "n1")])
+    return (
+        findings + metrics.text()[0] + expiry.metrics_text() + audit.metrics_text() + sign_on.metrics_text()
+    ).decode()
 
 
 def metrics_page() -> str:

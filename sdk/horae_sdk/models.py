@@ -698,45 +698,6 @@ class DeliveryResultResponse(TypedDict):
     """Reason for the failure, or null if the message was delivered."""
 
 
-class ProviderReportResponse(TypedDict):
-    """A node's view of an identity provider."""
-
-    issuer: str
-    """The provider's URL."""
-    problem: str | None
-    """Why the node's last check failed, or null."""
-    config_digest: str
-    """Digest of the settings that must be the same on every node."""
-
-
-class NodeReportResponse(TypedDict):
-    """A node's report about itself."""
-
-    status: ClusterResponse
-    """The node's local view of the cluster."""
-    not_ready: str | None
-    """Why /readyz fails, or null."""
-    certificates: dict[str, float]
-    """Expiry time of each certificate setting, in Unix seconds."""
-    sso: list[ProviderReportResponse]
-    """The identity providers of --sso-config."""
-    clock_s: float
-    """The node's uncorrected clock in Unix seconds, at the start of the collection."""
-    clock_error_s: float
-    """Maximum error of `clock_s` that is due to network delay."""
-
-
-class DiagnosticsResponse(TypedDict):
-    """The reports of all nodes."""
-
-    node: str
-    """ID of the node that collected the reports."""
-    reports: dict[str, NodeReportResponse]
-    """Reports by node ID."""
-    errors: dict[str, str]
-    """Why a node sent no report, by node ID."""
-
-
 class DismissedResponse(TypedDict):
     """The result of dismissing a batch of dead runs."""
 
@@ -759,14 +720,33 @@ class FindingResponse(TypedDict):
     """A cause, or a fact that bears on it. Times in its text are RFC 3339 in UTC."""
 
     code: Literal[
+        "api_unreachable",
+        "archive_behind",
+        "archive_failed",
+        "archive_files_missing",
         "attempt_failed",
+        "audit_stream_gap",
+        "audit_stream_stalled",
+        "backup_failed",
+        "backup_overdue",
         "before_creation",
         "calendar",
         "cancelled",
+        "certificate_expired",
+        "certificate_expiring",
+        "clock_jump",
+        "clock_skew",
         "cluster_paused",
         "connection_error",
         "connection_refused",
+        "corruption_alarm",
+        "database_filling",
+        "database_fragmented",
         "destination_unavailable",
+        "different_clusters",
+        "disk_full",
+        "disk_low",
+        "disk_slow",
         "dns_error",
         "dst",
         "exit_code",
@@ -780,36 +760,56 @@ class FindingResponse(TypedDict):
         "jitter",
         "job_deleted",
         "job_paused",
+        "jobs_late",
+        "key_file_invalid",
+        "key_missing",
+        "key_rotation_unfinished",
         "max_runs",
+        "member_down",
         "misfire",
         "missing_secret",
         "no_free_slot",
         "no_matching_node",
+        "no_quorum",
         "no_record",
         "no_task_worker",
         "no_tick",
+        "node_draining",
         "node_lost",
+        "node_not_ready",
         "node_run_limit",
         "node_runs_failed",
+        "node_stalled",
         "node_unavailable",
         "nodes_draining",
         "nodes_unavailable",
         "not_retryable",
         "not_started",
+        "notification_failed",
         "outage",
         "overlap",
         "paused_on_failure",
+        "peer_unreachable",
         "quarantined",
+        "quorum_at_risk",
+        "rebuilding",
         "replaced",
         "retry_backoff",
+        "run_logs_lost",
         "run_timeout",
         "running",
+        "runs_held",
+        "runs_unplaceable",
         "sandbox",
         "schedule_ended",
+        "server_unavailable",
+        "settings_differ",
         "slots_reserved",
         "slow_target",
+        "sso_unavailable",
         "start_deadline",
         "started_late",
+        "state_mismatch",
         "superseded",
         "target_not_granted",
         "target_type_disabled",
@@ -821,8 +821,11 @@ class FindingResponse(TypedDict):
         "tick_overdue",
         "timeout",
         "tls_error",
+        "tzdata_outdated",
         "unconfirmed",
+        "upgrade_unfinished",
         "waiting",
+        "workers_unavailable",
         "wrong_next_tick",
     ]
     """Type of finding. Later releases may add types."""
@@ -838,6 +841,10 @@ class FindingResponse(TypedDict):
     """The run that the message is about, such as the blocking run."""
     attempt: int | None
     """An attempt of that run whose log may show the cause."""
+    node: str | None
+    """The node that a finding about the cluster concerns, if any."""
+    team: str | None
+    """The team that a finding about the cluster concerns, if any."""
 
 
 class ExplanationResponse(TypedDict):
@@ -2699,6 +2706,21 @@ class UpcomingPageResponse(TypedDict):
     """Items on this page."""
     next_cursor: str | None
     """Cursor for the next page, or null on the last page."""
+
+
+class VerdictResponse(TypedDict):
+    """The cluster's health."""
+
+    node: str
+    """ID of the responding node."""
+    cluster_id: str
+    """Cluster ID."""
+    quorum: bool
+    """True if the node's data is current. Otherwise, findings about jobs are omitted."""
+    severity: Literal["error", "info", "ok", "warning"]
+    """Severity of the worst finding, or `ok` if there is none."""
+    findings: list[FindingResponse]
+    """The current problems, most severe first."""
 
 
 class VerificationResponse(TypedDict):

@@ -5,9 +5,7 @@ from __future__ import annotations
 import click
 
 from horae.cli.support.api import call, client_options
-from horae.cli.support.output import Json, format_time, show
-
-JUMP_REMEDY = "Correct the clocks or, if they are right, run `horae cluster accept-time`."
+from horae.cli.support.output import show
 
 
 @click.command()
@@ -25,12 +23,3 @@ def accept_time(server: str, output: str | None) -> None:
     """
     jump = call(server, lambda client: client.accept_time())
     show(jump, output, lambda _: f"moved the cluster time by {jump['offset_s']:+,.0f} s")
-
-
-def describe_jump(jump: Json) -> str:
-    """Return one sentence, without a full stop, about a clock jump that the cluster has not followed."""
-    offset = f"{abs(jump['offset_s']):,.0f} s {'ahead' if jump['offset_s'] > 0 else 'back'}"
-    return (
-        f"Most members' clocks jumped {offset} at {format_time(jump['since_at'])}, "
-        f"and the cluster keeps its own time until {format_time(jump['accept_at'])}"
-    )

@@ -131,13 +131,6 @@ def purge(node: str, server: str, output: str | None) -> None:
     show(result, output, lambda body: f"released {plural(body['revoked'], 'run')} of node {body['node']}")
 
 
-def describe_held_runs(node: Json) -> str | None:
-    """Describe the runs that wait for a node that is down, or return None if there are none."""
-    if node["live"] is False and node["claims"]:
-        return f"{node['node']} is down and holds {plural(node['claims'], 'run')} until it returns or lease_s ends"
-    return None
-
-
 async def _wait_drained(client: AsyncClient, node: Json) -> Json:
     """Poll until the node holds no runs, also through an election. Raises CommandFailed if the drain ends first."""
     import asyncio

@@ -1,19 +1,21 @@
-"""`horae doctor`: collect the facts, run the checks and report the results."""
+"""`horae doctor`: the nodes' findings, and those that need an outside view."""
 
 from __future__ import annotations
 
-import re
-import ssl
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.doctor.checks import LOAD_REMEDY, Facts, Finding, is_lagging, run_checks
 from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, CommandFailed, client_options, connect
 from horae.cli.support.connection import current_tls, current_token
-from horae.cli.support.output import Json, show, table
+from horae.cli.support.findings import describe_findings, read_verdict
+from horae.cli.support.output import Json, show
+from node.interface.explanations import Finding, error, warning
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient, ClientError
@@ -21,9 +23,17 @@ if TYPE_CHECKING:
 REQUEST_TIMEOUT_S = 20.0
 JOBS_DEFAULT = 100_000
 """Jobs that are checked by default: ten requests."""
+EXAMPLES_MAX = 3
+STRAGGLERS_S = 2.0
+"""Time that the other addresses get after the first has responded."""
 EXIT_WARNING = 4
+HUNG_HINT = "The node is overloaded, paused, cut off or waiting for its disk. Check its machine and its log."
+TWO_CLUSTERS = (
+    "Check --server. Before you stop or erase any node, take a backup from each cluster, and compare their "
+    "`horae job list`: the newer cluster may be the empty one."
+)
 NO_QUORUM_HINT = (
-    "Start the members that are down. To inspect a node that was restarted without a quorum, set HORAE_TOKEN to the "
+    "Start any member that is down. To inspect a node that was restarted without a quorum, set HORAE_TOKEN to the "
     "output of `horae token bootstrap`."
 )
 
@@ -40,13 +50,13 @@ NO_QUORUM_HINT = (
 def doctor(server: str, output: str | None, jobs_max: int) -> None:
     """Check the cluster's health and suggest remedies.
 
-    Every --server address is contacted, and asked to contact all other nodes. The command changes nothing and works
-    without a quorum. It needs a viewer token that is not limited to a team.
+    Every --server address is asked for its findings, so that both sides of a partition are heard. The command changes
+    nothing and works without a quorum.
 
     \b
     Exit codes:
-      0  all checks passed
-      1  a check found an error
+      0  no problems
+      1  an error
       3  cluster unreachable or without quorum
       4  warnings, but no errors
 
@@ -60,71 +70,77 @@ def doctor(server: str, output: str | None, jobs_max: int) -> None:
     from horae_sdk import BadArgument
 
     try:
-        facts = asyncio.run(_collect(server, current_token()[0], current_tls(), jobs_max))
-    except BadArgument as error:
-        raise click.UsageError(str(error)) from None
-    findings = run_checks(facts)
-    results = {finding.result for finding in findings}
-    worst = next((result for result in ("error", "warning") if result in results), "ok")
-    show({"result": worst, "checks": [asdict(finding) for finding in findings]}, output, lambda _: _as_text(findings))
-    if not facts.has_quorum and not (facts.was_refused and not facts.reports):
+        findings, is_available = asyncio.run(_collect(server, jobs_max))
+    except BadArgument as problem:
+        raise click.UsageError(str(problem)) from None
+    findings.sort(key=lambda one: (one["severity"] != "error", one["severity"] != "warning"))
+    worst = next((one["severity"] for one in findings if one["severity"] != "info"), "ok")
+    show({"severity": worst, "findings": findings}, output, lambda _: describe_findings(findings))
+    if not is_available:
         raise SystemExit(ClusterUnavailable.exit_code)
     raise SystemExit({"ok": 0, "warning": EXIT_WARNING, "error": CommandFailed.exit_code}[worst])
 
 
-def _as_text(findings: Sequence[Finding]) -> str:
-    rows = [(item.result, item.check, f"{item.detail} {item.remedy or ''}") for item in findings]
-    return table(("RESULT", "CHECK", "DETAIL"), rows, truncate=False)
-
-
-async def _collect(server: str, token: str | None, tls: ssl.SSLContext | None, jobs_max: int) -> Facts:
-    """Ask every address for the diagnostics, and a node with a quorum for the state of the jobs."""
+async def _collect(server: str, jobs_max: int) -> tuple[list[Json], bool]:
+    """Return the findings, and False if the cluster is unreachable or has no quorum."""
     import asyncio
 
     from horae_sdk import ClientError, NoQuorum, Refused, parse_addresses
 
-    facts = Facts()
+    open_client = partial(connect, token=current_token()[0], tls=current_tls(), timeout_s=REQUEST_TIMEOUT_S)
+    verdicts: dict[str, Json] = {}
+    failures = dict.fromkeys(parse_addresses(server), ("It did not respond in time.", HUNG_HINT))
+    was_refused = False
 
     async def ask(address: str) -> None:
-        async with connect(address, token, tls, timeout_s=REQUEST_TIMEOUT_S) as client:
+        nonlocal was_refused
+        async with open_client(address) as client:
             try:
-                facts.diagnostics[address] = await client.diagnostics()
-            except ClientError as error:
-                facts.was_refused |= isinstance(error, Refused) and not isinstance(error, NoQuorum)
-                message = f"{address}: {error.detail}" if isinstance(error, Refused) else error.detail
-                facts.server_errors[message] = _remedy_for(error)
+                verdicts[address] = await read_verdict(client)
+                del failures[address]
+                if deadline.when() is None:
+                    deadline.reschedule(asyncio.get_running_loop().time() + STRAGGLERS_S)
+            except ClientError as problem:
+                was_refused |= isinstance(problem, Refused) and not isinstance(problem, NoQuorum)
+                failures[address] = problem.detail, _remedy_for(problem)
 
-    await asyncio.gather(*map(ask, parse_addresses(server)))
-    usable = [
-        address for address, item in facts.diagnostics.items() if item["reports"][item["node"]]["status"]["quorum"]
-    ]
-    if usable:
-        async with connect(",".join(usable), token, tls, timeout_s=REQUEST_TIMEOUT_S) as client:
-            try:
-                facts.jobs = await _check_jobs(client, jobs_max)
-                facts.overview = await client.overview()
-                facts.overdue_jobs = await _count_overdue(client)
-            except ClientError as error:
-                facts.jobs_error = error.detail
-    return facts
+    with suppress(TimeoutError):
+        async with asyncio.timeout(None) as deadline:
+            await asyncio.gather(*map(ask, failures))
+    report = warning if verdicts else error
+    outside = [report("server_unavailable", f"{name}: {cause}", remedy) for name, (cause, remedy) in failures.items()]
+    usable = [address for address, verdict in verdicts.items() if verdict["quorum"]]
+    if len({verdict["cluster_id"] for verdict in verdicts.values()} - {""}) > 1:
+        listed = ", ".join(f"{address} to {one['cluster_id'] or 'none'}" for address, one in sorted(verdicts.items()))
+        outside.append(error("different_clusters", f"The nodes belong to different clusters: {listed}.", TWO_CLUSTERS))
+    elif usable:
+        async with open_client(",".join(usable)) as client:
+            with suppress(ClientError):  # for example, with a team's token
+                outside += await _unrunnable_jobs(client, jobs_max)
+    return [*_merged(list(verdicts.values())), *map(asdict, outside)], bool(usable) if verdicts else was_refused
 
 
-async def _check_jobs(client: AsyncClient, jobs_max: int) -> Json:
+def _merged(verdicts: Sequence[Json]) -> list[Json]:
+    """Return each finding once. While there is a majority, a node outside it is trusted only about itself."""
+    merged: list[Json] = []
+    has_majority, key = any(verdict["quorum"] for verdict in verdicts), itemgetter("code", "node", "team")
+    for verdict in sorted(verdicts, key=lambda verdict: -len(verdict["findings"])):
+        known, is_trusted = set(map(key, merged)), verdict["quorum"] or not has_majority
+        new = [one for one in verdict["findings"] if key(one) not in known]
+        merged += [one for one in new if is_trusted or one["node"] == verdict["node"]]
+    return merged
+
+
+async def _unrunnable_jobs(client: AsyncClient, jobs_max: int) -> list[Finding]:
+    """List jobs that no node can run. That takes a scan, so the node reports them only once their runs are due."""
     total: Json = await client.unrunnable_jobs()
     while total["next_cursor"] is not None and total["checked"] < jobs_max:
         page: Json = await client.unrunnable_jobs(cursor=total["next_cursor"])
         total = dict(page) | {name: total[name] + page[name] for name in ("checked", "unrunnable", "examples")}
-    return total
-
-
-async def _count_overdue(client: AsyncClient) -> int | None:
-    from horae_sdk import ClientError
-
-    try:
-        found = re.search(r"^horae_jobs_overdue (\d+)", await client.metrics(), re.MULTILINE)
-    except ClientError:  # A reverse proxy may hide /metrics.
-        return None
-    return int(found[1]) if found else None
+    examples = "; ".join(f"{job['team']}/{job['name']}: {job['reason']}" for job in total["examples"][:EXAMPLES_MAX])
+    message = f"No node can run {total['unrunnable']:,} of {total['checked']:,} checked jobs. {examples}."
+    remedy = "Start a node with those tags or target types, grant the target type to the team, or change the job."
+    return [Finding(code="no_matching_node", severity="info", message=message, remedy=remedy)] if examples else []
 
 
 def _remedy_for(error: ClientError) -> str:
@@ -133,13 +149,13 @@ def _remedy_for(error: ClientError) -> str:
     if isinstance(error, Unreachable) and error.certificate_rejected:
         return f"Renew the certificate if it has expired or names another host. Otherwise: {CA_HINT}"
     if isinstance(error, Unreachable) and error.connected:
-        return "The node accepts connections, so it is overloaded, paused or waiting for its disk. Check its log."
+        return HUNG_HINT
     if isinstance(error, Unreachable) and error.proxied:
         return error.remedy
     if isinstance(error, Refused) and error.problem.get("type") == "urn:horae:error:rebuilding":
         return "See docs/runbooks/corruption.md."
     if isinstance(error, NoQuorum):
-        return LOAD_REMEDY if is_lagging(error.detail) else NO_QUORUM_HINT
+        return NO_QUORUM_HINT
     if isinstance(error, Refused) and error.status in (401, 403):
-        return f"Set HORAE_TOKEN to a viewer token without a team. {TOKEN_HINT}"
+        return f"Set HORAE_TOKEN to a viewer token. {TOKEN_HINT}"
     return "Check the address, and that the node is running. Pass other nodes' addresses with --server."

@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.cluster.clock import JUMP_REMEDY, describe_jump
-from horae.cli.cluster.pause import describe_pause
-from horae.cli.cluster.status import describe_lost_quorum
-from horae.cli.doctor.checks import describe_failing_destination, describe_unavailable
 from horae.cli.support.api import ClusterUnavailable, client_options, optional
+from horae.cli.support.findings import NO_QUORUM, describe_findings, read_verdict
 from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, sanitize
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.shell import job_arguments
@@ -58,11 +54,13 @@ def status(server: str, output: str | None, team: str | None, period: str, watch
         with suppress(NoQuorum):
             overview = await client.overview(team=team, period=period)
         overview = overview or await client.overview(team=team, period=period, consistency="local")
-        return {**overview, "forecast": await optional(client.forecast(team=team, consistency="local"))}
+        verdict = await read_verdict(client, team)
+        forecast = await optional(client.forecast(team=team, consistency="local"))
+        return {**overview, "forecast": forecast, "severity": verdict["severity"], "findings": verdict["findings"]}
 
     view = show_or_watch(server, work, output, lambda value: _describe(value, period), watch=watch)
     if view is not None and not view["cluster"]["quorum"]:
-        raise ClusterUnavailable(f"{describe_lost_quorum(view['cluster'])}.\nRun `horae doctor` to find the cause.")
+        raise ClusterUnavailable(NO_QUORUM)
 
 
 def _describe(view: Json, period: str) -> str:
@@ -79,27 +77,24 @@ def _describe(view: Json, period: str) -> str:
             + ", besides those that wait for a destination" * bool(view.get("unavailable_destinations")),
         ),
         ("Dead runs", _dead(view["dead"])),
-        *(("Alerts", describe_failing_destination(item)) for item in view.get("failing_destinations", ())[:1]),
         (f"Last {period}", _results(view)),
         ("Start delay", _delays(total)),
         ("Peak next 1h", _peak(view["forecast"], "peak_1h")),
         ("Peak next 24h", _peak(view["forecast"], "peak_24h")),
-        *(("" if number else "Cluster", line) for number, line in enumerate(_cluster(view["cluster"]))),
+        ("Cluster", _cluster(view["cluster"])),
     ]
-    return f"{_unhealthy(view)}\n\n{fields(summary)}"
+    return "\n\n".join(filter(None, (_unhealthy(view), fields(summary), describe_findings(view["findings"]))))
 
 
 def _unhealthy(view: Json) -> str:
     jobs, team = view["unhealthy_jobs"][:JOBS_SHOWN_MAX], view["team"]
     if not view["jobs"]["total"]:
         return f"{f'Team {team} has no' if team else 'There are no'} jobs. Create one with `horae job create`."
-    if not jobs and (view["cluster"]["pause"] or not view["cluster"]["quorum"]):
-        return click.style("No job can start: see the cluster's state below.", fg="red")
-    lines = [click.style(describe_unavailable(item), fg="red") for item in view.get("unavailable_destinations", ())]
     if not jobs:
-        return "\n".join(lines) or click.style("Nothing is failing or late.", fg="green")
+        is_stopped = view["cluster"]["pause"] or not view["cluster"]["quorum"] or view.get("unavailable_destinations")
+        return "" if is_stopped else click.style("Nothing is failing or late.", fg="green")
     rows = [(job["health"], cell(job["name"]), job["team"], _cause(job)) for job in jobs]
-    lines.append(fitted_table(("HEALTH", "JOB", "TEAM", "CAUSE"), rows))
+    lines = [fitted_table(("HEALTH", "JOB", "TEAM", "CAUSE"), rows)]
     if (more := sum(view["jobs"][health] for health in UNHEALTHY) - len(jobs)) > 0:
         lines.append(
             f"and {more:,} more: horae job list --health {','.join(UNHEALTHY)}" + (f" --team {team}" if team else "")
@@ -151,23 +146,7 @@ def _peak(forecast: Json | None, name: str) -> str:
     return f"{'about ' * forecast['is_estimate']}{plural(peak['runs'], 'run')} in the minute at {at:%H:%M %Z}"
 
 
-def _cluster(cluster: Json) -> Iterator[str]:
+def _cluster(cluster: Json) -> str:
     nodes = cluster["nodes"]
     live = f"{sum(bool(node['live']) for node in nodes)} of {plural(len(nodes), 'node')} live"
-    yield f"{live}, leader {cluster['leader']}" if cluster["quorum"] else f"NO QUORUM, {live}"
-    if cluster["pause"]:
-        yield describe_pause(cluster["pause"])
-    if jump := cluster.get("clock_jump"):
-        yield f"CLOCK JUMP: {describe_jump(jump)}. {JUMP_REMEDY}"
-    if cluster["alarms"]:
-        yield f"{plural(len(cluster['alarms']), 'ALARM', 'ALARMS')}: see `horae cluster alarm list`"
-    if cut_off := sorted({item["node"] for item in cluster.get("unreachable", ())}):
-        yield sanitize(f"some targets are unreachable from {', '.join(cut_off)}: see `horae cluster status`")
-    for node in nodes:
-        problems = {
-            "is down": node["live"] is False,
-            "is low on disk space": node["disk_low"],
-            "has a slow disk": node.get("slow_commit_s"),
-            "is draining": node["draining"],
-        }
-        yield from (f"node {node['node']} {problem}" for problem, applies in problems.items() if applies)
+    return f"{live}, leader {cluster['leader']}" if cluster["quorum"] else f"NO QUORUM, {live}"

@@ -3,26 +3,21 @@
 from __future__ import annotations
 
 import re
-import shutil
-import textwrap
-from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import click
 
 from horae.cli.support.api import call, client_options, find_job_id
+from horae.cli.support.findings import COLORS, finding_lines, paragraph
 from horae.cli.support.options import TIME, job_argument, team_option
-from horae.cli.support.output import INSTANT, Json, readable_time, sanitize, show
+from horae.cli.support.output import Json, sanitize, show
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
 
 LOG_LINES = 10
 LOG_LINE_LENGTH_MAX = 500
-WIDTH_MAX = 120
-_COLORS = {"ok": "green", "info": "cyan", "warning": "yellow", "error": "red"}
 _ANSI_ESCAPE = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
-_NO_BREAK = "\N{NO-BREAK SPACE}"
 
 
 @click.command()
@@ -70,33 +65,13 @@ async def _log_tail(client: AsyncClient, run_id: str, attempt: int) -> list[str]
 
 
 def _as_text(found: Json) -> str:
-    lines = [click.style(_paragraph(found["summary"], ""), fg=_COLORS.get(found["severity"]), bold=True)]
+    lines = [click.style(paragraph(found["summary"], ""), fg=COLORS.get(found["severity"]), bold=True)]
     if found["run_id"] is not None:
         lines.append(f"Run {sanitize(found['run_id'])}")
     if found.get("description"):
-        lines.append(_paragraph(f"Description: {found['description']}", ""))
+        lines.append(paragraph(f"Description: {found['description']}", ""))
     if found.get("runbook_url"):
         lines.append(f"Runbook: {sanitize(found['runbook_url'])}")
     for finding in found["findings"]:
-        lines += ["", *_finding_lines(finding)]
+        lines += ["", *finding_lines(finding)]
     return "\n".join(lines)
-
-
-def _finding_lines(finding: Json) -> Iterator[str]:
-    yield click.style(f"{finding['severity']}: {sanitize(finding['code'])}", fg=_COLORS.get(finding["severity"]))
-    yield _paragraph(finding["message"], "  ")
-    yield from (click.style("    | ", dim=True) + sanitize(line) for line in finding.get("log_tail", ()))
-    if finding["remedy"] is not None:
-        yield _paragraph(finding["remedy"], "  ")
-    # Commands are never wrapped, so that they can be pasted.
-    yield from (f"    {click.style(sanitize(command), bold=True)}" for command in finding["commands"])
-
-
-def _paragraph(text: str, indent: str) -> str:
-    """Wrap text to the terminal, with its times in the local zone. Times and ids are not split."""
-    width = min(shutil.get_terminal_size().columns, WIDTH_MAX)
-    text = INSTANT.sub(lambda found: readable_time(found[0]).replace(" ", _NO_BREAK), sanitize(text))
-    wrapped = textwrap.fill(
-        text, width, initial_indent=indent, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
-    )
-    return wrapped.replace(_NO_BREAK, " ")

@@ -4,6 +4,8 @@ import { element } from "../lib/dom.js";
 import { request } from "../lib/api.js";
 import { setClockJump } from "../lib/clock.js";
 
+/** The findings that a page need not repeat. */
+export const BANNER_CODES = ["cluster_paused", "clock_jump"];
 const POLL_MS = 10000; // Poll, because there is no event for either.
 const banner = document.getElementById("pause");
 let latest = 0;

@@ -34,6 +34,22 @@ export function explanationOf(explanation, { logs = true, omitRun = null, button
   );
 }
 
+/** Read the cluster's findings. A node of release 0.5.0 has none, and the severity is then null. */
+export async function readVerdict(query, signal) {
+  try {
+    return await (await request("GET", "/v1/cluster/findings", { query, signal })).json();
+  } catch (problem) {
+    if (problem.status === 404) return { severity: null, findings: [] };
+    throw problem;
+  }
+}
+
+/** Render a finding about the cluster. */
+export function findingNotice({ code, severity, message, remedy }) {
+  const style = severity === "error" ? { class: "notice failure", role: "alert" } : { class: "notice stale", role: "status" };
+  return element("p", { ...style, "data-code": code }, marked(`${message} ${remedy}`));
+}
+
 function findingOf(finding, logs, omitRun, buttonOf) {
   return element(
     "li",

@@ -3,13 +3,13 @@
 import { element, svg } from "../lib/dom.js";
 import { read } from "../lib/api.js";
 import { count, timeElement } from "../lib/format.js";
-import { showBanners } from "../components/cluster_banner.js";
+import { findingNotice, readVerdict } from "../components/explanation.js";
+import { BANNER_CODES, showBanners } from "../components/cluster_banner.js";
 import { showPolled } from "../lib/polling.js";
 import { badge } from "../components/states.js";
 import { row, table } from "../components/table.js";
 
 const POLL_MS = 10000; // Poll, because there is no event stream for node status.
-const SKEW_WARN_S = 0.5;
 const COLUMNS = [
   { title: "Node" },
   { title: "Role" },
@@ -37,7 +37,8 @@ export function showCluster(page) {
   const cursor = new URLSearchParams(location.search).get("workers");
   const fetchData = async (signal) => {
     const cluster = (await read("/v1/cluster", { signal })).body;
-    return { cluster, workers: cluster.workers?.known ? await readWorkers(cursor, signal) : null };
+    const { findings } = await readVerdict({}, signal);
+    return { cluster, findings, workers: cluster.workers?.known ? await readWorkers(cursor, signal) : null };
   };
   showPolled(page, { subject: "cluster status", intervalMs: POLL_MS, fetchData, draw: render });
 }
@@ -52,29 +53,24 @@ async function readWorkers(cursor, signal) {
   }
 }
 
-function render({ cluster, workers }) {
+function render({ cluster, findings, workers }) {
   showBanners(cluster);
   const maxIndex = Math.max(...cluster.nodes.map((node) => node.applied_index ?? 0), cluster.applied_index);
   const nodes = table("Nodes", COLUMNS);
-  nodes.body.append(...cluster.nodes.map((node) => nodeRow(node, cluster, maxIndex)));
-  const age = cluster.stale_s === null ? "is missing" : `is up to ${Math.ceil(cluster.stale_s)} s old`;
+  nodes.body.append(...cluster.nodes.map((node) => nodeRow(node, cluster, findings, maxIndex)));
   const facts = [
     ["Leader", cluster.leader ?? "none"],
     ["Cluster version", cluster.cluster_version + (cluster.cluster_version_held_by?.length ? `, held by ${cluster.cluster_version_held_by.join(", ")}` : "")],
     ["Workers", describeWorkers(cluster.workers)],
     ["Term", String(cluster.term)],
     ["Applied index", cluster.applied_index.toLocaleString("en-GB")],
-    ["Served by", cluster.node],
+    ["Served by", cluster.node + (cluster.quorum || cluster.stale_s === null ? "" : `, with data up to ${Math.ceil(cluster.stale_s)} s old`)],
     ["Tokens", cluster.requires_tokens ? "required" : "not required"],
     ["Time zone data", cluster.tzdata],
     ["Cluster ID", element("code", {}, cluster.cluster_id)],
   ];
   return [
-    cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, `This node cannot reach a quorum. Writes will fail, and the data ${age}. Start the missing nodes.`),
-    ...cluster.nodes.filter((node) => node.slow_commit_s).map((node) => element("p", { class: "notice failure" }, `The disk of ${node.node} is slow: a commit takes ${node.slow_commit_s.toFixed(2)} s. Move the data directory to a faster disk, or move other write-heavy workloads off it.`)),
-    new Set(cluster.nodes.filter((node) => node.live && node.raft).map((node) => node.timeout_scale)).size > 1 ? element("p", { class: "notice failure" }, "The members have different timeout scales. Set the same --timeout-scale on each, and restart them one at a time.") : null,
-    ...cluster.alarms.map((alarm) => element("p", { class: "notice failure", role: "alert" }, `Corruption alarm: node ${alarm.node} ${alarm.rebuilt ? "has rebuilt" : "is rebuilding"} its damaged database. Check its disk and memory, then run `, element("code", {}, `horae cluster alarm clear ${alarm.node}`), ".")),
-    ...(cluster.unreachable ?? []).map((item) => element("p", { class: "notice", role: "status" }, `Node ${item.node} cannot reach ${item.target}${item.targets > 1 ? ` and ${item.targets - 1} more` : ""} of team ${item.team}, but ${item.reached_by} can: ${item.error}. Runs go to other nodes. Check its DNS, routes, firewall and proxy.`)),
+    ...findings.filter(({ code }) => !BANNER_CODES.includes(code)).map(findingNotice),
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
     nodes.root,
     workers && workerTable(workers.items),
@@ -102,10 +98,10 @@ function workerTable(workers) {
   return root;
 }
 
-function nodeRow(node, cluster, maxIndex) {
+function nodeRow(node, cluster, findings, maxIndex) {
   const behind = node.applied_index === null ? null : maxIndex - node.applied_index;
   const skew = node.skew_s === null ? "–" : `${node.skew_s >= 0 ? "+" : "−"}${Math.abs(node.skew_s * 1000).toFixed(0)} ms`;
-  const isSkewed = node.skew_s !== null && Math.abs(node.skew_s) > SKEW_WARN_S;
+  const isSkewed = findings.some((one) => one.code === "clock_skew" && one.node === node.node);
   const share = cluster.nodes.reduce((sum, member) => sum + member.buckets, 0);
   return row(COLUMNS, [
     [element("strong", {}, node.node), node.node === cluster.node ? element("span", { class: "soft" }, "this node") : null],

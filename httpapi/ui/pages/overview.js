@@ -9,7 +9,8 @@ import { showPolled } from "../lib/polling.js";
 import { jobUrl, pageUrl, runUrl } from "../lib/urls.js";
 import { activityCharts } from "../components/activity.js";
 import { clockTime, forecastChart, minuteUrl } from "../components/forecast.js";
-import { showBanners } from "../components/cluster_banner.js";
+import { findingNotice, readVerdict } from "../components/explanation.js";
+import { BANNER_CODES, showBanners } from "../components/cluster_banner.js";
 import { badge, healthBadge } from "../components/states.js";
 import { teamFilterBar } from "../components/team_filter.js";
 import { verificationPanel } from "../components/verification.js";
@@ -19,7 +20,8 @@ const POLL_MS = 5000;
 const FORECAST_POLL_MS = 30000;
 const JOBS_SHOWN_MAX = 8;
 const RUNS_SHOWN_MAX = 6;
-const UNDELIVERED_SHOWN_MAX = 3;
+const FINDINGS_SHOWN_MAX = 3;
+const SHOWN_ELSEWHERE = [...BANNER_CODES, "destination_unavailable", "jobs_late"];
 const UNHEALTHY = ["failing", "late", "quarantined"];
 const PERIOD = { name: "period", label: "Period", type: "select", options: [["", "Last hour"], ["24h", "Last 24 hours"]] };
 
@@ -63,12 +65,12 @@ export function showOverview(page) {
     redraw(peaks, [peak ? element("a", { href: minuteUrl(peak.at, team()), "data-key": "peak" }, text) : null]);
   }
 
-  function draw({ body, staleSeconds }) {
-    overview = body;
+  function draw({ body, staleSeconds, verdict }) {
+    overview = { ...body, verdict };
     showBanners(overview.cluster);
-    const undelivered = overview.failing_destinations?.slice(0, UNDELIVERED_SHOWN_MAX) ?? [];
-    redraw(notices, [staleNotice(staleSeconds), ...undelivered.map(undeliveredNotice)]);
-    notices.hidden = staleSeconds === 0 && undelivered.length === 0;
+    const findings = verdict.findings.filter(({ code }) => !SHOWN_ELSEWHERE.includes(code)).slice(0, FINDINGS_SHOWN_MAX);
+    redraw(notices, [staleNotice(staleSeconds), ...findings.map(findingNotice)]);
+    notices.hidden = staleSeconds === 0 && findings.length === 0;
     refreshForecast();
     drawSummary();
     redraw(attention, overview.jobs.total ? attentionOf(overview, team()) : [firstSteps(overview)]);
@@ -79,18 +81,16 @@ export function showOverview(page) {
     return [notices, tiles, attention, charts.root, lower, verification.root];
   }
 
-  const fetchData = (signal) => read("/v1/overview", { query: filters.values(), signal });
+  const fetchData = async (signal) => ({
+    ...(await read("/v1/overview", { query: filters.values(), signal })),
+    verdict: await readVerdict({ team: team() }, signal),
+  });
   const content = showPolled(page, { subject: "the overview", intervalMs: POLL_MS, fetchData, draw, controls: filters.root });
 }
 
 const number = (value) => value.toLocaleString("en-GB");
 const peakSize = (forecast, peak) => `${forecast.is_estimate ? "~" : ""}${count(peak.runs, "run")}`;
 const runningCount = (overview) => `${number(overview.running)}${overview.has_more_running ? "+" : ""}`;
-
-function undeliveredNotice({ job_id: jobId, job_name: name, error }) {
-  const job = element("a", { href: jobUrl(jobId), "data-key": `undelivered ${jobId}` }, name);
-  return element("p", { class: "notice stale", role: "status" }, "A notification of ", job, ` was not delivered: ${error}`);
-}
 
 function tile(label, value, note, href, tone = null) {
   const parts = [element("span", { class: "soft" }, label), element("strong", {}, value), element("span", { class: "soft" }, note)];
@@ -110,22 +110,14 @@ function tilesOf(overview, forecast, team) {
     peak
       ? tile("Peak next 1 h", peakSize(forecast, peak), `at ${clockTime(peak.at)}`, minuteUrl(peak.at, team))
       : tile("Peak next 1 h", "–", forecast ? "no starts" : "not known yet", pageUrl("/ui/upcoming", { team })),
-    clusterTile(overview.cluster),
+    clusterTile(overview),
   ];
 }
 
-function clusterTile({ quorum, pause, alarms, nodes, clock_jump: jump }) {
+function clusterTile({ cluster: { nodes }, verdict: { severity, findings } }) {
   const live = nodes.filter((node) => node.live).length;
-  const [, status, tone] = [
-    [!quorum, "No quorum", "bad"],
-    [pause, "Paused", "bad"],
-    [jump, "Clock jump", "bad"],
-    [alarms.length, count(alarms.length, "alarm"), "bad"],
-    [live < nodes.length, "Degraded", "warn"],
-    [nodes.some((node) => node.disk_low), "Disk low", "warn"],
-    [nodes.some((node) => node.slow_commit_s), "Disk slow", "warn"],
-    [true, "Healthy", null],
-  ].find(([applies]) => applies);
+  const status = severity === "ok" ? "Healthy" : severity ? count(findings.filter((one) => one.severity === severity).length, severity) : "Unknown";
+  const tone = { error: "bad", warning: "warn" }[severity];
   return tile("Cluster", status, `${live}/${count(nodes.length, "node")} up`, "/ui/cluster", tone);
 }
 

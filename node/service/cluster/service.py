@@ -90,6 +90,7 @@ class Cluster(BaseService):
             )
             stale_s, requires_tokens = self._stale_s(read.stale_s, view), view.requires_tokens()
             cluster_version, held_by = view.cluster_version(), holders(view.sessions(), status.members)
+            tzdata_by_node = {session.node: session.tzdata for session in view.sessions()}
             by_key = view.secrets_by_key()
             pause, alarms = view.scheduling().pause, current_alarms(view.alarms(), status)
             backups, workers, clock_jump = view.backup_status(), view.worker_totals(), view.clock_jump()
@@ -122,6 +123,7 @@ class Cluster(BaseService):
             cluster_version_held_by=held_by,
             tzdata=self._deps.identity.tzdata,
             tzdata_after_restart=updated_tzdata_version(),
+            tzdata_by_node=tzdata_by_node,
             nodes=[
                 replace(member, applied_index=read.applied_index) if member.node == self._node else member
                 for member in nodes

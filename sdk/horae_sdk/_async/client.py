@@ -862,9 +862,9 @@ class AsyncClient:
         """Return a page of workers, by node ID."""
         return await self._get("/v1/cluster/workers", prefix=prefix, limit=limit, cursor=cursor)
 
-    async def diagnostics(self) -> models.DiagnosticsResponse:
-        """Return every node's own view of the cluster, as collected by one node. Works without a quorum."""
-        return await self._get_report("/v1/cluster/diagnostics")
+    async def findings(self, *, team: str | None = None) -> models.VerdictResponse:
+        """Return the cluster's current problems, each with its remedy. Works without a quorum."""
+        return await self._get("/v1/cluster/findings", team=team)
 
     async def metrics(self) -> str:
         """Return one node's metrics in the Prometheus text format."""

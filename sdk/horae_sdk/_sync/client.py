@@ -851,9 +851,9 @@ class Client:
         """Return a page of workers, by node ID."""
         return self._get("/v1/cluster/workers", prefix=prefix, limit=limit, cursor=cursor)
 
-    def diagnostics(self) -> models.DiagnosticsResponse:
-        """Return every node's own view of the cluster, as collected by one node. Works without a quorum."""
-        return self._get_report("/v1/cluster/diagnostics")
+    def findings(self, *, team: str | None = None) -> models.VerdictResponse:
+        """Return the cluster's current problems, each with its remedy. Works without a quorum."""
+        return self._get("/v1/cluster/findings", team=team)
 
     def metrics(self) -> str:
         """Return one node's metrics in the Prometheus text format."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
@@ -13,11 +14,13 @@ from typing import Any
 import aiohttp
 import pytest
 
+from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from node.launcher.ports import PortBlock
 from tests.support.certificates import GOOD_FOR, Authority
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import until
+from tests.support.marks import long_cases
 from tests.support.paths import ROOT
 from tests.support.programs import program, running
 
@@ -63,11 +66,14 @@ class Operator:
 
 
 def prometheus_config(folder: Path, cluster: LocalCluster, ca: Path) -> Path:
-    """Copy the sample configuration, with the cluster's addresses and the TLS lines uncommented."""
+    """Copy the sample configuration, with the cluster's addresses and the TLS lines, and with short waits."""
     text = re.sub(r"# (scheme|tls_config):", r"\1:", (ROOT / "deploy/prometheus.yml").read_text())
     for number, place in enumerate(cluster.places.values(), 1):
         text = text.replace(f"10.0.0.{number}:8101", place.http)
-    shutil.copy(ROOT / "deploy/prometheus-rules.yml", folder)
+    text = re.sub(r', "10\.0\.0\.\d:8101"', "", text)
+    rules = (ROOT / "deploy/prometheus-rules.yml").read_text()
+    (folder / "prometheus-rules.yml").write_text(re.sub(r"for: [15]m", "for: 1s", rules))
+    text += "global: {evaluation_interval: 1s}\n"
     (folder / "prometheus.yml").write_text(text.replace("ca.pem", str(ca)).replace("10s", "1s"))
     return folder / "prometheus.yml"
 
@@ -83,10 +89,11 @@ def query_is(address: str, query: str, expected: str) -> Callable[[], Awaitable[
     return poll
 
 
-async def test_sample_prometheus_config_scrapes_with_a_viewer_token(tmp_path: Path) -> None:
+@pytest.mark.parametrize("size", [1, *long_cases(3)])
+async def test_prometheus_alerts_on_findings_and_on_the_first_incident(tmp_path: Path, size: int) -> None:
     prometheus, authority, ports = program("prometheus"), Authority(tmp_path), PortBlock(1)
     flags = ["--auth=tokens", *tls_flags(authority, "node")]
-    async with LocalCluster(tmp_path, size=1, flags=flags, ca=authority.file) as cluster:
+    async with LocalCluster(tmp_path, size=size, flags=flags, ca=authority.file) as cluster:
         operator = Operator(cluster, tmp_path, authority.file)
         login = "export HORAE_TOKEN=$(horae token bootstrap --cluster-secret-file secret)\n"
         assert await operator.run(login + shell_blocks("deploy/README.md")[-1]) == (0, "")
@@ -94,7 +101,30 @@ async def test_sample_prometheus_config_scrapes_with_a_viewer_token(tmp_path: Pa
         address, config = f"127.0.0.1:{ports.ports[0]}", prometheus_config(tmp_path, cluster, authority.file)
         storage = f"--storage.tsdb.path={tmp_path / 'tsdb'}"
         with running(prometheus, f"--config.file={config}", f"--web.listen-address={address}", storage):
-            await until("a scrape succeeds", query_is(address, 'horae_raft_quorum{job="horae"}', "1"), WAIT_S)
+            await until("a scrape succeeds", query_is(address, 'min(horae_raft_quorum{job="horae"})', "1"), WAIT_S)
+
+            async def fires(alert: str, labels: str, count: str = "1") -> None:
+                query = f'count(ALERTS{{alertname="{alert}", alertstate="firing", {labels}}}) or vector(0)'
+                await until(f"{query} is {count}", query_is(address, query, count), WAIT_S)
+
+            token = (await operator.run("horae token bootstrap --cluster-secret-file secret"))[1].strip()
+            tls = ssl.create_default_context(cafile=authority.file)
+            async with AsyncClient(operator.url, token=token, tls=tls) as client:
+                job: Any = {"run_in": 1, "target": {"type": "noop"}, "run_on": {"host": "gone"}}
+                await client.create_job(job | {"name": "waits", "misfire_policy": "run_once"})
+                await client.create_job(job | {"name": "missed", "misfire_policy": "skip", "misfire_grace_s": 1})
+                broken = {"type": "http", "url": f"http://{address}/missing"}
+                await client.create_job(job | {"name": "dies", "target": broken, "run_on": {}, "max_retries": 0})
+            await fires("HoraeRunsDead", 'team="default"')
+            await fires("HoraeTicksMissed", 'reason="misfire"')
+            await fires("HoraeWarning", 'code="runs_unplaceable"')
+            if size > 1:
+                await cluster.kill("n3")
+                await fires("HoraeError", 'code="member_down", node="n3"')
+                await cluster.kill("n2")
+                await fires("HoraeError", 'code="no_quorum", node="n1"')
+                cluster.start("n2", "n3")
+                await fires("HoraeError", 'code!=""', "0")
     ports.release()
 
 
@@ -109,7 +139,7 @@ async def test_diagnose_runbook(tmp_path: Path) -> None:
         cluster.start("n3", flags=["--tag=name=n3"])
         await cluster.wait_ready(*cluster.places)
         operator = Operator(cluster, tmp_path, authority.file)
-        assert "HORAE_TOKEN" in await operator.until(doctor, 1, r"error +api")
+        assert "HORAE_TOKEN" in await operator.until(doctor, 1, r"error: server_unavailable")
         operator.variables["HORAE_TOKEN"] = (await operator.run("horae token bootstrap --cluster-secret-file secret"))[
             1
         ]
@@ -118,7 +148,7 @@ async def test_diagnose_runbook(tmp_path: Path) -> None:
         assert code == 0, output
         operator.variables["RUN_ID"] = json.loads((await operator.run("horae job run talks"))[1])["run_id"]
         await operator.until('horae run logs -f "$RUN_ID"', 0, "hello")
-        await operator.until(doctor, 0, "3 of 3 members")
+        await operator.until(doctor, 0, "healthy")
 
         await cluster.kill("n3")
         assert "n3" in await operator.until(logs, 1)
@@ -126,12 +156,12 @@ async def test_diagnose_runbook(tmp_path: Path) -> None:
         cluster.start("n3")
         await cluster.wait_ready("n3")
         await operator.until(logs, 1, "no longer on node n3")
-        await operator.until(doctor, 1, r"error +jobs .*default/talks: no live node has the tags name=n3")
+        await operator.until(doctor, 0, r"(?s)no_matching_node.*default/talks.*name=n3")
 
         await cluster.kill("n2", "n3")
         cluster.start("n2", flags=tls_flags(Authority(tmp_path, "other"), "stranger"))
-        output = await operator.until(doctor, 3, r"raft .*n1 to n2 \S+ .*certificate")
-        assert re.search(r"error +quorum +No quorum: node n1 reaches 1 of 3 members \(n1\)", output), output
+        output = await operator.until(doctor, 3, r"Node n2 is down.*\n?.*\n?.*certificate")
+        assert re.search(r"Node n1 has no quorum. It reaches 1 of 3 members \(n1\)", output), output
         operator.url = cluster.urls["n1"]
         output = await operator.until(status, 3, "No quorum")
         assert re.findall(r"^(n\d) +follower +(\w+) +(\w+)", output, re.MULTILINE) == [

@@ -41,12 +41,14 @@ async def test_session_and_jobs_outlast_the_leader_and_the_provider(
             [context] = read_contexts(contexts_path()).known.values()
             assert contexts_path().stat().st_mode & 0o077 == 0
             cookie = {"horae-session": context.session}
-            async with aiohttp.request("GET", f"{cluster.urls['n1']}/v1/cluster/diagnostics", cookies=cookie) as found:
-                reports = (await found.json())["reports"]
-            assert reports.keys() == cluster.urls.keys(), "a request with the cookie is forwarded"
+            url, undrain = cluster.urls["n1"], {"node": "n2", "undo": True}
+            async with aiohttp.ClientSession(url, cookies=cookie, headers={"Origin": url}) as browser:
+                forwarded = await (await browser.post("/v1/cluster:drain", json=undrain)).json()
+                assert forwarded.get("node") == "n2", forwarded
+                leader = (await (await browser.get("/v1/cluster")).json())["leader"]
 
             provider.configure(down=True)
-            await cluster.kill(leader := reports["n1"]["status"]["leader"])
+            await cluster.kill(leader)
             cluster.start(leader)
             await cluster.wait_ready(*cluster.urls)
             async with AsyncClient(cluster.urls[leader], token=context.session) as client:

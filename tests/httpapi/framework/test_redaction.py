@@ -13,7 +13,7 @@ from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
 
 PRIVATE = ("damaged-key", "backup-location", "backup-error")
-PATHS = ("/v1/cluster", "/v1/cluster/diagnostics", "/v1/cluster/resume-preview", "/healthz", "/readyz", "/metrics")
+PATHS = ("/v1/cluster", "/v1/cluster/findings", "/v1/cluster/resume-preview", "/healthz", "/readyz", "/metrics")
 
 
 @pytest.fixture

@@ -84,11 +84,12 @@ async def status_with(api: TestClient, token: str) -> int:
 
 
 async def health(api: TestClient, backend: Backend) -> tuple[str | None, float]:
-    """Return the provider's problem in the diagnostics, and its metric."""
+    """Return the provider's problem in the findings, and its metric."""
     viewer = await backend.sign_in({"*": "viewer"})
-    [report] = (await (await api.get("/v1/cluster/diagnostics", headers=viewer)).json())["reports"]["n1"]["sso"]
+    found = (await (await api.get("/v1/cluster/findings", headers=viewer)).json())["findings"]
+    problem = next((one["message"] for one in found if one["code"] == "sso_unavailable"), None)
     lines = (await (await api.get("/metrics", headers=viewer)).text()).splitlines()
-    return report["problem"], next(float(one.split()[1]) for one in lines if one.startswith("horae_sso_provider_up"))
+    return problem, next(float(one.split()[1]) for one in lines if one.startswith("horae_sso_provider_up"))
 
 
 # Sessions

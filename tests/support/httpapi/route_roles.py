@@ -42,7 +42,7 @@ ROUTE_ROLES = {
     "GET /v1/teams/{team}": "viewer",
     "GET /v1/cluster": "viewer",
     "GET /v1/cluster/workers": "viewer",
-    "GET /v1/cluster/diagnostics": "viewer",
+    "GET /v1/cluster/findings": "viewer",
     "GET /v1/cluster/unrunnable-jobs": "viewer",
     "POST /v1/jobs:validate": "viewer",
     "POST /v1/jobs/{job_id}:pause": "operator",

@@ -15,7 +15,7 @@ from tests.support.statemachine.workers import open_worker, worker_token
 def test_status_shows_the_leader_and_nodes(horae: Horae) -> None:
     assert json.loads(horae("cluster", "status").stdout)["leader"] == "n1"
     text = horae("cluster", "status", "--local", "-o", "table").stdout
-    assert text.splitlines()[-1].split()[:3] == ["n1", "leader", "yes"]
+    assert ["n1", "leader", "yes"] in [line.split()[:3] for line in text.splitlines()]
 
 
 def test_workers_are_summarized_and_listed(horae: Horae, server: Server) -> None:
@@ -50,7 +50,7 @@ def test_status_without_a_quorum_does_not_call_unreachable_nodes_live(
     assert view["stale_s"] > 0
     assert [(node["live"], node["reachable"]) for node in view["nodes"]] == [(True, True)] * 2 + [(None, False)] * 3
     assert {node["role"] for node in view["nodes"]} == {"follower"}
-    assert "2 of 5 members (n1, n2)" in result.stderr
+    assert "2 of 5 members (n1, n2)" in result.stdout
     metrics = server.backend.service.cluster.metrics_text()[0].decode().splitlines()
     assert {"horae_raft_quorum 0.0", 'horae_peer_reachable{peer="n2"} 1.0'} <= set(metrics)
     assert 'horae_peer_reachable{peer="n3"} 0.0' in metrics

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import json
+import socket
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
+from node.interface.errors import NotFound
+from node.interface.explanations import Verdict
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
 
@@ -19,30 +23,53 @@ def healthy(server: Server) -> None:
     server.backend._renew(down=())
 
 
-def checks(horae: Horae, *flags: str, exit_code: int) -> dict[str, dict[str, Any]]:
-    return {item["check"]: item for item in json.loads(horae("doctor", *flags, exit_code=exit_code).stdout)["checks"]}
+def findings(horae: Horae, *command: str, exit_code: int) -> dict[str, dict[str, Any]]:
+    return {item["code"]: item for item in json.loads(horae(*command, exit_code=exit_code).stdout)["findings"]}
 
 
-def test_exit_code_follows_the_worst_result(horae: Horae, server: Server) -> None:
-    lines = horae("doctor", "-o", "table").stdout.splitlines()
-    assert [line.split()[:2] for line in lines[1:3]] == [["ok", "api"], ["ok", "quorum"]]
-    assert checks(horae, "--server", f"{NOWHERE},{server.address}", exit_code=4)["api"]["result"] == "warning"
+def test_every_command_shows_the_same_findings(horae: Horae, server: Server) -> None:
+    assert "healthy" in horae("doctor", "-o", "table").stdout
     server.backend.log.status_changes["low_disks"] = ("n1",)
-    assert checks(horae, exit_code=1)["disk"]["result"] == "error"
+    found = findings(horae, "doctor", exit_code=1)
+    assert list(found) == ["disk_full"]
+    for command in (["status"], ["cluster", "status"]):
+        assert findings(horae, *command, exit_code=0) == found
+        assert "error: disk_full" in horae(*command, "-o", "table").stdout
     server.backend.lose_quorum()
-    found = checks(horae, exit_code=3)
-    assert [found[name]["result"] for name in ("quorum", "disk", "jobs")] == ["error", "error", "skipped"]
+    for command in (["doctor"], ["status"], ["cluster", "status"]):
+        assert list(findings(horae, *command, exit_code=3)) == ["disk_full", "no_quorum"]
 
 
-def test_unreachable_cluster_skips_the_other_checks(horae: Horae) -> None:
-    found = checks(horae, "--server", NOWHERE, exit_code=3)
-    assert found.pop("api")["result"] == "error"
-    assert {item["result"] for item in found.values()} == {"skipped"}
+def test_unreachable_cluster_is_an_error(horae: Horae) -> None:
+    assert findings(horae, "doctor", "--server", NOWHERE, exit_code=3)["server_unavailable"]["severity"] == "error"
 
 
-def test_node_that_advertises_the_address_of_another_is_reported(horae: Horae, server: Server) -> None:
-    server.backend.add_peer("n2").open_session(server.address.removeprefix("http://"))
-    assert "is the API of node n1" in checks(horae, "--jobs-max", "1", exit_code=4)["api"]["detail"]
+def test_hung_address_is_not_awaited(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("horae.cli.doctor.command.STRAGGLERS_S", 0)
+    with socket.create_server(("127.0.0.1", 0)) as hung:
+        address = f"127.0.0.1:{hung.getsockname()[1]}"
+        [found] = findings(horae, "doctor", "--server", f"{address},{server.address}", exit_code=4).values()
+    assert found["message"].endswith(f"{address}: It did not respond in time.")
+
+
+def test_two_clusters_are_an_error(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("horae.cli.doctor.command.STRAGGLERS_S", 60)
+    ids = iter("ab")
+
+    async def in_another_cluster(get: Any, **options: Any) -> Verdict:
+        return replace(await get(**options), cluster_id=next(ids))
+
+    server.backend.intercept("diagnosis.get", in_another_cluster)
+    both = f"{server.address},{server.address.replace('127.0.0.1', 'localhost')}"
+    assert "backup" in findings(horae, "doctor", "--server", both, exit_code=1)["different_clusters"]["remedy"]
+
+
+def test_node_without_findings_does_not_look_healthy(horae: Horae, server: Server) -> None:
+    def as_in_the_previous_release(*_: Any, **__: Any) -> None:
+        raise NotFound
+
+    server.backend.intercept("diagnosis.get", as_in_the_previous_release)
+    assert list(findings(horae, "doctor", exit_code=4)) == ["upgrade_unfinished"]
 
 
 def test_jobs_are_checked_in_pages_up_to_a_limit(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -52,17 +79,16 @@ def test_jobs_are_checked_in_pages_up_to_a_limit(horae: Horae, server: Server, m
         backend.create_job(name=name)
     horae("job", "pause", backend.create_job(name="paused", run_on={"gpu": "yes"}))
     job_id = backend.create_job(name="train", run_on={"gpu": "yes"})
-    assert "first 4 of 5 jobs" in checks(horae, "--jobs-max", "3", exit_code=0)["jobs"]["detail"]
-    detail = checks(horae, exit_code=1)["jobs"]["detail"]
-    assert "1 of 5 jobs" in detail and "default/train: no live node has the tags gpu=yes" in detail
+    assert not findings(horae, "doctor", "--jobs-max", "3", exit_code=0)
+    message = findings(horae, "doctor", exit_code=0)["no_matching_node"]["message"]
+    assert "1 of 5" in message and "default/train: no live node has the tags gpu=yes" in message
     backend.fire(job_id)
-    assert "Queued runs" in checks(horae, "--jobs-max", "1", exit_code=1)["jobs"]["detail"]
+    assert "runs_unplaceable" in findings(horae, "doctor", exit_code=4)
 
 
-def test_overdue_ticks_are_a_warning_unless_the_cluster_is_paused(horae: Horae, server: Server) -> None:
+def test_overdue_ticks_are_an_error_unless_the_cluster_is_paused(horae: Horae, server: Server) -> None:
     server.backend.create_job()
     server.backend.clock.now_ms += 20_000
-    found = checks(horae, exit_code=4)["jobs"]
-    assert found["result"] == "warning" and "overloaded" in found["remedy"]
+    assert list(findings(horae, "doctor", exit_code=1)) == ["tick_overdue"]
     horae("cluster", "pause")
-    assert checks(horae, exit_code=4)["jobs"]["result"] == "ok"
+    assert list(findings(horae, "doctor", exit_code=4)) == ["cluster_paused"]

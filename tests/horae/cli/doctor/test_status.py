@@ -73,5 +73,5 @@ def test_an_outage_is_one_problem(horae: Horae, server: Server) -> None:
     backend.finish(backend.fire(backend.create_job(name="broken", team="red", max_retries=0)), outcome="failed")
     line = "host api.test is unavailable for team red, and 4 runs wait: refused"
     text = horae("status", "-o", "table").stdout
-    assert text.startswith(line) and "broken" in text and "call-" not in text
+    assert text.count(line) == 1 and "broken" in text and "call-" not in text
     assert "api.test" not in horae("status", "--team", "blue").stdout

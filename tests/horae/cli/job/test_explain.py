@@ -11,7 +11,7 @@ from typing import Any, get_args
 import pytest
 
 from node.explain.evidence import instant
-from node.interface.explanations import FindingCode
+from node.interface.explanations import JobCode
 from statemachine.model.records import RunState
 from statemachine.protocol import commands as c
 from tests.support.horae.cli import Horae
@@ -237,4 +237,4 @@ def test_a_deleted_job_is_named_in_the_dead_list_and_explained_by_id(horae: Hora
 
 def test_every_finding_is_documented() -> None:
     guide = (ROOT / "docs/reference/health.md").read_text()
-    assert [code for code in get_args(FindingCode) if f"`{code}`" not in guide] == []
+    assert [code for code in get_args(JobCode) if f"`{code}`" not in guide] == []

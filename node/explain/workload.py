@@ -1,0 +1,75 @@
+"""Findings about work that does not start. They come from counters and bounded reads, never from a scan of the jobs.
+
+A problem with a team's own targets or workers is only a warning, so that it does not page the operators.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from node.base.wording import plural
+from node.interface.cluster import ClusterView
+from node.interface.explanations import Finding, error, warning
+from node.policy.pending_reasons import unavailable_destinations, unplaceable
+from node.telemetry.applications import Load
+from node.telemetry.metrics import OVERDUE_AFTER_MS
+from statemachine.history.activity import LAST_HOUR, percentile_ms
+from statemachine.queries.read_view import ReadView
+
+DESTINATIONS_MAX = 200
+OVERDUE_READ_MAX = 1_000
+TASK_WAIT_MAX_S = 300
+OVERLOAD_REMEDY = (
+    "The cluster may be overloaded. Add cores if the nodes are busy, add workers or slots if the targets are "
+    "slow, or pause some jobs (docs/concepts/how-it-works.md#overload)."
+)
+EXPLAIN_REMEDY = "Run `horae job list --health late` and `horae job explain JOB`."
+
+
+def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_ms: int) -> Iterator[Finding]:
+    """Yield the findings about the jobs of one team, or of all."""
+    for known in unavailable_destinations(view, team, DESTINATIONS_MAX):
+        waiting = plural(known.waiting, "run waits", "runs wait")
+        message = f"The {known.name} is unavailable for team {known.team}, and {waiting}: {known.error}."
+        remedy = "Bring the service back, or correct the jobs' address."
+        yield warning("destination_unavailable", message, remedy, team=known.team)
+    remedy = "Check that node's DNS, routes, firewall, proxy and egress rules. Until then, runs go to other nodes."
+    for one in cluster.unreachable:
+        if team in (None, one.team):
+            targets = one.target + (f" and {one.targets - 1} more" if one.targets > 1 else "")
+            message = (
+                f"Node {one.node} cannot reach {targets} of team {one.team}, but {one.reached_by} can: {one.error}."
+            )
+            yield warning("target_unreachable", message, remedy, one.node, team=one.team)
+    healths = view.job_index().health_counts(team)
+    if count := healths["quarantined"]:
+        message = f"{plural(count, 'job is', 'jobs are')} quarantined after an internal error."
+        yield error("quarantined", message, "See docs/runbooks/quarantine.md.", team=team)
+    if team is None and (count := unplaceable(view)):
+        remedy = f"Start a node with the required tags or target type, or change the jobs. {EXPLAIN_REMEDY}"
+        yield warning("runs_unplaceable", f"No node can run {plural(count, 'queued run')}.", remedy)
+    if team is None and (count := view.tick_index().wrong_next_ticks()):
+        message = f"The next tick of {plural(count, 'job')} differs from the schedule."
+        yield error("wrong_next_tick", message, EXPLAIN_REMEDY)
+    if cluster.pause is not None:  # Ticks and runs are meant to wait.
+        return
+    overdue = view.due_until(now_ms - OVERDUE_AFTER_MS, OVERDUE_READ_MAX)
+    if not all(view.has_parked_runs(tick.job_id) for tick in overdue):  # Catch-up waits for the job's own runs.
+        yield error("tick_overdue", f"Ticks are more than {OVERDUE_AFTER_MS // 1000} s overdue.", OVERLOAD_REMEDY)
+    if count := healths["late"]:
+        yield warning("jobs_late", f"{plural(count, 'job is', 'jobs are')} late.", EXPLAIN_REMEDY, team=team)
+    minutes = view.activity(LAST_HOUR, team, now_ms)[-2:]  # The current one may have no results yet.
+    delay_ms = max((percentile_ms(one.activity.delays, 50) or 0 for one in minutes if one.activity), default=0)
+    if delay_ms > OVERDUE_AFTER_MS:
+        message = f"Recent runs waited a median of {delay_ms / 1000:,.0f} s to start."
+        yield warning("started_late", message, OVERLOAD_REMEDY, team=team)
+
+
+def check_application(load: Load) -> Iterator[Finding]:
+    """Yield a finding if an application's tasks wait for a worker."""
+    name, remedy = f"{load.team}/{load.name}", "Start or add workers of the application."
+    if load.unserved_s * 1000 > OVERDUE_AFTER_MS:
+        yield warning("no_task_worker", f"Tasks of {name} wait, and no worker asks for them.", remedy, team=load.team)
+    elif load.oldest_s > TASK_WAIT_MAX_S:
+        message = f"Tasks of {name} have waited more than {TASK_WAIT_MAX_S} s."
+        yield warning("task_workers_busy", message, remedy, team=load.team)

@@ -1,0 +1,98 @@
+"""The diagnosis service: the one verdict on the cluster's health. See "Diagnosis" in node/DESIGN.md."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from itertools import groupby, islice
+
+from executor.base import watchdog
+from node.cron.zones import updated_tzdata_version
+from node.explain import member
+from node.explain.cluster import check_cluster
+from node.explain.workload import check_application, check_workload
+from node.interface.cluster import ArchiveStatus
+from node.interface.explanations import Finding, Verdict, warning
+from node.runlogs.store import RunLogs
+from node.service.cluster.service import Cluster
+from node.service.core.base import BaseService, Dependencies
+from node.service.core.paging import in_turns
+from node.service.overview import failing_destinations
+from node.session.clock_skew import ClockSkews
+from node.session.conditions import Conditions
+from node.session.quorum_probe import QuorumProbe
+from node.telemetry.applications import application_loads
+from node.telemetry.metrics import findings_text
+from raftlog.base.errors import LogError
+
+CONFIRM_TIMEOUT_S = 0.5
+ALIKE_MAX = 5
+"""Findings with the same code, node and team. One team cannot flood the list."""
+
+
+class Diagnosis(BaseService):
+    """The cluster's findings. `conditions` takes further checks of this member."""
+
+    def __init__(
+        self,
+        deps: Dependencies,
+        *,
+        cluster: Cluster,
+        conditions: Conditions,
+        probe: QuorumProbe,
+        skews: ClockSkews,
+        logs: RunLogs,
+        archive_status: Callable[[], ArchiveStatus],
+        executors_down: Mapping[str, str],
+    ) -> None:
+        super().__init__(deps)
+        self.conditions = conditions
+        self._cluster, self._probe, self._skews = cluster, probe, skews
+        self._archive_status, self._executors_down = archive_status, executors_down
+        node = deps.identity.node
+        conditions.add(self._check_member)
+        lost = warning("run_logs_lost", f"Node {node} recently failed to write run logs.", "Check its disk.", node)
+        conditions.add_counter(lambda: logs.stats.lost, lost)
+        message, remedy = f"A request or job recently stalled {node}.", "See docs/runbooks/quarantine.md#stalls."
+        conditions.add_counter(watchdog.stall_count, warning("node_stalled", message, remedy, node))
+
+    async def get(self, *, team: str | None = None) -> Verdict:
+        """Return the findings about the members, and about the jobs of one team or of all. No quorum is needed."""
+        if not self._probe.is_current:
+            with suppress(LogError):  # The quorum may have returned since the last probe.
+                await self._probe.barrier(CONFIRM_TIMEOUT_S)
+        cluster = await self._cluster.status(consistency="local")
+        clocks_ms = {node: reading.wall_ms for node, reading in self._skews.readings().items()}
+        found = list(check_cluster(cluster, self.conditions.reports(), clocks_ms))
+        if quorum := cluster.quorum and self._probe.is_current:  # On a stale replica, all work would look overdue.
+            async with self._reads.scan_at(0) as (view, _):
+                now_ms = self._clock.wall_ms()
+                found += check_workload(view, cluster, team, now_ms)
+                async for load in in_turns(() if cluster.pause else application_loads(view, team, now_ms)):
+                    found += check_application(load)
+                remedy = "`horae job show` names the destination. Correct it, and try it with `horae notify test`."
+                for job, failure in await failing_destinations(view, team, now_ms):
+                    message = f"A notification of {job.team}/{job.name} was not delivered: {failure.error}."
+                    found.append(warning("notification_failed", message, remedy, team=job.team))
+        alike = groupby(sorted(dict.fromkeys(found), key=_order), _order)
+        findings = [finding for _, group in alike for finding in islice(group, ALIKE_MAX)]
+        return Verdict(node=cluster.node, cluster_id=cluster.cluster_id, quorum=quorum, findings=findings)
+
+    async def metrics_text(self) -> bytes:
+        """Return the findings in Prometheus text format."""
+        return findings_text((await self.get()).findings)
+
+    def _check_member(self) -> Iterator[Finding]:
+        status, reader = self._deps.log.status, self._reads.reader
+        yield from member.check_raft(status, self._probe, self._cluster.ready())
+        yield from member.check_storage(status, reader.space(), self._archive_status())
+        with reader.read_view() as view:
+            backups, missing = view.backup_status(), self._deps.keys.missing(view.secrets_by_key())
+        secrets = sum(missing.values()) if self._probe.is_current else 0
+        yield from member.check_installation(status.node, secrets, self._executors_down, updated_tzdata_version())
+        if self._deps.backup_interval_s and self._probe.is_current:
+            yield from member.check_backups(backups, self._deps.backup_interval_s, self._clock.wall_ms())
+
+
+def _order(finding: Finding) -> tuple[bool, str, str, str]:
+    return finding.severity != "error", finding.team or "", finding.code, finding.node or ""

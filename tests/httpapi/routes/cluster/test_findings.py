@@ -1,0 +1,131 @@
+"""Each fault gives its finding, and a team sees nothing of other teams or of the installation."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, get_args
+
+import msgspec
+from aiohttp.test_utils import TestClient
+
+from horae.server.api_probe import ApiProbe
+from httpapi.framework.forwarding import Peers
+from httpapi.middleware.authorization import Access
+from node.explain import member
+from node.explain.cluster import check_cluster
+from node.interface.cluster import ArchiveStatus
+from node.interface.explanations import ClusterCode
+from node.interface.responses import NodeKeysResponse
+from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
+from statemachine.model.records import Alarm, BackupStatus, DiskUsage
+from statemachine.model.timekeeping import ClockJump
+from statemachine.model.workers import WorkerTotals
+from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.fixtures import send, serve
+from tests.support.paths import ROOT
+
+PATH = "/v1/cluster/findings"
+KEYS: Any = {"version": 1, "cluster_secrets": ("a",), "encryption_keys": ("b",), "file_invalid": False}
+ALARM: Any = {"node": "n2", "raised_ms": 1, "reason": "a token"}
+
+
+def brief(findings: Any) -> str:
+    return ", ".join(f"{one.severity} {one.code} {one.node or ''}".strip() for one in findings)
+
+
+def test_every_code_is_documented() -> None:
+    page = (ROOT / "docs/runbooks/diagnose.md").read_text()
+    assert [code for code in get_args(ClusterCode) if f"`{code}`" not in page] == []
+
+
+async def test_faults_in_the_status(backend: Backend) -> None:
+    backend.add_peer()
+    view = await backend.service.cluster.status()
+    cases: list[tuple[Any, Any, str]] = [
+        ({}, {}, ""),
+        ({"live": False}, {}, "error member_down n2"),
+        ({"live": False, "role": "learner", "claims": 2, "version": "0"}, {}, "warning runs_held n2"),
+        ({"draining": True}, {}, "warning node_draining n2"),
+        ({"live": False, "disk_low": True}, {}, "error disk_full n2"),
+        ({"slow_commit_s": 1.4}, {}, "warning disk_slow n2"),
+        ({"slow_commit_s": 30}, {}, "error disk_slow n2"),
+        ({"digest_matches": False}, {}, "error state_mismatch"),
+        ({"timeout_scale": 3}, {}, "warning settings_differ"),
+        ({"version": "0.5.0"}, {}, "warning upgrade_unfinished"),
+        ({"cluster_version_max": 99}, {}, "warning upgrade_unfinished"),
+        ({"keys": NodeKeysResponse(**KEYS | {"file_invalid": True})}, {}, "warning key_file_invalid n2"),
+        ({"keys": NodeKeysResponse(**KEYS | {"encryption_keys": "bc"})}, {}, "warning key_rotation_unfinished"),
+        ({"live": False}, {"alarms": [Alarm(**ALARM, rebuilt=False)]}, "error rebuilding n2"),
+        ({}, {"alarms": [Alarm(**ALARM, rebuilt=True)]}, "warning corruption_alarm n2"),
+        ({}, {"cluster_version_held_by": ["n2"]}, "warning upgrade_unfinished"),
+        ({}, {"tzdata_by_node": {"n1": "a", "n2": "b"}}, "warning settings_differ"),
+        ({}, {"workers": WorkerTotals(live=2)}, "warning workers_unavailable"),
+        ({}, {"workers": WorkerTotals(disconnected_claims=2)}, "warning runs_held"),
+        ({}, {"clock_jump": ClockJump(offset_ms=99_000, since_ms=1, accept_ms=2)}, "error clock_jump"),
+    ]
+    for of_n2, of_cluster, expected in cases:
+        nodes = [view.nodes[0], msgspec.structs.replace(view.nodes[1], **of_n2)]
+        found = list(check_cluster(replace(view, nodes=nodes, **of_cluster), {}, {"n1": 0}))
+        assert brief(found) == expected and ALARM["reason"] not in str(found)
+    for skew_ms, expected in ((400, ""), (1000, "warning clock_skew n2"), (-30_000, "error clock_skew n2")):
+        assert brief(check_cluster(view, {}, {"n1": 0, "n2": skew_ms, "n3": 0})) == expected
+
+
+async def test_local_faults(backend: Backend) -> None:
+    backend.log.status_changes["disk_free_bytes"] = 2**40
+
+    def storage(live: int = 1, file: int = 1, **archive: Any) -> Any:
+        space = DiskUsage(file_bytes=file, live_bytes=live, state_bytes=1, max_bytes=10)
+        return member.check_storage(backend.log.status, space, ArchiveStatus(**archive))
+
+    def certificate(days: int) -> Any:
+        expiry = CertificateExpiry(lambda: 0)
+        expiry.use(CertificateFile(setting="tls-cert", path=Path("a"), expires_s=days * 86_400))
+        return expiry.findings("n1")
+
+    for found, expected in (
+        (storage(), ""),
+        (storage(live=9), "warning database_filling n1"),
+        (storage(file=2**31), "warning database_fragmented n1"),
+        (storage(files_missing=3), "warning archive_files_missing n1"),
+        (storage(last_error="failed", lag_s=700), "warning archive_failed n1, error archive_behind n1"),
+        (member.check_backups(BackupStatus(last_success_ms=0), 1, 2000), ""),
+        (member.check_backups(BackupStatus(last_success_ms=0), 1, 2001), "error backup_overdue"),
+        (member.check_backups(BackupStatus(), 1, 0), "warning backup_overdue"),
+        (member.check_backups(BackupStatus(last_error="denied"), 1, 0), "warning backup_failed, error backup_overdue"),
+        (member.check_installation("n1", 1, {}, "2099a"), "error key_missing n1, warning tzdata_outdated n1"),
+        (member.check_installation("n1", 0, {"container": "refused"}, None), "warning target_type_down n1"),
+        (certificate(15), ""),
+        (certificate(13), "warning certificate_expiring n1"),
+        (certificate(0), "error certificate_expired n1"),
+    ):
+        assert brief(found) == expected
+    backend.not_ready, backend.log.status_changes["disk_free_bytes"] = "stalled", 1
+    assert brief((await backend.service.diagnosis.get()).findings) == "error node_not_ready n1, warning disk_low n1"
+
+
+async def test_api_addresses_are_probed(api: TestClient) -> None:
+    addresses = {"n1": "127.0.0.1:2", "n2": f"127.0.0.1:{api.port}", "n3": "127.0.0.1:1"}
+    probe = ApiProbe(Peers("n1"), lambda: addresses)
+    await probe.probe()
+    assert brief(probe.findings) == "warning api_unreachable n3"
+    addresses = dict.fromkeys(("n1", "n2"), addresses["n2"])
+    await probe.probe()
+    assert brief(probe.findings) == "warning api_unreachable n2"
+
+
+async def test_application_without_workers_is_shown_only_to_its_team(api: TestClient, backend: Backend) -> None:
+    target = {"type": "task", "application": "shop", "task": "mail"}
+    backend.fire(await backend.create_job(team="red", target=target), is_last=True)
+    backend.clock.now_ms += 11_000
+    backend.log.status_changes["peer_errors"] = {"n2": "/etc/horae/ca.pem"}
+    async with serve(backend, access=Access(requires_tokens=True)) as secured:
+        for team, sees_shop, sees_path in ((None, True, True), ("red", True, False), ("blue", False, False)):
+            text = await (await secured.get(PATH, headers=await backend.auth("viewer", team))).text()
+            assert ("red/shop" in text, "ca.pem" in text, "peer_unreachable" in text) == (sees_shop, sees_path, True)
+    line = 'horae_finding{code="no_task_worker",node="",severity="warning",team="red"} 1.0'
+    assert line in await (await api.get("/metrics")).text()
+    poll = {"team": "red", "worker": "w", "tasks": ["mail"], "capacity": 1, "sequence": 1}
+    await send(api, "POST", "/v1/applications/shop:poll", poll)
+    assert "no_task_worker" not in str(await send(api, "GET", PATH))
