@@ -25,7 +25,8 @@ def test_lost_log_and_lost_quorum_are_shown(driver: Chrome) -> None:
         backend.add_peer("n2")
         backend.lose_quorum()
         screen.open("/ui/cluster")
-        screen.see("s old", "[role=alert]")
+        screen.see("has no quorum", "[role=alert]")
+        screen.see("s old", ".facts")
         row = screen.text_of("tbody tr", "n2")
         assert "unknown" in row and "unreachable" in row and "live" not in row
         driver.get("about:blank")

@@ -45,7 +45,8 @@ def test_the_overview_leads_from_a_number_to_its_jobs(driver: Chrome) -> None:
 
         backend.lose_quorum()
         screen.press("Refresh")
-        screen.see("No quorum", ".tile")
+        screen.see("1 error", ".tile")
+        screen.see("has no quorum", "[data-code=no_quorum]")
         screen.see("Stale data")
         screen.see("No job can start")
         screen.screenshot(SCREENSHOTS / "overview-no-quorum.png")

@@ -87,6 +87,8 @@ def _backups(backups: Json) -> str:
         text = (
             f"last at {format_time(backups['last_success_at'])} by {backups['last_node']}: {backups['last_location']}"
         )
+    if backups["last_error"]:
+        return f"{text}; FAILED at {format_time(backups['last_error_at'])}: {backups['last_error']}"
     return text
 
 

@@ -93,7 +93,7 @@ async def test_corruption_runbook(cluster: LocalCluster, api: Api, sink: Sink, t
     assert WRONG in data_file(cluster, "n3", "db.damaged").read_bytes()
 
     output = await docs_shell.run(f"{list_alarms}\nhorae cluster status -o table", tmp_path, cluster.urls["n1"])
-    assert output.count(" rebuilt ") == 2
+    assert " rebuilt " in output and "warning: corruption_alarm" in output
     await docs_shell.run(clear, tmp_path, cluster.urls["n1"], NODE="n3", DATA_DIR=str(cluster.places["n3"].data_dir))
     assert (await api.call("GET", "/v1/cluster"))["alarms"] == []
     await sink.wait_count(len(sink.requests) + 1, PATIENCE_S)
