@@ -67,7 +67,7 @@ class DirectLog(Proposer):
             quorum=True,
             members=self.members,
             snapshots_received=self.snapshots_received,
-            disk_free_bytes=5 * 1024 * 1024,
+            disk_free_bytes=5 * 1024**3,
             low_disks=(self.node,) if self.disk_low else (),
             rejects_clients=self.disk_low,
             damaged_peers=self.damaged_peers,

@@ -122,7 +122,7 @@ async def test_low_disk_rejects_writes_except_deletes(idle: LiveNode) -> None:
     assert not (await idle.service.cluster.status()).nodes[0].disk_low
     text = idle.service.cluster.metrics_text()[0]
     assert b"horae_disk_low 0.0" in text
-    assert b"horae_disk_free_bytes 5.24288e+06" in text
+    assert b"horae_disk_free_bytes 5.36870912e+09" in text
 
 
 async def test_node_with_low_disk_is_not_ready(live: LiveNode) -> None:
