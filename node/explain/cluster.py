@@ -87,11 +87,13 @@ def _integrity(view: ClusterView) -> Iterator[Finding]:
     # Each side of a mismatch sees the other as different, so the finding blames neither.
     if any(node.digest_matches is False and node.live is not False for node in view.nodes):
         yield error("state_mismatch", "The states of the members differ. Their logs say where.", CORRUPTION_REMEDY)
+    # A member that was replaced or removed during its rebuild never reports the end of it.
+    absent = {node.node for node in view.nodes if node.role in VOTERS and not (node.live and view.quorum)}
     for alarm in view.alarms:  # Only an admin may see the reason, which can quote any record.
         found = f"Node {alarm.node} found corruption at {rfc3339(alarm.raised_ms)}"
-        if alarm.rebuilt:
+        if alarm.rebuilt or alarm.node not in absent:
             remedy = f"Check its disk and memory, then run `horae cluster alarm clear {alarm.node}`."
-            yield warning("corruption_alarm", f"{found} and was rebuilt.", remedy, alarm.node)
+            yield warning("corruption_alarm", f"{found}.", remedy, alarm.node)
         else:
             yield error("rebuilding", f"{found} and is rebuilding.", CORRUPTION_REMEDY, alarm.node)
 

@@ -58,6 +58,12 @@ async def test_faults_in_the_status(backend: Backend) -> None:
         ({"keys": NodeKeysResponse(**KEYS | {"encryption_keys": "bc"})}, {}, "warning key_rotation_unfinished"),
         ({"live": False}, {"alarms": [Alarm(**ALARM, rebuilt=False)]}, "error rebuilding n2"),
         ({}, {"alarms": [Alarm(**ALARM, rebuilt=True)]}, "warning corruption_alarm n2"),
+        ({}, {"alarms": [Alarm(**ALARM, rebuilt=False)]}, "warning corruption_alarm n2"),
+        (
+            {"live": False, "role": "learner"},
+            {"alarms": [Alarm(**ALARM, rebuilt=False)]},
+            "warning corruption_alarm n2",
+        ),
         ({}, {"cluster_version_held_by": ["n2"]}, "warning upgrade_unfinished"),
         ({}, {"tzdata_by_node": {"n1": "a", "n2": "b"}}, "warning settings_differ"),
         ({}, {"workers": WorkerTotals(live=2)}, "warning workers_unavailable"),

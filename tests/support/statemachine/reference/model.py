@@ -346,6 +346,7 @@ class Model:
     def note_never_started(self, before: Run, run: Run) -> None:
         notify = self.jobs[run.job_id].notify if run.job_id in self.jobs else None
         gave_up = run.state in FINAL and str(run.reason).split(":")[0] in ("misfire", "deadline")
+        gave_up &= run.until_ms is None  # A range of skipped ticks has never waited.
         if gave_up and notify and "late" in notify.on and not (run.has_started or run.late_noted):
             self.history.waiting[len(self.history.changes)] = max(
                 self.now_ms - run.release_ms, int(notify.late_s * 1000)
