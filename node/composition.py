@@ -52,6 +52,7 @@ from node.service.tasks.polls import Polls
 from node.service.teams import Teams
 from node.service.tokens import Tokens
 from node.session.clock_skew import ClockSkews, CorrectedClock
+from node.session.lag import CpuWaits
 from node.telemetry.metrics import Metrics
 from node.worker.target_secrets import TargetSecrets
 from raftlog.base.interface import Log
@@ -78,6 +79,7 @@ class NodeDependencies:
     """None if the node has no peers."""
     clock: Clock
     random: Random
+    cpu_waits: CpuWaits = tuple
     tracer: AttemptTracer | None = None
     backups: BackupSchedule | None = None
 
@@ -127,6 +129,7 @@ def compose(
         skews=skews,
         random=deps.random.random,
         random_bytes=deps.random.randbytes,
+        cpu_waits=deps.cpu_waits,
         metrics=metrics,
         version=version,
         tzdata=identity.tzdata,

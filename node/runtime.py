@@ -11,6 +11,7 @@ from executor.base.interface import Executor
 from node.base.context import NodeContext, NodePart
 from node.base.encryption import SecretCipher
 from node.base.isolation import Component, run_with_cleanup, supervise
+from node.explain.member import check_lag
 from node.gateway.gateway import Gateway
 from node.leader.delivery import Delivery
 from node.leader.loop import LeaderLoop
@@ -29,6 +30,7 @@ from node.session.conditions import Conditions
 from node.session.divergence import watch_replica
 from node.session.heartbeats import Heartbeat, Heartbeats
 from node.session.key_check import KeyCheck
+from node.session.lag import CpuWaits, LagMonitor
 from node.session.lease_client import SessionClient
 from node.session.quorum_probe import QuorumProbe
 from node.telemetry.metrics import LoopLag, Metrics
@@ -90,6 +92,7 @@ class Runtime(NodePart):
         skews: ClockSkews,
         random: Callable[[], float],
         random_bytes: Callable[[int], bytes],
+        cpu_waits: CpuWaits,
         metrics: Metrics,
         version: str,
         tzdata: str,
@@ -107,6 +110,8 @@ class Runtime(NodePart):
         self.probe = QuorumProbe(log, clock, every_s=config.quorum_probe_every_s)
         self.heartbeats = Heartbeats(context)
         self.conditions = Conditions(context, self.heartbeats)
+        self._lag = LagMonitor(context, self.heartbeats, self.probe, cpu_waits)
+        self.conditions.add(lambda: check_lag(config.node, self._lag))
         session_client = SessionClient(
             config=config,
             log=log,
@@ -114,12 +119,17 @@ class Runtime(NodePart):
             clock=ReportedClock(clock, skews),
             skews=skews,
             heartbeats=self.heartbeats,
+            lag=self._lag,
             probe=self.probe,
             version=version,
             tzdata=tzdata,
             running=lambda: len(self.worker.attempts),
             kinds=executors.keys(),
-            down=lambda: TARGET_TYPES if self._key_check.outdated() else self.reaper.unavailable.keys(),
+            down=lambda: (
+                TARGET_TYPES
+                if self._lag.refuses_claims or self._key_check.outdated()
+                else self.reaper.unavailable.keys()
+            ),
             flush_reports=lambda: self.worker.flush_reports(),
         )
         self.worker = Worker(
@@ -143,6 +153,7 @@ class Runtime(NodePart):
             heartbeats=self.heartbeats,
             probe=self.probe,
             has_lease=self.worker.may_start,
+            is_behind=lambda: self._lag.is_behind,
         )
         plans = PlanCache()
         self._ticks = TickLoop(
@@ -154,7 +165,7 @@ class Runtime(NodePart):
             backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
             session=lambda: self.worker.session,
         )
-        self._leader = LeaderLoop(context)
+        self._leader = LeaderLoop(context, self.heartbeats.lagging)
         self._timekeeper = TimekeeperLoop(context, skews=skews, probe=self.probe)
         self._retention = RetentionLoop(context)
         self._tick_check = TickCheckLoop(context, tzdata=tzdata)
@@ -217,6 +228,7 @@ class Runtime(NodePart):
                     supervise("gateway", self.gateway.run),
                     supervise("diagnosis", self.conditions.run),
                     self.probe.run(),
+                    self._lag.run(),
                     self.loop_lag.run(),
                     supervise("reaper", self.reaper.run),
                     self._prune_forever(),
@@ -259,6 +271,8 @@ class Runtime(NodePart):
             return status.waiting_reason + _connection_errors(status)
         if not self.probe.is_current:
             return self.probe.local_cause or self.probe.failure + _connection_errors(status)
+        if self._lag.is_behind:
+            return "this node lags behind the majority"
         if not self.worker.may_start():
             return "this node has no valid session"
         if self._clock.monotonic() - self._ticks.last_step_s > STALLED_S:

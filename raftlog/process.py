@@ -18,6 +18,7 @@ import lmdb
 
 from raftlog.base.addresses import parse_address
 from raftlog.base.config import Identity, RaftConfig
+from raftlog.base.cpu_wait import CpuWait
 from raftlog.base.errors import LogHalted, LogStartError
 from raftlog.base.interface import Applier
 from raftlog.driver import Driver
@@ -152,6 +153,8 @@ def _started(
     disk = LmdbDisk(select_database(settings.data_dir), map_bytes=settings.map_bytes)
     stack.callback(disk.close)
     applier = applier_factory(disk.environment)
+    cpu_wait = CpuWait()
+    stack.callback(cpu_wait.close)
     node = RaftNode(
         identity=settings.identity if damage is None else replace(settings.identity, bootstrap=False, damage=damage),
         config=settings.raft,
@@ -159,6 +162,7 @@ def _started(
         applier=applier,
         clock=monotonic,
         random=random.Random(),
+        cpu_wait=cpu_wait.seconds,
     )
     stack.callback(node.close)
     gauge = DiskGauge(disk.environment, clock=monotonic, limits=settings.disk_limits)
@@ -171,6 +175,7 @@ def _started(
         node=node, peers=peers, server=server, disk_monitor=disk_monitor, selector=selector, clock=monotonic
     )
     stack.callback(driver.close)
+    cpu_wait.watch(os.getpid())  # Now including the standby thread.
     return driver
 
 

@@ -112,7 +112,7 @@ class _Job:
     def _is_reported(self, report: HealthReport) -> bool:
         health = report.health.get(self._id)
         was_paused = any(op.kind == "pause" and op.invoked_s <= report.at_s + REPORT_S for op in self._changes)
-        return report.finding is not None or health in STOPPED or (health == "paused" and was_paused)
+        return report.is_halted or health in STOPPED or (health == "paused" and was_paused)
 
     def _owed_since_s(self, at_s: float) -> float | None:
         """Return the time of the first tick after the job's last work or change before `at_s`, or None."""

@@ -20,6 +20,7 @@ from chaos.checkers import (
     operations,
     reads,
     retention,
+    single_faults,
     stops,
     tasks,
     ticks,
@@ -73,6 +74,7 @@ GUARANTEES: Mapping[str, str] = {
     "retention": "Runs are pruned when they expire, and not before",
     "history": "No run is lost when it moves to the archive",
     "indexes": "Lists by health and label, and the dead list, match the records",
+    "diagnosis": "The findings name the cause and node of a fault, and clear after it",
     "recovery": "The cluster recovers promptly after faults heal",
     "termination": "Every request, session and target call ends",
     "no-leaks": "No process leaks resources",
@@ -109,6 +111,10 @@ def _operations(*kinds: str) -> Count:
 def _requests(*kinds: str) -> Count:
     """Count the operations of these kinds, whatever their result."""
     return lambda history: sum(op.kind in kinds for op in history.operations)
+
+
+def _single_faults(history: History) -> int:
+    return len(single_faults.single_faults(history))
 
 
 def _leased(history: History) -> int:
@@ -292,6 +298,7 @@ CHECKS: tuple[Check, ...] = (
         lambda history: timing.start_delay(history, history.healed_s + timing.RECOVERED_S).count,
         "starts after recovery",
     ),
+    Check("start-delay", single_faults.one_fault_delays_no_tick, _single_faults, "single faults"),
     Check("start-delay", timing.no_early_starts, _calls, "target calls"),
     Check(
         "tenant-isolation",
@@ -323,6 +330,8 @@ CHECKS: tuple[Check, ...] = (
     Check("history", retention.members_have_all_files, _entries(FileListed), "history files"),
     Check("indexes", convergence.indexes_match_records, _index_answers, "queries"),
     Check("indexes", operations.no_unrequested_dismissals, _runs(RunState.DEAD), "dead runs"),
+    Check("diagnosis", single_faults.findings_name_the_fault, _single_faults, "single faults"),
+    Check("diagnosis", single_faults.findings_clear, _single_faults, "single faults"),
     Check("recovery", convergence.leader_is_elected, lambda history: len(history.faults), "faults"),
     Check("recovery", convergence.replicas_catch_up, lambda history: len(history.faults), "faults"),
     Check("recovery", convergence.backlog_drains, _calls, "target calls"),

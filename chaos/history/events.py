@@ -503,10 +503,12 @@ class HealthReport:
     """One read of the public API by the observer, which began at `at_s`."""
 
     at_s: float
-    finding: Literal["quorum", "pause"] | None = None
-    """The check of `horae doctor` that says that no job can run, if any. Its other findings explain no stop."""
+    findings: Mapping[str, Sequence[tuple[str, str | None]]] = field(default_factory=dict)
+    """The code and node of each finding, by the member that reported it. A silent member is absent."""
+    is_halted: bool = False
+    """True if the verdicts say that no job can run: none has a quorum, or the cluster is paused."""
     health: Mapping[str, str] = field(default_factory=dict)
-    """The health of each job. Empty if there is a finding."""
+    """The health of each job. Empty if the cluster is halted."""
     slow_commit_s: float = 0.0
     """The commit latency that `horae doctor` warns of, if no majority of the responding members has fast disks."""
 
@@ -519,6 +521,8 @@ class Fault:
     description: str
     node: str | None = None
     until_s: float | None = None
+    is_single: bool = False
+    """True if it hit a healthy cluster alone, and the run allowed time to report it and to recover."""
 
     @property
     def kind(self) -> str:

@@ -12,6 +12,7 @@ from chaos.live.http import NodeHttp
 from chaos.workload.workload import Client
 from node.base.clock import rfc3339, unix_ms
 from node.interface.dead_runs import DeadFilter, DeadGroups
+from node.interface.explanations import Verdict
 from node.interface.jobs import JobChanged, JobCreated, JobDeleted, JobPage, JobView, ResumeFrom
 from node.interface.paging import Consistency, Page, Read
 from node.interface.responses import RedrivenResponse
@@ -71,6 +72,7 @@ class HttpScheduler(NodeHttp):
         super().__init__(session, url, token)
         self.jobs = _Jobs(self)
         self.cluster = _Cluster(self)
+        self.diagnosis = _Diagnosis(self)
         self.teams = _Teams(self)
         self.runs = _Runs(self)
         self.dead_runs = _DeadRuns(self)
@@ -134,16 +136,20 @@ class _Member(NamedTuple):
 
 class _Status(NamedTuple):
     nodes: list[_Member]
-    quorum: bool
     applied_index: int
-    pause: Json | None
 
 
 class _Cluster(_Service):
     async def status(self, *, consistency: Consistency = "linearizable") -> _Status:
         body, _ = await self._http.request("GET", f"/v1/cluster?consistency={consistency}")
         nodes = [_Member(one["node"], one.get("slow_commit_s")) for one in body["nodes"]]
-        return _Status(nodes, *(body[name] for name in _Status._fields[1:]))
+        return _Status(nodes, body["applied_index"])
+
+
+class _Diagnosis(_Service):
+    async def get(self) -> Verdict:
+        body, _ = await self._http.request("GET", "/v1/cluster/findings")
+        return msgspec.convert(body, Verdict)
 
 
 class _Teams(_Service):

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from chaos.checkers.single_faults import is_clear
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
 from chaos.recording.archived import with_archived_args
@@ -25,6 +26,7 @@ from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.hosts.task_worker import SimulatedTaskWorker
 from chaos.sim.hosts.worker import SimulatedWorker
 from chaos.sim.plan import HEAL_S, Plan
+from chaos.sim.single_faults import inject_single
 from chaos.workload.completions import finish_attempt
 from chaos.workload.groups import GROUPS, GroupOperator
 from chaos.workload.hostile import HostileWorkload
@@ -33,6 +35,7 @@ from chaos.workload.leases import EDITOR_CLIENTS, LONG_JOBS, keep_changing, run_
 from chaos.workload.names import CONTENDERS, NameClient
 from chaos.workload.observer import Observer
 from chaos.workload.requests import Call, Requests
+from chaos.workload.steady import create_steady_jobs
 from chaos.workload.tasks import TASK_WORKERS, hold_lock, use_tasks
 from chaos.workload.workload import Client
 from executor.base.interface import Assignment
@@ -120,10 +123,14 @@ class SimulatedCluster:
             "leases": self._lease_workload,
             "names": self._name_workload,
             "groups": self._group_workload,
+            "steady": self._steady_workload,
         }
         for work in (*workloads[self.plan.workload](), self.observer.run()):
             self.loop.call_soon(self.loop.create_task, work, context=self._client_process.context)
-        if self.plan.workload != "hostile":
+        if self.plan.single is not None:
+            inject = partial(inject_single, self.faults, self.plan.single, self._heal)
+            self.loop.call_later(self.plan.faults_from_s, inject, context=NO_PROCESS)
+        elif self.plan.workload != "hostile":
             self.loop.call_later(self.plan.faults_from_s, self.faults.start, self._heal, context=NO_PROCESS)
         try:
             self._run_both_phases()
@@ -149,6 +156,8 @@ class SimulatedCluster:
         it.
         """
         present = self._present()
+        if self.plan.single is not None and not is_clear(self.observer.reports[-1], self.nodes):
+            return False
         if self._leader_agreed_s is None or any(node.node is None for node in present):
             return False
         if any(operation.ended_s == float("inf") for client in self.clients for operation in client.operations):
@@ -196,6 +205,10 @@ class SimulatedCluster:
         long_jobs = (run_long_job(owner, number) for number, owner in enumerate(clients[:LONG_JOBS]))
         changes = (keep_changing(editor, number) for number, editor in enumerate(clients[LONG_JOBS:]))
         return [*long_jobs, *changes]
+
+    def _steady_workload(self) -> list[Coroutine[None, None, None]]:
+        self.clients.append(client := self._client(0))
+        return [create_steady_jobs(client)]
 
     def _name_workload(self) -> list[Coroutine[None, None, None]]:
         def connect(number: int) -> NameClient:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass, replace
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from chaos.checkers.timing import RECOVERED_S
 
@@ -41,6 +41,14 @@ EPOCHS_MS = (
 CHUNK_BYTES = 128 * 1024
 SMALL_CHUNKS_DELAY_S = 0.012
 """Highest latency with small snapshot chunks. On slower links, compaction would overtake every snapshot transfer."""
+
+
+class SingleFault(NamedTuple):
+    """A kind of fault in single_faults.py, its victim and its duration."""
+
+    kind: str
+    hits_leader: bool = False
+    lasts_s: float = 26.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -83,7 +91,9 @@ class Plan:
     """Number of stateless workers."""
     worker_slots: tuple[int, ...] = (1, 2, 8)
     """The slots that a worker may have. They are few, because members get only the runs that no worker has room for."""
-    workload: Literal["ordinary", "hostile", "leases", "names", "groups"] = "ordinary"
+    workload: Literal["ordinary", "hostile", "leases", "names", "groups", "steady"] = "ordinary"
+    single: SingleFault | None = None
+    """The only fault, in place of the random ones."""
     only: frozenset[int] | None = None
     """Numbers of the faults to inject, from 1 to `steps`, or None for all."""
 
@@ -161,6 +171,13 @@ class Plan:
         """Return the concurrency group variant. It starts without faults, so that any delay is a group's."""
         plan = replace(self.hostile(), workload="groups", slots=256, calm_s=CALM_S)
         return replace(plan, faults_from_s=GROUP_FAULTS_FROM_S, fault_every_s=2.0)
+
+    def with_single(self, fault: SingleFault) -> Plan:
+        """Return the variant with one lasting fault, in a cluster that has no other problem."""
+        plan = replace(self.hostile(), workload="steady", single=fault, slots=256, ahead=50_000, failing=0.0)
+        return replace(
+            plan, has_learner=False, worker_slots=(256,), faults_from_s=6.0, calm_s=CALM_S, log_keep_entries=1_000_000
+        )
 
     def _long(self) -> Plan:
         """Return a variant that runs until history is pruned, with a lighter load to offset the cost."""

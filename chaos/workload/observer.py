@@ -1,4 +1,4 @@
-"""A client that records what an operator would see: each job's health, and the findings that concern every job."""
+"""A client that records what an operator would see: each job's health, and each member's findings."""
 
 from __future__ import annotations
 
@@ -32,26 +32,31 @@ class Observer:
                 self.reports.append(report)
 
     async def _poll(self) -> HealthReport | None:
-        """Ask every node for its status, as `horae doctor` does, and the most advanced one for the jobs."""
+        """Ask every node for its verdict, as `horae doctor` does, and the most advanced one for the jobs."""
         at_s = self._now()
-        call: Call = lambda scheduler: scheduler.cluster.status(consistency="local")  # noqa: E731
-        answers = await asyncio.gather(*(self._ask(node, call) for node in self._nodes))
-        responding = {node: status for node, status in zip(self._nodes, answers, strict=True) if status}
-        usable = {node: status for node, status in responding.items() if status.quorum}
-        if not usable:
-            return HealthReport(at_s=at_s, finding="quorum")
-        node = max(usable, key=lambda name: usable[name].applied_index)
-        if usable[node].pause is not None:
-            return HealthReport(at_s=at_s, finding="pause")
+        verdicts, responding = await asyncio.gather(
+            self._ask_all(lambda scheduler: scheduler.diagnosis.get()),
+            self._ask_all(lambda scheduler: scheduler.cluster.status(consistency="local")),
+        )
+        findings = {node: [(one.code, one.node) for one in verdict.findings] for node, verdict in verdicts.items()}
+        usable = {node: status for node, status in responding.items() if node in verdicts and verdicts[node].quorum}
+        node = max(usable, key=lambda name: usable[name].applied_index, default=None)
+        if node is None or ("cluster_paused", None) in findings[node]:
+            return HealthReport(at_s=at_s, findings=findings, is_halted=True)
         page = await self._ask(node, lambda scheduler: scheduler.jobs.list(limit=LIST_LIMIT_MAX, consistency="local"))
         if page is None:
             return None
         commits_s = sorted(view.slow_commit_s or 0.0 for view in usable[node].nodes if view.node in responding)
         return HealthReport(
             at_s=at_s,
+            findings=findings,
             health={view.job.job_id: view.health for view in page.items},
             slow_commit_s=max(commits_s[: len(self._nodes) // 2 + 1], default=0.0),
         )
+
+    async def _ask_all(self, call: Call) -> dict[str, Any]:
+        answers = await asyncio.gather(*(self._ask(node, call) for node in self._nodes))
+        return {node: answer for node, answer in zip(self._nodes, answers, strict=True) if answer}
 
     async def _ask(self, node: str, call: Call) -> Any:
         try:

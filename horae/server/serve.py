@@ -73,8 +73,10 @@ from node.runlogs.store import RunLogs
 from node.service.backups.scheduled import BackupSchedule
 from node.service.backups.stores import open_backup_store
 from node.service.core.base import Identity
+from node.session.lag import CpuWaits
 from node.telemetry.metrics import rebuilding_metrics
 from raftlog.base.config import MIB, RaftConfig
+from raftlog.base.cpu_wait import CpuWait
 from raftlog.base.errors import LogError, LogHalted
 from raftlog.ipc.client import LogClient
 from raftlog.process import EXIT_UNSUPPORTED_VERSION, database_path
@@ -170,7 +172,7 @@ async def _serve(
         stack.callback(alerts.close)
         if tracer is not None:
             stack.push_async_callback(asyncio.to_thread, tracer.close)
-        node = _compose(settings, keys, log, reader, executors, sender, alerts, tracer, tls)
+        node = _compose(settings, keys, log, reader, executors, sender, alerts, tracer, tls, _cpu_waits(stack, log))
         step_max_s = watchdog.STEP_MAX_S * settings.timeout_scale
         stack.enter_context(watchdog.watching(node.runtime.worker.report_stall, step_max_s))
         local_workers = LocalWorkers(settings, node.service.tokens)
@@ -320,6 +322,17 @@ def _key_file(settings: ServeSettings) -> KeyFile:
         raise ConfigError(str(error)) from None
 
 
+def _cpu_waits(stack: AsyncExitStack, log: LogClient) -> CpuWaits:
+    """Watch the threads that run the event loops of both processes."""
+    node, raft = CpuWait(), CpuWait()
+    stack.callback(node.close)
+    stack.callback(raft.close)
+    node.watch(os.getpid(), main_only=True)
+    assert log.process_id is not None
+    raft.watch(log.process_id, main_only=True)
+    return lambda: (node.seconds(), raft.seconds())
+
+
 def _compose(
     settings: ServeSettings,
     keys: KeyFile,
@@ -330,6 +343,7 @@ def _compose(
     alerts: AlertSender,
     tracer: AttemptTracer | None,
     tls: NodeTls,
+    cpu_waits: CpuWaits,
 ) -> Node:
     dependencies = NodeDependencies(
         log=log,
@@ -343,6 +357,7 @@ def _compose(
         alerts=alerts,
         clock=SystemClock(),
         random=random.SystemRandom(),
+        cpu_waits=cpu_waits,
         tracer=tracer,
         backups=_backup_schedule(settings),
     )

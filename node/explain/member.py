@@ -8,6 +8,7 @@ from node.base.clock import rfc3339
 from node.base.wording import plural
 from node.interface.cluster import ArchiveStatus
 from node.interface.explanations import Finding, error, warning
+from node.session.lag import LagMonitor
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.config import MIB
 from raftlog.base.interface import LogStatus
@@ -37,6 +38,19 @@ def check_raft(status: LogStatus, probe: QuorumProbe, not_ready: str | None) -> 
     for peer, cause in status.peer_errors.items():
         if cause:
             yield warning("peer_unreachable", f"Node {node} cannot connect to {peer}: {cause}.", remedy, peer)
+
+
+def check_lag(node: str, lag: LagMonitor) -> Iterator[Finding]:
+    """Yield whether this member has given up its work, and why. Raft reports a slow disk to every member itself."""
+    if lag.cause is not None:
+        message = f"Node {node} fell behind the majority (cause: {lag.cause}), so the others do its work."
+        yield warning("member_lagging", message, "Fix the cause. The node returns by itself once it keeps up.", node)
+    if lag.cause == "cpu" or lag.is_short_of_cpu:
+        remedy = "Raise its CPU limit, add cores, or move other workloads off its machine."
+        yield warning("cpu_starved", f"Node {node} does not get enough CPU time.", remedy, node)
+    if lag.cause == "network":
+        remedy = "Check its bandwidth, latency and packet loss. For distant members, raise --timeout-scale."
+        yield warning("link_slow", f"The network between {node} and the other members is slow.", remedy, node)
 
 
 def check_storage(status: LogStatus, space: DiskUsage, archive: ArchiveStatus) -> Iterator[Finding]:

@@ -66,11 +66,13 @@ class Gateway(NodePart):
         heartbeats: Heartbeats,
         probe: QuorumProbe,
         has_lease: Callable[[], bool],
+        is_behind: Callable[[], bool],
     ) -> None:
         super().__init__(context)
         self._logs = logs
         self._knows_time = knows_time
         self._has_lease = has_lease
+        self._is_behind = is_behind
         self._secrets = TargetSecrets(self._reader, SecretCipher(self._config.keys))
         self._requests = Requests(self._context, heartbeats=heartbeats, probe=probe, has_lease=has_lease)
         self._callbacks = MemberCallbacks(self._config, lambda: self._log.status.members)
@@ -114,6 +116,8 @@ class Gateway(NodePart):
         """Return the worker's node ID and token, or the reason why it may not connect."""
         if self._is_stopped:
             return Rejected(reason="the member is shutting down")
+        if self._is_behind():
+            return Rejected(reason="the member lags behind the majority")
         if hello.protocol != PROTOCOL_VERSION:
             versions = f"protocol version {PROTOCOL_VERSION}, not {hello.protocol}"
             return Rejected(reason=f"the member uses {versions}; run the members' release on this worker")
@@ -261,7 +265,7 @@ class Gateway(NodePart):
                 if one.token.token_id in revoked or one.is_silent_since(silent_s) or _has_lost_id(one, view)
             ]
             members = self._other_members(view)
-        self._disconnect_all(ended)
+        self._disconnect_all(connections if self._is_behind() else ended)  # Their claims come from this replica.
         if members != self._members:
             self._members = members
             for connection in self._connections.values():

@@ -131,8 +131,6 @@ class Requests(NodePart):
         with self._reader.read_view() as view:
             applied_index, sessions = view.applied_index(), self._own_sessions(batch, view)
             unchanged = self._unchanged(sessions, view)
-        if self._heartbeats.is_stalled(applied_index):
-            return  # Without a response, the workers move to another member.
         self._tasks.spawn(self._log_renewals([item for item in batch if item not in unchanged]))
         leases = [Lease(item.renewal.node, item.renewal.incarnation, item.renewal.renewal) for item in sessions]
         renewed = await self._heartbeats.send(leases, applied_index) if leases else ()

@@ -163,10 +163,18 @@ class Coordinator:
         """Record that an action completed or failed, so that it may be proposed again."""
         self._proposed.pop(action.key, None)
 
-    def step(self, now_s: float, now_ms: int, view: ReadView, disconnected: Collection[str] = ()) -> list[Action]:
+    def step(
+        self,
+        now_s: float,
+        now_ms: int,
+        view: ReadView,
+        disconnected: Collection[str] = (),
+        lagging: Collection[str] = (),
+    ) -> list[Action]:
         """Return the actions to propose. `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for timestamps.
 
-        `disconnected` are the members that have no Raft connection to this node.
+        `disconnected` are the members that have no Raft connection to this node. Those in `lagging` get buckets only
+        if no other member can take them.
         """
         if self._last_step_s is None or now_s - self._last_step_s > self._settings.grant_after_stall_s:
             self._last_renewals.clear()
@@ -185,7 +193,7 @@ class Coordinator:
         for session in sessions:
             if not session.live and now_s >= self._lease_check_s.get(session.node, now_s):
                 actions += self._expire_leases(now_s, now_ms, session, view)
-        actions += self._assign(now_s, now_ms, live, view)
+        actions += self._assign(now_s, now_ms, live, lagging, view)
         return [action for action in actions if self._may_propose(action, now_s)]
 
     def _check_workers(self, now_s: float, now_ms: int, view: ReadView) -> list[Action]:
@@ -314,9 +322,12 @@ class Coordinator:
         silent_s = max((lengths_s[run_id] for run_id in run_ids if run_id in lengths_s), default=None)
         return [Action(key=("expire_leases", node, session.incarnation), command=command, silent_s=silent_s)]
 
-    def _assign(self, now_s: float, now_ms: int, live: Sequence[Session], view: ReadView) -> list[Action]:
+    def _assign(
+        self, now_s: float, now_ms: int, live: Sequence[Session], lagging: Collection[str], view: ReadView
+    ) -> list[Action]:
         eligible = [session.node for session in live if session.takes_buckets and not session.draining]
         nodes = [node for node in eligible if self._is_healthy(now_s, node)]
+        nodes = [node for node in nodes if node not in lagging] or nodes
         if nodes == self._balanced_among and now_s < self._balanced_until_s:
             return []
         moves = plan_moves(view.buckets(), nodes)

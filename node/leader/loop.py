@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from itertools import filterfalse
 
 from node.base.context import NodeContext, NodePart
@@ -54,8 +54,9 @@ logger = logging.getLogger(__name__)
 class LeaderLoop(NodePart):
     """Loop that steps the coordinator and the repair scan and proposes their commands. Idle on followers."""
 
-    def __init__(self, context: NodeContext) -> None:
+    def __init__(self, context: NodeContext, lagging: Callable[[], Collection[str]] = tuple) -> None:
         super().__init__(context)
+        self._lagging = lagging
         self._coordinator = Coordinator(self._config.cluster)
         self._repairer = Repairer()
         self._repaired_index = 0
@@ -102,7 +103,7 @@ class LeaderLoop(NodePart):
         with self._reader.read_view() as view:
             # After opening the view, so that no renewal in it counts from before it was sent.
             now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
-            actions = self._coordinator.step(now_s, now_ms, view, status.disconnected)
+            actions = self._coordinator.step(now_s, now_ms, view, status.disconnected, self._lagging())
             if view.scheduling().pause is not None:
                 self._repairer.step_down()  # ticks are overdue on purpose, and need time to recover after the resume
             elif not self._is_waking_groups and self._group_wait_s(view) is not None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -13,12 +12,25 @@ from node.base.context import NodeContext, NodePart
 from raftlog.base.interface import NOTES, Lease
 from statemachine.model.timekeeping import ClockReading
 
-STALLED_TTLS = 2
-"""Session TTLs for which a replica may apply nothing while others are ahead. A commit on a slow disk takes seconds."""
+PACE_KEPT_S = 2.5
+"""Time for which a heartbeat shows that its sender is working at the pace that it reports."""
+LAGGING_KEPT_S = 15.0
+"""Time for which a report of lag holds. A lagging member's heartbeats are irregular."""
 HEARD_KEPT_S = 60.0
 """Time for which a node's last heartbeat is remembered. By then its session has ended, which the state records."""
 
-logger = logging.getLogger(__name__)
+
+class Pace(msgspec.Struct, frozen=True, array_like=True):
+    """A member's measurements of how well it keeps up; see lag.py."""
+
+    delay_s: float = 0.0
+    """The longest recent delay of its replica."""
+    cpu_share: float = 0.0
+    """The part of its time that one of its processes waits for a CPU."""
+    round_trip_s: float = 0.0
+    """The time that its last heartbeat spent on the way to a majority and back."""
+    is_lagging: bool = False
+    """True while it leaves its work to the others."""
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,6 +52,7 @@ class Heartbeat(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """The sender's clocks, if it renews its own session."""
     reports: dict[str, Report] = {}
     """Reports by member, including the sender's. Such a heartbeat renews no session."""
+    pace: Pace = Pace()
 
 
 _decode = msgspec.msgpack.Decoder(Heartbeat).decode
@@ -54,22 +67,29 @@ class Heartbeats(NodePart):
         """Each member's applied index in its last heartbeat."""
         self._heard_s: OrderedDict[str, float] = OrderedDict()
         """The time of each member's and worker's last heartbeat, oldest first."""
-        self._behind: tuple[int, float] | None = None
-        """This replica's applied index while another is ahead, and the time since which it has not moved."""
-        self._was_stalled = False
+        self.pace = Pace()
+        """This member's pace, which every heartbeat carries."""
+        self._paces: dict[str, tuple[float, Pace]] = {}
+        self.echo_s = 0.0
+        """The time that this member's Raft process last took to pass a heartbeat back. No disk or link is involved."""
+        self.round_trip_s = 0.0
+        self._sent_s: float | None = None
 
     def subscribe(self, listener: Callable[[Heartbeat], None]) -> None:
         def on_notes(_: int, notes: Sequence[bytes]) -> None:
             for heartbeat in map(_decode, notes):
                 self.applied_indexes[heartbeat.sender] = heartbeat.applied_index
-                self._hear(heartbeat.nodes)
+                self._hear(heartbeat)
                 listener(heartbeat)
 
         self._log.subscribe(NOTES, on_notes)
 
-    def _hear(self, nodes: Sequence[str]) -> None:
+    def _hear(self, heartbeat: Heartbeat) -> None:
         now_s = self._clock.boottime()
-        for node in nodes:
+        self._paces[heartbeat.sender] = now_s, heartbeat.pace
+        if heartbeat.sender == self._config.node and self._sent_s is not None:
+            self.echo_s, self._sent_s = now_s - self._sent_s, None
+        for node in heartbeat.nodes:
             self._heard_s[node] = now_s
             self._heard_s.move_to_end(node)
         while next(iter(self._heard_s.values()), now_s) < now_s - HEARD_KEPT_S:
@@ -80,30 +100,31 @@ class Heartbeats(NodePart):
         heard_s = self._heard_s.get(node)
         return None if heard_s is None else self._clock.wall_ms() - round((self._clock.boottime() - heard_s) * 1000)
 
-    def is_stalled(self, applied_index: int) -> bool:
-        """Return whether this replica has stopped applying. It then sees no claims, and so must renew no session."""
-        now_s, limit_s = self._clock.monotonic(), STALLED_TTLS * self._config.cluster.session_ttl_s
-        if applied_index >= max(self.applied_indexes.values(), default=0):
-            self._behind = None
-        elif self._behind is None or self._behind[0] != applied_index:
-            self._behind = applied_index, now_s
-        is_stalled = self._behind is not None and now_s - self._behind[1] >= limit_s
-        if is_stalled and not self._was_stalled:
-            logger.error("giving up the session: this node has applied nothing for %g s; check its disk", limit_s)
-        self._was_stalled = is_stalled
-        return is_stalled
+    def paces(self, within_s: float = PACE_KEPT_S) -> dict[str, Pace]:
+        """Return the pace of each member that has sent a heartbeat recently."""
+        since_s = self._clock.boottime() - within_s * self._config.timeout_scale
+        return {node: pace for node, (heard_s, pace) in self._paces.items() if heard_s >= since_s}
+
+    def lagging(self) -> list[str]:
+        """Return the members that leave their work to the others."""
+        return [node for node, pace in self.paces(LAGGING_KEPT_S).items() if pace.is_lagging]
 
     async def send(
         self, leases: Sequence[Lease], applied_index: int, reading: ClockReading | None = None
     ) -> Sequence[bool]:
         """Return for each session whether a majority renewed it."""
-        nodes = tuple(lease.holder for lease in leases)
-        heartbeat = Heartbeat(sender=self._config.node, applied_index=applied_index, nodes=nodes, reading=reading)
+        note = self._note(applied_index=applied_index, nodes=tuple(one.holder for one in leases), reading=reading)
         timeout_s = self._config.cluster.suspect_after_s * self._config.timeout_scale
-        return await self._log.poll_leases(leases, note=msgspec.msgpack.encode(heartbeat), timeout_s=timeout_s)
+        sent_s = self._clock.boottime()
+        renewed = await self._log.poll_leases(leases, note=note, timeout_s=timeout_s)
+        self.round_trip_s = max(self._clock.boottime() - sent_s - self.echo_s, 0.0)
+        return renewed
 
     async def send_reports(self, reports: dict[str, Report], timeout_s: float) -> None:
         """Send reports to every connected node. Raises LogError."""
-        index = self._log.status.applied_index
-        heartbeat = Heartbeat(sender=self._config.node, applied_index=index, nodes=(), reports=reports)
-        await self._log.poll_leases([], note=msgspec.msgpack.encode(heartbeat), timeout_s=timeout_s)
+        note = self._note(applied_index=self._log.status.applied_index, nodes=(), reports=reports)
+        await self._log.poll_leases([], note=note, timeout_s=timeout_s)
+
+    def _note(self, **fields: Any) -> bytes:
+        self._sent_s = self._sent_s or self._clock.boottime()
+        return msgspec.msgpack.encode(Heartbeat(sender=self._config.node, pace=self.pace, **fields))

@@ -18,6 +18,7 @@ from node.base.tasks import Tasks
 from node.base.version_hold import HELD_SUFFIX
 from node.session.clock_skew import CLOCK_EVERY_MS, ClockSkews
 from node.session.heartbeats import Heartbeats
+from node.session.lag import LagMonitor
 from node.session.lease import Open, Opened, Renew, Renewed, SessionEvent
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
@@ -157,6 +158,7 @@ class SessionClient(BaseSessionClient):
     skews: ClockSkews
     """Is given the cluster clock before the session is reported open, and so before any attempt starts."""
     heartbeats: Heartbeats
+    lag: LagMonitor
     probe: QuorumProbe
     tzdata: str
     _tokens_logged = False
@@ -174,6 +176,7 @@ class SessionClient(BaseSessionClient):
             level = logging.WARNING
             await self._learn_time()
             await self.flush_reports()
+            self.lag.on_opening()
             sent_s, command = self.clock.boottime(), self._member_open_command(action)
             reply = await self._propose(command)
         except LogError as error:
@@ -230,7 +233,7 @@ class SessionClient(BaseSessionClient):
             if not self._tokens_logged and view.requires_tokens():
                 self._tokens_logged = True
                 logger.info("the cluster requires tokens; this is permanent and applies to every node")
-        if self.heartbeats.is_stalled(command.applied_index):
+        if not self.lag.may_renew():
             return None
         logged = self._start_logging(command) if is_change else None
         lease = Lease(command.node, command.incarnation, command.renewal)

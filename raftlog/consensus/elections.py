@@ -144,6 +144,7 @@ class Elections(SyncObjAdapter):
         self._majority = majority_of(self._members)
         self._votes = VoteTracker()
         self._pre_votes = PreVotes(majority=self._majority, round_s=config.election_max_s)
+        self._transfer_failed_at = -inf
         self._leader_transfer = LeaderTransfer()
         self._forced_campaign = False
         self._is_transfer = False
@@ -384,9 +385,17 @@ class Elections(SyncObjAdapter):
             return
         if not self.is_leader() or self._clock() >= self._leader_transfer.ends_at:
             self._leader_transfer.end()
+            if self.is_leader():
+                self._on_transfer_timeout()
         elif not self._leader_transfer.timeout_now_sent and self._has_all_entries(target):
             self._leader_transfer.timeout_now_sent = True
             self._outbox.put(target, TimeoutNow(self.current_term))
+
+    def _on_transfer_timeout(self) -> None:
+        """Step down if an immediate retry has failed too. Over a congested link, no transfer finishes in time."""
+        before, self._transfer_failed_at = self._transfer_failed_at, self._clock()
+        if self._transfer_failed_at - before < 3 * self._config.election_min_s:
+            self._step_down()
 
     def _has_all_entries(self, peer: str) -> bool:
         return self.match_index[peer] == self._journal.last_index

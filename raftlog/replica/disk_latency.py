@@ -37,16 +37,17 @@ REPORT_FACTOR: Final = 1.25
 class DiskLatency:
     """The commit latency of this node and its peers. All durations are in seconds."""
 
-    def __init__(self, node: str, outbox: Outbox, clock: Callable[[], float]) -> None:
+    def __init__(self, node: str, outbox: Outbox, clock: Callable[[], float], cpu_wait: Callable[[], float]) -> None:
         self._node = node
         self._outbox = outbox
         self._clock = clock
+        self._cpu_wait = cpu_wait
         self._recent = deque([0.0] * RECENT_COMMITS, maxlen=RECENT_COMMITS)
         self._median_s = 0.0
         self._spike_s, self._spike_until = 0.0, -inf
         self.waited_s = 0.0
-        """Duration so far of the commit in progress."""
-        self._waited_until = 0.0
+        """Duration so far of the commit in progress, without the waits for a CPU."""
+        self._waited_until = self._elapsed_s = self._cpu_wait_before_s = 0.0
         self._listeners: set[str] = set()
         """The connected peers whose release understands reports."""
         self.slow_disks: dict[str, float] = {}
@@ -57,11 +58,12 @@ class DiskLatency:
         self._has_warned = False
 
     def commit_started(self) -> None:
-        self._waited_until = self._clock()
+        self._waited_until, self._elapsed_s, self._cpu_wait_before_s = self._clock(), 0.0, self._cpu_wait()
 
     def commit_continues(self) -> None:
         now = self._clock()
-        self.waited_s += min(now - self._waited_until, GAP_S_MAX)
+        self._elapsed_s += min(now - self._waited_until, GAP_S_MAX)
+        self.waited_s = max(self._elapsed_s - (self._cpu_wait() - self._cpu_wait_before_s), 0.0)
         self._waited_until = now
 
     def commit_ended(self, *, wrote: bool) -> None:

@@ -151,9 +151,11 @@ class RaftNode:
         applier: Applier,
         clock: Callable[[], float],
         random: random_module.Random,
+        cpu_wait: Callable[[], float] = float,
     ) -> None:
         """Open the journal on `disk` and durably increment the incarnation. `clock` returns monotonic seconds.
 
+        `cpu_wait` returns the seconds for which the process has waited for a CPU.
         Raises ValueError for invalid settings, LogStartError for a store of another cluster, node or format, and
         LogCorrupted for a damaged one.
         """
@@ -172,7 +174,7 @@ class RaftNode:
         self._events: list[AppliedEvents] = []
         self._connections = ConnectionNumbers()
         self._deferred = DeferredMessages(4 * config.in_flight_bytes_max)
-        self._latency = DiskLatency(identity.node, self._outbox, clock)
+        self._latency = DiskLatency(identity.node, self._outbox, clock, cpu_wait)
         self._apply_lag = ApplyLag()
         self.leases = Leases(
             node=identity.node, applier=applier, outbox=self._outbox, connected=self._connections.peers, clock=clock
@@ -328,8 +330,8 @@ class RaftNode:
     def transfer(self, peer: str | None = None) -> None:
         """Start transferring leadership to `peer`, or to the most up-to-date member. The status shows the outcome.
 
-        The leader stops appending for at most `election_min_s`, and resumes if no member has taken over. Does nothing
-        if this node is not the leader or no member is eligible.
+        The leader stops appending for at most `election_min_s`, and resumes if no member has taken over. It steps down
+        if an immediate retry fails too. Does nothing if this node is not the leader or no member is eligible.
         """
         with self._call_guard:
             self._core.start_transfer(None if peer is None else [peer])

@@ -22,6 +22,8 @@ from typing import Any
 
 CALLBACK_S = 1e-6
 """Virtual seconds that a callback takes."""
+CPU_WAIT_S_MAX = 1.5
+"""Longest time for which a starved process does not run."""
 
 _process: ContextVar[Process | None] = ContextVar("process", default=None)
 
@@ -58,6 +60,12 @@ class Process:
         self.paused = False
         self.pauses = 0
         """Number of active pauses; they may overlap."""
+        self.callback_wait_s = 0.0
+        """Time for which the process waits for a CPU for each callback. Above 0, it is starved."""
+        self.cpu_wait_s = 0.0
+        """Total of those waits so far."""
+        self.cpu_debt_s = 0.0
+        """The part of them that is still to come."""
         self.held: deque[VirtualHandle] = deque()
         """Callbacks that became due during a pause."""
         self.tasks: dict[asyncio.Task[Any], None] = {}
@@ -190,6 +198,17 @@ class VirtualLoop(asyncio.AbstractEventLoop):
             self.call_exception_handler({"exception": error})
         self._running = None
         self.now_s += CALLBACK_S
+        if process is not None and process.callback_wait_s:
+            if not process.cpu_debt_s:
+                self.pause(process)
+                self.call_later(0.0, self._wait_for_cpu, process, context=Context())
+            process.cpu_debt_s += process.callback_wait_s
+
+    def _wait_for_cpu(self, process: Process) -> None:
+        """Keep a starved process paused for as long as its last callbacks would have taken."""
+        wait_s, process.cpu_debt_s = min(process.cpu_debt_s, CPU_WAIT_S_MAX), 0.0
+        process.cpu_wait_s += wait_s
+        self.call_later(wait_s, self.resume, process)
 
     def busiest(self) -> str:
         """Return the name of the process that runs next."""

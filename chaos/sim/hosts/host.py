@@ -95,7 +95,7 @@ class Host(ABC):
     def repair(self) -> None:
         """Clear all faults and start the host if it is down."""
         for process in self.processes:
-            process.pauses = 0
+            process.pauses, process.callback_wait_s = 0, 0.0
             self._world.loop.resume(process)
         self.clock.repair()
         self.target_faults.slowdown, self.target_faults.crash_point = 1.0, None

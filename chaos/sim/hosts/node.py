@@ -170,6 +170,7 @@ class SimulatedNode(Host):
             sender=ScriptedReceiver(self.name, self._world.receiver, self._rng("receiver")),
             clock=self.clock,
             random=self._rng("node"),
+            cpu_waits=lambda: [process.cpu_wait_s for process in self.processes],
         )
         identity = Identity(node=self.name, raft_addresses={}, tzdata="simulated")
         return compose(self._config(), dependencies, identity, version="simulated")

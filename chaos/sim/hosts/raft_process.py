@@ -107,6 +107,7 @@ class RaftProcess:
                 applier=world.state_machine(name, self.disk.environment, self._charge),
                 clock=lambda: self._clock() + self._charged_s,
                 random=rng,
+                cpu_wait=lambda: process.cpu_wait_s,
             )
         except Exception:
             self.disk.close()

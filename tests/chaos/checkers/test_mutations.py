@@ -52,6 +52,7 @@ def test_simulated_history_passes_and_exercises_the_guarantees(recorded: History
     verdicts = check_history(recorded)
     assert has_passed(verdicts), [str(violation) for verdict in verdicts for violation in verdict.violations]
     assert {verdict.guarantee for verdict in verdicts if verdict.status == "not exercised"} == {
+        "diagnosis",
         "tenant-isolation",
         "retention",
         "no-leaks",

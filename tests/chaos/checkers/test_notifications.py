@@ -92,7 +92,7 @@ def late_at(*times_s: int, slow_commit_s: float = 0.0) -> History:
         HealthReport(at_s=at_s, health={JOB: "late" if at_s in times_s else "healthy"}, slow_commit_s=slow_commit_s)
         for at_s in range(0, 90, 2)
     ]
-    reports[15] = HealthReport(at_s=30, finding="quorum")
+    reports[15] = HealthReport(at_s=30, is_halted=True)
     return replace(watched("healthy"), health_reports=reports)
 
 

@@ -41,7 +41,7 @@ INVALID: list[InvalidCase] = [
     ("another job is late", CHECKER, history(at=during(0, 95, health={JOB: "healthy", "job2": "late"})), SILENT),
     ("reported too late", CHECKER, history(at=during(50, 95, health={JOB: "late"})), SILENT),
     ("reported only at first", CHECKER, history(at=during(10, 40, health={JOB: "late"})), SILENT),
-    ("quorum was lost only at first", CHECKER, history(at=during(10, 40, finding="quorum")), SILENT),
+    ("quorum was lost only at first", CHECKER, history(at=during(10, 40, is_halted=True)), SILENT),
     ("slow disks excuse only a delay", CHECKER, history(at=during(0, 95, slow_commit_s=2.0)), SILENT),
     ("one-off never ran", CHECKER, history(schedule=None, run_at="2001-09-09T01:47:00+00:00"), SILENT),
 ]
@@ -53,7 +53,7 @@ VALID: list[ValidCase] = [
         history(at=during(0, 50, slow_commit_s=2.0) | during(50, 95, health={JOB: "late"})),
     ),
     ("failing", CHECKER, history(health="failing")),
-    ("no quorum", CHECKER, history(at=during(12, 95, finding="quorum", health={}))),
+    ("no quorum", CHECKER, history(at=during(12, 95, is_halted=True, health={}))),
     ("paused by a client", CHECKER, history("pause", health="paused")),
     ("deleted", CHECKER, history("delete")),
     ("within its threshold", CHECKER, history(notify=Notify(url="http://u", late_s=90))),

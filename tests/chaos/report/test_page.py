@@ -80,9 +80,9 @@ def test_report_shows_the_origin_and_the_verdict() -> None:
         assert text in page.text
     assert "real processes" in page.text
     assert "linearizable-reads Reads are linearizable" in page.text
-    assert (len(page.of_class("chip")), len(page.of_class("valid"))) == (22, 15)
+    assert (len(page.of_class("chip")), len(page.of_class("valid"))) == (23, 15)
     unexercised = "no-silent-stops, linearizable-reads, tenant-isolation, notifications, retention, history, indexes"
-    assert f"15 valid, 7 not exercised ({unexercised})" in page.text
+    assert f"15 valid, 8 not exercised ({unexercised}, diagnosis)" in page.text
 
 
 def test_report_shows_how_many_items_were_examined() -> None:

@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from chaos.fuzz.cluster import MemoryNode
-from node.session.heartbeats import STALLED_TTLS
 from raftlog.base.load import Load
 from statemachine.model.records import Session
 from statemachine.protocol.codec import encode_command
@@ -63,18 +62,6 @@ def test_a_suspect_member_recovers_through_a_log_that_takes_seconds(
         assert not session(cluster).suspect
         cluster.run(1)
     assert (session(cluster).incarnation, session(cluster).live) == (1, True)
-
-
-def test_a_member_whose_replica_stands_still_loses_its_session(cluster: MemoryCluster) -> None:
-    node = cluster.nodes["n2"].node
-    assert node is not None
-    heartbeats = node.runtime.heartbeats
-    is_stalled, frozen = heartbeats.is_stalled, cluster.index - 1
-    heartbeats.is_stalled = lambda applied_index: is_stalled(frozen)  # type: ignore[method-assign]
-    cluster.run(STALLED_TTLS * 6 - 1)
-    assert not session(cluster).suspect
-    cluster.run(4.5)
-    assert session(cluster).suspect
 
 
 def test_all_members_report_a_checkpoint_that_one_busy_member_starts(cluster: MemoryCluster) -> None:

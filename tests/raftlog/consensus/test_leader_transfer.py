@@ -140,6 +140,18 @@ def test_leader_resumes_if_the_transfer_times_out(bench: Bench, guard: Any) -> N
         assert [result.seq for result in bench.results["n3"]] == [1]
 
 
+@pytest.mark.parametrize(("pause_s", "leads"), [(0.1, False), (2.0, True)])
+def test_leader_steps_down_if_an_immediate_retry_fails_too(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch, pause_s: float, leads: bool
+) -> None:
+    monkeypatch.setattr("raftlog.consensus.core.Core._has_all_entries", lambda self, peer: False)
+    bench.elect("n1")
+    for _ in range(2):
+        bench.nodes["n1"].transfer()
+        bench.run(bench.config.election_min_s + pause_s)
+    assert (bench.nodes["n1"].status.leader == "n1") == leads
+
+
 def test_next_deadline_includes_the_transfer_timeout(bench: Bench) -> None:
     bench.elect("n1")
     bench.nodes["n1"].transfer("n2")

@@ -1,0 +1,143 @@
+"""Checkers for a fault that hits a healthy cluster alone, under the steady workload, and lasts."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from math import inf
+from typing import NamedTuple
+
+from chaos.history.events import Fault, HealthReport, History, Violation
+from chaos.history.queries import acknowledged
+from chaos.history.tick_oracle import ticks_of
+
+TICK_DELAY_S_MAX = 15.0
+CLEAR_S = 45.0
+"""Time from healing until the findings must be gone. A very slow commit is reported for 30 s."""
+
+
+class Expected(NamedTuple):
+    """The findings that one kind of fault must cause. Times are in seconds from its start."""
+
+    codes: tuple[str, ...]
+    """Each must name every victim: the members in the second word of the fault's description, joined by `+`."""
+    from_s: float = 16.0
+    until_s: float = inf
+    """The time after which the product may heal the fault by itself."""
+    also: tuple[str, ...] = ()
+    """Other causes that are true of a victim, but need not be reported."""
+    has_majority: bool = True
+    """False if the fault leaves no healthy majority, so that ticks may be late."""
+
+
+_DOWN = Expected(("member_down",))
+_SLOW_DISK = Expected(("member_lagging", "disk_slow"))
+_STARVED = Expected(("member_lagging", "cpu_starved"), from_s=20.0)
+_SLOW_LINK = Expected(("member_lagging", "link_slow"), from_s=20.0)
+EXPECTED = {
+    "kill": _DOWN,
+    "pause": _DOWN,
+    "partition": _DOWN,
+    "slow-member": _SLOW_DISK,
+    "hung-disk": _SLOW_DISK,
+    "unsteady-disk": _SLOW_DISK,
+    "starve-node": _STARVED,
+    "starve-raft": _STARVED,
+    "slow-link": _SLOW_LINK,
+    "narrow-link": _SLOW_LINK,
+    "disk-full": Expected(("disk_full",)),
+    "clock": Expected(("clock_skew",), from_s=10.0),
+    "no-egress": Expected(("target_unreachable",)),
+    "pause-cluster": Expected(("cluster_paused",), from_s=4.0, has_majority=False),
+    "wipe": Expected((), from_s=0.0, also=("member_down",)),
+    "block-log": Expected(("log_blocked",), from_s=14.0),
+    "dns-down": Expected(("dns_unavailable",)),
+    "freeze-raft": Expected(("member_down",), from_s=11.0, until_s=19.0),
+    "s3-down": Expected(("s3_unavailable",), from_s=28.0),
+}
+CAUSES = {"no_quorum"} | {code for expected in EXPECTED.values() for code in expected.codes}
+"""The findings that would mislead an operator under another fault, or for another node. The rest are consequences."""
+LINGERING = ("started_late", "node_stalled", "run_logs_lost", "disk_low")
+"""Findings that describe the last minutes, or the harness's small disks."""
+
+
+def single_faults(history: History) -> list[Fault]:
+    return [fault for fault in history.faults if fault.is_single]
+
+
+def findings_name_the_fault(history: History) -> Iterator[Violation]:
+    """Check that every healthy member reports the cause and the node of a fault, and no other cause."""
+    for fault in single_faults(history):
+        if problem := next(_misdiagnoses(history, fault), None):
+            yield Violation("diagnosis", f"during {fault.description}, {problem}")
+
+
+def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
+    expected, members = EXPECTED[fault.kind], _members(history)
+    victims = members.intersection(fault.description.split()[1].split("+"))
+    named: list[str | None] = [*victims] or [None]
+    required = {(code, node) for code in expected.codes for node in named}
+    allowed = required | {(code, node) for code in expected.also for node in named}
+    from_s, until_s = fault.at_s + expected.from_s, min(fault.at_s + expected.until_s, fault.until_s or inf)
+    reports = [report for report in history.health_reports if from_s <= report.at_s < until_s]
+    for member in sorted(members - victims or members):
+        verdicts = [(report.at_s, set(report.findings[member])) for report in reports if member in report.findings]
+        if not verdicts:
+            yield f"{member} gave no verdict"
+        for at_s, found in verdicts:
+            if missing := required - found:
+                yield f"{member} did not report {_listed(missing)} at {at_s:.1f} s, but {_listed(found)}"
+            if wrong := {(code, node) for code, node in found - allowed if code in CAUSES}:
+                yield f"{member} wrongly reported {_listed(wrong)} at {at_s:.1f} s"
+
+
+def findings_clear(history: History) -> Iterator[Violation]:
+    """Check that every member reports a healthy cluster again after a fault has been healed."""
+    faults, members = single_faults(history), _members(history)
+    for count, fault in enumerate(faults, 1):
+        healed_s, allowed_s = fault.until_s or inf, clear_s(faults[:count])
+        reports = [report for report in history.health_reports if healed_s <= report.at_s <= healed_s + allowed_s]
+        if not any(is_clear(report, members) for report in reports):
+            left = {one for report in reports[-1:] for found in report.findings.values() for one in found}
+            message = f"not every member was healthy {allowed_s:g} s after {fault.description}: {_listed(left)}"
+            yield Violation("diagnosis", message)
+
+
+def clear_s(faults: Sequence[Fault]) -> float:
+    """Return the time that the last fault's findings have to clear. Each relapse doubles a member's recovery."""
+    relapses = sum(one.node == faults[-1].node and "member_lagging" in EXPECTED[one.kind].codes for one in faults[:-1])
+    return CLEAR_S * 2.0**relapses
+
+
+def is_clear(report: HealthReport, members: Collection[str]) -> bool:
+    codes = {code for found in report.findings.values() for code, _ in found}
+    return len(report.findings) == len(members) and codes.issubset(LINGERING)
+
+
+def _members(history: History) -> set[str]:
+    return {member for report in history.health_reports for member in report.findings}
+
+
+def _listed(findings: Collection[tuple[str, str | None]]) -> str:
+    return ", ".join(sorted(f"{code} of {node}" if node else code for code, node in findings)) or "nothing"
+
+
+def one_fault_delays_no_tick(history: History) -> Iterator[Violation]:
+    """Check that every tick reaches its target within 15 s while a majority is healthy."""
+    for fault in single_faults(history):
+        delays_s = tick_delays_s(history, fault) if EXPECTED[fault.kind].has_majority else []
+        if late := sum(delay_s > TICK_DELAY_S_MAX for delay_s in delays_s):
+            message = f"{fault.description} delayed {late} of {len(delays_s)} ticks by up to {max(delays_s):.1f} s"
+            yield Violation("start-delay", message)
+
+
+def tick_delays_s(history: History, fault: Fault) -> list[float]:
+    """Return the delay of each tick that was due during the fault. One without a call waited until the run's end."""
+    first_s = {call.run_id: call.at_s for call in reversed(history.calls)}
+    delays_s = []
+    for create in acknowledged(history, "create"):
+        assert create.definition is not None
+        from_ms, until_ms = map(history.wall_ms, (max(fault.at_s, create.ended_s), fault.until_s or history.end_s))
+        for due_ms in ticks_of([str(create.definition.schedule)], "UTC", from_ms, until_ms):
+            called_s = first_s.get(f"{due_ms:012x}-{create.subject}", history.end_s)
+            delays_s.append((history.wall_ms(called_s) - due_ms) / 1000)
+    return delays_s

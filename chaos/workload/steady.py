@@ -1,0 +1,16 @@
+"""The workload for single faults: jobs that nothing but a fault can delay, and that cause no finding of their own."""
+
+from __future__ import annotations
+
+from chaos.workload.workload import Client
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import HttpTarget
+
+STEADY_JOBS = 8
+"""Enough for every member to own and run some."""
+
+
+async def create_steady_jobs(client: Client, sink_url: str = "http://sink.example") -> None:
+    target = HttpTarget(url=f"{sink_url}/quick")
+    for number in range(STEADY_JOBS):
+        await client.create(JobRequest(name=f"steady-{number}", schedule="@every 3s", target=target))

@@ -1,0 +1,191 @@
+"""Decide whether this member lags behind the majority, and so must leave its work to the others.
+
+See "Lagging members" in DESIGN.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from itertools import islice
+from math import inf
+from typing import Literal, NamedTuple
+
+from node.base.context import NodeContext, NodePart
+from node.base.tasks import until_next
+from node.policy.pending_reasons import NEEDS_READ_MAX, obstacles_in
+from node.session.heartbeats import Heartbeats, Pace
+from node.session.quorum_probe import QuorumProbe
+from raftlog.base.errors import LogError
+from raftlog.base.interface import Role
+from statemachine.store.keys import kind_of_lane
+
+CHECK_EVERY_S = 0.5
+SLOW_S = 2.0
+"""Delay from which a check finds the member slow, if a majority is FASTER_BY times as fast."""
+FASTER_BY = 3
+BEHIND_S = 4.0
+"""Delay from which a slow member is behind. With the probe's interval and the session's TTL, it stays below 15 s."""
+SLOW_CHECKS, SLOW_CHECKS_WITHIN_S = 5, 30.0
+"""Slow checks before a member can be behind. One that returns from a pause or a partition catches up sooner."""
+STUCK_S = 60.0
+"""Delay from which a member also gives up its running attempts, because it would not see a request to stop them."""
+RECOVERY_S, RECOVERY_S_MAX = 15.0, 240.0
+"""Time for which a lagging member must keep up. It doubles if the member lags again within RELAPSE_S."""
+RELAPSE_S = 300.0
+STARVED_SHARE, RELIEVED_SHARE = 0.8, 0.5
+"""Parts of its time that a process waits for a CPU when starvation begins, and when it ends."""
+SHORT_OF_CPU_S = 60.0
+"""Duration from which starvation is reported even if the other members are no faster."""
+CONGESTED_S = 1.0
+"""Round trip from which a member's own link explains its delay."""
+SHARE_CHECKS = 4
+PEAK_CHECKS = 10
+"""Checks of which a member reports the worst, so that members that are all slow never seem fast to each other."""
+SLOW_COMMIT_S = 0.5
+SLOW_RESPONSE_S = 0.25
+"""The least delay of a commit, and of this node's own processes, that can explain a lag."""
+
+logger = logging.getLogger(__name__)
+
+Cause = Literal["disk", "cpu", "network"]
+CpuWaits = Callable[[], Sequence[float]]
+"""A function that returns the seconds for which each process of the node has waited for a CPU."""
+
+
+class _Sample(NamedTuple):
+    delay_s: float
+    cpu_share: float
+    response_s: float
+
+
+class LagMonitor(NodePart):
+    """Loop that compares this member's pace with the others', and publishes it in the heartbeats."""
+
+    def __init__(self, context: NodeContext, heartbeats: Heartbeats, probe: QuorumProbe, cpu_waits: CpuWaits) -> None:
+        super().__init__(context)
+        self._heartbeats = heartbeats
+        self._probe = probe
+        self._cpu_waits = cpu_waits
+        self.is_behind = False
+        """True while this member would start its runs too late, and a majority would not."""
+        self.refuses_claims = False
+        self._may_hold_claims = True
+        """False if the session has refused claims since it was opened."""
+        self.cause: Cause | None = None
+        """The reason why this member is lagging, or None if it is not."""
+        self._waits: deque[tuple[float, Sequence[float]]] = deque(maxlen=SHARE_CHECKS + 1)
+        self._samples = deque([_Sample(0.0, 0.0, 0.0)], maxlen=PEAK_CHECKS)
+        self._slow_at_s = deque([-inf] * SLOW_CHECKS, maxlen=SLOW_CHECKS)
+        self._starved_since_s = self._short_of_cpu_since_s = inf
+        self._recovery_s, self._recovered_at_s = RECOVERY_S, -inf
+
+    @property
+    def is_short_of_cpu(self) -> bool:
+        return self._clock.monotonic() - self._short_of_cpu_since_s >= SHORT_OF_CPU_S
+
+    def on_opening(self) -> None:
+        """Note that a new session is being requested, which revokes the unstarted claims of the last one."""
+        self._may_hold_claims = not self.refuses_claims
+
+    def may_renew(self) -> bool:
+        """Return False if the session should expire. Only that frees the claims that this member has yet to see."""
+        return not self.is_behind or not (self._may_hold_claims or self._samples[-1].delay_s >= STUCK_S)
+
+    async def run(self) -> None:
+        while True:
+            sleep_s = until_next(CHECK_EVERY_S)
+            due_s = self._clock.monotonic() + sleep_s
+            await asyncio.sleep(sleep_s)
+            self._check(late_s=self._clock.monotonic() - due_s)
+            if self.is_behind and self._log.status.role is Role.LEADER:
+                with suppress(LogError):
+                    await self._log.transfer_leadership(timeout_s=0.0)  # The next check tries again.
+
+    def _check(self, late_s: float) -> None:
+        now_s, scale = self._clock.monotonic(), self._config.timeout_scale
+        stale_s = self._probe.stale_s
+        delay_s = 0.0 if stale_s == inf else max(stale_s - self._config.quorum_probe_every_s, 0.0)
+        self._samples.append(sample := _Sample(delay_s, self._cpu_share(now_s), late_s + self._heartbeats.echo_s))
+        self._short_of_cpu_since_s = (
+            min(self._short_of_cpu_since_s, now_s) if sample.cpu_share >= STARVED_SHARE else inf
+        )
+        peak = _Sample(*map(max, zip(*self._samples, strict=True)))
+        commit_s = self._log.status.slow_disks.get(self._config.node, 0.0)
+        lag_s = self._lag_s(now_s, sample) / scale
+        if lag_s >= SLOW_S:
+            self._slow_at_s.append(now_s)
+        self.is_behind = lag_s >= BEHIND_S and now_s - self._slow_at_s[0] <= SLOW_CHECKS_WITHIN_S
+        if self.is_behind:
+            self._give_up_work(now_s, _cause_of(peak, commit_s))
+        elif self.cause is not None:
+            self._recover(now_s)
+        self._heartbeats.pace = Pace(
+            max(peak.delay_s, commit_s), sample.cpu_share, self._heartbeats.round_trip_s, self.cause is not None
+        )
+
+    def _cpu_share(self, now_s: float) -> float:
+        """Return the largest part of the last few checks that a process of this node spent waiting for a CPU."""
+        self._waits.append((now_s, waits := self._cpu_waits()))
+        then_s, earlier = self._waits[0]
+        waited_s = max(map(float.__sub__, waits, earlier), default=0.0)
+        return min(waited_s / max(now_s - then_s, CHECK_EVERY_S), 1.0)
+
+    def _lag_s(self, now_s: float, own: _Sample) -> float:
+        """Return the replica's delay or the duration of CPU starvation. Each is 0 unless a majority does better."""
+        share_min = RELIEVED_SHARE if self.cause == "cpu" else STARVED_SHARE
+        if own.cpu_share >= share_min and self._majority(lambda pace: pace.cpu_share * FASTER_BY <= own.cpu_share):
+            self._starved_since_s = min(self._starved_since_s, now_s)
+        else:
+            self._starved_since_s = inf
+        trip_s = self._heartbeats.round_trip_s
+        is_delayed = own.delay_s >= SLOW_S and (
+            self._majority(lambda pace: pace.delay_s * FASTER_BY <= own.delay_s)
+            # A leader's congested link delays every replica alike.
+            or (trip_s >= CONGESTED_S and self._majority(lambda pace: pace.round_trip_s * FASTER_BY <= trip_s))
+        )
+        return max(own.delay_s if is_delayed else 0.0, now_s - self._starved_since_s)
+
+    def _majority(self, is_faster: Callable[[Pace], bool]) -> bool:
+        members, paces = self._log.status.members, self._heartbeats.paces()
+        others = [paces[node] for node in members if node in paces and node != self._config.node]
+        return sum(map(is_faster, others)) > len(members) // 2
+
+    def _give_up_work(self, now_s: float, cause: Cause) -> None:
+        if self.cause is None:
+            is_relapse = now_s - self._recovered_at_s < RELAPSE_S
+            self._recovery_s = min(2 * self._recovery_s, RECOVERY_S_MAX) if is_relapse else RECOVERY_S
+            logger.warning("this node lags behind the majority (cause: %s); giving up its buckets and claims", cause)
+        self.cause, self.refuses_claims = cause, True
+
+    def _recover(self, now_s: float) -> None:
+        kept_up_s = now_s - self._slow_at_s[-1]
+        if kept_up_s >= self._recovery_s:
+            self.cause, self._recovered_at_s = None, now_s
+            logger.info("this node has kept up with the majority for %g s; taking work again", self._recovery_s)
+        if self.refuses_claims and (self.cause is None or (kept_up_s >= SLOW_S and self._is_needed())):
+            self.refuses_claims, self._may_hold_claims = False, True
+
+    def _is_needed(self) -> bool:
+        """Return whether there is work that only this member could take."""
+        node, tags = self._config.node, self._config.tags.items()
+        with self._reader.read_view() as view:
+            if view.renewals().has_node_runs(node) or not any(
+                one.is_available for one in view.sessions() if one.node != node
+            ):
+                return True
+            unmet = obstacles_in(view).unmet_requirement
+            runs = (run for _, run in islice(view.needs_waiting(), NEEDS_READ_MAX) if run.run_on.items() <= tags)
+            return any(unmet(run.team, run.run_on, kind_of_lane(run.lane)) for run in runs)
+
+
+def _cause_of(peak: _Sample, commit_s: float) -> Cause:
+    if peak.cpu_share >= STARVED_SHARE:
+        return "cpu"
+    if commit_s >= SLOW_COMMIT_S:
+        return "disk"
+    # The kernel counts no wait while a signal or a hypervisor stops a process.
+    return "cpu" if peak.response_s >= SLOW_RESPONSE_S else "network"

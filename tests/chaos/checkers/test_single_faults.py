@@ -1,0 +1,69 @@
+"""The checkers for single faults. Node n2 is starved of CPU from 10 s to 40 s."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from chaos.checkers.single_faults import findings_clear, findings_name_the_fault, one_fault_delays_no_tick
+from chaos.checkers.verdict import Checker
+from chaos.history.events import Fault, HealthReport, History, TargetCall
+from chaos.history.queries import acknowledged
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import HttpTarget
+
+IMPORT
+
+RIGHT = (("member_lagging", "n2"), ("cpu_starved", "n2"))
+
+
+def history(
+    *found: tuple[str, str], until_s: int = 60, by: str = "n1 n3", silent: str = "", late_s: float = 1
+) -> History:
+    """Return a history in which the members `by` report `found`, and the member `silent` stops responding."""
+    definition = JobRequest(name="steady", schedule="* * * * * *", target=HttpTarget(url="http://sink.example/quick"))
+    create = replace(next(iter(acknowledged(GOOD, "create"))), definition=definition)
+    calls = [
+        TargetCall(
+            at_s=due_s + late_s, node="n1", run_id=f"{GOOD.wall_ms(due_s):012x}-{JOB}", job_id=JOB, attempt=1, token=1
+        )
+        for due_s in range(50)
+    ]
+    reports = [
+        HealthReport(
+            at_s=at_s,
+            findings={
+                node: found if node in by and 15 < at_s < until_s else ()
+                for node in ("n1", "n2", "n3")
+                if node != silent or at_s < 10
+            },
+        )
+        for at_s in range(2, 100, 2)
+    ]
+    fault = Fault(at_s=10, description="starve-raft n2 30 s", node="n2", until_s=40, is_single=True)
+    return replace(GOOD, operations=[create], calls=calls, faults=[fault], health_reports=reports, end_s=100)
+
+
+INVALID = [
+    ("no finding", findings_name_the_fault, history(), "did not report cpu_starved of n2"),
+    ("wrong cause", findings_name_the_fault, history(*RIGHT, ("disk_slow", "n2")), "wrongly reported disk_slow"),
+    ("wrong node", findings_name_the_fault, history(*RIGHT, ("cpu_starved", "n1")), "cpu_starved of n1"),
+    ("members disagree", findings_name_the_fault, history(*RIGHT, by="n1"), "n3 did not report"),
+    ("finding ends early", findings_name_the_fault, history(*RIGHT, until_s=35), "at 36.0 s"),
+    ("no verdict", findings_name_the_fault, history(*RIGHT, silent="n3"), "n3 gave no verdict"),
+    ("finding stays", findings_clear, history(*RIGHT, until_s=90), "cpu_starved of n2"),
+    ("victim stays silent", findings_clear, history(*RIGHT, silent="n2"), "not every member"),
+    ("late ticks", one_fault_delays_no_tick, history(late_s=16), "by up to 16.0 s"),
+    ("missing ticks", one_fault_delays_no_tick, replace(history(), calls=[]), "delayed"),
+]
+
+
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
+
+
+@pytest.mark.parametrize("checker", [findings_name_the_fault, findings_clear, one_fault_delays_no_tick])
+def test_valid_history_passes(checker: Checker) -> None:
+    assert list(checker(history(*RIGHT, ("node_not_ready", "n2"), late_s=14))) == []
