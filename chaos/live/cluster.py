@@ -26,7 +26,7 @@ from chaos.live.disk import SmallDisk
 from chaos.live.http import NodeHttp, log_in, open_session
 from chaos.live.network import BridgedNetwork, name_of
 from chaos.live.node import Exit, LiveNode
-from chaos.live.plan import CLOCK_KINDS, FaultFailed, LivePlan
+from chaos.live.plan import CLOCK_KINDS, SYNC_KINDS, FaultFailed, LivePlan
 from chaos.recording.archived import missing_files
 from chaos.recording.replica_log import Replica, SharedLog
 from chaos.workload.jobs import PINNED_TAGS
@@ -198,7 +198,7 @@ class LiveCluster:
         if name == self.pinned_node:
             command += [f"--tag={tag}={value}" for tag, value in PINNED_TAGS.items()]
         environment, enter = self._environment(name), self._namespace_setter(name)
-        if "slow-disks" in self._plan.nemeses:
+        if SYNC_KINDS.intersection(self._plan.nemeses):
             command = [*slow_syncs.WRAPPER, *command]
             environment = {**environment, slow_syncs.DELAY_FILE_VARIABLE: str(self.sync_delay_file(name))}
         node = LiveNode(place, command, first_flags=["--bootstrap"], environment=environment, enter=enter, now=self.now)

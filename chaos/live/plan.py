@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from chaos.checkers.single_faults import EXPECTED
 from chaos.workload.jobs import ABSENT_S, ABSENT_TAGGED
 from node.launcher.process import HORAE
 
@@ -35,6 +36,10 @@ STEPS_S = (60.0, 3600.0, 365 * 24 * 3600.0)
 STEP_DURATIONS_S = (3.0, 6.0, 12.0, 40.0)
 CLOCK_KINDS = {"clock": OFFSETS_S, "clock-step": STEPS_S}
 """The faults that need libfaketime, and their offsets."""
+SYNC_KINDS = frozenset(("slow-disks", "slow-member", "hung-disk"))
+CPU_KINDS = frozenset(("starve-node", "starve-raft"))
+OBSERVED_S = 6.0
+"""Time for which a single fault lasts after its findings are due."""
 PERIODS_S = (0.2, 0.7, 2.0)
 GAPS_S = (0.3, 1.0, 3.0)
 FIRST_S = 3.0
@@ -70,6 +75,10 @@ KINDS = {
     "no-egress": Kind(CUTS_S, exclusive=True),
     "disk-full": Kind(CUTS_S),
     "slow-disks": Kind(CUTS_S, serial=True),
+    "slow-member": Kind((OUTAGE_S,), exclusive=True),
+    "hung-disk": Kind((OUTAGE_S,), exclusive=True),
+    "starve-node": Kind((OUTAGE_S,), exclusive=True),
+    "starve-raft": Kind((OUTAGE_S,), exclusive=True),
     "clock": Kind(CUTS_S),
     "clock-step": Kind(STEP_DURATIONS_S, exclusive=True),
     "restart": Kind(AT_ONCE),
@@ -109,6 +118,8 @@ class LivePlan:
     """Use network namespaces. Without them, only kills, pauses and slow disks are available."""
     hostile: bool = False
     """Run the hostile-tenant workload instead of the ordinary one."""
+    one_by_one: bool = False
+    """Inject each kind once and alone, under the steady workload, however long that takes."""
     upgrade_to: Path | None = None
     """The directory of the next build, which the `upgrade` nemesis needs."""
     program: tuple[str, ...] = HORAE
@@ -117,6 +128,7 @@ class LivePlan:
     @property
     def command(self) -> str:
         chosen = "" if self.nemeses == DEFAULT_KINDS else f" --nemesis {','.join(self.nemeses)}"
+        chosen += " --one-by-one" if self.one_by_one else ""
         chosen += " --hostile" if self.hostile else ""
         chosen += "" if self.workers == WORKERS else f" --workers {self.workers}"
         chosen += "" if self.upgrade_to is None else f" --upgrade-to {self.upgrade_to}"
@@ -167,6 +179,24 @@ def draw_schedule(seed: int, *, duration_s: float, kinds: Sequence[str]) -> list
         together = rng.random() < 0.4
         at_s += rng.expovariate(1 / gap_s) + (0.3 if together else fault.lasts_s)
     return planned
+
+
+def draw_single_faults(seed: int, kinds: Sequence[str]) -> list[PlannedFault]:
+    """Return one fault of each kind in EXPECTED, which hits one node and lasts until it must have been reported."""
+    rng = random.Random(f"live {seed}")
+    return [
+        PlannedFault(
+            number=number,
+            at_s=0.0,
+            kind=kind,
+            lasts_s=EXPECTED[kind].from_s + OBSERVED_S,
+            role=rng.choice(("leader", "any")),
+            part="both",
+            amount=rng.choice(OFFSETS_S[1:]),
+            variant=kind == "wipe",
+        )
+        for number, kind in enumerate(kinds)
+    ]
 
 
 def _drawn(rng: random.Random, number: int, at_s: float, kind: str) -> PlannedFault:

@@ -34,7 +34,7 @@ from chaos.live.client import HttpScheduler, LiveClient
 from chaos.live.cluster import READY_S, LiveCluster
 from chaos.live.http import ErrorResponse, NodeHttp
 from chaos.live.nemeses.injector import Nemeses
-from chaos.live.plan import LivePlan, draw_schedule
+from chaos.live.plan import LivePlan, draw_schedule, draw_single_faults
 from chaos.recording.archived import with_archived_args
 from chaos.recording.replica_replay import Replayed, replay_across_upgrade
 from chaos.recording.replica_state import Backlog, final_state
@@ -42,6 +42,7 @@ from chaos.workload.hostile import HostileWorkload
 from chaos.workload.jobs import ABSENT_TAGGED, PINNED_TAGS
 from chaos.workload.observer import Observer
 from chaos.workload.requests import Call, NodeUnreachable, Send
+from chaos.workload.steady import create_steady_jobs
 from chaos.workload.tasks import hold_lock, use_tasks
 from node.base.clock import SystemClock, rfc3339
 from node.interface.responses import VerificationResponse
@@ -95,7 +96,10 @@ class LiveRun:
 
     async def run(self) -> LiveVerdict:
         """Run and check. Raises CommandFailed, LoginFailed, OSError or TimeoutError if the cluster cannot start."""
-        schedule = draw_schedule(self._plan.seed, duration_s=self._plan.duration_s, kinds=self._plan.nemeses)
+        if self._plan.one_by_one:
+            schedule = draw_single_faults(self._plan.seed, self._plan.nemeses)
+        else:
+            schedule = draw_schedule(self._plan.seed, duration_s=self._plan.duration_s, kinds=self._plan.nemeses)
         async with self._cluster as cluster:
             nemeses = Nemeses(cluster, schedule, self._plan.seed)
             if not await cluster.wait_ready(READY_S):
@@ -106,7 +110,10 @@ class LiveRun:
             observer = Observer(tuple(cluster.nodes), self._sender(session), cluster.now)
             self._health_reports, observing = observer.reports, asyncio.create_task(observer.run())
             try:
-                await nemeses.run(cluster.now() + self._plan.duration_s)
+                if self._plan.one_by_one:
+                    await nemeses.run_one_by_one(observer.reports)
+                else:
+                    await nemeses.run(cluster.now() + self._plan.duration_s)
                 if cluster.transfers:
                     self._progress(f"{cluster.now():7.1f} s  completed {cluster.transfers} leadership transfers")
                 await self._heal()
@@ -144,7 +151,7 @@ class LiveRun:
         return reach
 
     def _start_workload(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
-        """Start the ordinary workload, whose clients use all nodes."""
+        """Start the ordinary or the steady workload, whose clients use all nodes."""
         cluster, reach = self._cluster, self._sender(session)
         rng = random.Random(f"work {self._plan.seed}")
         every_s = rng.choice(CALL_EVERY_S)
@@ -156,6 +163,8 @@ class LiveRun:
         self._clients += clients
         for client in clients:
             client.sink_url = cluster.sink_url
+        if self._plan.one_by_one:
+            return [asyncio.create_task(create_steady_jobs(clients[0], cluster.sink_url))]
         pinned = ABSENT_TAGGED in self._plan.nemeses
         owner, task_user, lock_holder = clients[CLIENTS:]
         works = [

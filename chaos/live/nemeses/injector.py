@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 
-from chaos.history.events import Fault
-from chaos.live.cluster import LiveCluster
+from chaos.checkers.single_faults import CLEAR_S, clear_s, is_clear
+from chaos.history.events import Fault, HealthReport
+from chaos.live.cluster import RETRY_S, LiveCluster
 from chaos.live.nemeses import administration, commands, partitions, processes, storage, worker_faults
 from chaos.live.plan import KINDS, FaultFailed, PlannedFault
 
@@ -32,6 +34,10 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "disk-full": storage.disk_full,
     "power-cut": storage.power_cut,
     "slow-disks": storage.slow_disks,
+    "slow-member": partial(storage.slow_member, 3.0),
+    "hung-disk": partial(storage.slow_member, 3600.0),
+    "starve-node": processes.starve,
+    "starve-raft": processes.starve,
     "clock": processes.clock,
     "clock-step": processes.clock_step,
     "restart": processes.restart,
@@ -84,6 +90,20 @@ class Nemeses:
         finally:
             await self._heal()
 
+    async def run_one_by_one(self, reports: Sequence[HealthReport]) -> None:
+        """Inject each fault once the observer's growing list of `reports` shows a healthy cluster."""
+        await self._wait_clear(reports, CLEAR_S)
+        for planned in self._schedule:
+            await self._inject(planned, is_single=True)
+            await self._wait_clear(reports, clear_s(self.injected))
+
+    async def _wait_clear(self, reports: Sequence[HealthReport], timeout_s: float) -> None:
+        cluster, from_s = self._cluster, self._cluster.now()
+        while cluster.now() < from_s + timeout_s:
+            if reports and reports[-1].at_s >= from_s and is_clear(reports[-1], cluster.nodes):
+                return
+            await asyncio.sleep(RETRY_S)
+
     async def _start_fault(self, planned: PlannedFault) -> None:
         kind = KINDS[planned.kind]
         allowed = 0 if kind.exclusive else CONCURRENT_MAX - 1
@@ -106,7 +126,7 @@ class Nemeses:
             task.cancel()
         await asyncio.gather(*self._active, return_exceptions=True)
 
-    async def _inject(self, planned: PlannedFault) -> None:
+    async def _inject(self, planned: PlannedFault, *, is_single: bool = False) -> None:
         rng = random.Random(f"{self._seed} {planned.number}")
         from_s = self._cluster.now()
         what, outcome = "interrupted by the end of the run", f"{planned.kind} interrupted"
@@ -129,6 +149,7 @@ class Nemeses:
                     description=f"{planned.kind} {what}",
                     node=node if node in self._cluster.processes else None,
                     until_s=self._cluster.now(),
+                    is_single=is_single,
                 )
             )
 

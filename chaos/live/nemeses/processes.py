@@ -7,10 +7,11 @@ import random
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 
+from chaos.live import cpu
 from chaos.live.cluster import READY_S, LiveCluster
 from chaos.live.nemeses.base import EXIT_EXPECTED_S, names_of, paused, require_ready, victims_of
 from chaos.live.node import LiveNode
-from chaos.live.plan import PlannedFault
+from chaos.live.plan import FaultFailed, PlannedFault
 
 STEP_NOTICED_S = 2.0
 """Time for libfaketime to apply an offset, and for a member that has just started to learn the cluster time."""
@@ -51,6 +52,17 @@ async def pause(cluster: LiveCluster, planned: PlannedFault, rng: random.Random)
     victims = victims_of(cluster, planned, rng)
     with paused(*victims, part=planned.part):
         yield f"{names_of(victims)} {planned.part} {planned.lasts_s:.1f} s"
+
+
+@asynccontextmanager
+async def starve(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Leave a member's node process or Raft process, as the fault's kind says, a hundredth of a core."""
+    await require_ready(cluster)
+    [node] = victims_of(cluster, planned, rng)[:1]
+    if (pid := node.pid if planned.kind == "starve-node" else node.log_pid()) is None:
+        raise FaultFailed(f"{node.name} was not running")
+    with cpu.limited(pid, 0.01):
+        yield f"{node.name} {planned.lasts_s:.1f} s"
 
 
 @asynccontextmanager

@@ -8,7 +8,8 @@ import os
 import random
 import shutil
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
+from dataclasses import replace
 from typing import Any
 
 from chaos.live.cluster import READY_S, RETRY_S, LiveCluster
@@ -186,6 +187,14 @@ async def slow_disks(cluster: LiveCluster, planned: PlannedFault, rng: random.Ra
     finally:
         for node in victims:
             set_delay(cluster.sync_delay_file(node.name), 0.0)
+
+
+def slow_member(
+    sync_s: float, cluster: LiveCluster, planned: PlannedFault, rng: random.Random
+) -> AbstractAsyncContextManager[str]:
+    """Delay every sync of one member by `sync_s`."""
+    one = replace(planned, role="leader" if planned.role == "leader" else "any", amount=sync_s, variant=False)
+    return slow_disks(cluster, one, rng)
 
 
 @asynccontextmanager

@@ -13,12 +13,23 @@ from pathlib import Path
 import click
 
 from bench.harness.machine import commit_of_build
+from chaos.checkers.single_faults import EXPECTED
 from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.checkers.verdict import check_history, summary_line
-from chaos.live import slow_syncs
+from chaos.live import cpu, slow_syncs
 from chaos.live.clock import libfaketime
 from chaos.live.network import CommandFailed, missing_tools
-from chaos.live.plan import CLOCK_KINDS, DEFAULT_KINDS, KINDS, WITHOUT_NAMESPACES, WORKER_KINDS, WORKERS, LivePlan
+from chaos.live.plan import (
+    CLOCK_KINDS,
+    CPU_KINDS,
+    DEFAULT_KINDS,
+    KINDS,
+    SYNC_KINDS,
+    WITHOUT_NAMESPACES,
+    WORKER_KINDS,
+    WORKERS,
+    LivePlan,
+)
 from chaos.live.run import LiveRun, LiveVerdict
 from horae.cli.support.options import POSITIVE_DURATION
 from horae.cli.tools.chaos_report import PAGE, write_page
@@ -69,6 +80,11 @@ def _build(context: click.Context, parameter: click.Parameter, folder: Path | No
     help="Test isolation between teams: one team abuses the API while another runs normal jobs.",
 )
 @click.option(
+    "--one-by-one",
+    is_flag=True,
+    help="Inject each lasting fault type once and alone, ignoring --duration, and check the cluster's findings.",
+)
+@click.option(
     "--out",
     type=click.Path(file_okay=False, path_type=Path),
     help="Directory for node logs and the recorded test history, kept even if the test passes.",
@@ -83,6 +99,7 @@ def live(
     nemesis: tuple[str, ...],
     upgrade_to: Path | None,
     hostile: bool,
+    one_by_one: bool,
     out: Path | None,
     page: Path | None,
     verbose: bool,
@@ -100,6 +117,11 @@ def live(
     """
     missing = missing_tools()
     kinds = tuple(kind for kind in nemesis if workers or kind not in WORKER_KINDS)
+    if one_by_one:
+        lasting = tuple(kind for kind in KINDS if kind in EXPECTED)
+        kinds = lasting if nemesis == DEFAULT_KINDS else nemesis
+        if hostile or not set(kinds).issubset(lasting):
+            raise click.UsageError(f"--one-by-one excludes --hostile, and --nemesis may only list {','.join(lasting)}")
     plan = LivePlan(
         seed=secrets.randbelow(SEEDS) if seed is None else seed,
         nodes=int(nodes),
@@ -107,6 +129,7 @@ def live(
         duration_s=duration,
         nemeses=_available(kinds, missing, upgrade_to),
         hostile=hostile,
+        one_by_one=one_by_one,
         upgrade_to=upgrade_to,
         isolated=not missing,
         commit=commit_of_build(),
@@ -139,9 +162,12 @@ def _available(kinds: tuple[str, ...], missing: list[str], upgrade_to: Path | No
     if CLOCK_KINDS.keys() & possible and libfaketime() is None:
         click.echo("libfaketime not found; skipping clock faults")
         possible = tuple(kind for kind in possible if kind not in CLOCK_KINDS)
-    if "slow-disks" in possible and not slow_syncs.is_supported():
+    if SYNC_KINDS.intersection(possible) and not slow_syncs.is_supported():
         click.echo("seccomp listeners unavailable; skipping slow disk faults")
-        possible = tuple(kind for kind in possible if kind != "slow-disks")
+        possible = tuple(kind for kind in possible if kind not in SYNC_KINDS)
+    if CPU_KINDS.intersection(possible) and not cpu.is_supported():
+        click.echo("no writable cgroup; skipping CPU faults")
+        possible = tuple(kind for kind in possible if kind not in CPU_KINDS)
     if "upgrade" in possible and upgrade_to is None:
         click.echo("--upgrade-to not given; skipping upgrade faults")
         possible = tuple(kind for kind in possible if kind != "upgrade")
@@ -162,10 +188,11 @@ async def _run_until_signal(run: LiveRun) -> LiveVerdict:
 def _show(plan: LivePlan, verdict: LiveVerdict) -> None:
     history, late = verdict.history, start_delay(verdict.history, verdict.history.healed_s + RECOVERED_S)
     show_some(verdict.violations, SHOWN_MAX)
+    duration_s = round(history.healed_s) if plan.one_by_one else plan.duration_s
     result = "FAILED" if verdict.violations else "passed"
     faults = ", ".join(f"{count} {kind}" for kind, count in sorted(verdict.faults.items()))
     click.echo(
-        f"{result}: seed {plan.seed}, {plan.nodes} nodes, {plan.duration_s:g} s of"
+        f"{result}: seed {plan.seed}, {plan.nodes} nodes, {duration_s:g} s of"
         f" faults ({faults}), {len(history.operations)} requests, {len(history.calls)} attempts,"
         f" {verdict.entries} entries, late p99 {late.p99_s * 1000:.0f} ms, commit {plan.commit}"
     )

@@ -12,8 +12,8 @@ from chaos.history.events import Fault, HealthReport, History, TargetCall
 from chaos.history.queries import acknowledged
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
-
-IMPORT
+from tests.support.chaos.cases import assert_violation, params
+from tests.support.chaos.histories import GOOD, JOB
 
 RIGHT = (("member_lagging", "n2"), ("cpu_starved", "n2"))
 
