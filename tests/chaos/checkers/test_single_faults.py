@@ -22,7 +22,7 @@ def history(
     *found: tuple[str, str], until_s: int = 60, by: str = "n1 n3", silent: str = "", late_s: float = 1
 ) -> History:
     """Return a history in which the members `by` report `found`, and the member `silent` stops responding."""
-    definition = JobRequest(name="steady", schedule="* * * * * *", target=HttpTarget(url="http://sink.example/quick"))
+    definition = JobRequest(name="steady", schedule="@every 1s", target=HttpTarget(url="http://sink.example/quick"))
     create = replace(next(iter(acknowledged(GOOD, "create"))), definition=definition)
     calls = [
         TargetCall(
