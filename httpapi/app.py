@@ -14,6 +14,7 @@ from httpapi.framework.proxy import PROXY, ReverseProxy
 from httpapi.framework.routing import SCHEDULER
 from httpapi.framework.time_slices import SLICES, TimeSlices
 from httpapi.middleware.authorization import Access, authorized, until_revoked
+from httpapi.middleware.cluster_id import add_cluster_id, same_cluster
 from httpapi.middleware.connections import CONNECTIONS, Connections
 from httpapi.middleware.core import add_security_headers, logged, problems
 from httpapi.middleware.origin_check import origin_checked
@@ -119,7 +120,7 @@ def build_app(
     slices = TimeSlices()
     middlewares = [logged()] if access_log else []
     middlewares += [problems(slices), origin_checked(address, advertised, proxy.public_url)]
-    middlewares += [failures_rate_limited(requests_per_s)]
+    middlewares += [failures_rate_limited(requests_per_s), same_cluster]
     middlewares += [authorized(scheduler, access), with_tenant(scheduler), rate_limited(requests_per_s)]
     middlewares += [until_revoked, bounded(slices)]
     app = web.Application(middlewares=middlewares)
@@ -143,5 +144,5 @@ def build_app(
     for table in ROUTE_TABLES:
         app.add_routes(table)
     app.on_shutdown.extend((app[STREAMS].close, applications.end_polls))
-    app.on_response_prepare.append(add_security_headers)
+    app.on_response_prepare.extend((add_security_headers, add_cluster_id))
     return app

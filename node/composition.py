@@ -150,6 +150,7 @@ def compose(
         random=deps.random.random,
         random_bytes=deps.random.randbytes,
         allow_link_local=allow_link_local,
+        storage_settings=config.storage_settings,
         backup_interval_s=backup_interval_s,
     )
     archive = Archive(shared, context, deps.logs)

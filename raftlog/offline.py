@@ -125,8 +125,8 @@ class StoppedStore:
         needed, free = self.sizes()[1], shutil.disk_usage(database).free
         if free < needed:
             raise StoreUnusable(
-                f"the copy needs {needed // MIB + 1} MiB, but only {free // MIB} MiB is free; free some space, or "
-                "empty the data directory so that the node copies the state from the other members"
+                f"the copy needs {needed // MIB + 1} MiB, but only {free // MIB} MiB is free; free some space, or, "
+                "only if the other members have a quorum, empty the data directory so that the node copies their state"
             )
         copy.mkdir(mode=0o700)
         try:

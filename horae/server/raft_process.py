@@ -60,6 +60,7 @@ class ChildSettings(msgspec.Struct, frozen=True, kw_only=True):
     peers: dict[str, str]
     secret_file: str
     bootstrap: bool
+    bootstrap_wait_s: int
     raft_log_mib: int
     timeout_scale: int
     map_bytes: int
@@ -81,6 +82,7 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
         peers=dict(settings.peers),
         secret_file=str(settings.cluster_secret_file),
         bootstrap=settings.bootstrap,
+        bootstrap_wait_s=settings.bootstrap_wait_s,
         raft_log_mib=settings.raft_log_mib,
         timeout_scale=settings.timeout_scale,
         map_bytes=settings.map_bytes,
@@ -158,6 +160,7 @@ def main(text: str) -> int:
     except KeyringError as error:
         return reject_start(str(error))
     paths = None if settings.tls is None else [Path(path) for path in settings.tls]
+    raft = RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB, founding_wait_s=settings.bootstrap_wait_s)
     log_settings = RaftProcessSettings(
         data_dir=Path(settings.data_dir),
         node=settings.node,
@@ -166,7 +169,7 @@ def main(text: str) -> int:
         keyring_id=keys.keyring_id,
         secrets=keys.cluster_secrets,
         bootstrap=settings.bootstrap,
-        raft=RaftConfig(log_keep_bytes=settings.raft_log_mib * MIB).scaled(settings.timeout_scale),
+        raft=raft.scaled(settings.timeout_scale),
         map_bytes=settings.map_bytes,
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),
     )

@@ -32,6 +32,7 @@ from node.base.config import (
     ArchiveSettings,
     ConfigError,
     NodeConfig,
+    StorageSettings,
     is_loopback,
     split_address,
 )
@@ -66,6 +67,8 @@ class ServeSettings(ExecutionSettings):
     trusted_proxies: str | None = None
     bootstrap: bool = False
     """Allow this node to found a new cluster, if all members turn out to have empty data directories."""
+    bootstrap_wait_s: int = 5
+    """Members dial a missing one at least every 3 s. Launchers that have just created the whole cluster use 0."""
     insecure: bool = False
     tls_cert: Path | None = None
     tls_key: Path | None = None
@@ -110,6 +113,7 @@ class ServeSettings(ExecutionSettings):
             public_url=self.public_url and self.public_url.rstrip("/"),
             requires_tokens=self.requires_tokens,
             first_token=self._first_token(),
+            storage_settings=self._storage_settings(),
             has_tls=self.has_tls,
             local_workers=self.local_worker_ids,
             timeout_scale=self.timeout_scale,
@@ -153,6 +157,11 @@ class ServeSettings(ExecutionSettings):
         hosts = [split_address("http", self.http)[0], split_address("advertise-http", self.advertised_http)[0]]
         hosts += [] if self.grpc_listen is None else [split_address("grpc-listen", self.grpc_listen)[0]]
         return hosts if self.public_url is None else [*hosts, urlsplit(self.public_url).hostname or ""]
+
+    def _storage_settings(self) -> StorageSettings:
+        names = [f"{kind}_store{suffix}" for kind in ("log", "archive", "backup") for suffix in ("", "_endpoint")]
+        names += ["backup_interval_s", "backup_keep"] if self.backup_store else []
+        return tuple((name, value) for name in names if (value := getattr(self, name)) is not None)
 
     def _first_token(self) -> Token | None:
         """Return the admin token that `first_token_digest` describes. Raises ConfigError."""

@@ -10,16 +10,27 @@ import aiohttp
 from executor.base.keepalive import keepalive_socket
 from httpapi.formats.websocket import WebSocketChannel
 from node.base.config import is_loopback
-from node.base.worker_protocol import CONNECT_PATH, GATEWAY_FRAME_BYTES_MAX, Channel, ChannelClosed, JoinRejected
+from node.base.worker_protocol import (
+    CLUSTER_ID_HEADER,
+    CONNECT_PATH,
+    GATEWAY_FRAME_BYTES_MAX,
+    Channel,
+    ChannelClosed,
+    JoinRejected,
+)
 
 REJECTIONS = {
     401: "the token is invalid, revoked or expired",
     403: "the token is not a worker token, or the URL's host is not the member's address",
+    421: "it belongs to another cluster than this worker; if the cluster was restored or recovered, restart the worker",
 }
 
 
 class WorkerConnector:
-    """A connector for one token. `tls` verifies the members, and None means plain HTTP. Close it after use."""
+    """A connector for one token. `tls` verifies the members, and None means plain HTTP. Close it after use.
+
+    It connects only to the cluster that first accepted the token.
+    """
 
     def __init__(self, token: str, *, tls: ssl.SSLContext | None, insecure: bool = False) -> None:
         self._tls = tls
@@ -56,6 +67,8 @@ class WorkerConnector:
             raise ChannelClosed(f"its certificate is not trusted (--tls-ca): {error.certificate_error}") from None
         except (OSError, aiohttp.ClientError) as error:
             raise ChannelClosed(getattr(error, "strerror", None) or type(error).__name__) from None
+        if cluster_id := responses[-1].headers.get(CLUSTER_ID_HEADER):
+            self._headers.setdefault(CLUSTER_ID_HEADER, cluster_id)
         # Closing the WebSocket would wait for the peer. Closing the handshake's response does not.
         return WebSocketChannel(socket, responses.pop().close)
 

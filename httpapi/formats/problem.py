@@ -62,6 +62,12 @@ class ExpectationFailed(HoraeError):
     status = 417
 
 
+class WrongCluster(HoraeError):
+    """This node does not belong to the cluster that the request names."""
+
+    status = 421
+
+
 class TooMany(HoraeError):
     """Rate limit exceeded; the request was not processed."""
 

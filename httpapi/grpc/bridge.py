@@ -22,7 +22,7 @@ from httpapi.aiohttp_adapter import routed_request
 from httpapi.formats.problem import TooSlow
 from httpapi.framework.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S
 
-FORWARDED_METADATA = frozenset({"authorization", "idempotency-key", "origin", "x-forwarded-for"})
+FORWARDED_METADATA = frozenset({"authorization", "horae-cluster-id", "idempotency-key", "origin", "x-forwarded-for"})
 """The metadata that becomes request headers."""
 
 Context = grpc.aio.ServicerContext[bytes, bytes]

@@ -49,6 +49,9 @@ OTEL_ENDPOINT = re.compile(r"https?://[^/\s@?#]+(/[^\s@?#]*)?\Z")
 CALLBACK_URL = re.compile(r"https?://[^/?#\s]+(/[^?#\s]*[^/?#\s])?")
 """A base URL without a trailing slash."""
 
+StorageSettings = tuple[tuple[str, str | int], ...]
+"""The names and values of the settings that a backup records, because a restored cluster needs them again."""
+
 
 class ConfigError(Exception):
     """An invalid setting or combination of settings. The message is one line for the operator."""
@@ -190,6 +193,7 @@ class NodeConfig:
     """The cluster secret and encryption key, which can change while the node runs."""
     requires_tokens: bool = False
     """Enable authentication for the whole cluster when this node joins."""
+    storage_settings: StorageSettings = ()
     first_token: Token | None = None
     """An admin token to create if this node is the one that enables authentication."""
     has_tls: bool = False

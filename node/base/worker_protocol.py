@@ -23,6 +23,7 @@ from statemachine.model.records import Backfill, Job, Run
 from statemachine.protocol.commands import Count, Down, NodeId, RunId, Slots, TimeMs
 
 PROTOCOL_VERSION = 1
+CLUSTER_ID_HEADER = "Horae-Cluster-Id"
 CONNECT_PATH = "/v1/workers:connect"
 WORKER_FRAME_BYTES_MAX = 256 * 1024
 PROPOSE_WAIT_S = 60.0

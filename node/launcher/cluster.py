@@ -60,7 +60,7 @@ class LocalCluster:
         self._tls = None if ca is None else ssl.create_default_context(cafile=ca)
         self._program = program
         self._flags = flags
-        self._environment = environment or {}
+        self._environment = {"HORAE_BOOTSTRAP_WAIT_S": "0", **(environment or {})}
         self._start_timeout_s = start_timeout_s
 
     async def __aenter__(self) -> LocalCluster:

@@ -13,7 +13,7 @@ from raftlog.base.load import BATCHES_MAX
 MIB = 1024 * 1024
 _SCALED = (
     *("timeout_scale", "election_min_s", "election_max_s", "leader_fallback_s", "startup_wait_s"),
-    *("connection_timeout_s", "retry_s", "snapshot_idle_s"),
+    *("connection_timeout_s", "retry_s", "snapshot_idle_s", "founding_wait_s"),
 )
 
 
@@ -34,6 +34,8 @@ class RaftConfig:
     """After a restart, a node waits this long for all members to confirm its history before it votes. A new database
     waits this long before it starts to join, so that a lost vote has expired. Keep it at least `election_max_s`.
     """
+    founding_wait_s: float = 0.0
+    """An empty store waits this long for a member of an existing cluster to connect before it founds a new one."""
     connection_timeout_s: float = 4.0
     """A connection that receives nothing for this long is closed."""
     retry_s: float = 0.7

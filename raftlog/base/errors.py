@@ -6,8 +6,8 @@ from __future__ import annotations
 def other_cluster(peer: str, theirs: str, ours: str) -> str:
     """Return the message for a peer that belongs to another cluster."""
     return (
-        f"cluster ID mismatch: {peer} belongs to cluster {theirs}, but this node belongs to {ours}; after a recovery "
-        "or restore, a node of the old cluster can rejoin only with an empty data directory"
+        f"cluster ID mismatch: {peer} belongs to cluster {theirs}, but this node belongs to {ours}; delete no data "
+        "directory, and run `horae doctor` to compare the clusters"
     )
 
 

@@ -130,7 +130,7 @@ class ConfChanges(Snapshots):
         if self._joining.has_joined() and initial_members.keys() != own.keys():
             raise MessageRejected(
                 f"the cluster of {peer} has initial members {', '.join(initial_members)}, but this node's has "
-                f"{', '.join(own)}; restart the newer node with an empty data directory and without --bootstrap"
+                f"{', '.join(own)}; move the newer node's data directory away and restart it without --bootstrap"
             )
 
     def _may_count(self) -> bool:

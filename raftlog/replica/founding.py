@@ -2,8 +2,8 @@
 
 A store that belongs to no cluster yet is either empty or restored from a backup. Nodes describe their stores to each
 other in a `StoreReport`. A cluster is founded only when *every* initial member has been seen to belong to no
-cluster and to have the same content. Two empty nodes therefore cannot outvote a survivor that has data, and
-`--bootstrap` is safe on a node that has lost its disk.
+cluster and to have the same content. Two empty nodes therefore cannot outvote a survivor that has data. Members that
+were added later may be missing from the configuration, so an empty store first gives them time to connect.
 
 The founder is the member with the smallest ID among those that may bootstrap. Its random store ID becomes the cluster
 ID. The stores that it saw cannot have voted before, so they may vote at once. Any other store takes the ID of the
@@ -33,14 +33,20 @@ LOG_AFTER_S: Final = 5.0
 class Founding:
     """One node's part in founding or finding its cluster. Writes are part of the tick's transaction.
 
-    `on_founded` is called when this store turns out to be a founding store.
+    `on_founded` is called when this store turns out to be a founding store. An empty store founds no cluster
+    before the monotonic time `wait_until_s`.
     """
 
-    def __init__(self, identity: Identity, meta: MetaStore, on_founded: Callable[[], None]) -> None:
+    def __init__(
+        self, identity: Identity, meta: MetaStore, on_founded: Callable[[], None], wait_until_s: float
+    ) -> None:
         self._node = identity.node
         self._meta = meta
         self._on_founded = on_founded
         self._peers: dict[str, StoreReport] = {}
+        self._survivors: dict[str, StoreReport] = {}
+        """The peers that had a cluster's data when they disconnected from this empty store."""
+        self._wait_until_s = None if meta.origin() else wait_until_s
         self._changed = False
         self._reason = ""
         self._log_at_s = inf
@@ -71,7 +77,16 @@ class Founding:
         changed, self._changed = self._changed, False
         return changed
 
-    def log_waiting(self, now_s: float) -> None:
+    def step(self, now_s: float) -> None:
+        """Found the cluster if only the wait prevented it, and otherwise log the reason."""
+        if self.cluster_id:
+            return
+        if self._wait_until_s is not None and now_s >= self._wait_until_s:
+            self._wait_until_s = None
+            self._maybe_found()
+        self._log_waiting(now_s)
+
+    def _log_waiting(self, now_s: float) -> None:
         """Log each lasting reason for waiting once. A rebuild has its own messages, with other remedies."""
         if (reason := self.waiting_reason()) != self._reason:
             self._reason, self._log_at_s = reason, now_s + LOG_AFTER_S
@@ -80,11 +95,14 @@ class Founding:
             logger.info("%s", reason)
 
     def forget(self, peer: str) -> None:
-        self._peers.pop(peer, None)
+        store = self._peers.pop(peer, None)
+        if store is not None and store.cluster_id and not (self.cluster_id or self._own.origin):
+            self._survivors[peer] = store
 
     def receive(self, peer: str, store: StoreReport) -> None:
         """Handle a peer's report. Raises MessageRejected if it comes from another cluster."""
         self._peers[peer] = store
+        self._survivors.pop(peer, None)
         if self.cluster_id:
             self._check(peer, store)
         elif store.cluster_id and self._own.store_id in store.founding_stores:
@@ -112,14 +130,19 @@ class Founding:
         """Return why this node belongs to no cluster yet, and what to do about it. Empty once it does."""
         if self.cluster_id:
             return ""
-        for peer, store in sorted(self._peers.items()):
+        for peer, store in sorted((self._survivors | self._peers).items()):
             if obstacle := self._obstacle(peer, store):
                 return obstacle
         stores = self._initial_stores()
         if not any(store.may_found for store in stores.values()):
-            return "this node has an empty data directory and is waiting for a leader; a new cluster needs --bootstrap"
+            return (
+                "this node has an empty data directory and is waiting for a leader; start the other members or restore "
+                "a backup, or pass --bootstrap if this is the first start of a new cluster"
+            )
         missing = ", ".join(member for member in self._own.members if member not in stores)
-        return f"waiting for a leader, or for all initial members to start a new cluster (missing: {missing or 'none'})"
+        if not missing:
+            return "a new cluster starts in a few seconds, unless a member of an existing cluster connects"
+        return f"waiting for a leader, or for all initial members to start a new cluster (missing: {missing})"
 
     def _obstacle(self, peer: str, store: StoreReport) -> str:
         own = self._own
@@ -128,7 +151,7 @@ class Founding:
         if store.cluster_id and own.origin not in ("", store.origin):
             return (
                 f"this node was restored from a backup, but {peer} belongs to cluster {store.cluster_id}; restore "
-                "every member, or empty this node's data directory to join that cluster"
+                "every member, or move this node's data directory away to join that cluster"
             )
         if store.cluster_id:
             return (
@@ -152,9 +175,9 @@ class Founding:
 
     def _maybe_found(self) -> None:
         stores = self._initial_stores()
-        if self.cluster_id or len(stores) < len(self._own.members):
+        if self.cluster_id or self._wait_until_s is not None or len(stores) < len(self._own.members):
             return
-        if any(self._obstacle(peer, store) for peer, store in self._peers.items()):
+        if self._survivors or any(self._obstacle(peer, store) for peer, store in self._peers.items()):
             return
         if min((member for member, store in stores.items() if store.may_found), default=None) == self._node:
             self._found(self._own.store_id, tuple(store.store_id for store in stores.values()))

@@ -188,7 +188,8 @@ class RaftNode:
         """True if the last step's status is outdated, and input from during its commit may need another step."""
         try:
             self._core = self._open_store(random)
-            self._founding = Founding(identity, self._meta, self._on_founded)
+            self._founding = Founding(identity, self._meta, self._on_founded, clock() + config.founding_wait_s)
+            self._founding.step(clock())
             disk.commit()
         except BaseException:
             disk.abort()
@@ -368,8 +369,8 @@ class RaftNode:
                 raise LogFatalError("step() was called before the previous step was committed")
             self._commit_started_at, self._has_stepped_during_commit = self._clock(), False
             self._handle_deferred()
+            self._founding.step(self._clock())
             self._announce_cluster()
-            self._founding.log_waiting(self._clock())
             self._verify_incarnation()
             self._route_own()
             self._core.tick()

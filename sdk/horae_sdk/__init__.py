@@ -20,6 +20,7 @@ from horae_sdk.errors import (
     RateLimited,
     Refused,
     Unreachable,
+    WrongCluster,
 )
 
 __all__ = [
@@ -43,6 +44,7 @@ __all__ = [
     "RateLimited",
     "Refused",
     "Unreachable",
+    "WrongCluster",
     "parse_addresses",
     "verify_signature",
 ]

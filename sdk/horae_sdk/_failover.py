@@ -23,6 +23,7 @@ from horae_sdk.errors import (
     RateLimited,
     Refused,
     Unreachable,
+    WrongCluster,
     from_problem,
 )
 
@@ -100,7 +101,7 @@ class Tries:
                     return
                 if isinstance(self._round[address], RateLimited):  # Another node would be a way around the limit.
                     break
-            failures = self._round.values()
+            failures = [error for address, error in self._round.items() if address not in self._hopeless]
             wait_s = min((error.retry_after_s for error in failures if isinstance(error, Refused)), default=0.0)
             wait_s += random.uniform(backoff_s / 2, backoff_s)
             backoff_s = min(backoff_s * 2, BACKOFF_S_MAX)
@@ -131,7 +132,9 @@ class Tries:
     def rejected(self, address: str, response: httpx.Response, content: bytes) -> Refused | None:
         """Record an error response. Return its exception if it is conclusive, or None if another try may succeed."""
         error = _response_error(address, response, content, read_only=self._read_only)
-        if isinstance(error, NoQuorum | RateLimited | Unreachable):
+        if isinstance(error, WrongCluster):
+            self._hopeless.add(address)
+        if isinstance(error, NoQuorum | RateLimited | Unreachable | WrongCluster):
             self._record(address, error)
             return None
         return self._with_outcome(error)
@@ -139,7 +142,8 @@ class Tries:
     def error(self) -> ClientError:
         """Merge the errors of the last round, preferring a node's response."""
         if responses := [error for error in self._round.values() if isinstance(error, Refused)]:
-            return self._with_outcome(responses[-1])
+            own = [error for error in responses if not isinstance(error, WrongCluster)]
+            return self._with_outcome((own or responses)[-1])
         unreachable = [error for error in self._round.values() if isinstance(error, Unreachable)]
         return Unreachable(
             [message for error in unreachable for message in error.tries],

@@ -78,6 +78,15 @@ class Conflict(Refused):
     """The request conflicts with the object's state (409), or the object no longer has the given version (412)."""
 
 
+class WrongCluster(Refused):
+    """The nodes that responded belong to another cluster than the client's `cluster_id` (421)."""
+
+    remedy = (
+        "If the cluster was restored or recovered, restart this program, and update HORAE_CLUSTER_ID if it is set. "
+        "Otherwise, run `horae doctor`."
+    )
+
+
 class RateLimited(Refused):
     """A rate limit was still exceeded after the retries (429). Try again in `retry_after_s` seconds."""
 
@@ -133,6 +142,7 @@ _BY_STATUS: Mapping[int, type[Refused]] = {
     409: Conflict,
     412: Conflict,
     413: Invalid,
+    421: WrongCluster,
     422: Invalid,
     429: RateLimited,
     503: NoQuorum,
@@ -142,6 +152,6 @@ _BY_STATUS: Mapping[int, type[Refused]] = {
 def from_problem(problem: Mapping[str, Any], retry_after_s: float = 0) -> Refused:
     """Return the exception for a problem document, such as the `problem` in a result of a batch."""
     kind = _BY_STATUS.get(problem.get("status", 0), Refused)
-    if kind is NotFound and problem.get("type") == FOREIGN_PROBLEM_TYPE:
-        kind = Refused  # A proxy without a route says nothing about the object.
+    if kind in (NotFound, WrongCluster) and problem.get("type") == FOREIGN_PROBLEM_TYPE:
+        kind = Refused  # A proxy without a route says nothing about the object or the cluster.
     return kind(problem, retry_after_s)

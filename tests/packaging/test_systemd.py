@@ -20,7 +20,6 @@ node_id = "n1"
 http = "127.0.0.1:8101"
 raft = "127.0.0.1:7101"
 cluster_secret_file = "/etc/horae/secret"
-bootstrap = true
 allow_commands = true
 [peers]
 n1 = "127.0.0.1:7101"
@@ -60,7 +59,8 @@ def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Systemd]
             id horae || useradd --system --home-dir /var/lib/horae --shell /usr/sbin/nologin horae
             head -c 32 /dev/urandom | base64 > /etc/horae/secret
             chmod 600 /etc/horae/secret; chown -R horae /etc/horae; chmod 755 /usr/local/bin/horae /usr/local/bin/job
-            systemctl daemon-reload; systemctl start horae
+            systemctl daemon-reload; systemctl set-environment HORAE_BOOTSTRAP=true
+            systemctl start horae; systemctl unset-environment HORAE_BOOTSTRAP
         """)
         yield systemd
 

@@ -13,6 +13,7 @@ import click
 from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.connection import read_secret_file
+from horae.cli.support.contexts import toml_scalar
 from horae.cli.support.options import FILE
 from horae.cli.support.output import Json, fields, format_time, output_option, sanitize, show
 from node.base.wording import plural
@@ -176,9 +177,9 @@ def verify_backup(
 ) -> None:
     """Check that a backup can be restored.
 
-    FILE is a path or an s3:// address. It is restored into a temporary directory (under TMPDIR), which verifies every
+    FILE is given as for `restore`. It is restored into a temporary directory (under TMPDIR), which verifies every
     record, and the checksums of its history files are verified. The output lists the fingerprints of the encryption
-    keys that its secrets need.
+    keys that its secrets need, and the storage settings of the node that took it.
 
     \b
     Example:
@@ -186,7 +187,7 @@ def verify_backup(
     """
     from node.service.backups.format import checked, trial_restore
 
-    with _backup_file(file, endpoint, f"Cannot verify {file}") as path:
+    with _backup_file(file, endpoint, f"Cannot verify {file}") as (file, path):
         header, jobs, keys = trial_restore(path)
         for one in () if no_history else header.history:
             for _ in checked(one, _history_reader(file, endpoint)(header, one)):
@@ -196,7 +197,13 @@ def verify_backup(
     summary = {"cluster_id": header.cluster_id, "created_at": header.created_at, "applied_index": header.applied_index}
     summary |= _history_summary(header, no_history)
     text = fields([*summary.items(), ("jobs", jobs), ("encryption_keys", ", ".join(keys) or "none needed")])
-    show(summary | {"jobs": jobs, "encryption_keys": keys}, output, lambda _: f"{text}\n\nThe backup is valid.")
+    summary |= {"jobs": jobs, "encryption_keys": keys, "file": file, "settings": header.settings}
+    show(summary, output, lambda _: f"{text}\n\nThe backup is valid.{_describe_settings(header)}")
+
+
+def _describe_settings(header: BackupHeader) -> str:
+    lines = "".join(f"\n  {sanitize(f'{key} = {toml_scalar(value)}')}" for key, value in header.settings.items())
+    return lines and f"\n\nThe old cluster had these settings. Check that each restored node has them too:{lines}"
 
 
 def _check_keys(cluster_secret_file: Path, needed: list[str]) -> None:
@@ -222,7 +229,9 @@ def _check_keys(cluster_secret_file: Path, needed: list[str]) -> None:
 def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, output: str | None) -> None:
     """Restore a backup into a data directory for a new cluster.
 
-    FILE is a path or an s3:// address. Stop all nodes, restore the same FILE for every member, then start them with
+    FILE is a path or an s3:// address. A folder or an S3 prefix stands for the newest scheduled backup in it.
+
+    Stop all nodes, restore the same FILE for every member, then start them with
     `horae serve`. Before the first start, every node needs the cluster secret file from the time of the backup. The new
     cluster starts paused. A member that is restored with --no-history fetches the history files from the others.
 
@@ -236,7 +245,7 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
     from node.service.backups.format import needed_keys
     from node.service.backups.format import restore as restore_backup
 
-    with _backup_file(file, endpoint, f"Cannot restore {file}") as path:
+    with _backup_file(file, endpoint, f"Cannot restore {file}") as (file, path):
         header = restore_backup(path, data_dir, None if no_history else _history_reader(file, endpoint))
         keys = needed_keys(data_dir)
     summary = {"data_dir": str(data_dir), "applied_index": header.applied_index, "created_at": header.created_at}
@@ -245,9 +254,11 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
         f"Restored {data_dir} as of {format_time(header.created_at)}. Next:\n"
         f"  1. Check that the node's data_dir setting is {data_dir.resolve()}.\n"
         f"  2. Before the node first starts, give it the backup's cluster secret file{with_keys}.\n"
-        "  3. Repeat for the other members, start them all, and run `horae cluster resume --dry-run`."
+        "  3. Repeat for the other members, and start them all.\n"
+        "  4. Run `horae context accept-cluster`, and restart the workers and applications.\n"
+        f"  5. Run `horae cluster resume --dry-run`.{_describe_settings(header)}"
     )
-    show(summary | {"encryption_keys": keys}, output, lambda _: text)
+    show(summary | {"encryption_keys": keys, "file": file, "settings": header.settings}, output, lambda _: text)
 
 
 def _history_reader(file: str, endpoint: str | None) -> ReadHistory:
@@ -271,25 +282,50 @@ def _history_reader(file: str, endpoint: str | None) -> ReadHistory:
     return read
 
 
+def _select_backup(file: str, endpoint: str | None) -> str:
+    """Return `file`, or its newest backup if it is a folder or a prefix. Raises BadBackup and the store's errors."""
+    import asyncio
+
+    from node.base.s3 import S3Store
+    from node.service.backups.format import BadBackup, newest_backups
+    from node.service.backups.stores import S3_SCHEME, FolderBackupStore
+
+    if in_s3 := file.startswith(S3_SCHEME):
+        prefix, _, name = file.rpartition("/")
+        has_key = name and prefix.startswith(S3_SCHEME)
+        if has_key and (name.endswith(".backup") or S3Store(prefix, endpoint, "FILE").size(name)):
+            return file
+    elif not Path(file).is_dir():
+        return file
+    store = S3Store(file.rstrip("/"), endpoint, "FILE") if in_s3 else FolderBackupStore(Path(file))
+    found = [f"{file.rstrip('/')}/{name}" for name in newest_backups(asyncio.run(store.names()))]
+    if not found:
+        raise BadBackup("it contains no scheduled backup; give the backup_store setting, or a backup's full name")
+    if len(found) > 1:  # The newest may be that of an empty cluster that was started by mistake.
+        lines = "".join(f"\n  {one}" for one in found)
+        raise BadBackup(f"it contains backups of {len(found)} clusters; choose among the newest of each:{lines}")
+    click.echo(f"Using the newest backup, {found[0]}", err=True)
+    return found[0]
+
+
 @contextmanager
-def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[Path]:
-    """Yield the backup's path, after downloading it if it is in S3. Errors get a message that starts with `action`."""
+def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[tuple[str, Path]]:
+    """Yield the backup's address and a local path with its content. Errors get a message that starts with `action`."""
     from node.base.config import ConfigError
     from node.base.s3 import S3Store, StoreError
     from node.service.backups.format import BadBackup, NotEmpty
     from node.service.backups.stores import S3_SCHEME
 
     try:
+        file = _select_backup(file, endpoint)
         if not file.startswith(S3_SCHEME):
-            yield Path(click.Path(exists=True, dir_okay=False).convert(file, None, None))  # type: ignore[arg-type]
+            yield file, Path(click.Path(exists=True, dir_okay=False).convert(file, None, None))  # type: ignore[arg-type]
             return
         prefix, _, name = file.rpartition("/")
-        if not name or not prefix.startswith(S3_SCHEME):
-            raise click.UsageError("FILE: must name a backup, like s3://bucket/prefix/horae-ID-TIME.backup")
         with tempfile.NamedTemporaryFile(prefix="horae-backup-") as download:
             download.writelines(S3Store(prefix, endpoint, "FILE").read(name))
             download.flush()
-            yield Path(download.name)
+            yield file, Path(download.name)
     except ConfigError as error:
         raise click.UsageError(str(error).replace("FILE-endpoint", "--endpoint")) from None
     except (BadBackup, NotEmpty, StoreError) as error:

@@ -39,10 +39,13 @@ HTTP_PORT, RAFT_PORT = 8101, 7101
 CA, CA_KEY, SECRET, TOKEN, INVENTORY = "ca.pem", "ca.key", "secret", "admin.token", "cluster.json"
 CONFIG = "horae.toml"
 FOUNDING_SETTINGS = ("bootstrap", "first_token_digest")
+ADDRESS_SETTINGS = ("http", "advertise_http", "raft", "advertise_raft", "peers")
 NODE_SPEC = re.compile(r"([^=]+)=(\[[^\]]+\]|[^:]+)(?::([0-9]{1,5})(?::([0-9]{1,5}))?)?")
 HOST_NAME = re.compile(
     r"(?!.{254})([a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?\.)*(?![0-9]+\Z)[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?"
 )
+
+Settings = dict[str, object]
 
 
 class NodeEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -67,7 +70,7 @@ class Inventory(msgspec.Struct, kw_only=True):
     extra_hosts: list[str]
     nodes: dict[str, NodeEntry]
 
-    def add(self, spec: str) -> str:
+    def add(self, spec: str, http_port: int = HTTP_PORT, raft_port: int = RAFT_PORT) -> str:
         """Add a node given as NODE=HOST[:HTTP_PORT[:RAFT_PORT]] and return its ID. Raises UsageError."""
         match = NODE_SPEC.fullmatch(spec)
         if match is None:
@@ -82,7 +85,7 @@ class Inventory(msgspec.Struct, kw_only=True):
         local = [node for node in self.nodes.values() if _machine(node.host) == _machine(host)]
         taken = {port for node in local for port in (node.http_port, node.raft_port)}
         ports = []
-        for given, default in ((match[3], HTTP_PORT), (match[4], RAFT_PORT)):
+        for given, default in ((match[3], http_port), (match[4], raft_port)):
             port = int(given) if given else next(port for port in range(default, 65536) if port not in taken)
             if port in taken or not 0 < port < 65536:
                 raise click.UsageError(f"{spec!r}: port {port} is out of range or already used on that host")
@@ -110,32 +113,95 @@ def parse_host(text: str) -> str:
 
 def create_cluster(directory: Path, inventory: Inventory, lifetime: timedelta) -> None:
     """Write the directory of a new cluster, completely or not at all. Raises CommandFailed."""
-    keyring = Keyring.generate(secrets.token_bytes)
-    authority = CertificateAuthority.create(f"Horae CA {secrets.token_hex(4)}")
     token_id = UlidSource(wall_ms=SystemClock().wall_ms, random_bytes=secrets.token_bytes)()
     token = new_token(token_id, secrets.token_bytes(SECRET_BYTES))
-    founding = {"bootstrap": True, "first_token_digest": f"{token_id}:{token_digest(token).hex()}"}
-    shared = {CA: authority.certificate_pem, SECRET: keyring.encode()}
+    founding: Settings = {"bootstrap": True} if len(inventory.nodes) > 1 else {}
+    founding["first_token_digest"] = f"{token_id}:{token_digest(token).hex()}"
+    files = {SECRET: Keyring.generate(secrets.token_bytes).encode(), TOKEN: f"{token}\n".encode()}
+    _write_cluster(directory, inventory, lifetime, _new_authority(), files, dict.fromkeys(inventory.nodes, founding))
+
+
+def create_successor(directory: Path, inventory: Inventory, lifetime: timedelta, saved: Path) -> list[str]:
+    """Write the directory of a cluster that will be restored from a backup, and return warnings.
+
+    `saved` is what remains of the old cluster's directory; only its secret is required. The nodes may not bootstrap, so
+    they cannot form an empty cluster if they start before the restore. Raises CommandFailed.
+    """
+    files = {SECRET: _secret(saved), TOKEN: _read(saved / TOKEN) if (saved / TOKEN).exists() else b""}
+    added: dict[str, Settings] = {}
+    if (saved / INVENTORY).exists():
+        former = read_inventory(saved)
+        inventory.extra_hosts = list(dict.fromkeys([*former.extra_hosts, *inventory.extra_hosts]))
+        added = _added_settings(saved, former)
+    settings = {name: added.get(name, _common(added)) for name in inventory.nodes}
+    has_authority = (saved / CA_KEY).exists()
+    authority = _authority(saved) if has_authority else _new_authority()
+    _write_cluster(directory, inventory, lifetime, authority, files, settings)
+    warnings = [
+        f"no new node is named {name}, so these settings of it were not copied: {', '.join(sorted(own))}"
+        for name in added
+        if name not in settings and (own := added[name].keys() - _common(added).keys())
+    ]
+    if not any("backup_store" in one for one in settings.values()):
+        warnings.append("no backup_store was copied; add the settings that `horae cluster verify-backup` lists")
+    if not has_authority:
+        warnings.append(f"{saved} has no {CA_KEY}, so clients and workers need the new {directory / CA}")
+    if not files[TOKEN]:
+        warnings.append(f"{saved} has no {TOKEN}; get a temporary token with `horae token bootstrap`")
+    return warnings
+
+
+def _write_cluster(
+    directory: Path,
+    inventory: Inventory,
+    lifetime: timedelta,
+    authority: CertificateAuthority,
+    files: Mapping[str, bytes],
+    settings: Mapping[str, Settings],
+) -> None:
+    shared = {CA: authority.certificate_pem, SECRET: files[SECRET]}
     with _new_directory(directory) as staging:
-        _write_all(staging, {**shared, CA_KEY: authority.key_pem, TOKEN: f"{token}\n".encode()})
+        _write_all(staging, {**files, **shared, CA_KEY: authority.key_pem})
         _save(staging, inventory)
         for name in inventory.nodes:
             (staging / name).mkdir(mode=0o700)
-            config = _config(inventory, name, founding)
+            config = {CONFIG: _config(_generated(inventory, name) | settings[name])}
             _write_all(staging / name, {**shared, **_certificate(authority, inventory, name, lifetime), **config})
 
 
 def create_node(directory: Path, inventory: Inventory, name: str, lifetime: timedelta) -> None:
-    """Write the directory of a node that joins an existing cluster, and save `inventory`. Raises CommandFailed."""
+    """Write the directory of a node that joins an existing cluster, and add it to the others. Raises CommandFailed."""
     files = _certificate(_authority(directory), inventory, name, lifetime)
-    files |= _config(inventory, name, _common_settings(directory, inventory))
-    try:
-        files |= {SECRET: read_keyring(directory / SECRET).encode(), CA: _read(directory / CA)}
-    except KeyringError as error:
-        raise CommandFailed(f"Cannot read the {error}") from None
+    files[CONFIG] = _config(_generated(inventory, name) | _common(_added_settings(directory, inventory)))
+    files |= {SECRET: _secret(directory), CA: _read(directory / CA)}
     with _new_directory(directory / name) as staging:
         _write_all(staging, files)
+    _update_addresses(directory, inventory, name)
+
+
+def move(directory: Path, inventory: Inventory, name: str, lifetime: timedelta) -> None:
+    """Give a node the certificate and the settings for its new address in `inventory`. Raises CommandFailed."""
+    if name not in _added_settings(directory, inventory):
+        raise CommandFailed(f"{directory / name / CONFIG} is missing. Copy it there from the node's machine.")
+    renew(directory, inventory, [name], lifetime)
+    _update_addresses(directory, inventory, name)
+
+
+def _update_addresses(directory: Path, inventory: Inventory, changed: str) -> None:
+    """Write the addresses of node `changed` to its own file, every node's peers and cluster.json."""
+    for name in inventory.nodes:
+        if (path := directory / name / CONFIG).exists():
+            generated = _generated(inventory, name)
+            _edit(path, {key: generated[key] for key in (ADDRESS_SETTINGS if name == changed else ["peers"])})
     _save(directory, inventory)
+
+
+def _edit(path: Path, changes: Settings) -> None:
+    """Change settings in a node's file. Its comments are kept unless those settings were reformatted by hand."""
+    wanted, lines = _read_settings(path) | changes, _read(path).decode().splitlines(keepends=True)
+    replacements = {key: f"{key} = {_toml(value)}\n" for key, value in changes.items()}
+    text = "".join(replacements.get(line.partition("=")[0].strip(), line) for line in lines)
+    write_private(path, text.encode() if _parse_settings(text) == wanted else _config(wanted))
 
 
 def renew(directory: Path, inventory: Inventory, names: Sequence[str], lifetime: timedelta) -> None:
@@ -168,21 +234,25 @@ def read_inventory(directory: Path) -> Inventory:
     return inventory
 
 
-def _config(inventory: Inventory, name: str, more: Mapping[str, object]) -> dict[str, bytes]:
+def _generated(inventory: Inventory, name: str) -> Settings:
     node = inventory.nodes[name]
-    settings: dict[str, object] = {"node_id": name, "data_dir": inventory.data_dir}
+    settings: Settings = {"node_id": name, "data_dir": inventory.data_dir}
     for setting, port in {"http": node.http_port, "raft": node.raft_port}.items():
         settings |= {setting: node.listen_address(port), f"advertise_{setting}": node.address(port)}
     settings |= {"auth": "tokens", "cluster_secret_file": SECRET}
     for prefix in ("tls", "raft_tls"):
         settings |= {f"{prefix}_cert": "node.pem", f"{prefix}_key": "node.key", f"{prefix}_ca": CA}
     settings["peers"] = {peer: entry.address(entry.raft_port) for peer, entry in inventory.nodes.items()}
+    return settings
+
+
+def _config(settings: Settings) -> bytes:
     lines = [
         "# Start this node with: horae serve --config horae.toml",
         "# Add --print-config to list all settings. Relative paths start at the directory of this file.",
-        *(f"{key} = {_toml(value)}" for key, value in {**settings, **more}.items()),
+        *(f"{key} = {_toml(value)}" for key, value in settings.items()),
     ]
-    return {CONFIG: "".join(f"{line}\n" for line in lines).encode()}
+    return "".join(f"{line}\n" for line in lines).encode()
 
 
 def _toml(value: object) -> str:
@@ -192,21 +262,42 @@ def _toml(value: object) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
-def _common_settings(directory: Path, inventory: Inventory) -> dict[str, object]:
-    """Return the settings that the administrator added, with the same value, to every member's file in `directory`."""
-    added: list[dict[str, object]] = []
+def _parse_settings(text: str) -> Settings:
+    return {key.replace("-", "_"): value for key, value in tomllib.loads(text).items()}
+
+
+def _read_settings(path: Path) -> Settings:
+    try:
+        return _parse_settings(_read(path).decode())
+    except ValueError as error:
+        raise CommandFailed(f"{path} is invalid: {error}") from None
+
+
+def _added_settings(directory: Path, inventory: Inventory) -> dict[str, Settings]:
+    """Return the settings that the administrator added, for each node that has a file in `directory`."""
+    added = {}
     for name in inventory.nodes:
-        path = directory / name / CONFIG
-        if path.exists():
-            try:
-                settings = tomllib.loads(_read(path).decode())
-            except ValueError as error:
-                raise CommandFailed(f"{path} is invalid: {error}") from None
-            generated = {*tomllib.loads(_config(inventory, name, {})[CONFIG].decode()), *FOUNDING_SETTINGS}
-            added.append({key: value for key, value in settings.items() if key.replace("-", "_") not in generated})
-    return {
-        key: value for one in added[:1] for key, value in one.items() if all(other.get(key) == value for other in added)
-    }
+        if (path := directory / name / CONFIG).exists():
+            generated = {*_generated(inventory, name), *FOUNDING_SETTINGS}
+            added[name] = {key: value for key, value in _read_settings(path).items() if key not in generated}
+    return added
+
+
+def _common(added: Mapping[str, Settings]) -> Settings:
+    """Return the settings that have the same value on every node."""
+    first = next(iter(added.values()), {})
+    return {key: value for key, value in first.items() if all(other.get(key) == value for other in added.values())}
+
+
+def _secret(directory: Path) -> bytes:
+    try:
+        return read_keyring(directory / SECRET).encode()
+    except KeyringError as error:
+        raise CommandFailed(f"Cannot read the {error}") from None
+
+
+def _new_authority() -> CertificateAuthority:
+    return CertificateAuthority.create(f"Horae CA {secrets.token_hex(4)}")
 
 
 def _certificate(

@@ -1,4 +1,4 @@
-"""`horae cluster init`, `init-node` and `renew-certs`. They only write files and contact no node."""
+"""`horae cluster init`, `init-node`, `move-node` and `renew-certs`. They only write files and contact no node."""
 
 from __future__ import annotations
 
@@ -9,10 +9,18 @@ from pathlib import Path
 import click
 
 from horae.cli.commands.context import NAME
-from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
+from horae.cli.support.contexts import (
+    Context,
+    contexts_path,
+    read_contexts,
+    replace_servers,
+    write_cluster_id,
+    write_contexts,
+)
 from horae.cli.support.options import Duration
 
 NODE_METAVAR = "NODE=HOST[:HTTP_PORT[:RAFT_PORT]]"
+COPY_PEERS = "Each other node's horae.toml has the new peers. Copy it to its machine; no restart is needed."
 
 directory_option = click.option(
     "--dir",
@@ -50,6 +58,13 @@ days_option = click.option(
 )
 @days_option
 @click.option("--name", default="horae", show_default=True, help="Name of the CLI context to create.")
+@click.option(
+    "--from",
+    "saved",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Directory of a cluster whose backup these nodes will restore. Its secret, CA, admin token and added settings "
+    "are kept.",
+)
 def init(
     members: tuple[str, ...],
     directory: Path,
@@ -57,6 +72,7 @@ def init(
     extra_hosts: tuple[str, ...],
     days: int,
     name: str,
+    saved: Path | None,
 ) -> None:
     """Write the files for a new cluster with TLS and token authentication.
 
@@ -71,7 +87,7 @@ def init(
       horae cluster init n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3 --data-dir /var/lib/horae/data
       horae cluster init n1=localhost n2=localhost n3=localhost --dir trial --name trial
     """
-    from horae.cli.cluster.directory import CA, TOKEN, Inventory, create_cluster, parse_host
+    from horae.cli.cluster.directory import CA, TOKEN, Inventory, create_cluster, create_successor, parse_host
     from raftlog.base.members import MEMBERS_MAX
 
     if len(members) > MEMBERS_MAX:
@@ -84,11 +100,19 @@ def init(
         raise click.UsageError(f"--name {name!r}: use 1 to 63 letters, digits, '_', '.' or '-'.")
     if name in contexts.known:
         raise click.UsageError(f"Context {name} exists. Choose another --name, or run `horae context remove {name}`.")
-    create_cluster(directory, inventory, timedelta(days=days))
+    if saved is None:
+        create_cluster(directory, inventory, timedelta(days=days))
+    else:
+        for warning in create_successor(directory, inventory, timedelta(days=days), saved):
+            click.echo(f"Warning: {warning}.", err=True)
     click.echo(f"Wrote {directory}. Keep it private: it has the CA key, the cluster secret and an admin token.\n")
-    click.echo("Copy each node's directory to its machine, and start all the nodes:")
+    restore = " run `horae cluster restore` there," if saved else ""
+    flag = " --bootstrap" if len(members) == 1 and not saved else ""
+    click.echo(f"Copy each node's directory to its machine,{restore} and start all the nodes:")
     for node, entry in inventory.nodes.items():
-        click.echo(f"  horae serve --config {directory / node / 'horae.toml'}    # on {entry.host}")
+        click.echo(f"  horae serve --config {directory / node / 'horae.toml'}{flag}    # on {entry.host}")
+    if flag:
+        click.echo("Pass --bootstrap only the first time, so that a lost disk does not start a second cluster.")
     context = Context(
         name=name,
         servers=inventory.urls,
@@ -97,6 +121,7 @@ def init(
     )
     current = contexts.current or name
     write_contexts(contexts_path(), replace(contexts, current=current, known={**contexts.known, name: context}))
+    write_cluster_id(name, "")
     select = "" if current == name else f"  horae context use {name}\n"
     click.echo(f"\nThen check the cluster from this machine:\n{select}  horae cluster status")
 
@@ -133,14 +158,38 @@ def init_node(node: str, replaces: str | None, directory: Path, days: int) -> No
     click.echo(f"Copy {directory / name} to {entry.host}, and start the node:")
     click.echo(f"  horae serve --config {directory / name / 'horae.toml'}")
     click.echo(f"Then make it a member:\n  horae cluster add {name} --raft {entry.address(entry.raft_port)}")
+    click.echo(COPY_PEERS)
+
+
+@click.command("move-node")
+@click.argument("node", metavar=NODE_METAVAR)
+@directory_option
+@days_option
+def move_node(node: str, directory: Path, days: int) -> None:
+    """Write the certificate and the settings for a node's new address.
+
+    The node keeps its data, its membership and, unless you give new ones, its ports. Your contexts get the new address.
+
+    \b
+    Example:
+      horae cluster move-node n3=10.0.0.5
+    """
+    from horae.cli.cluster.directory import move, read_inventory
+
+    inventory, name = read_inventory(directory), node.partition("=")[0]
+    former_urls = inventory.urls
+    if (former := inventory.nodes.pop(name, None)) is None:
+        raise click.UsageError(f"There is no node {name!r}; the nodes are {', '.join(inventory.nodes)}")
+    inventory.add(node, former.http_port, former.raft_port)
+    move(directory, inventory, name, timedelta(days=days))
+    _update_contexts(former_urls, inventory.urls)
+    click.echo(f"Stop {name}, copy {directory / name} to {inventory.nodes[name].host}, and start it with its data.")
+    click.echo(COPY_PEERS)
 
 
 def _update_contexts(former_urls: tuple[str, ...], urls: tuple[str, ...]) -> None:
-    """Point the CLI contexts that list exactly the former members to the new ones."""
-    contexts = read_contexts(contexts_path())
-    changed = {name: replace(one, servers=urls) for name, one in contexts.known.items() if one.servers == former_urls}
-    if changed:
-        write_contexts(contexts_path(), replace(contexts, known={**contexts.known, **changed}))
+    removed, added = [url for url in former_urls if url not in urls], [url for url in urls if url not in former_urls]
+    replace_servers(urls, removed=removed, added=added)
 
 
 @click.command("renew-certs")

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import CommandFailed, call, client_options
+from horae.cli.support.api import CommandFailed, call, client_options, optional
 from horae.cli.support.completers import complete_nodes
+from horae.cli.support.contexts import replace_servers
 from horae.cli.support.options import POSITIVE_DURATION
 from horae.cli.support.output import Json, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
@@ -52,7 +54,7 @@ def add(node: str, server: str, output: str | None, raft: str) -> None:
     Example:
       horae cluster add n4 --raft 10.0.0.4:7101
     """
-    show(call(server, lambda client: client.add_member(node, raft=raft)), output, _members)
+    _change_member(node, server, output, lambda client: client.add_member(node, raft=raft))
 
 
 @click.command()
@@ -62,13 +64,35 @@ def remove(node: str, server: str, output: str | None) -> None:
     """Remove a voting member from the cluster.
 
     NODE may be running or down. A leader transfers leadership first. A running node keeps executing jobs without a vote
-    until you stop it.
+    until you stop it. Its address is removed from your contexts.
 
     \b
     Example:
       horae cluster remove n3
     """
-    show(call(server, lambda client: client.remove_member(node)), output, _members)
+    _change_member(node, server, output, lambda client: client.remove_member(node))
+
+
+def _change_member(
+    node: str, server: str, output: str | None, change: Callable[[AsyncClient], Awaitable[Json]]
+) -> None:
+    """Add or remove a member, and do the same in the contexts that list the members."""
+
+    async def work(client: AsyncClient) -> tuple[dict[str, str], Json]:
+        status = await optional(client.cluster(consistency="local"))  # Afterwards, it may lack the node.
+        scheme, nodes = client.address.partition(":")[0], status["nodes"] if status else []
+        return {one["node"]: f"{scheme}://{one['http']}" for one in nodes if one["http"]}, await change(client)
+
+    urls, result = call(server, work)
+    show(result, output, _members)
+    members = [url for name, url in urls.items() if name in result["members"]]
+    try:
+        if urls.get(node) in members:
+            replace_servers(members, added=[urls[node]])
+        elif node in urls:
+            replace_servers(members, removed=[urls[node]])
+    except click.UsageError as error:
+        click.echo(f"Warning: the contexts were not updated: {error.message}", err=True)
 
 
 def _members(response: Json) -> str:

@@ -74,7 +74,8 @@ def _recovery(result: Json, *, paused: bool) -> str:
     steps = [
         "Make sure that no other node of the old cluster is running.",
         f"Start {node} {start}.",
-        "Start each other node with an empty data directory, and run `horae cluster add` for each member.",
+        "Run `horae context accept-cluster`, and restart the workers and applications.",
+        "Move the data directory of each other node away, start it, and run `horae cluster add` for each member.",
         *(["Run `horae cluster resume --dry-run`, then `horae cluster resume`. Until then, no job runs."] * paused),
     ]
     entries = plural(unapplied, "remaining log entry", "remaining log entries")

@@ -8,7 +8,8 @@ from dataclasses import replace
 import click
 
 from horae.cli.support.completers import complete_contexts
-from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
+from horae.cli.support.connection import selected_context_name
+from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_cluster_id, write_contexts
 from horae.cli.support.output import Json, output_option, show, table
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
@@ -105,7 +106,29 @@ def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_
         after = replace(after, ca_file=ca_file or None)
     current = name if not contexts.known else contexts.current
     write_contexts(path, replace(contexts, current=current, known={**contexts.known, name: after}))
+    if before is None or not set(addresses) & set(before.servers):
+        write_cluster_id(name, "")
     click.echo(f"context {name}: {', '.join(after.servers)}", err=True)
+
+
+@context.command("accept-cluster")
+@click.argument("name", required=False, shell_complete=complete_contexts)
+def accept_cluster(name: str | None) -> None:
+    """Let a context connect to a restored or recovered cluster.
+
+    A context remembers the ID of the first cluster that it reaches, and refuses any other. This command makes context
+    NAME, or the current one, forget that ID.
+
+    \b
+    Example:
+      horae context accept-cluster prod
+    """
+    contexts = read_contexts(contexts_path())
+    if (name := name or selected_context_name() or contexts.current) is None:
+        click.echo("no current context is set, so nothing was changed", err=True)
+        return
+    write_cluster_id(contexts.named(name).name, "")
+    click.echo(f"context {name} will remember the next cluster that it reaches", err=True)
 
 
 @context.command()
@@ -123,6 +146,7 @@ def remove(name: str) -> None:
     known = {item.name: item for item in contexts.known.values() if item.name != name}
     current = None if contexts.current == name else contexts.current
     write_contexts(path, replace(contexts, current=current, known=known))
+    write_cluster_id(name, "")
     click.echo(f"removed context {name}" + ("; no current context is set" if current is None else ""), err=True)
 
 

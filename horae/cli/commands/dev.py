@@ -73,6 +73,7 @@ def dev_options(directory: Path, http: str | None) -> dict[str, Any]:
         "shutdown_timeout": SHUTDOWN_TIMEOUT_S,
         "stop_attempts_on_exit": True,
         "bootstrap": not (directory / "n1").exists(),
+        "bootstrap_wait_s": 0,
     }
 
 

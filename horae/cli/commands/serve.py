@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 import click
+from click.core import ParameterSource
 
 from horae.cli.support.config_file import config_options, print_settings
 from horae.cli.support.execution_options import execution_options, grpc_option, smtp_option
@@ -103,8 +104,13 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
 @setting(
     "--bootstrap",
     is_flag=True,
-    help="Start a new cluster if all members in --peers are running with empty data directories. Otherwise it has no "
-    "effect, so it can stay set.",
+    help="Start a new cluster if all members in --peers are running with empty data directories. If --peers lists "
+    "only this node, pass it for the first start only; the configuration file cannot set it then.",
+)
+@setting(
+    "--bootstrap-wait-s",
+    type=Duration(click.IntRange(0, 600)),
+    help="Time for the members of an existing cluster to connect before --bootstrap starts a new one.",
 )
 @setting("--worker", is_flag=True, hidden=True, expose_value=False, callback=reject_worker)
 @setting(
@@ -247,6 +253,10 @@ def serve(print_config: bool, **options: Any) -> None:
       horae serve --config /etc/horae/horae.toml
       horae serve --config /etc/horae/horae.toml --slots 64 --print-config
     """
+    source = click.get_current_context().get_parameter_source("bootstrap")
+    if len(options["peers"]) == 1 and source is ParameterSource.DEFAULT_MAP:
+        # The file outlives the disk, and a node without peers cannot ask whether its cluster already exists.
+        options["bootstrap"] = False
     if not print_config:
         run(options)
     try:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -15,8 +16,10 @@ from horae.cli.support.connection import (
     current_servers,
     current_tls,
     current_token,
+    login_context,
     server_option,
 )
+from horae.cli.support.contexts import read_cluster_id, write_cluster_id
 from horae.cli.support.output import combined, output_option, sanitize
 from node.base.ulid import resembles_ulid
 
@@ -66,14 +69,14 @@ class ClusterUnavailable(click.ClickException):
 
 @asynccontextmanager
 async def connect(
-    server: str, token: str | None, tls: ssl.SSLContext | None, **options: Any
+    server: str, token: str | None, tls: ssl.SSLContext | None, cluster_id: str = "", **options: Any
 ) -> AsyncIterator[AsyncClient]:
     """Yield a client that tries each address once, because a person is waiting. Raises BadArgument."""
     from horae.cli.support.throttling import ThrottledPool
     from horae_sdk import AsyncClient, parse_addresses
 
     async with ThrottledPool(parse_addresses(server), tls) as transport:
-        yield AsyncClient(server, token=token or "", retry_s=0, transport=transport, **options)
+        yield AsyncClient(server, token=token or "", cluster_id=cluster_id, retry_s=0, transport=transport, **options)
 
 
 def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str | None = None) -> T:
@@ -83,14 +86,22 @@ def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str
     """
     import asyncio
 
-    from horae_sdk import BadArgument, ClientError, NoQuorum, Refused, Unreachable
+    from horae_sdk import BadArgument, ClientError, NoQuorum, Refused, Unreachable, WrongCluster
 
     token, token_origin = current_token() if token is None else (token, "the cluster secret file")
     tls = current_tls()
+    cluster_id = os.environ.get("HORAE_CLUSTER_ID", "").strip()
+    if context := None if cluster_id else login_context():
+        cluster_id = read_cluster_id(context.name)
 
     async def with_client() -> T:
-        async with connect(server, token, tls) as client:
-            return await work(client)
+        async with connect(server, token, tls, cluster_id) as client:
+            try:
+                return await work(client)
+            finally:
+                if context and client.cluster_id != cluster_id:
+                    with suppress(click.UsageError):  # The configuration directory may be read-only.
+                        write_cluster_id(context.name, client.cluster_id)
 
     try:
         return asyncio.run(with_client())
@@ -101,6 +112,10 @@ def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str
             raise CommandFailed(sanitize(error.detail)) from None
         message = f"{sanitize(error.detail)}\nRun `horae doctor` to find the cause."
         raise ClusterUnavailable(_with_outcome(message, error)) from None
+    except WrongCluster as error:
+        accept = f"run `horae context accept-cluster {context.name}`" if context else "update HORAE_CLUSTER_ID"
+        hint = f"If the cluster was restored, recovered or replaced, {accept}. Otherwise, run `horae doctor`."
+        raise CommandFailed(_with_outcome(f"{sanitize(error.detail)}\n{hint}", error)) from None
     except Refused as error:
         message = format_rejection(error)
         if token != "":

@@ -41,6 +41,12 @@ def choose_context(context: click.Context, parameter: click.Parameter, name: str
         context.meta[_FLAG] = (name, is_flag)
 
 
+def selected_context_name() -> str | None:
+    """Return the name from `horae --context` or HORAE_CONTEXT, if any."""
+    name: str | None = click.get_current_context().meta.get(_FLAG, (None, False))[0]
+    return name
+
+
 def choose_server(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
     """Return the comma-separated server addresses. Raises UsageError for an unknown context."""
     name, is_flag = context.meta.get(_FLAG, (None, False))

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import click
 
@@ -56,6 +58,24 @@ def contexts_path() -> Path:
     return (Path(home) if home else Path.home() / ".config") / "horae" / "contexts.toml"
 
 
+def read_cluster_id(name: str) -> str:
+    """Return the ID of the cluster that a context has connected to, or "" if it has not."""
+    with suppress(OSError, UnicodeDecodeError):
+        return _cluster_id_path(name).read_text().strip()
+    return ""
+
+
+def write_cluster_id(name: str, cluster_id: str) -> None:
+    """Store a context's cluster ID, or forget it if it is "". Raises UsageError."""
+    if cluster_id != read_cluster_id(name):
+        _write_private(_cluster_id_path(name), cluster_id)
+
+
+def _cluster_id_path(name: str) -> Path:
+    """Return a file of its own, because any command may write it, and must not undo a change to the contexts."""
+    return contexts_path().with_name("clusters") / f"{quote(name, safe='')}.id"
+
+
 def read_contexts(path: Path) -> Contexts:
     """Read the contexts file; a missing file counts as empty. Raises UsageError if it is invalid."""
     values = read_toml(path, str(path), missing_ok=True)
@@ -100,12 +120,28 @@ def write_contexts(path: Path, contexts: Contexts) -> None:
         lines.append(f"servers = [{', '.join(map(toml_scalar, context.servers))}]\n")
         files = ((key, getattr(context, key)) for key in TEXT_KEYS)
         lines += [f"{key} = {toml_scalar(file)}\n" for key, file in files if file is not None]
+    _write_private(path, "".join(lines))
+
+
+def replace_servers(members: Sequence[str], *, removed: Sequence[str] = (), added: Sequence[str] = ()) -> None:
+    """Update the contexts that list a cluster's nodes. `members` are their URLs after the change. Raises UsageError."""
+    contexts = read_contexts(contexts_path())
+    known = dict(contexts.known)
+    for name, context in known.items():
+        if ({*members, *removed} - {*added}).intersection(context.servers):
+            servers = dict.fromkeys(url for url in (*context.servers, *added) if url not in removed)
+            known[name] = replace(context, servers=tuple(servers or members or context.servers))
+    if known != contexts.known:
+        write_contexts(contexts_path(), replace(contexts, known=known))
+
+
+def _write_private(path: Path, text: str) -> None:
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         with os.fdopen(descriptor, "w") as file:
-            file.write("".join(lines))
+            file.write(text)
         temporary.replace(path)
     except OSError as error:
         raise click.UsageError(f"{path}: cannot write file: {error.strerror or error}") from None

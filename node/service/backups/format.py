@@ -28,6 +28,7 @@ import msgspec
 
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import Clock, rfc3339
+from node.base.config import StorageSettings
 from node.interface.errors import Overloaded
 from raftlog.base.interface import LogStatus
 from raftlog.offline import STORAGE_ERRORS
@@ -51,6 +52,7 @@ BACKUP_S_MAX = BACKUP_MS_MAX / 1000
 DIGEST_BYTES = 32
 CHUNKS_PER_COMMIT = 64
 STAGING_NAME = "db.restoring"
+_SCHEDULED_NAME = re.compile(r"horae-(?P<cluster>\w+)-(?P<time>\d{8}T\d{6}Z)\.backup")
 _LENGTH = struct.Struct(">I")
 
 
@@ -71,6 +73,8 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
     term: int
     created_at: str
     history: tuple[HistoryFile, ...] = ()
+    settings: dict[str, str | int] = {}
+    """Where the node kept backups, logs and history, as settings of `horae serve`. Empty in an offline backup."""
 
 
 ReadHistory = Callable[[BackupHeader, HistoryFile], Iterable[bytes]]
@@ -82,6 +86,15 @@ def history_folder_of(cluster_id: str) -> str:
     return f"horae-{re.sub('[^0-9A-Za-z]', '', cluster_id)}-history"
 
 
+def newest_backups(names: Iterable[str]) -> list[str]:
+    """Return the name of each cluster's newest scheduled backup, newest first."""
+    newest: dict[str, str] = {}
+    matches = filter(None, map(_SCHEDULED_NAME.fullmatch, names))
+    for match in sorted(matches, key=lambda match: match["time"], reverse=True):
+        newest.setdefault(match["cluster"], match[0])
+    return list(newest.values())
+
+
 def read_header(first_part: bytes) -> BackupHeader:
     """Return the header from the start of a backup. Raise BadBackup."""
     return read_backup(BytesIO(first_part))[0]
@@ -90,7 +103,8 @@ def read_header(first_part: bytes) -> BackupHeader:
 class Backups:
     """The backups that one node streams, one at a time."""
 
-    def __init__(self, *, clock: Clock) -> None:
+    def __init__(self, *, clock: Clock, settings: StorageSettings = ()) -> None:
+        self._settings = settings
         self._clock = clock
         self._in_progress = False
 
@@ -105,7 +119,7 @@ class Backups:
         snapshot = reader.open_snapshot()
         try:
             until_s = self._clock.monotonic() + BACKUP_S_MAX
-            for part in backup_parts(snapshot, status.cluster_id, status.term, self._clock.wall_ms()):
+            for part in backup_parts(snapshot, status.cluster_id, status.term, self._clock.wall_ms(), self._settings):
                 if self._clock.monotonic() > until_s:
                     raise TimeoutError(f"the backup took longer than {BACKUP_S_MAX:g} s")
                 yield part
@@ -115,7 +129,9 @@ class Backups:
             self._in_progress = False
 
 
-def backup_parts(snapshot: StateCopy, cluster_id: str, term: int, now_ms: int) -> Iterator[bytes]:
+def backup_parts(
+    snapshot: StateCopy, cluster_id: str, term: int, now_ms: int, settings: StorageSettings = ()
+) -> Iterator[bytes]:
     """Yield the backup file of a snapshot, in parts of about CHUNK_BYTES. Raise CorruptState."""
     header = BackupHeader(
         format=FORMAT_VERSION,
@@ -124,6 +140,7 @@ def backup_parts(snapshot: StateCopy, cluster_id: str, term: int, now_ms: int) -
         term=term,
         created_at=rfc3339(now_ms),
         history=tuple(snapshot.history_files()),
+        settings=dict(settings),
     )
     check = blake2b(digest_size=DIGEST_BYTES)
     for part in _parts(snapshot, header):

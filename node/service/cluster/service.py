@@ -74,11 +74,16 @@ class Cluster(BaseService):
         self._archive = archive
         self._set_draining = set_draining
         self._drain_worker = drain_worker
-        self._backups = Backups(clock=deps.clock)
+        self._backups = Backups(clock=deps.clock, settings=deps.storage_settings)
         self.ready = not_ready
         """Return None if this node reaches a quorum and is scheduling, otherwise the reason why not."""
         self.metrics_text = metrics_text
         """Return the Prometheus exposition and its content type."""
+
+    @property
+    def cluster_id(self) -> str:
+        """The ID of this node's cluster, or "" until a new node has found it."""
+        return self._log.status.cluster_id
 
     async def status(self, *, consistency: Consistency = "linearizable") -> ClusterView:
         """Return the cluster and its nodes."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from node.alerts.sender import AlertSender
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
+from node.base.config import StorageSettings
 from node.base.keyring import KeyStore
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
@@ -41,6 +42,7 @@ class Dependencies:
     random_bytes: Callable[[int], bytes]
     allow_link_local: bool
     """True if jobs may call link-local addresses."""
+    storage_settings: StorageSettings = ()
     backup_interval_s: int | None = None
     """None if this node takes no scheduled backups."""
 

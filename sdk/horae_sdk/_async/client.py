@@ -67,6 +67,7 @@ class AsyncClient:
         addresses: str | None = None,
         *,
         token: str | None = None,
+        cluster_id: str | None = None,
         tls: ssl.SSLContext | None = None,
         timeout_s: float = TIMEOUT_S,
         retry_s: float = RETRY_S,
@@ -77,6 +78,7 @@ class AsyncClient:
 
         `addresses` is a comma-separated list of node URLs (default: HORAE_URL, or a local node). `token` defaults to
         HORAE_TOKEN, and "" sends none. `tls` verifies https:// nodes (default: HORAE_CACERT, or the system's CAs).
+        Only nodes of `cluster_id` accept the requests (default: HORAE_CLUSTER_ID, or the cluster that responds first).
         `timeout_s` limits the wait for each response. After every address has failed, retries start for up to
         `retry_s` seconds from the call. `deadline_s` limits a request with all its tries, but not a stream.
         `transport` replaces the client's own connections, and the caller closes it.
@@ -93,6 +95,7 @@ class AsyncClient:
             retry_s=retry_s,
             deadline_s=deadline_s,
             token=token,
+            cluster_id=os.environ.get("HORAE_CLUSTER_ID", "").strip() if cluster_id is None else cluster_id,
             tls=tls,
             custom=transport,
         )
@@ -123,6 +126,11 @@ class AsyncClient:
     def address(self) -> str:
         """The base URL of the node that responded last."""
         return without_password(self._transport.addresses[0])
+
+    @property
+    def cluster_id(self) -> str:
+        """The ID of the cluster that this client uses, or "" while it is unknown."""
+        return self._transport.cluster_id
 
     # Jobs by name. The team defaults to the token's, or to "default".
 

@@ -16,6 +16,7 @@ from horae_sdk._failover import Timeouts, Tries, network_error
 from horae_sdk._requests import encode_headers
 from horae_sdk.errors import BadArgument, NotFound
 
+CLUSTER_ID_HEADER = "Horae-Cluster-Id"
 STREAM_SILENCE_S = 45.0
 """A stream that delivers nothing for this long, not even a heartbeat, counts as broken."""
 
@@ -31,10 +32,12 @@ class AsyncTransport:
         retry_s: float,
         deadline_s: float,
         token: str,
+        cluster_id: str,
         tls: ssl.SSLContext | None,
         custom: httpx.AsyncBaseTransport | None,
     ) -> None:
         self.addresses = tuple(addresses)
+        self.cluster_id = cluster_id
         self._timeout_s = timeout_s
         self._retry_s = retry_s
         self._deadline_s = deadline_s
@@ -139,6 +142,8 @@ class AsyncTransport:
         self, method: str, url: str, headers: Mapping[str, str], content: bytes | None, timeouts: Timeouts
     ) -> AsyncIterator[httpx.Response]:
         sent = self._headers | encode_headers(headers)
+        if self.cluster_id:
+            sent |= encode_headers({CLUSTER_ID_HEADER: self.cluster_id})
         try:
             request = httpx.Request(method, url, headers=sent, content=content, extensions={"timeout": timeouts})
         except httpx.InvalidURL as error:
@@ -147,4 +152,6 @@ class AsyncTransport:
             credentials = base64.b64encode(f"{request.url.username}:{request.url.password}".encode())
             request.headers.setdefault("Authorization", f"Basic {credentials.decode()}")
         async with aclosing(await self._pool.handle_async_request(request)) as opened:
+            if not self.cluster_id and opened.is_success:
+                self.cluster_id = opened.headers.get(CLUSTER_ID_HEADER, "")
             yield opened

@@ -16,6 +16,7 @@ from horae_sdk._requests import encode_headers
 from horae_sdk._sync.pool import Pool
 from horae_sdk.errors import BadArgument, NotFound
 
+CLUSTER_ID_HEADER = "Horae-Cluster-Id"
 STREAM_SILENCE_S = 45.0
 """A stream that delivers nothing for this long, not even a heartbeat, counts as broken."""
 
@@ -31,10 +32,12 @@ class Transport:
         retry_s: float,
         deadline_s: float,
         token: str,
+        cluster_id: str,
         tls: ssl.SSLContext | None,
         custom: httpx.BaseTransport | None,
     ) -> None:
         self.addresses = tuple(addresses)
+        self.cluster_id = cluster_id
         self._timeout_s = timeout_s
         self._retry_s = retry_s
         self._deadline_s = deadline_s
@@ -137,6 +140,8 @@ class Transport:
         self, method: str, url: str, headers: Mapping[str, str], content: bytes | None, timeouts: Timeouts
     ) -> Iterator[httpx.Response]:
         sent = self._headers | encode_headers(headers)
+        if self.cluster_id:
+            sent |= encode_headers({CLUSTER_ID_HEADER: self.cluster_id})
         try:
             request = httpx.Request(method, url, headers=sent, content=content, extensions={"timeout": timeouts})
         except httpx.InvalidURL as error:
@@ -145,4 +150,6 @@ class Transport:
             credentials = base64.b64encode(f"{request.url.username}:{request.url.password}".encode())
             request.headers.setdefault("Authorization", f"Basic {credentials.decode()}")
         with closing(self._pool.handle_request(request)) as opened:
+            if not self.cluster_id and opened.is_success:
+                self.cluster_id = opened.headers.get(CLUSTER_ID_HEADER, "")
             yield opened

@@ -84,7 +84,7 @@ class Supervisor:
         self._is_waiting = False
         """Whether a poll is open that may wait for work, so that results need a request of their own."""
         self._stops = 0
-        self._warned_s = -math.inf
+        self._warned_s: dict[type[ClientError], float] = {}
         self._changed = asyncio.Event()
         self._running: set[asyncio.Task[None]] = set()
         self._failure: BaseException | None = None
@@ -260,8 +260,8 @@ class Supervisor:
         return await in_daemon_thread(partial(self._client.poll_tasks, self._application, cast(PollRequest, body)))
 
     async def _back_off(self, error: ClientError, delay_s: float) -> None:
-        if time.monotonic() - self._warned_s > WARN_EVERY_S:
-            self._warned_s = time.monotonic()
+        if time.monotonic() - self._warned_s.get(type(error), -math.inf) > WARN_EVERY_S:
+            self._warned_s[type(error)] = time.monotonic()
             log.warning("A request to Horae failed and will be retried: %s", error)
         await asyncio.sleep(delay_s)
 

@@ -53,7 +53,8 @@ async def test_backup_runbook(tmp_path: Path) -> None:
             assert "is not empty" in await shell(f"! {restore}", BACKUP="horae.backup")
             for name, place in cluster.places.items():
                 shutil.rmtree(place.data_dir)
-                await shell(restore, name, BACKUP=f"s3://{BUCKET}/{files[-1]}")
+                restored = await shell(restore, name, BACKUP=f"s3://{BUCKET}/{files[-1]}" if name == "n1" else store)
+                assert files[-1] in restored and f'"backup_store":"{store}"' in restored.replace(" ", "")
             cluster.start(*cluster.places)
             await cluster.wait_ready(*cluster.places)
 
@@ -66,13 +67,6 @@ async def test_backup_runbook(tmp_path: Path) -> None:
             assert new["cluster_id"] in await next_backup(api)
             assert set(files) <= set(keys_in(endpoint, "")), "the old cluster's backups are kept"
             assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
-
-
-async def test_new_machines_get_the_saved_secret_file_and_token(tmp_path: Path) -> None:
-    script = f"set -e\nhorae cluster init n1=10.0.0.1 --dir saved\n{BLOCKS[-1]}"
-    await docs_shell.run(script, tmp_path, "", XDG_CONFIG_HOME=str(tmp_path / "config"))
-    for file in ("admin.token", "secret", "n1/secret", "n2/secret", "n3/secret"):
-        assert (tmp_path / "horae-restored" / file).read_bytes() == (tmp_path / "saved" / Path(file).name).read_bytes()
 
 
 async def next_backup(api: Api) -> str:

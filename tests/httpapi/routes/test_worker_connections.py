@@ -134,3 +134,16 @@ async def test_closing_a_channel_ends_only_its_own_connection(url: str, connecto
     await other.send(hello)
     assert b"welcome" in await other.receive()
     other.close()
+
+
+async def test_worker_stays_with_its_first_cluster_until_it_restarts(
+    member: Member, url: str, connector: WorkerConnector, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(type(member.api.cluster), "cluster_id", "first")
+    (await connector.connect(url)).close()
+    monkeypatch.setattr(type(member.api.cluster), "cluster_id", "second")
+    with pytest.raises(ChannelClosed, match="another cluster"):
+        await connector.connect(url)
+    restarted = WorkerConnector(member.token, tls=None)
+    (await restarted.connect(url)).close()
+    await restarted.close()

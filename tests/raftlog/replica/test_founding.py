@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
 from itertools import combinations
 from pathlib import Path
 
@@ -12,6 +14,7 @@ import pytest
 from raftlog.base.errors import MessageRejected
 from raftlog.base.interface import Role
 from raftlog.replica.founding import LOG_AFTER_S
+from raftlog.transport.link import BACKOFF_MAX_S, PASSIVE_DIAL_DELAY_S
 from tests.support.raftlog.bench import Bench
 
 
@@ -118,6 +121,39 @@ def test_surviving_worker_prevents_a_new_empty_cluster(new: Bench) -> None:
         new.connect(one, other)
     new.run(4)
     assert leaders(new) == [] and "w1 has the data" in new.nodes["n1"].status.waiting_reason
+
+
+@pytest.mark.parametrize("founders", [("n1",), ("n1", "n2")])
+def test_wiped_founders_rejoin_members_that_their_settings_do_not_list(
+    tmp_path: Path, founders: tuple[str, ...]
+) -> None:
+    with closing(Bench(tmp_path, 2 * len(founders) + 1, cluster_id="", started=())) as bench:
+        start(bench, *bench.members)
+        before = ids(bench)
+        wipe(bench, *founders)
+        bench.config = replace(bench.config, founding_wait_s=5)
+        for name in founders:
+            bench.start(name, peers=founders)
+        for one, other in combinations(founders, 2):
+            bench.connect(one, other)
+        bench.run(PASSIVE_DIAL_DELAY_S + BACKOFF_MAX_S)
+        start(bench)
+        assert ids(bench) == before and len(set(bench.digests().values())) == 1
+
+
+@pytest.mark.parametrize("meets_survivor", [True, False])
+def test_lone_node_founds_after_the_wait_unless_it_has_ever_met_a_survivor(new: Bench, meets_survivor: bool) -> None:
+    start(new, *new.members)
+    wipe(new, "n1", "n2")
+    new.run(4)
+    new.config = replace(new.config, founding_wait_s=5)
+    new.start("n1", peers=("n1",))
+    if meets_survivor:
+        new.connect("n1", "n3")
+    new.run(1)
+    new.crash("n3")
+    new.run(8)
+    assert leaders(new) == ([] if meets_survivor else ["n1"])
 
 
 def test_wiped_member_with_bootstrap_does_not_vote_before_it_has_caught_up(new: Bench) -> None:

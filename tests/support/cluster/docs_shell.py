@@ -27,6 +27,7 @@ async def run(script: str, folder: Path, url: str, **variables: str) -> str:
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
             "PYTHONPATH": str(ROOT),
             "HORAE_URL": url,
+            "XDG_CONFIG_HOME": str(folder / "config"),
             **variables,
         },
     )

@@ -37,6 +37,7 @@ class Node:
     def start(self, *more: str) -> subprocess.Popen[str]:
         place = NodePlace(root=self.directory, name="n1", http=self.http, raft=self.raft)
         command = [*HORAE, *place.serve_arguments([place], ensure_secret(self.directory / "secret")), "--bootstrap"]
+        command += ["--bootstrap-wait-s", "0"]
         process = subprocess.Popen([*command, *more], stderr=subprocess.PIPE, text=True, **child_options())
         self.started.append(process)
         return process

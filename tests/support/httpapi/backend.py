@@ -98,6 +98,10 @@ class NodeLog:
         self._raise_injected()
         return await self.shared.read_index(**options)
 
+    async def change_member(self, node: str, raft: str | None) -> None:
+        others = tuple(member for member in self.shared.members if member != node)
+        self.shared.members = others if raft is None else (*others, node)
+
     async def transfer_leadership(self, to: str | None = None, **options: Any) -> bool:
         self.leader = to or next(node for node in self.shared.members if node != self.node)
         return True

@@ -8,7 +8,7 @@
 {{- range until (int $values.replicas) }}
 {{- $_ := set $peers (printf "%s-%d" $name .) (printf "%s-%d.%s:7101" $name . (include "horae.domain" $)) }}
 {{- end }}
-{{- $settings := dict "http" "0.0.0.0:8101" "raft" "0.0.0.0:7101" "peers" $peers "bootstrap" true "auth" "tokens" }}
+{{- $settings := dict "http" "0.0.0.0:8101" "raft" "0.0.0.0:7101" "peers" $peers "auth" "tokens" }}
 {{- $_ := merge $settings (dict "data_dir" "/var/lib/horae/data" "cluster_secret_file" "/etc/horae/keys/secret") }}
 {{- if .Values.tls.enabled }}
 {{- $_ := merge $settings (dict "tls_cert" "tls/tls.crt" "tls_key" "tls/tls.key") }}
@@ -58,7 +58,8 @@ spec:
       containers:
         - name: horae
           {{- include "horae.container" . | nindent 10 }}
-          args: [serve, --config, /etc/horae/horae.toml]
+          # The peers always list every member, so --bootstrap has no effect while any of them has data or is down.
+          args: [serve, --config, /etc/horae/horae.toml{{ if dig "bootstrap" true $values.settings }}, --bootstrap{{ end }}]
           env:
             - name: HORAE_NODE_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -1,4 +1,4 @@
-"""`horae cluster init`, `init-node` and `renew-certs`."""
+"""`horae cluster init`, `init-node`, `move-node` and `renew-certs`."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from click.testing import CliRunner
 
 from horae.cli.main import main
 from horae.cli.support.contexts import contexts_path, read_contexts
+from node.base.keyring import read_keyring
 
 DIRECTORY = Path("horae-cluster")
 HOSTS = {"n1": "10.0.0.1", "n2": "node2.example.com", "n3": "fd00::3", "n5": "10.0.0.1"}
@@ -33,9 +34,9 @@ def cluster(*arguments: str, exit_code: int = 0) -> str:
     return result.output
 
 
-def settings(node: Path) -> dict[str, Any]:
+def settings(node: Path, *flags: str) -> dict[str, Any]:
     """Return a node's settings after `horae serve` has validated them."""
-    result = CliRunner().invoke(main, ["serve", "--config", str(node / "horae.toml"), "--print-config"])
+    result = CliRunner().invoke(main, ["serve", "--config", str(node / "horae.toml"), "--print-config", *flags])
     assert result.exit_code == 0, result.output
     return tomllib.loads(result.stdout)
 
@@ -175,3 +176,60 @@ def test_renewal_replaces_only_the_certificate_and_key() -> None:
     handshake("n1", "n2", HOSTS["n2"])
     (DIRECTORY / "ca.key").write_bytes((DIRECTORY / "n1" / "node.key").read_bytes())
     assert "does not match" in cluster("renew-certs", exit_code=1)
+
+
+def append(name: str, text: str) -> None:
+    with (DIRECTORY / name / "horae.toml").open("a") as file:
+        file.write(text)
+
+
+@pytest.mark.parametrize("line", ["", "bootstrap = true\n"], ids=["current", "written by 0.5.0"])
+def test_file_of_a_lone_node_cannot_bootstrap(line: str) -> None:
+    assert "horae.toml --bootstrap" in cluster("init", "n1=10.0.0.1")
+    append("n1", line)
+    assert not settings(DIRECTORY / "n1")["bootstrap"]
+    assert settings(DIRECTORY / "n1", "--bootstrap")["bootstrap"]
+    cluster("init-node", "n2=10.0.0.2")
+    assert list(settings(DIRECTORY / "n1")["peers"]) == ["n1", "n2"]
+
+
+def test_moved_node_gets_a_certificate_and_keeps_its_ports_and_settings() -> None:
+    cluster(*INIT)
+    append("n2", "# for reports\nallow_commands = true\n")
+    by_hand = DIRECTORY / "n3" / "horae.toml"
+    by_hand.write_text(by_hand.read_text().replace("peers =", "# peers =") + '[peers]\nn3 = "[fd00::3]:7101"\n')
+    before = contents()
+    for invalid in ("n9=10.0.0.9", "n2", "n2=10.0.0.1:8101"):
+        cluster("move-node", invalid, exit_code=2)
+    assert contents() == before
+    cluster("move-node", "n2=10.0.0.9")
+    handshake("n1", "n2", "10.0.0.9")
+    n2 = settings(DIRECTORY / "n2")
+    assert (n2["http"], n2["advertise_raft"], n2["allow_commands"]) == ("10.0.0.9:443", "10.0.0.9:7000", True)
+    assert "# for reports" in (DIRECTORY / "n2" / "horae.toml").read_text()
+    assert {settings(DIRECTORY / name)["peers"]["n2"] for name in HOSTS} == {"10.0.0.9:7000"}
+    servers = read_contexts(contexts_path()).known["horae"].servers
+    assert len(servers) == len(HOSTS) and "https://10.0.0.9:443" in servers
+
+
+def test_nodes_for_a_restore_keep_the_keys_and_settings_and_cannot_bootstrap() -> None:
+    cluster(*INIT, "--san", "horae.example.com")
+    for name in HOSTS:
+        append(name, f'backup_store = "s3://backups"\nlog-store = "s3://logs"\ntags = {{ rack = "{name}" }}\n')
+    saved = DIRECTORY.rename("saved")
+    assert "tags" in cluster("init", "n1=10.0.1.1", "m2=10.0.1.2", "--from", "saved", "--name", "restored")
+    for file in ("admin.token", "ca.pem", "secret", "m2/secret"):
+        assert (DIRECTORY / file).read_bytes() == (saved / Path(file).name).read_bytes()
+    for name, tags in {"n1": {"rack": "n1"}, "m2": {}}.items():
+        found = settings(DIRECTORY / name)
+        assert (found["backup_store"], found["log_store"], found["tags"]) == ("s3://backups", "s3://logs", tags)
+        assert not found["bootstrap"] and "first_token_digest" not in found
+    handshake("n1", "m2", "horae.example.com")
+
+
+def test_restore_needs_only_the_secret_and_warns_of_the_rest(tmp_path: Path) -> None:
+    cluster(*INIT, "--from", ".", exit_code=1)
+    (tmp_path / "secret").write_text("0123456789abcdef")
+    output = cluster(*INIT, "--from", ".")
+    assert all(lost in output for lost in ("backup_store", "ca.key", "admin.token"))
+    assert read_keyring(DIRECTORY / "n1" / "secret") == read_keyring(tmp_path / "secret")

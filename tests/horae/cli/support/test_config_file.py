@@ -28,6 +28,7 @@ public_url = "https://example.com/horae"
 smtp_url = "mailto://mail.example.com?from=horae@example.com"
 trusted_proxies = "10.0.0.0/8"
 bootstrap = true
+bootstrap_wait_s = 10
 hold_cluster_version = true
 insecure = true
 tls_cert = "/cert.pem"

@@ -1,0 +1,96 @@
+"""The CLI and the SDK stay with one cluster, and a context follows its members."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from horae.cli.main import main
+from horae.cli.support.contexts import contexts_path, read_contexts
+from horae_sdk import Client, NoQuorum, WrongCluster
+from tests.support.httpapi.threaded import Server, serve_in_thread
+
+JOB: Any = {"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}}
+CREATE = ("job", "create", "--name", "beat", "--schedule", "@every 5s", "--noop")
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    with serve_in_thread() as server:
+        enter(server, "first")
+        yield server
+
+
+def enter(node: Server, cluster_id: str) -> None:
+    node.backend.log.status_changes["cluster_id"] = cluster_id
+
+
+def run(*arguments: str, exit_code: int = 0, **environment: str) -> str:
+    result = CliRunner(env=environment).invoke(main, arguments, catch_exceptions=False)
+    assert result.exit_code == exit_code, result.output
+    return result.output
+
+
+def job_count(node: Server) -> int:
+    with Client(node.address) as client:
+        return len(client.jobs()["items"])
+
+
+@pytest.mark.parametrize(("cluster_id", "error"), [("second", WrongCluster), ("", NoQuorum)])
+def test_client_writes_nothing_to_a_node_that_left_its_cluster(node: Server, cluster_id: str, error: Any) -> None:
+    with Client(node.address, retry_s=0) as client:
+        client.jobs()
+        enter(node, cluster_id)
+        with pytest.raises(error) as raised:
+            client.create_job(JOB)
+    assert raised.value.definite and job_count(node) == 0
+
+
+def test_client_fails_over_to_its_own_cluster(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    with serve_in_thread() as other:
+        enter(other, "second")
+        monkeypatch.setenv("HORAE_CLUSTER_ID", "first")
+        with Client(f"{other.address},{node.address}") as client:
+            client.create_job(JOB)
+        monkeypatch.delenv("HORAE_CLUSTER_ID")
+        assert (job_count(node), job_count(other)) == (1, 0)
+
+
+def test_context_refuses_another_cluster_until_it_is_accepted(node: Server) -> None:
+    run("context", "set", "prod", "--server", node.address)
+    run("job", "list")
+    enter(node, "second")
+    assert "horae context accept-cluster prod" in run(*CREATE, exit_code=1)
+    run(*CREATE, "--server", node.address, exit_code=1)
+    run("job", "list", HORAE_CLUSTER_ID="second")
+    assert job_count(node) == 0
+    run("context", "accept-cluster")
+    run(*CREATE)
+    enter(node, "first")
+    run("job", "list", exit_code=1)
+
+
+def test_context_works_if_its_cluster_id_cannot_be_stored(node: Server) -> None:
+    run("context", "set", "prod", "--server", node.address)
+    contexts_path().with_name("clusters").touch()
+    run(*CREATE)
+
+
+def test_contexts_that_list_the_members_follow_removals_and_additions(node: Server) -> None:
+    def servers() -> list[tuple[str, ...]]:
+        return [context.servers for context in read_contexts(contexts_path()).known.values()]
+
+    n1, n2, balancer = node.address, "http://127.0.0.2:1", "http://127.0.0.3:1"
+    node.backend.open_session(n1.removeprefix("http://"))
+    node.backend.add_peer("n2").open_session(n2.removeprefix("http://"))
+    for name, listed in {"all": f"{n1},{n2}", "one": n2, "balanced": balancer}.items():
+        run("context", "set", name, "--server", listed)
+    run("cluster", "remove", "n2")
+    assert servers() == [(n1,), (n1,), (balancer,)]
+    run("cluster", "add", "n2", "--raft", "127.0.0.1:7101")
+    assert servers() == [(n1, n2), (n1, n2), (balancer,)]
