@@ -34,6 +34,7 @@ from chaos.workload.requests import NodeUnreachable
 from chaos.workload.tasks import TASK_WORKERS
 from executor.base.helper_process import module_command
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
+from node.base.worker_protocol import CLUSTER_ID_HEADER
 from node.interface.errors import HoraeError
 from node.launcher.cluster import loopback_places
 from node.launcher.ports import PortBlock
@@ -201,7 +202,7 @@ class LiveCluster:
         if SYNC_KINDS.intersection(self._plan.nemeses):
             command = [*slow_syncs.WRAPPER, *command]
             environment = {**environment, slow_syncs.DELAY_FILE_VARIABLE: str(self.sync_delay_file(name))}
-        node = LiveNode(place, command, first_flags=["--bootstrap"], environment=environment, enter=enter, now=self.now)
+        node = LiveNode(place, [*command, "--bootstrap"], environment=environment, enter=enter, now=self.now)
         self.nodes[name] = node
         self.replicas[name] = Replica(name, place.data_dir)
         self._stack.callback(self.replicas[name].close)
@@ -324,6 +325,19 @@ class LiveCluster:
         """True if all nodes respond and report the same leader."""
         named = {None if status is None else status["leader"] for status in self._statuses.values()}
         return len(self._statuses) == len(self.nodes) and len(named) == 1 and None not in named
+
+    async def cluster_ids(self) -> set[str]:
+        """Return the cluster IDs of the nodes that respond. This needs no token, which another cluster would reject."""
+        assert self._session is not None
+        found = set()
+        for node in self.nodes.values():
+            with suppress(aiohttp.ClientError, TimeoutError):
+                async with (
+                    asyncio.timeout(STATUS_TIMEOUT_S),
+                    self._session.get(f"{node.place.url}/healthz") as response,
+                ):
+                    found.add(response.headers.get(CLUSTER_ID_HEADER, ""))
+        return found - {""}
 
     def applied(self, name: str) -> int:
         """Return the applied index on the node's disk, or 0 if it has no state."""

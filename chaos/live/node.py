@@ -32,14 +32,13 @@ class Exit:
 
 
 class LiveNode(NodeProcess):
-    """A node process and its supervisor. Only the first start of `command` gets `first_flags`."""
+    """A node process and its supervisor."""
 
     def __init__(
         self,
         place: NodePlace,
         command: Sequence[str],
         *,
-        first_flags: Sequence[str] = (),
         environment: Mapping[str, str],
         enter: Callable[[], None] | None,
         now: Callable[[], float],
@@ -51,8 +50,9 @@ class LiveNode(NodeProcess):
         """Set while the supervisor should keep the node running."""
         self.build: Mapping[str, str] = {}
         """Environment variables that select another build from the next start on."""
+        self.next_flags: Sequence[str] = ()
+        """Flags that only the next start adds to the command."""
         self._command = command
-        self._first_flags = first_flags
         self._environment = environment
         self._now = now
         self._supervisor: asyncio.Task[None] | None = None
@@ -136,7 +136,7 @@ class LiveNode(NodeProcess):
         down_s: float | None = None
         while True:
             await self.wanted.wait()
-            flags = self._first_flags if self.popen is None else ()
+            flags, self.next_flags = self.next_flags, ()
             self.start([*self._command, *flags], {**self._environment, **self.build})
             if down_s is not None:
                 self.outages.append(Outage(node=self.name, from_s=down_s, until_s=self._now(), kind="down"))

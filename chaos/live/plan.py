@@ -157,6 +157,7 @@ class PlannedFault:
     `corrupt`: truncate the data file instead of flipping bits. `pause-cluster`: kill nodes during the pause.
     `kill-worker`: use SIGTERM. `partition-worker`: cut only the link to its member. `slow-disks`: slow every member,
     whatever the role. `absent-tagged`: use SIGTERM. `power-cut`: cut again while the nodes recover.
+    `wipe`: restart the node without peers.
     """
 
 

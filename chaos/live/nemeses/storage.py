@@ -45,6 +45,9 @@ class OfflineCommandFailed(Exception):
 async def wipe(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Wipe a node's disk and restart it under the same ID.
 
+    If the fault's `variant` is set, the node starts like the founder of a one-node cluster that has grown since: it may
+    bootstrap, and knows no peer. It must rejoin instead of founding a second cluster.
+
     No other fault starts until it has caught up, because the cluster lacks a vote and a replica until then.
     """
     node = rng.choice(list(cluster.nodes.values()))
@@ -52,9 +55,13 @@ async def wipe(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) 
     target = cluster.applied_max()
     async with kept_down(node):
         cluster.wipe(node.name)
+        if planned.variant:
+            node.next_flags = ["--peers", f"{node.name}={node.place.raft}"]
     if await _wait_rebuilt(cluster, node, target) and not await cluster.wait_archive(node.name, REJOIN_S):
         cluster.errors.append(f"{node.name} was wiped and had not fetched the history files after {REJOIN_S:g} s")
-    yield f"{node.name}"
+    if len(found := await cluster.cluster_ids()) > 1:
+        cluster.errors.append(f"{node.name} was wiped and founded a second cluster: {', '.join(sorted(found))}")
+    yield f"{node.name}{' as a lone founder' if planned.variant else ''}"
 
 
 @asynccontextmanager
@@ -199,7 +206,7 @@ def slow_member(
 
 @asynccontextmanager
 async def lose_majority(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
-    """Kill every node, destroy all disks but one, recover from it, and add the other members back.
+    """Kill every node and worker, destroy all disks but one, recover from it, and add the other members back.
 
     The survivor is the node with the most up-to-date log. It has every acknowledged write, so no guarantee is relaxed.
     It may lack a history file that only the others had, so their files are salvaged, as the runbook describes.
@@ -210,7 +217,7 @@ async def lose_majority(cluster: LiveCluster, planned: PlannedFault, rng: random
 
 async def _recover(cluster: LiveCluster) -> str:
     nodes = list(cluster.nodes.values())
-    async with kept_down(*nodes):
+    async with kept_down(*nodes, *cluster.workers.values(), *cluster.task_workers.values()):
         positions = await asyncio.gather(*(_offline(node, "recover", "--dry-run") for node in nodes))
         survivor = cluster.nodes[max(positions, key=lambda found: (found["last_term"], found["last_index"]))["node"]]
         cluster.poll_logs()

@@ -30,9 +30,7 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 def node_of(root: Path, source: str) -> LiveNode:
     place, command = NodePlace(root=root, name="n1"), [sys.executable, "-c", source]
-    return LiveNode(
-        place, command, first_flags=["--bootstrap"], environment={}, enter=None, now=SystemClock().monotonic
-    )
+    return LiveNode(place, command, environment={}, enter=None, now=SystemClock().monotonic)
 
 
 async def until(holds: Callable[[], bool]) -> None:
@@ -60,6 +58,7 @@ def status_of(pid: int) -> str:
 
 @pytest.mark.slow
 async def test_killed_node_restarts_and_records_an_outage(node: LiveNode) -> None:
+    node.next_flags = ["--bootstrap"]
     node.up()
     first = await pid_of(node)
     assert words_of(first)[-1] == "--bootstrap"
