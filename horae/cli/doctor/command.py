@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, CommandFailed, client_options, connect
-from horae.cli.support.connection import current_tls, current_token
+from horae.cli.support.connection import current_cluster_id, current_tls, current_token
 from horae.cli.support.findings import describe_findings, read_verdict
 from horae.cli.support.output import Json, show
 from node.interface.explanations import Finding, error, warning
@@ -29,8 +29,8 @@ STRAGGLERS_S = 2.0
 EXIT_WARNING = 4
 HUNG_HINT = "The node is overloaded, paused, cut off or waiting for its disk. Check its machine and its log."
 TWO_CLUSTERS = (
-    "Check --server. Before you stop or erase any node, take a backup from each cluster, and compare their "
-    "`horae job list`: the newer cluster may be the empty one."
+    "After a restore or recovery, run `horae context accept-cluster`. Before you stop or erase any node, take a "
+    "backup from each cluster: the newer one may be empty. See docs/runbooks/recover.md#two-clusters."
 )
 NO_QUORUM_HINT = (
     "Start any member that is down. To inspect a node that was restarted without a quorum, set HORAE_TOKEN to the "
@@ -110,9 +110,15 @@ async def _collect(server: str, jobs_max: int) -> tuple[list[Json], bool]:
     report = warning if verdicts else error
     outside = [report("server_unavailable", f"{name}: {cause}", remedy) for name, (cause, remedy) in failures.items()]
     usable = [address for address, verdict in verdicts.items() if verdict["quorum"]]
-    if len({verdict["cluster_id"] for verdict in verdicts.values()} - {""}) > 1:
+    expected = current_cluster_id()[0]
+    if len({expected, *(verdict["cluster_id"] for verdict in verdicts.values())} - {""}) > 1:
         listed = ", ".join(f"{address} to {one['cluster_id'] or 'none'}" for address, one in sorted(verdicts.items()))
-        outside.append(error("different_clusters", f"The nodes belong to different clusters: {listed}.", TWO_CLUSTERS))
+        summary = (
+            f"Not every node belongs to the expected cluster {expected}"
+            if expected
+            else "The nodes belong to different clusters"
+        )
+        outside.append(error("different_clusters", f"{summary}: {listed}.", TWO_CLUSTERS))
     elif usable:
         async with open_client(",".join(usable)) as client:
             with suppress(ClientError):  # for example, with a team's token

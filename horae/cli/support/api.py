@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
@@ -13,13 +12,13 @@ import click
 from horae.cli.support.connection import (
     DEFAULT_ORIGIN,
     LOGIN_ORIGIN,
+    current_cluster_id,
     current_servers,
     current_tls,
     current_token,
-    login_context,
     server_option,
 )
-from horae.cli.support.contexts import read_cluster_id, write_cluster_id
+from horae.cli.support.contexts import write_cluster_id
 from horae.cli.support.output import combined, output_option, sanitize
 from node.base.ulid import resembles_ulid
 
@@ -90,9 +89,7 @@ def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str
 
     token, token_origin = current_token() if token is None else (token, "the cluster secret file")
     tls = current_tls()
-    cluster_id = os.environ.get("HORAE_CLUSTER_ID", "").strip()
-    if context := None if cluster_id else login_context():
-        cluster_id = read_cluster_id(context.name)
+    cluster_id, context = current_cluster_id()
 
     async def with_client() -> T:
         async with connect(server, token, tls, cluster_id) as client:

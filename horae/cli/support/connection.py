@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 from click.core import ParameterSource
 
-from horae.cli.support.contexts import Context, contexts_path, read_contexts
+from horae.cli.support.contexts import Context, contexts_path, read_cluster_id, read_contexts
 
 if TYPE_CHECKING:
     import ssl
@@ -84,6 +84,14 @@ def login_context() -> Context | None:
         return choice.context or read_contexts(contexts_path()).serving(choice.servers)
     except click.UsageError:
         return None  # --server must work while the contexts file is invalid.
+
+
+def current_cluster_id() -> tuple[str, Context | None]:
+    """Return the ID of the expected cluster, or "" for any, and the context that remembers it."""
+    if cluster_id := os.environ.get("HORAE_CLUSTER_ID", "").strip():
+        return cluster_id, None
+    context = login_context()
+    return read_cluster_id(context.name) if context else "", context
 
 
 def current_token() -> tuple[str | None, str]:

@@ -69,6 +69,7 @@ def test_context_refuses_another_cluster_until_it_is_accepted(node: Server) -> N
     run(*CREATE, "--server", node.address, exit_code=1)
     run("job", "list", HORAE_CLUSTER_ID="second")
     assert job_count(node) == 0
+    assert "different_clusters" in run("doctor", exit_code=1)
     run("context", "accept-cluster")
     run(*CREATE)
     enter(node, "first")
