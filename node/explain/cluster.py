@@ -29,7 +29,7 @@ def check_cluster(view: ClusterView, reports: Mapping[str, Report], clocks_ms: M
         yield from _node(node)
     yield from _integrity(view)
     yield from _clocks(view, clocks_ms)
-    yield from _configuration(view, reports)
+    yield from _configuration(view, reports, {*reports, *clocks_ms})
     if unavailable := view.workers.live - view.workers.available:
         message = f"Workers that are draining, unresponsive or clock-skewed: {unavailable} of {view.workers.live}."
         yield warning("workers_unavailable", message, "See their state in `horae cluster workers`.")
@@ -112,7 +112,7 @@ def _clocks(view: ClusterView, clocks_ms: Mapping[str, int]) -> Iterator[Finding
             yield report("clock_skew", message, "Fix time synchronization (docs/runbooks/clocks.md).", node)
 
 
-def _configuration(view: ClusterView, reports: Mapping[str, Report]) -> Iterator[Finding]:
+def _configuration(view: ClusterView, reports: Mapping[str, Report], heard: set[str]) -> Iterator[Finding]:
     nodes = [node for node in view.nodes if node.version and (node.live or node.role in VOTERS)]
     live = [node for node in nodes if node.live]
     remedy = "Finish the upgrade (docs/runbooks/upgrade.md)."
@@ -131,7 +131,7 @@ def _configuration(view: ClusterView, reports: Mapping[str, Report]) -> Iterator
         "tzdata": [(node.node, view.tzdata_by_node[node.node]) for node in live],
     }
     for name in {name for report in reports.values() for name in report.settings if not releases}:
-        settings[name] = [(node.node, reports.get(node.node, Report()).settings.get(name, "unset")) for node in live]
+        settings[name] = [(node, reports.get(node, Report()).settings.get(name, "unset")) for node in sorted(heard)]
     for name, values in settings.items():
         if listed := _differences(values):
             remedy = f"Give every member the same {name}, and restart them one at a time."

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from itertools import groupby, islice
 
 from executor.base import watchdog
@@ -26,6 +27,8 @@ from node.telemetry.metrics import findings_text
 from raftlog.base.errors import LogError
 
 CONFIRM_TIMEOUT_S = 0.5
+MEASURE_EVERY_S = 60
+"""Interval between the costly measurements, which read every table's size and a file."""
 ALIKE_MAX = 5
 """Findings with the same code, node and team. One team cannot flood the list."""
 
@@ -49,6 +52,7 @@ class Diagnosis(BaseService):
         self.conditions = conditions
         self._cluster, self._probe, self._skews = cluster, probe, skews
         self._archive_status, self._executors_down = archive_status, executors_down
+        self._measure = lru_cache(1)(lambda period: (deps.reads.reader.space(), updated_tzdata_version()))
         node = deps.identity.node
         conditions.add(self._check_member)
         lost = warning("run_logs_lost", f"Node {node} recently failed to write run logs.", "Check its disk.", node)
@@ -84,12 +88,13 @@ class Diagnosis(BaseService):
 
     def _check_member(self) -> Iterator[Finding]:
         status, reader = self._deps.log.status, self._reads.reader
+        space, tzdata = self._measure(self._clock.monotonic() // MEASURE_EVERY_S)
         yield from member.check_raft(status, self._probe, self._cluster.ready())
-        yield from member.check_storage(status, reader.space(), self._archive_status())
+        yield from member.check_storage(status, space, self._archive_status())
         with reader.read_view() as view:
             backups, missing = view.backup_status(), self._deps.keys.missing(view.secrets_by_key())
         secrets = sum(missing.values()) if self._probe.is_current else 0
-        yield from member.check_installation(status.node, secrets, self._executors_down, updated_tzdata_version())
+        yield from member.check_installation(status.node, secrets, self._executors_down, tzdata)
         if self._deps.backup_interval_s and self._probe.is_current:
             yield from member.check_backups(backups, self._deps.backup_interval_s, self._clock.wall_ms())
 

@@ -87,7 +87,8 @@ async def health(api: TestClient, backend: Backend) -> tuple[str | None, float]:
     """Return the provider's problem in the findings, and its metric."""
     viewer = await backend.sign_in({"*": "viewer"})
     found = (await (await api.get("/v1/cluster/findings", headers=viewer)).json())["findings"]
-    problem = next((one["message"] for one in found if one["code"] == "sso_unavailable"), None)
+    problem = api.app[SIGN_ON].providers[0].problem
+    assert problem is None or any(one["code"] == "sso_unavailable" and problem in one["message"] for one in found)
     lines = (await (await api.get("/metrics", headers=viewer)).text()).splitlines()
     return problem, next(float(one.split()[1]) for one in lines if one.startswith("horae_sso_provider_up"))
 

@@ -17,6 +17,7 @@ from node.explain.cluster import check_cluster
 from node.interface.cluster import ArchiveStatus
 from node.interface.explanations import ClusterCode
 from node.interface.responses import NodeKeysResponse
+from node.session.heartbeats import Report
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from statemachine.model.records import Alarm, BackupStatus, DiskUsage
 from statemachine.model.timekeeping import ClockJump
@@ -74,6 +75,7 @@ async def test_faults_in_the_status(backend: Backend) -> None:
         nodes = [view.nodes[0], msgspec.structs.replace(view.nodes[1], **of_n2)]
         found = list(check_cluster(replace(view, nodes=nodes, **of_cluster), {}, {"n1": 0}))
         assert brief(found) == expected and ALARM["reason"] not in str(found)
+    assert not brief(check_cluster(view, {"n1": Report(settings={"a": "b"})}, {"n1": 0})), "n2 is only silent"
     for skew_ms, expected in ((400, ""), (1000, "warning clock_skew n2"), (-30_000, "error clock_skew n2")):
         assert brief(check_cluster(view, {}, {"n1": 0, "n2": skew_ms, "n3": 0})) == expected
 
