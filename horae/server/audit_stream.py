@@ -184,7 +184,7 @@ class AuditStream:
             os.close(file)
 
     def _write_to_node_log(self) -> None:
-        """Write to standard error without holding the logging lock or filling a pipe: either would block the loop."""
+        """Write to standard error directly, because logging may drop lines. Leave room in a pipe for the node's log."""
         log = sys.stderr.fileno()
         while self._unwritten:
             while _backlog_bytes(log) > PIPE_BACKLOG_BYTES_MAX:

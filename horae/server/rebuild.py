@@ -92,6 +92,8 @@ class DamageHandler:
             watchdog.stop_timer()
             _close_all_on_exec()
             open_files.set_limit(open_files.original_limit())
+            for handler in logging.getLogger().handlers:
+                handler.flush()
             os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], self._environment)
 
     def _kill_raft_process(self) -> None:

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import logging
-import sys
 from datetime import UTC, datetime
 
 import msgspec
 
+from node.telemetry.log_writer import LogWriter
+
+STDERR = 2
 TEXT_FORMAT = "%(asctime)s %(levelname)-7s %(node)s %(name)s: %(message)s"
 
 
 def set_up_logging(*, node: str, level: str, log_format: str) -> None:
     """Configure the root logger of this process; `log_format` is 'text' or 'json'."""
-    handler = logging.StreamHandler(sys.stderr)
+    handler = LogWriter(STDERR)
     text = logging.Formatter(TEXT_FORMAT, defaults={"node": node})
     handler.setFormatter(_JsonFormatter(node) if log_format == "json" else text)
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
+    logging.captureWarnings(True)
 
 
 _STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "node", "taskName"}

@@ -27,6 +27,7 @@ from node.policy.pending_reasons import unavailable_destinations, unplaceable
 from node.runlogs.store import RunLogStats
 from node.session.alarms import current_alarms
 from node.telemetry.applications import application_gauges
+from node.telemetry.log_writer import log_writers
 from raftlog.base.interface import LogStatus, Role
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.health import HEALTHS
@@ -150,6 +151,8 @@ class Metrics(AttemptMetrics):
         yield from super().collect()
         text = "Maximum event loop lag on this node over the last 15 to 30 seconds."
         yield GaugeMetricFamily("horae_loop_lag_seconds", text, value=self.loop_lag_s())
+        text = "Log lines that this process dropped because its standard error was blocked."
+        yield CounterMetricFamily("horae_log_lines_dropped", text, value=sum(one.dropped for one in log_writers()))
         text = "Maximum age of the replicated state from which this node reports. +Inf until it first reaches a quorum."
         yield GaugeMetricFamily("horae_state_stale_seconds", text, value=self.stale_s())
         text = "Times that this node deferred a job's tick, because the cluster is overloaded and an earlier run waits."

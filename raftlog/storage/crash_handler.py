@@ -71,6 +71,7 @@ def on_database_crash(data_dir: Path, on_damage: Callable[[str], object]) -> Non
         except OSError as error:
             logger.critical("cannot handle a crash: %s", error)
         finally:
+            logging.shutdown()
             signal.raise_signal(number)
 
     _installed.append(_SignalAction(handler=_Handler(handle), flags=_FLAGS))

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from node.telemetry.log_format import set_up_logging
+from node.telemetry.log_writer import log_writers
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget, NoopTarget
@@ -21,39 +22,48 @@ LEVELS = frozenset({"debug", "info", "warning", "error", "exception", "critical"
 
 
 @pytest.fixture(autouse=True)
-def restore_logging() -> Iterator[None]:
+def restore_logging(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr("node.telemetry.log_writer.FLUSH_S", 60)
     root = logging.getLogger()
     handlers, level = root.handlers[:], root.level
     yield
+    for writer in log_writers():
+        writer.close()
     root.handlers[:] = handlers
     root.setLevel(level)
+    logging.captureWarnings(False)
 
 
-def test_text_format_includes_the_node(capsys: pytest.CaptureFixture[str]) -> None:
+def written(capfd: pytest.CaptureFixture[str]) -> str:
+    log_writers()[0].flush()
+    return capfd.readouterr().err
+
+
+def test_text_format_includes_the_node(capfd: pytest.CaptureFixture[str]) -> None:
     set_up_logging(node="n7", level="info", log_format="text")
     logging.getLogger("a.b").info("hello %s", "you")
     logging.getLogger("a.b").debug("not this")
-    (line,) = capsys.readouterr().err.splitlines()
+    (line,) = written(capfd).splitlines()
     assert line.endswith("INFO    n7 a.b: hello you")
 
 
-def test_json_format_is_one_line_including_the_exception(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_format_is_one_line_including_the_exception(capfd: pytest.CaptureFixture[str]) -> None:
     set_up_logging(node="n7", level="warning", log_format="json")
     try:
         raise ValueError("why")
     except ValueError:
         logging.getLogger("a").exception("two\nlines")
-    (line,) = capsys.readouterr().err.splitlines()
+    (line,) = written(capfd).splitlines()
     record = json.loads(line)
     assert (record["node"], record["level"], record["message"]) == ("n7", "error", "two\nlines")
     assert "ValueError: why" in record["exception"]
 
 
-def test_extra_values_become_json_fields(capsys: pytest.CaptureFixture[str]) -> None:
+def test_extra_values_become_json_fields(capfd: pytest.CaptureFixture[str]) -> None:
     set_up_logging(node="n7", level="info", log_format="json")
     fields = {"run_id": "r", "attempt": 2, "path": Path("/p"), "time": "never"}
     logging.getLogger("a").info("run %s", "r", extra=fields)
-    record = json.loads(capsys.readouterr().err)
+    record = json.loads(written(capfd))
     assert {"run_id": "r", "attempt": 2, "path": "/p"}.items() <= record.items()
     assert set(record) == {"time", "level", "node", "logger", "message", "run_id", "attempt", "path"}
     assert record["time"] != "never"
