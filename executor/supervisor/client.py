@@ -60,6 +60,7 @@ class SupervisedExecutor:
                 await self.reap()
             connection = self._supervisor()
             connection.send(Start(assignment, CURRENT_TEAM.get()))
+            connection.expect_response()
         except Unavailable as error:
             return Outcome.failure(str(error), is_unsent=True)
         except ValueError as error:

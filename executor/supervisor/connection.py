@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import signal
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -21,6 +22,10 @@ from executor.supervisor.settings import Settings
 MODULE = "executor.supervisor.main"
 CLOSE_S = 1.0
 """Time to send the last requests at shutdown."""
+CHECK_EVERY_S = 1.0
+FROZEN_CHECKS = 8
+"""Checks without a response after which a supervisor that was given a new attempt is killed."""
+_NO_ATTEMPT = ("", 0)
 
 logger = logging.getLogger(__name__)
 
@@ -35,6 +40,10 @@ class Connection:
         self._unsent = bytearray()
         self._writer: asyncio.StreamWriter | None = None
         self._reads: dict[Key, asyncio.Future[Output | None]] = {}
+        self._is_own = False
+        """True if this process started the supervisor."""
+        self._watching: asyncio.Task[None] | None = None
+        self._responses = 0
         self.is_open = True
         self.task = asyncio.create_task(self._receive())
 
@@ -61,7 +70,9 @@ class Connection:
                     stderr=errors.fileno(),
                     new_session=True,
                 )
-            return cls.to_existing(settings.socket)
+            connection = cls.to_existing(settings.socket)
+        connection._is_own = True
+        return connection
 
     def send(self, request: Message) -> None:
         """Queue a request, or drop it if the connection is closed. Raises ValueError if it cannot be encoded."""
@@ -69,6 +80,27 @@ class Connection:
             self._unsent += protocol.encode(request)
         elif self.is_open and not self._writer.is_closing():
             self._writer.write(protocol.encode(request))
+
+    def expect_response(self) -> None:
+        """Kill the supervisor if it turns out to be frozen. Its attempts are then lost, and the node starts another."""
+        if self._is_own and (self._watching is None or self._watching.done()):
+            self._watching = asyncio.create_task(self._kill_if_frozen())
+
+    async def _kill_if_frozen(self) -> None:
+        if (hello := await asyncio.shield(self.hello)) is None:
+            return
+        await asyncio.sleep(CHECK_EVERY_S)  # One request covers all starts of this interval.
+        probe = asyncio.create_task(self.read(_NO_ATTEMPT, 0))
+        checks = 0  # Checks are counted instead of seconds, because this process may have been paused too.
+        while checks < FROZEN_CHECKS:
+            responses = self._responses
+            await asyncio.wait([probe], timeout=CHECK_EVERY_S)
+            if probe.done():
+                return
+            checks = checks + 1 if self._responses == responses else 0
+        logger.error("supervisor %d has not responded for %g s; killing it", hello.pid, checks * CHECK_EVERY_S)
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(hello.pid, signal.SIGKILL)
 
     async def read(self, key: Key, offset: int) -> Output | None:
         """Wait for an attempt's next output. Return None if the connection ends first."""
@@ -104,6 +136,8 @@ class Connection:
                 await self._receive_output(reader, hello)
         finally:
             self.is_open = False
+            if self._watching is not None:
+                self._watching.cancel()
             if self._writer is not None:
                 self._writer.transport.abort()
             else:
@@ -116,6 +150,7 @@ class Connection:
 
     async def _receive_output(self, reader: asyncio.StreamReader, hello: Hello) -> None:
         while (output := await protocol.receive(reader, protocol.OUTPUT)) is not None:
+            self._responses += 1
             if (waiting := self._reads.get(output.key)) is not None and not waiting.done():
                 waiting.set_result(output)
         if self.is_open:

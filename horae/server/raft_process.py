@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import logging
 import os
 import signal
 import sys
@@ -21,6 +22,7 @@ from node.base.clock import SystemClock
 from node.base.config import GC_THRESHOLDS
 from node.base.isolation import contain
 from node.base.keyring import KeyFile, KeyringError
+from node.base.tasks import until_next
 from node.telemetry.log_format import set_up_logging
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import LogClosed, LogHalted, LogStartError
@@ -49,6 +51,11 @@ STOP_TIMEOUT_S = 5.0
 """Time between closing the socket and killing the child: enough for one tick and its commit."""
 START_LINE_BYTES_MAX = 64 * 1024
 """Limit of the line that the child sends, in a single write, when it is ready or has failed."""
+CHECK_EVERY_S = 1.0
+FROZEN_CHECKS = 20
+"""Consecutive checks without a new status after which the child is killed."""
+
+logger = logging.getLogger(__name__)
 
 
 class ChildSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -97,8 +104,8 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
 async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftConfig) -> LogClient:
     """Run `argv`, which must call `run_raft_process` for `data_dir`, and return a connected client.
 
-    Closing the client stops the child, and `client.closed` completes when the child exits. The child logs to this
-    process's standard error.
+    Closing the client stops the child, and `client.closed` completes when the child exits. A frozen child is
+    killed. The child logs to this process's standard error.
 
     Raises LogStartError with the child's reason if it does not start, LogClosed if it exits right afterwards, and
     LogHalted if it does either because of the cluster version.
@@ -114,6 +121,9 @@ async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftCo
         await process.stop()
         raise
 
+    watching = asyncio.create_task(_kill_if_frozen(process, client, FROZEN_CHECKS * config.timeout_scale))
+    client.closed.add_done_callback(lambda _: watching.cancel())
+
     async def stop() -> str:
         client.exit_code = await process.stop(STOP_TIMEOUT_S)
         return _described(client.exit_code)
@@ -121,6 +131,21 @@ async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftCo
     client.after_close(stop)
     client.process_id = process.pid
     return client
+
+
+async def _kill_if_frozen(process: HelperProcess, client: LogClient, checks_max: float) -> None:
+    """Kill the child once it has stopped sending its status, which makes the node exit.
+
+    The child sends one every second: also without a quorum, between the chunks of a snapshot, and during a slow commit.
+    Checks are counted instead of seconds, so that a pause of the whole machine is not blamed on the child.
+    """
+    checks = 0
+    while checks < checks_max + client.status.extra_delay_s:
+        status = client.status
+        await asyncio.sleep(until_next(CHECK_EVERY_S))
+        checks = checks + 1 if client.status is status else 0
+    logger.critical("the Raft process has not responded for %g s; killing it", checks * CHECK_EVERY_S)
+    process.kill()
 
 
 def check_halted(exit_code: int | None) -> None:

@@ -243,6 +243,16 @@ asyncio.run(main())
         await parent.wait()
         await gone(child)
 
+    async def test_frozen_process_is_killed(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        monkeypatch.setattr("horae.server.raft_process.CHECK_EVERY_S", 0.01)
+        client = await start_raft_process(argv(tmp_path), tmp_path, RaftConfig())
+        try:
+            os.kill(client.process_id, signal.SIGSTOP)
+            await asyncio.wait_for(asyncio.shield(client.closed), 30)
+        finally:
+            await client.close()
+        assert client.exit_code == -signal.SIGKILL
+
     async def test_process_exits_cleanly_if_no_client_connects(self, tmp_path: Path) -> None:
         """This simulates a parent that dies before connecting, with a shortened timeout."""
         arguments = json.dumps({"data_dir": str(tmp_path), "node": "n1", "peers": {"n1": f"127.0.0.1:{free_port()}"}})

@@ -281,6 +281,19 @@ async def test_node_enforces_the_lease_if_the_supervisor_is_stopped(node: Node) 
     assert (await node.tasks[0]).kind == OutcomeKind.LOST
 
 
+async def test_frozen_supervisor_is_replaced_when_it_gets_an_attempt(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [pid] = pids_in(await node.start(shell(IGNORES_SIGTERM, lease_s=600, timeout_s=600)))
+    os.kill(node.supervisors[0], signal.SIGSTOP)
+    stuck = replace(shell("true", lease_s=600), fence_token=99)
+    with monkeypatch.context() as patch:
+        patch.setattr("executor.supervisor.connection.CHECK_EVERY_S", 0.01)
+        assert (await node.executor.run(stuck, RecordedOutput())).kind == OutcomeKind.LOST
+    await until("the command is gone", lambda: is_gone(pid))
+    assert (await node.executor.run(replace(stuck, fence_token=100), RecordedOutput())).kind == OutcomeKind.SUCCEEDED
+
+
 async def test_supervisor_that_cannot_start_makes_the_executor_unavailable(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
