@@ -108,19 +108,20 @@ class Tries:
             if self._hopeless.issuperset(self._round) or time.monotonic() + wait_s > self._retry_until:
                 return
 
-    def timeouts(self, timeout_s: float, expected_s: float | None = None) -> Timeouts:
-        """Return the limits of the next try. `expected_s` is the time in which a healthy node responds, if known.
+    def may_leave(self) -> bool:
+        """Return whether a silent node is left early. Once most are silent, the cluster or the network is slow."""
+        return self._has_retries and len(self.silent) <= len(set(self._addresses)) / 2
 
-        Once most addresses have been silent, the cluster or the network is slow, and leaving a node would not help.
-        """
-        if not self._has_retries or len(self.silent) > len(set(self._addresses)) / 2:
+    def timeouts(self, timeout_s: float, expected_s: float | None = None) -> Timeouts:
+        """Return the limits of the next try. `expected_s` is the time in which a healthy node responds, if known."""
+        if not self.may_leave():
             return Timeouts(CONNECT_TIMEOUT_S, timeout_s, self._deadline)
         silence_s = timeout_s if expected_s is None else min(timeout_s, expected_s + SILENCE_S)
         return Timeouts(SILENCE_S, silence_s, self._deadline)
 
-    def failed(self, address: str, error: httpx.RequestError, timeout_s: float) -> None:
-        """Record a try that got no complete response."""
-        failure = network_error(address, error, read_only=self._read_only, timeout_s=timeout_s)
+    def failed(self, address: str, error: httpx.RequestError, timeout_s: float, *, is_probe: bool = False) -> None:
+        """Record a try, or the probe before it, that got no complete response."""
+        failure = network_error(address, error, read_only=self._read_only or is_probe, timeout_s=timeout_s)
         self._record(address, failure)
         error = error.error if isinstance(error, ProxiedError) else error
         if failure.certificate_rejected or _proxy_status(error) in PROXY_DENIALS:

@@ -43,6 +43,7 @@ class Script:
 
     def __init__(self) -> None:
         self.now_s = 0.0
+        self.frozen_host = ""
         self.times_s: list[float] = []
         self.requests: list[httpx.Request] = []
 
@@ -51,6 +52,11 @@ class Script:
 
     def client(self, *responses: httpx.Response | Exception, **options: Any) -> Client:
         def respond(request: httpx.Request) -> httpx.Response:
+            if request.url.host == self.frozen_host:
+                self.sleep(request.extensions["timeout"]["read"])
+                raise FROZEN
+            if request.url.path == "/healthz":
+                return OK
             response = responses[min(len(self.requests), len(responses) - 1)]
             self.requests.append(request)
             self.times_s.append(self.now_s)
@@ -132,6 +138,13 @@ def test_slow_cluster_gets_the_whole_timeout(script: Script, options: Any, short
     script.client(*[FROZEN] * short_tries, OK, **options).put_job(JOB)
     waits_s = [request.extensions["timeout"]["read"] for request in script.requests]
     assert waits_s == [SILENCE_S] * short_tries + [TIMEOUT_S]
+
+
+def test_write_that_cannot_be_abandoned_is_not_sent_to_a_frozen_node(script: Script) -> None:
+    script.frozen_host = "a"
+    with pytest.raises(Refused) as failure:
+        script.client(problem(422)).put_secret("a", "b")
+    assert (script.now_s, failure.value.definite) == (SILENCE_S, True)
 
 
 def test_backoff_is_bounded(script: Script) -> None:

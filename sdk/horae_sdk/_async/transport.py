@@ -19,6 +19,8 @@ from horae_sdk.errors import BadArgument, NotFound
 CLUSTER_ID_HEADER = "Horae-Cluster-Id"
 STREAM_SILENCE_S = 45.0
 """A stream that delivers nothing for this long, not even a heartbeat, counts as broken."""
+TRUSTED_S = 0.1
+"""Time after a response during which a node is not probed."""
 
 
 class AsyncTransport:
@@ -40,6 +42,7 @@ class AsyncTransport:
         self.cluster_id = cluster_id
         self._timeout_s = timeout_s
         self._retry_s = retry_s
+        self._trusted_until: dict[str, float] = {}
         self._deadline_s = deadline_s
         self._pool = custom or AsyncPool(addresses, tls)
         self._owns_pool = custom is None
@@ -79,6 +82,8 @@ class AsyncTransport:
         for address, wait_s in tries:
             if wait_s:
                 await asyncio.sleep(wait_s)
+            if expected_s is None and tries.may_leave() and not await self._responds(address, tries):
+                continue
             timeouts = tries.timeouts(timeout_s, expected_s)
             try:
                 async with self._open(method, address + target, headers, content, timeouts) as response:
@@ -123,7 +128,21 @@ class AsyncTransport:
                 tries.failed(address, error, STREAM_SILENCE_S)
         raise tries.error()
 
+    async def _responds(self, address: str, tries: Tries) -> bool:
+        """Return False if a node is frozen. This precedes a request that cannot be abandoned once it is sent."""
+        if len(self.addresses) == 1 or time.monotonic() < self._trusted_until.get(address, 0.0):
+            return True
+        timeouts = tries.timeouts(self._timeout_s, 0)
+        try:
+            async with self._open("GET", address + "/healthz", {}, None, timeouts) as response:
+                await self._read(response, timeouts)
+        except httpx.RequestError as error:
+            tries.failed(address, error, timeouts.silence_s, is_probe=True)
+            return False
+        return True
+
     def _prefer(self, address: str) -> None:
+        self._trusted_until[address] = time.monotonic() + TRUSTED_S
         if address != self.addresses[0]:
             self.addresses = (address, *(other for other in self.addresses if other != address))
 

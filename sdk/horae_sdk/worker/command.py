@@ -13,6 +13,7 @@ from horae_sdk.errors import BadArgument, ClientError
 from horae_sdk.tasks.release import Release
 from horae_sdk.tasks.supervisor import CONCURRENCY, GRACE_S, Supervisor, check_limits
 from horae_sdk.worker.loading import load
+from horae_sdk.worker.output import never_blocking
 from horae_sdk.worker.processes import ProcessSlot, start_watchdog
 
 
@@ -34,7 +35,8 @@ def run(locator: str, options: Mapping[str, Any]) -> None:
     release, names = Release(tasks.jobs, tasks.declared), options.get("task") or list(tasks.declared)
     if unknown := set(names) - tasks.declared.keys():
         raise BadArgument(f"--task: there is no task {min(unknown)}. Use one of {', '.join(sorted(tasks.declared))}.")
-    asyncio.run(_work(locator, release, names, options["concurrency"], options["grace"]))
+    with never_blocking(1), never_blocking(2):
+        asyncio.run(_work(locator, release, names, options["concurrency"], options["grace"]))
 
 
 async def _work(locator: str, release: Release, names: Sequence[str], concurrency: int, grace_s: float) -> None:

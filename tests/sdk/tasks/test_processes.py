@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import select
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -12,6 +14,7 @@ import pytest
 
 from horae_sdk.__main__ import main
 from horae_sdk.tasks.attempts import Attempt
+from horae_sdk.worker import output
 from horae_sdk.worker.processes import ProcessSlot, start_watchdog
 from tests.support.applications import eventually
 from tests.support.worker_tasks import is_held
@@ -89,3 +92,18 @@ async def test_lock_holder_is_killed_at_the_end_of_its_lease_while_the_superviso
 def test_command_explains_bad_arguments(arguments: str, named: str) -> None:
     with pytest.raises(SystemExit, match=named):
         main(["worker", *arguments.split()])
+
+
+def test_output_that_nobody_reads_is_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(output, "BUFFER_BYTES_MAX", 2**16)
+    monkeypatch.setattr(output, "FLUSH_S", 0)
+    source, sink = os.pipe()
+    with output.never_blocking(sink):
+        os.write(sink, b"line\n" * 10**6)
+        received = b""
+        while b"[dropped " not in received:
+            os.write(sink, b"more\n")
+            if select.select([source], [], [], 0.01)[0]:
+                received += os.read(source, 2**16)
+    os.close(sink)
+    os.close(source)
