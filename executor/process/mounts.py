@@ -6,9 +6,11 @@ import asyncio
 import logging
 import os
 from collections.abc import AsyncIterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from pathlib import Path, PurePosixPath
 from typing import Any
+from weakref import WeakValueDictionary
 
 from executor.process.allow_list import Allowed
 from executor.process.docker import DockerClient
@@ -42,6 +44,7 @@ class Mounts:
         self._engine = engine
         self._allowed = allowed
         self._starting = asyncio.Lock()
+        self._threads: WeakValueDictionary[tuple[str, ...], ThreadPoolExecutor] = WeakValueDictionary()
 
     @asynccontextmanager
     async def checked(self, mounts: Sequence[Mount], team: str, progress: Progress) -> AsyncIterator[list[Any]]:
@@ -51,16 +54,23 @@ class Mounts:
             return
         while True:
             # In a thread and without the lock first, because a path may be on a file system that hangs.
-            await asyncio.to_thread(self._resolve, mounts, team)
+            await self._resolve_in_thread(mounts, team)
             async with self._starting:
                 writable = set(map(PurePosixPath, await self._engine.writable_paths("horae.instance")))
-                resolved = await asyncio.to_thread(self._resolve, mounts, team)
+                resolved = await self._resolve_in_thread(mounts, team)
                 shared = writable & {parent for mount in resolved for parent in PurePosixPath(mount["Source"]).parents}
                 if not shared:
                     yield resolved
                     return
             progress.delay_hint = f"; it waited for a container that can write to {min(shared)}"
             await asyncio.sleep(WRITER_POLL_S)
+
+    async def _resolve_in_thread(self, mounts: Sequence[Mount], team: str) -> list[Any]:
+        """Use one thread for each list of sources, so that a hung file system delays only its own users."""
+        sources = tuple(mount.source for mount in mounts)
+        thread = self._threads.setdefault(sources, ThreadPoolExecutor(1, "mounts"))
+        # The call refers to its executor, which therefore stays in use for as long as the call hangs.
+        return await asyncio.wrap_future(thread.submit(lambda _: self._resolve(mounts, team), thread))
 
     def _resolve(self, mounts: Sequence[Mount], team: str) -> list[Any]:
         return [self._resolve_one(mount, team) for mount in mounts]

@@ -17,6 +17,7 @@ from node.archive.manifest import ArchiveError, Manifest, read_manifest
 from node.archive.scan import ArchiveScan, Batch
 from node.archive.store import ArchiveStore
 from node.base.context import NodeContext, NodePart
+from node.base.s3 import in_store_thread
 from node.interface.errors import Unavailable
 from node.runlogs.store import RunLogs
 from raftlog.base.interface import Role
@@ -147,7 +148,7 @@ class Archiver(NodePart):
             await self._delete_logs(file, kept.mask)
         if 1 in kept.mask:
             async with self._incoming(file.size_bytes) as incoming:
-                runs = await asyncio.to_thread(_filter, self._store, file, incoming, kept.mask)
+                runs = await in_store_thread(_filter, self._store, file, incoming, kept.mask)
                 draft = _draft(kept.keep_hours, [file.from_ms, file.until_ms], [file.ended_ms], runs)
                 async with self._changing:
                     await self._manifest.add(incoming, draft, [file])
@@ -166,7 +167,7 @@ class Archiver(NodePart):
     async def _merge(self, sources: Sequence[HistoryFile]) -> None:
         await self._store.fetch_intact(sources)
         async with self._incoming(sum(file.size_bytes for file in sources)) as incoming:
-            runs = await asyncio.to_thread(_merge, self._store, sources, incoming)
+            runs = await in_store_thread(_merge, self._store, sources, incoming)
             due_ms = [at_ms for file in sources for at_ms in (file.from_ms, file.until_ms)]
             draft = _draft(sources[0].keep_hours, due_ms, [file.ended_ms for file in sources], runs)
             async with self._changing:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from node.archive.scan import SLICE_PAUSE_S, SLICE_ROWS, Partition, partition_of, retention_class
 from node.archive.store import ArchiveStore
+from node.base.s3 import in_store_thread
 from statemachine.history.retention import retention_of, retention_rule
 from statemachine.model.history_files import DAY_MS, HistoryFile
 from statemachine.model.timekeeping import Gaps, age_cutoff_ms
@@ -50,7 +51,7 @@ async def find_kept_runs(
     Only the job ids are read, in a thread. Each job is looked up once. Raise Unavailable, OSError or ValueError.
     """
     mask, classes, batches = bytearray(), set[int | None](), _job_counts(store, file)
-    while counts := await asyncio.to_thread(lambda: next(batches, None)):
+    while counts := await in_store_thread(lambda: next(batches, None)):
         for start in range(0, len(counts), SLICE_ROWS):
             with reader.read_view() as view:
                 gaps = view.clock_gaps()

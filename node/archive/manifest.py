@@ -14,6 +14,7 @@ from node.archive.peers import COPIED, Copy
 from node.archive.store import ArchiveStore, s3_key
 from node.base.context import NodeContext, NodePart
 from node.base.proposals import commit
+from node.base.s3 import in_store_thread
 from raftlog.base.errors import LogError
 from statemachine.model.history_files import HistoryFile
 from statemachine.protocol.commands import ChangeHistoryFiles, Command
@@ -80,7 +81,7 @@ class Manifest(NodePart):
         if (bucket := self._store.bucket) is not None:
             key = s3_key(file.store, file.path)
             await bucket.put(key, incoming)
-            if await asyncio.to_thread(bucket.size, key) != file.size_bytes:
+            if await in_store_thread(bucket.size, key) != file.size_bytes:
                 raise OSError("archive store: the stored object has the wrong size")
             return
         await asyncio.to_thread(self._store.folder.publish, incoming, file)

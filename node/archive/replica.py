@@ -11,6 +11,7 @@ from node.archive.folder import sequence_of
 from node.archive.manifest import read_manifest
 from node.archive.store import ArchiveStore, s3_key
 from node.base.context import NodeContext, NodePart
+from node.base.s3 import in_store_thread
 from node.base.tasks import until_next
 from node.interface.cluster import ArchiveStatus
 from node.interface.errors import Unavailable
@@ -118,7 +119,7 @@ class Replica(NodePart):
             present = await self._store.in_bucket(files)
             self._lost_by_bucket = {file.path for file in files if file.store is not None} - present
             if status.role is Role.LEADER:
-                paths = await asyncio.to_thread(bucket.sizes, status.cluster_id)
+                paths = await in_store_thread(bucket.sizes, status.cluster_id)
                 if obsolete := self._obsolete(status.cluster_id, paths, sequence, files):
                     await bucket.delete([s3_key(status.cluster_id, path) for path in obsolete])
         except (OSError, Unavailable) as error:

@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 from node.archive.folder import ArchiveFolder
 from node.archive.peers import COPIED, ArchivePeers, Copy, Download, Inventory
-from node.base.s3 import S3Store, StoreError
+from node.base.s3 import S3Store, StoreError, in_store_thread
 from node.interface.errors import Unavailable
 from statemachine.model.history_files import HistoryFile
 
@@ -51,7 +51,7 @@ class ArchiveStore:
         """Return a local path or a seekable file, to read in a thread. Raise Unavailable."""
         if self._has(file):  # After a restore, that includes files from the original cluster's bucket.
             return self.folder.path_of(file)
-        if file.store is None or self.bucket is None:
+        if file.store is None or self.bucket is None or self.bucket.is_down:
             raise self._unavailable(file)
         return self.bucket.open(s3_key(file.store, file.path), file.size_bytes)
 
@@ -64,12 +64,12 @@ class ArchiveStore:
     async def stream(self, file: HistoryFile) -> AsyncGenerator[bytes]:
         """Yield the same as `parts`, without blocking."""
         parts = self.parts(file)
-        while part := await asyncio.to_thread(next, parts, b""):
+        while part := await in_store_thread(lambda: next(parts, b"")):
             yield part
 
     async def fetch(self, files: Iterable[HistoryFile], source: str | None = None) -> None:
         """Copy the files that this node and S3 lack from the node `source`, or from any node. Raise Unavailable."""
-        for file in await asyncio.to_thread(lambda: list(filter(self._must_fetch, files))):
+        for file in await in_store_thread(lambda: list(filter(self._must_fetch, files))):
             while (other := self._fetching.get(file.path)) is not None:
                 await asyncio.shield(other)
             done = self._fetching[file.path] = asyncio.get_running_loop().create_future()
@@ -117,6 +117,8 @@ class ArchiveStore:
             cause = f"the copy on node {self._node} is corrupt, and has not been replaced from another node"
         elif file.store is None:
             cause = "no reachable node has it"
+        elif self.bucket is not None and self.bucket.is_down:
+            cause = "it is in S3, which is not responding"
         elif self.bucket is not None:
             cause = "it is missing from S3, and no reachable node has it"
         else:
@@ -176,7 +178,7 @@ class ArchiveStore:
             if self.bucket is None:
                 raise Unavailable("Some history files are in S3, and this node has no --archive-store.")
             try:
-                sizes = await asyncio.to_thread(self.bucket.sizes, store)
+                sizes = await in_store_thread(self.bucket.sizes, store)
             except OSError as error:
                 raise Unavailable(f"Cannot list the history files: {error}.") from None
             found.update(file.path for file in files if sizes.get(file.path) == file.size_bytes)

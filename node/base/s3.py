@@ -6,14 +6,16 @@ They never appear in logs or error messages.
 
 from __future__ import annotations
 
+import asyncio
 import io
 import os
 import re
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import Any, BinaryIO, cast
+from typing import Any, BinaryIO, TypeVar, TypeVarTuple, cast
 
 from node.base.config import ConfigError
 
@@ -30,10 +32,21 @@ ERROR_LENGTH_MAX = 1_000
 """Long enough for the cause, which follows the request's URL."""
 _ADDRESS = re.compile(r"s3://(?P<bucket>[a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(?P<prefix>[0-9A-Za-z!_.*'()/-]*))?\Z")
 _ENDPOINT = re.compile(r"https?://[^/\s@?#]+/?\Z")
+PROBE_EVERY_S, PROBE_RETRY_S, PROBE_TIMEOUT_S = 10.0, 1.0, 5.0
+THREADS_MAX = 32
+_THREADS = ThreadPoolExecutor(THREADS_MAX, "store")
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
 
 
 class StoreError(OSError):
     """A store operation failed or its outcome is unknown. The message is one line and contains no secrets."""
+
+
+def in_store_thread(function: Callable[[*Arguments], T], *arguments: *Arguments) -> asyncio.Future[T]:
+    """Start a call that may block on S3. During an outage, such calls would use up the loop's default threads."""
+    return asyncio.get_running_loop().run_in_executor(_THREADS, function, *arguments)
 
 
 def check_s3_store(address: str | None, endpoint: str | None, setting: str) -> None:
@@ -78,12 +91,37 @@ class S3Store:
             **server,
         )
         self.address = address.rstrip("/")
+        self.setting = setting
+        self.is_down = False
+        """True while the server fails the probes of `watch`. Reads then fail at once."""
         self._label = label
         self._options = endpoint, setting, request_s, label
 
     def child(self, name: str) -> S3Store:
         """Return the store for a folder within this one."""
         return S3Store(f"{self.address}/{name}", *self._options)
+
+    async def watch(self) -> None:
+        """Keep `is_down` current until cancelled. It takes two consecutive failures."""
+        failures = 0
+        while True:
+            failures = 0 if await self._responds() else failures + 1
+            self.is_down = failures > 1
+            await asyncio.sleep(PROBE_RETRY_S if failures else PROBE_EVERY_S)
+
+    async def _responds(self) -> bool:
+        from obstore.exceptions import PermissionDeniedError
+
+        # S3 responds with 403 for a missing key, unless the client may list the bucket.
+        with suppress(StoreError), self._errors():
+            with suppress(FileNotFoundError, PermissionDeniedError):
+                await asyncio.wait_for(self._client.head_async("probe"), PROBE_TIMEOUT_S)
+            return True
+        return False
+
+    def _check_is_up(self) -> None:
+        if self.is_down:
+            raise StoreError(f"{self._label}the server is not responding")
 
     async def put(self, key: str, data: bytes | Path | AsyncIterator[bytes], content_type: str | None = None) -> None:
         """Store an object, replacing any existing one. After a failure, no incomplete object has this key."""
@@ -95,6 +133,7 @@ class S3Store:
 
     async def get(self, key: str) -> bytes | None:
         """Return an object, or None if it does not exist."""
+        self._check_is_up()
         with self._errors(), suppress(FileNotFoundError):
             return bytes(await (await self._client.get_async(key)).bytes_async())
         return None
@@ -117,6 +156,7 @@ class S3Store:
 
     def size(self, key: str) -> int | None:
         """Return an object's size, or None if it does not exist."""
+        self._check_is_up()
         with self._errors(), suppress(FileNotFoundError):
             return self._client.head(key)["size"]
         return None
@@ -133,6 +173,7 @@ class S3Store:
         return cast(BinaryIO, RangeReader(lambda start, end: self._read_range(key, start, end), size))
 
     def _read_range(self, key: str, start: int, end: int) -> bytes:
+        self._check_is_up()
         with self._errors():
             return bytes(self._client.get_range(key, start=start, end=end))
 

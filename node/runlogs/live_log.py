@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 from node.interface.runs import LogPiece
+from node.runlogs.threads import in_order
 from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog, replace_file
 
 FLUSH_BYTES = 64 * 1024
@@ -138,9 +139,7 @@ class LiveLog:
         """End the log and delete its files. Later output is not written to them."""
         self.end()
         self.is_discarded = self._is_suspended = True
-        self.files.remove()
-        if self._writing is not None:
-            self._writing.add_done_callback(lambda _: self.files.remove())
+        in_order(self.run_id, self.files.remove)
 
     async def suspend(self) -> None:
         """Stop writing in the background, because the process is exiting. From now on, only `save` writes."""
@@ -175,7 +174,7 @@ class LiveLog:
         while self._writing is not None:
             await asyncio.wait([self._writing])
         rest, tail, total_bytes = bytes(self._head), bytes(self._tail[-TAIL_BYTES_MAX:]), self.total_bytes
-        head = await asyncio.to_thread(self.files.read_head, 0, self._flushed) if self._flushed else b""
+        head = await in_order(self.run_id, self.files.read_head, 0, self._flushed) if self._flushed else b""
         return _truncated(head + rest, tail, total_bytes)
 
     def contents_in_memory(self) -> TruncatedLog:
@@ -207,7 +206,7 @@ class LiveLog:
         """Read up to PIECE_BYTES_MAX bytes. The piece is empty if there is no new output."""
         if offset < self._flushed:
             size = min(self._flushed - offset, PIECE_BYTES_MAX)
-            return LogPiece(offset=offset, data=await asyncio.to_thread(self.files.read_head, offset, size))
+            return LogPiece(offset=offset, data=await in_order(self.run_id, self.files.read_head, offset, size))
         if not self._tail or offset < self._flushed + len(self._head):
             start = offset - self._flushed
             return LogPiece(offset=offset, data=bytes(self._head[start : start + PIECE_BYTES_MAX]))
@@ -258,7 +257,7 @@ class LiveLog:
                 fields = {"run_id": self.run_id, "attempt": self.attempt}
                 logger.error("failed to flush the live log of run %s: %s", self.run_id, error, extra=fields)
 
-        self._writing = asyncio.get_running_loop().run_in_executor(None, operation)
+        self._writing = in_order(self.run_id, operation)
         self._writing.add_done_callback(done)
 
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from executor.base.fair_queue import FairQueue
 from node.base.s3 import S3Store
 from node.runlogs.local import FOLDER_DIGITS, SUFFIX, LogFolder
+from node.runlogs.threads import in_thread
 from node.runlogs.truncated import TruncatedLog, decode_log
 
 UPLOAD_CONCURRENCY = 4
@@ -60,7 +61,7 @@ class LogStore:
 
     async def add(self, attempts: Sequence[tuple[str, int, str]]) -> None:
         """Queue stored logs for upload, given as (run ID, attempt, team)."""
-        names = await asyncio.to_thread(lambda: [self._link(run_id, attempt) for run_id, attempt, _ in attempts])
+        names = await in_thread(lambda: [self._link(run_id, attempt) for run_id, attempt, _ in attempts])
         for name, (_, _, team) in zip(names, attempts, strict=True):
             if name is None:
                 self._dropped += 1
@@ -76,7 +77,7 @@ class LogStore:
 
     async def run(self) -> None:
         """Upload queued logs until cancelled, including those that a previous process queued."""
-        for name in await asyncio.to_thread(self._folder.queued_uploads):
+        for name in await in_thread(self._folder.queued_uploads):
             self._push(name, "")
         async with asyncio.TaskGroup() as group:
             for _ in range(UPLOAD_CONCURRENCY):
@@ -116,7 +117,7 @@ class LogStore:
             largest, names = max(self._queue.flows.items(), key=lambda flow: len(flow[1]))
             self._queue.discard(largest, oldest := names[0])
             self._pending.remove(oldest)
-            self._folder.dequeue_upload(oldest)
+            in_thread(self._folder.dequeue_upload, oldest)
         self._idle.clear()
         self._changed.set()
 
@@ -141,11 +142,11 @@ class LogStore:
 
     async def _upload(self, name: str) -> bool:
         try:
-            data = await asyncio.to_thread(self._folder.read_upload, name)
+            data = await in_thread(self._folder.read_upload, name)
             if data is not None:
                 await self._store.put(_key(name), data, "application/gzip")
                 self._uploaded += 1
-            await asyncio.to_thread(self._folder.dequeue_upload, name)
+            await in_thread(self._folder.dequeue_upload, name)
         except OSError as error:
             self._failed += 1
             fields = {"run_id": name.partition(".")[0]}

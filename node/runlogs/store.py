@@ -12,20 +12,23 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator, Seque
 from dataclasses import dataclass
 from itertools import islice
 
-from node.base.s3 import S3Store, StoreError
+from node.base.s3 import S3Store, StoreError, in_store_thread
 from node.base.tasks import Tasks
 from node.interface.errors import HoraeError, LogStoreUnavailable, NotFound
 from node.interface.runs import LogPiece
-from node.runlogs.batcher import SMALL_BYTES_MAX, LogBatcher
+from node.runlogs.batcher import OVERHEAD_BYTES, SMALL_BYTES_MAX, LogBatcher
 from node.runlogs.live_log import PIECE_BYTES_MAX, LiveLog
 from node.runlogs.local import FOLDER_SHIFT, LogFolder, is_run_id
 from node.runlogs.remote import LogStore, UploadStats
+from node.runlogs.threads import in_order, in_thread
 from node.runlogs.truncated import CorruptLog, TruncatedLog
 from statemachine.model.records import Run
 
 DISCARD_WAIT_S = 1.0
 """Time allowed for a log to be stored before it is deleted again."""
 REMOVE_RUNS_MAX = 500
+QUEUED_FILE_BYTES_MAX = 512 * 1024 * 1024
+"""Limit on the large logs that wait for a stalled disk. Further logs are dropped."""
 
 logger = logging.getLogger(__name__)
 
@@ -53,7 +56,7 @@ class RunLogs:
         self._is_evicting = False
         self._is_stopped = False
         self._batcher = LogBatcher(self._write_small, self._tasks)
-        self._lost = 0
+        self._lost = self._queued_file_bytes = 0
         self._receiving: dict[asyncio.Event, Collection[str]] = {}
         with contextlib.suppress(OSError):
             folder.prepare_recovery()
@@ -86,11 +89,10 @@ class RunLogs:
         if not live.total_bytes or live.is_discarded:
             self._discard_live(live)
             return None
+        is_small = upload and live.is_in_memory and live.retained_bytes <= SMALL_BYTES_MAX
         if self._is_stopped:
             self._save(live)
-        elif not upload or not live.is_in_memory or live.retained_bytes > SMALL_BYTES_MAX:
-            self._tasks.spawn(self._write_file(live, upload))
-        elif not self._batcher.add(live):
+        elif not (self._batcher.add(live) if is_small else self._queue_file(live, upload)):
             self._discard_live(live)
             self._on_lost([live.run_id], "the write queue is full")
         return live.retained_bytes
@@ -99,7 +101,7 @@ class RunLogs:
         """Delete the incomplete log of a remote attempt, which the node that takes it over writes again."""
         if (live := self._live.pop((run_id, attempt), None)) is not None:
             live.discard()
-        self._folder.remove_file(run_id, attempt)
+        in_order(run_id, self._folder.remove_file, run_id, attempt)
 
     async def discard_unfinished(self, run_id: str, attempt: int) -> None:
         """Delete a log that was closed without `upload`, because it is about to be written again from the start."""
@@ -107,7 +109,7 @@ class RunLogs:
             async with asyncio.timeout(DISCARD_WAIT_S):
                 while (run_id, attempt) in self._live:  # noqa: ASYNC110  (too rare to need an event per log)
                     await asyncio.sleep(DISCARD_WAIT_S / 50)
-        await asyncio.to_thread(self._folder.remove_file, run_id, attempt)
+        in_order(run_id, self._folder.remove_file, run_id, attempt)
 
     def _save(self, live: LiveLog) -> None:
         try:
@@ -115,23 +117,40 @@ class RunLogs:
         except OSError as error:
             self._on_lost([live.run_id], error)
 
+    def _queue_file(self, live: LiveLog, upload: bool) -> bool:
+        """Store a log in its own file, in the background. Return False if too many are waiting for the disk."""
+        size = live.retained_bytes + OVERHEAD_BYTES
+        if self._queued_file_bytes + size > QUEUED_FILE_BYTES_MAX:
+            live.discard()
+            return False
+
+        def release(_: object) -> None:
+            self._queued_file_bytes -= size
+
+        self._queued_file_bytes += size
+        self._tasks.spawn(self._write_file(live, upload)).add_done_callback(release)
+        return True
+
     async def _write_file(self, live: LiveLog, upload: bool) -> None:
         try:
             log = await live.contents()
-            await asyncio.to_thread(self._folder.write, live.run_id, live.attempt, log, live.team)
+            await in_order(live.run_id, self._store_file, live, log)
         except OSError as error:
             self._on_lost([live.run_id], error)
         else:
-            live.files.remove()
             await self._on_stored([(live.run_id, live.attempt, live.team)], upload)
         self._discard_live(live)
+
+    def _store_file(self, live: LiveLog, log: TruncatedLog) -> None:
+        self._folder.write(live.run_id, live.attempt, log, live.team)
+        live.files.remove()
 
     async def _write_small(self, batch: Sequence[LiveLog]) -> None:
         """Store a batch of small logs, skipping those that were deleted or replaced while queued."""
         lives = [live for live in batch if self._live.get((live.run_id, live.attempt)) is live]
         logs = [(live.run_id, live.attempt, live.contents_in_memory()) for live in lives]
         try:
-            await asyncio.to_thread(self._folder.write_batch, logs)
+            await in_thread(self._folder.write_batch, logs)
         except OSError as error:
             self._on_lost([live.run_id for live in lives], error)
         else:
@@ -175,7 +194,7 @@ class RunLogs:
             if live is not None:
                 return await live.contents()
         try:
-            return await asyncio.to_thread(self._folder.read, run_id, attempt)
+            return await in_order(run_id, self._folder.read, run_id, attempt)
         except (CorruptLog, OSError) as error:
             raise self._read_error(run_id, attempt, "the disk", error) from None
 
@@ -228,7 +247,7 @@ class RunLogs:
 
         `is_replayed` tells, by run ID and attempt, whether an executor writes the whole output again. It may block.
         """
-        if recovered := await asyncio.to_thread(self._recover, is_replayed):
+        if recovered := await in_thread(self._recover, is_replayed):
             await self._on_stored([(run_id, attempt, "") for run_id, attempt in recovered])
 
     def _recover(self, is_replayed: Callable[[str, int], bool]) -> list[tuple[str, int]]:
@@ -253,7 +272,7 @@ class RunLogs:
     async def prune(self, before_ms: int) -> None:
         """Delete a batch of logs whose runs were due and finished before `before_ms`."""
         self._retention_cutoff_ms = max(before_ms, 0)
-        await asyncio.to_thread(self._folder.prune, before_ms)
+        await in_thread(self._folder.prune, before_ms)
 
     async def remove(self, run_id: str, attempts: int, *, in_store: bool = True) -> None:
         """Delete a run's local logs and queued uploads, and its archived logs if `in_store`. Raises StoreError."""
@@ -261,13 +280,15 @@ class RunLogs:
             live = self._live.get((run_id, attempt))
             if live is not None and live.ended:
                 self._discard_live(live)
-        await asyncio.to_thread(self._folder.remove, run_id, attempts)
+        await in_thread(self._folder.remove, run_id, attempts)
         if self._remote is not None and in_store:
             await self._remote.remove([(run_id, attempts)])
 
     async def remove_from_store(self, runs: Iterator[Run]) -> None:
         """Delete runs' logs from the log store, if there is one. `runs` may block. Raises StoreError."""
-        while self._remote is not None and (batch := await asyncio.to_thread(list, islice(runs, REMOVE_RUNS_MAX))):
+        while self._remote is not None and (
+            batch := await in_store_thread(lambda: list(islice(runs, REMOVE_RUNS_MAX)))
+        ):
             with_output = [run for run in batch if any(attempt.log_bytes != 0 for attempt in run.attempts)]
             if with_output:
                 await self._remote.remove([(run.run_id, run.attempt) for run in with_output])
@@ -320,7 +341,7 @@ class RunLogs:
 
     async def _evict(self) -> None:
         try:
-            freed = await asyncio.to_thread(self._folder.evict)
+            freed = await in_thread(self._folder.evict)
             logger.info("run logs exceeded the size limit; evicted %d KiB", freed // 1024)
         except OSError as error:
             logger.error("failed to evict run logs: %s", error)

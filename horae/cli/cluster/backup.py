@@ -16,6 +16,7 @@ from horae.cli.support.connection import read_secret_file
 from horae.cli.support.contexts import toml_scalar
 from horae.cli.support.options import FILE
 from horae.cli.support.output import Json, fields, format_time, output_option, sanitize, show
+from horae_sdk.errors import ClientError
 from node.base.wording import plural
 
 if TYPE_CHECKING:
@@ -70,8 +71,7 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
                     _copy_stopped_node(data_dir, opened)
                 opened.flush()
                 header = check(partial)
-                if not no_history:
-                    _copy_history(header, file.parent, data_dir, server)
+                left_out = None if no_history else _copy_history(header, file.parent, data_dir, server)
                 publish(opened, partial, file)
             finally:
                 partial.unlink(missing_ok=True)
@@ -82,10 +82,14 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
     size = file.stat().st_size
     summary = {"file": str(file), "bytes": size, "applied_index": header.applied_index}
     text = f"{file}: {size} bytes, applied index {header.applied_index}"
-    if history := _history_summary(header, no_history):
+    if left_out:
+        summary["warning"] = f"{left_out}. Repeat the backup later, or restore this one with --no-history."
+        click.echo(f"Warning: {summary['warning']}", err=True)
+    elif history := _history_summary(header, no_history):
+        summary |= history
         folder = file.with_name(history["history_folder"])
         text += f"\n{folder}: {plural(len(header.history), 'history file')}. Keep this folder next to the backup."
-    show(summary | history, output, lambda _: text)
+    show(summary, output, lambda _: text)
 
 
 def _history_summary(header: BackupHeader, no_history: bool) -> dict[str, Any]:
@@ -106,7 +110,7 @@ def _check_replaceable(file: Path) -> None:
             raise CommandFailed(f"{file} exists and is not a backup, so it was not replaced. Choose another file.")
 
 
-def _copy_history(header: BackupHeader, parent: Path, data_dir: Path | None, server: str) -> None:
+def _copy_history(header: BackupHeader, parent: Path, data_dir: Path | None, server: str) -> str | None:
     import asyncio
 
     from node.archive.folder import FOLDER_NAME
@@ -121,19 +125,22 @@ def _copy_history(header: BackupHeader, parent: Path, data_dir: Path | None, ser
         for part in FolderBackupStore(Path(data_dir or "", FOLDER_NAME)).read(file.path):
             yield part
 
-    async def download(client: AsyncClient) -> None:
-        def read(file: HistoryFile) -> AsyncIterator[bytes]:
+    async def download(client: AsyncClient) -> str | None:
+        async def read(file: HistoryFile) -> AsyncIterator[bytes]:
             streams.push_async_callback((parts := client.history_file(file.name)).aclose)
-            return parts
+            try:
+                async for part in parts:
+                    yield part
+            except ClientError as error:
+                raise StoreError(str(error)) from None
 
         async with AsyncExitStack() as streams:
-            await copy_history(header.history, target, read)
+            return await copy_history(header.history, target, read)
 
     try:
         if data_dir is not None:
-            asyncio.run(copy_history(header.history, target, read_local))
-        elif header.history:
-            call(server, download)
+            return asyncio.run(copy_history(header.history, target, read_local))
+        return call(server, download) if header.history else None
     except StoreError as error:
         raise CommandFailed(f"The backup was not written: {error}. Retry, or pass --no-history.") from None
 

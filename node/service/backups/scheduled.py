@@ -72,10 +72,14 @@ class ScheduledBackups(BaseService):
         try:
             async with asyncio.timeout(BACKUP_MS_MAX / 1000):
                 await self._delete_partial_files()
-                await self._write(name)
+                left_out = await self._write(name)
                 location = f"{self._store.address}/{name}"[-DETAIL_LENGTH_MAX:]
                 logger.info("wrote the backup %s (%d bytes)", location, self._bytes)
-                await self._delete_old_backups(name)
+                if left_out is None:
+                    await self._delete_old_backups(name)
+                else:  # The older backups may have the only other copies.
+                    error = f"node {self._node} wrote the backup, but {left_out}"
+                    logger.error("%s", error)
         except (StoreError, TimeoutError) as failure:
             action = "write a backup to" if location is None else "delete old backups in"
             error = f"node {self._node} cannot {action} {self._store.address}: {str(failure) or 'timed out'}"
@@ -101,13 +105,15 @@ class ScheduledBackups(BaseService):
             return False
         return True
 
-    async def _write(self, name: str) -> None:
-        """Write the history files and then the backup, so that a backup with its final name is complete."""
+    async def _write(self, name: str) -> str | None:
+        """Write the history files and then the backup. Return the result of `copy_history`."""
+        left_out = None
 
         async def counted() -> AsyncIterator[bytes]:
+            nonlocal left_out
             async for part in parts:
                 if not self._bytes:
-                    await self._copy_history(read_header(part).history)
+                    left_out = await self._copy_history(read_header(part).history)
                 self._bytes += len(part)
                 yield part
 
@@ -116,10 +122,11 @@ class ScheduledBackups(BaseService):
         await self._copy_history((await read_manifest(self._reads.reader))[1], best_effort=True)
         async with aclosing(self._backups.stream(self._reads.reader, self._log.status)) as parts:
             await self._store.put(name, counted())
+        return left_out
 
-    async def _copy_history(self, files: Sequence[HistoryFile], *, best_effort: bool = False) -> None:
+    async def _copy_history(self, files: Sequence[HistoryFile], *, best_effort: bool = False) -> str | None:
         target = self._store.child(history_folder_of(self._log.status.cluster_id))
-        await copy_history(files, target, self._read_history, best_effort=best_effort)
+        return await copy_history(files, target, self._read_history, best_effort=best_effort)
 
     async def _read_history(self, file: HistoryFile) -> AsyncIterator[bytes]:
         await self._deps.archive.fetch_intact([file])

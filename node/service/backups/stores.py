@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO, Protocol
+from typing import BinaryIO, ParamSpec, Protocol, TypeVar
 
 from node.base.config import ConfigError
 from node.base.s3 import PART_BYTES, S3Store, StoreError
@@ -15,6 +16,10 @@ from raftlog.storage.disk import sync_path
 
 S3_SCHEME = "s3://"
 PARTIAL = ".partial"
+_THREAD = ThreadPoolExecutor(1, "backup-folder")
+
+T = TypeVar("T")
+P = ParamSpec("P")
 
 
 class BackupStore(Protocol):
@@ -49,7 +54,7 @@ def open_backup_store(address: str, endpoint: str | None) -> BackupStore:
 
 
 class FolderBackupStore:
-    """A folder. All file access runs in threads, because a network mount may block."""
+    """A folder. All file access runs in a thread of its own, because a network mount may block."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -58,23 +63,23 @@ class FolderBackupStore:
     async def put(self, name: str, parts: AsyncIterator[bytes]) -> None:
         partial = self._folder / f"{name}.{os.urandom(4).hex()}{PARTIAL}"  # Nodes may share the folder.
         with _file_errors():
-            await asyncio.to_thread(self._folder.mkdir, mode=0o700, parents=True, exist_ok=True)
-            file = await asyncio.to_thread(create_private, partial)
+            await _in_thread(self._folder.mkdir, mode=0o700, parents=True, exist_ok=True)
+            file = await _in_thread(create_private, partial)
             try:
                 async for part in parts:
-                    await asyncio.to_thread(file.write, part)
-                await asyncio.to_thread(publish, file, partial, self._folder / name)
+                    await _in_thread(file.write, part)
+                await _in_thread(publish, file, partial, self._folder / name)
             finally:
-                await asyncio.to_thread(_discard, file, partial)
+                await _in_thread(_discard, file, partial)
 
     async def names(self) -> list[str]:
         with _file_errors():
-            return await asyncio.to_thread(lambda: [path.name for path in self._folder.glob("*")])
+            return await _in_thread(lambda: [path.name for path in self._folder.glob("*")])
 
     async def delete(self, names: Sequence[str]) -> None:
         with _file_errors():
             for name in names:
-                await asyncio.to_thread((self._folder / name).unlink, missing_ok=True)
+                await _in_thread((self._folder / name).unlink, missing_ok=True)
 
     def read(self, name: str) -> Iterator[bytes]:
         with _file_errors(), (self._folder / name).open("rb") as file:
@@ -95,6 +100,10 @@ def publish(file: BinaryIO, partial: Path, target: Path) -> None:
     os.fsync(file.fileno())
     partial.replace(target)
     sync_path(target.parent)
+
+
+def _in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
+    return asyncio.get_running_loop().run_in_executor(_THREAD, lambda: function(*args, **kwargs))
 
 
 def _discard(file: BinaryIO, partial: Path) -> None:

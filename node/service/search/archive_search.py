@@ -63,6 +63,8 @@ async def search(store: ArchiveStore, clock: Clock, files: list[HistoryFile], as
             except _Unreadable as error:
                 file = error.file
             if file in repaired:
+                if file.store is not None and store.bucket is not None and store.bucket.is_down:
+                    raise Unavailable("The archived runs are in S3, which is not responding. Retry later.")
                 raise Unavailable(f"Cannot read the history file {file.path}. Retry, or use another node.")
             repaired.add(file)
             await store.fetch_intact([file])

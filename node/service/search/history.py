@@ -7,11 +7,11 @@ them. Cursors are run ids, which archiving and compaction do not change.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 
-from node.archive.selection import END, FIRST, Newest, Selection, TickEntry
+from node.archive.selection import END, FIRST, Newest, Selection, TickEntry, due_ms_of
 from node.interface.errors import NotFound, Unavailable
 from node.interface.paging import Consistency, Read
 from node.interface.shared_limit import SharedLimit
@@ -29,6 +29,8 @@ from statemachine.store.keys import node_runs_prefix, parse_run_id
 
 REQUEST_S_MAX = 10.0
 """Time after which a request that still has no result fails."""
+S3_WAIT_S = 1.0
+"""Time that a page which has newer runs waits for those in S3."""
 COUNT_PAGE = 1_000
 """Runs read at once to apply `keep_runs`."""
 CREATED_MARGIN_MS = DAY_S * 1000
@@ -98,7 +100,7 @@ class RunHistory(BaseService):
             rest, files = self._files(view, replace(selection, from_id=from_id))
             if files and selection.labels and selection.job_id is None:
                 rest = replace(rest, job_ids=await labelled_jobs(view, selection))
-        found, cut_at = await self._search(files, rest, limit)
+        found, cut_at = await self._search_or_cut(files, rest, limit, runs)
         cut_at = max(cut_at or "", recent.cut_at or "")
         archived: set[str] = set()
         if found:
@@ -167,6 +169,19 @@ class RunHistory(BaseService):
             return Newest([])
         async with self._searches.wait_and_hold():
             return await search(self._deps.archive, self._clock, files, lambda query: query.newest(selection, limit))
+
+    async def _search_or_cut(
+        self, files: list[HistoryFile], selection: Selection, limit: int, recent_ids: Iterable[str]
+    ) -> Newest:
+        """Like `_search`, but if S3 is slow or fails, end the page after the runs that are newer than every file."""
+        if any(file.store for file in files):
+            until_ms = max(file.until_ms for file in files)
+            if newer := [run_id for run_id in recent_ids if due_ms_of(run_id) > until_ms]:
+                try:
+                    return await asyncio.wait_for(self._search(files, selection, limit), S3_WAIT_S)
+                except (TimeoutError, Unavailable):
+                    return Newest([], min(newer))
+        return await self._search(files, selection, limit)
 
     async def ticks(
         self, files: list[HistoryFile], job_ids: tuple[str, ...], first_ms: int, last_ms: int

@@ -7,15 +7,18 @@ import json
 import shutil
 from pathlib import Path
 
+import pytest
 from aiohttp.test_utils import TestClient
 from click.testing import CliRunner, Result
 
 from horae.cli.cluster.group import cluster
 from node.archive.folder import ArchiveFolder
+from node.archive.store import open_archive_bucket
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
 from node.service.backups.stores import FolderBackupStore
 from tests.support.httpapi.backend import Backend
 from tests.support.node.archive import DAY_MS, advance, archive_of, archive_runs, files_of
+from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
 
 
 def copies_in(folder: Path) -> dict[str, int]:
@@ -65,3 +68,39 @@ async def test_manual_backup_is_verified_and_restored_with_its_history(
     shutil.rmtree(copy.parent)
     assert "--no-history" in (await run_cli("restore", backup, "--data-dir", tmp_path / "other")).output
     assert (await run_cli("restore", backup, "--data-dir", tmp_path / "other", "--no-history")).exit_code == 0
+
+
+@pytest.mark.slow
+async def test_recent_runs_and_backups_do_not_need_s3(
+    backend: Backend, api: TestClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+    monkeypatch.setattr("node.base.s3.PROBE_RETRY_S", 0.01)
+    monkeypatch.setattr("node.service.backups.history.SILENCE_S", 0.2)
+    backend.log.status_changes["cluster_id"] = "c1"
+    deps = archive_of(backend)._deps
+    with s3_server(tmp_path) as endpoint:
+        bucket = deps.archive.bucket = open_archive_bucket(f"s3://{BUCKET}/history", endpoint)
+        await archive_runs(backend)
+        assert await bucket._responds()
+    [job] = backend.jobs()
+    recent = backend.finish(backend.fire(job.job_id), b"")
+    page = await (await api.get(path := f"/v1/jobs/{job.job_id}/runs")).json()
+    assert [run["run_id"] for run in page["items"]] == [recent]
+
+    watching = asyncio.create_task(bucket.watch())
+    async with asyncio.timeout(60):
+        while not bucket.is_down:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    watching.cancel()
+    older = await api.get(path, params={"cursor": page["next_cursor"]})
+    assert older.status == 503 and "S3" in await older.text()
+
+    result = await run_cli("backup", tmp_path / "a.backup", "--server", api.make_url("/"))
+    assert result.exit_code == 0 and "1 of 1" in json.loads(result.stdout)["warning"]
+    assert (await run_cli("verify-backup", tmp_path / "a.backup", "--no-history")).exit_code == 0
+    store = FolderBackupStore(tmp_path / "scheduled")
+    assert await ScheduledBackups(deps, BackupSchedule(store=store, interval_s=3600, keep=1)).step()
+    assert any(name.endswith(".backup") for name in await store.names())
+    assert "1 of 1" in await (await api.get("/v1/cluster")).text()

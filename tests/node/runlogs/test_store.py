@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import random
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -267,3 +268,31 @@ async def test_discarded_log_does_not_replace_the_one_written_after_a_takeover(l
     assert logs.close(old) is None
     await logs.flush()
     assert await followed(logs) == b"new"
+
+
+async def test_hung_disk_delays_nothing_else(logs: RunLogs, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_back, loop_thread = threading.Event(), threading.current_thread()
+
+    def hanging(method: Any) -> Any:
+        def call(*args: Any, **kwargs: Any) -> Any:
+            assert threading.current_thread() is not loop_thread
+            is_back.wait()
+            return method(*args, **kwargs)
+
+        return call
+
+    with monkeypatch.context() as patch:
+        patch.setattr("node.runlogs.store.QUEUED_FILE_BYTES_MAX", 40 * (len(LONG) + batcher.OVERHEAD_BYTES))
+        for name in ("mkdir", "unlink"):
+            patch.setattr(Path, name, hanging(getattr(Path, name)))
+        try:
+            logs.open(RUN_ID, 1).write(LONG[::-1])
+            logs.discard(RUN_ID, 1)
+            await asyncio.wait_for(logs.discard_unfinished(RUN_ID, 1), 30)
+            for suffix in ("", *range(41)):
+                write_log(logs, f"{RUN_ID}{suffix}", LONG)
+            await asyncio.wait_for(asyncio.to_thread(int), 30)
+        finally:
+            is_back.set()
+        await logs.flush()
+    assert (logs.stats.lost, await followed(logs)) == (2, LONG)
