@@ -86,7 +86,11 @@ class Driver:
 
     def _deliver(self, ready: Ready) -> None:
         ready = self._disk_monitor.completed(ready)
-        self._server.deliver(replace(ready, status=replace(ready.status, peer_errors=self._peers.errors())))
+        self._server.deliver(
+            replace(
+                ready, status=replace(ready.status, peer_errors=self._peers.errors(), dns_error=self._peers.dns_error)
+            )
+        )
 
     def _send(self, messages: Sequence[Outgoing]) -> None:
         """Send and flush, so that immediate messages travel while this node writes to disk."""

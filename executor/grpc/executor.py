@@ -7,12 +7,12 @@ from collections.abc import Awaitable, Callable
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.pacing import CURRENT_TEAM
+from executor.base.resolver import Resolver
 from executor.grpc import library
 from executor.grpc.conversion import Converters
 from executor.grpc.validation import check_grpc
 from executor.http.dialer import Dialer
 from executor.http.egress import EgressRules
-from executor.http.resolver import Resolver
 from executor.http.tls import TlsContexts, tls_settings
 
 CALLS_MAX = 64

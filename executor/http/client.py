@@ -16,10 +16,10 @@ from math import inf
 
 from executor.base.fair_queue import FairQueue
 from executor.base.pacing import CURRENT_TEAM
+from executor.base.resolver import Resolver
 from executor.http.connection import Connection, NotReceived, Response
 from executor.http.connector import Connector
 from executor.http.egress import EgressRules
-from executor.http.resolver import Resolver
 from executor.http.urls import Endpoint
 
 IDLE_S = 4.0

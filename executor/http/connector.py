@@ -17,10 +17,10 @@ from functools import partial
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
+from executor.base.resolver import Resolver
 from executor.http.connection import Connection, ProxyConnection, RequestFailed, TlsConnection
 from executor.http.dialer import Dialer, authority, connecting
 from executor.http.egress import EgressRules
-from executor.http.resolver import Resolver
 from executor.http.tls import CONTEXTS_CACHED_MAX, SESSIONS_CACHED_MAX, TlsContexts, TlsSessions, TlsStream
 from executor.http.urls import Endpoint
 

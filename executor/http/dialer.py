@@ -7,6 +7,7 @@ the name, checks the address, and asks the proxy for a tunnel to that address.
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import os
 import re
 import socket
@@ -17,11 +18,12 @@ from contextlib import asynccontextmanager, suppress
 from aiohappyeyeballs import AddrInfoType, start_connection
 
 from executor.base.keepalive import keepalive_socket
+from executor.base.resolver import AddressCache, Resolver, system_resolver
 from executor.base.text import one_line
 from executor.http.connection import HTTP2_ONLY, ConnectFailed
 from executor.http.egress import AddressBlocked, EgressRules, literal_address
 from executor.http.proxy import Proxy
-from executor.http.resolver import AddressCache, Resolver, system_resolver
+from executor.http.urls import InvalidUrl
 
 CONNECT_TIMEOUT_S = 10.0
 """Time limit for connecting, unless the request's own timeout expires first."""
@@ -76,9 +78,12 @@ class Dialer:
     def close(self) -> None:
         self._addresses.close()
 
+    async def _addresses_of(self, host: str, port: int) -> list[AddrInfoType]:
+        return _literal(host, port) or await self._addresses.resolve(host, port)
+
     async def _resolve(self, host: str, port: int) -> Sequence[AddrInfoType]:
         try:
-            return await self._addresses.resolve(host, port)
+            return await self._addresses_of(host, port)
         except OSError as error:
             raise ConnectFailed(f"cannot resolve {host}: {_os_reason(error)}") from None
 
@@ -91,7 +96,7 @@ class Dialer:
             found = await self._resolve(address, port)
         else:
             with suppress(OSError):  # includes TimeoutError
-                found = await asyncio.wait_for(self._addresses.resolve(host, port), OPTIONAL_LOOKUP_S)
+                found = await asyncio.wait_for(self._addresses_of(host, port), OPTIONAL_LOOKUP_S)
         # Many proxies have no IPv6 route.
         reasons = {str(info[4][0]): self._rules.block_reason(str(info[4][0])) for info in sorted(found, key=_family)}
         allowed = [address for address, reason in reasons.items() if reason is None]
@@ -101,7 +106,7 @@ class Dialer:
 
     async def _connect_to_proxy(self, proxy: Proxy) -> socket.socket:
         async with connecting("the proxy"):
-            addresses = await self._addresses.resolve(proxy.host, proxy.port)
+            addresses = await self._addresses_of(proxy.host, proxy.port)
             return await start_connection(
                 addresses, happy_eyeballs_delay=NEXT_ADDRESS_AFTER_S, socket_factory=keepalive_socket
             )
@@ -168,6 +173,18 @@ def _check_tunnel(head: bytes, where: str, proxy: Proxy) -> None:
     elif status == 403 and not proxy.resolves_names:
         message += "; allow this address and port in the proxy, or see --proxy-resolves-names"
     raise (_TunnelFailed if status >= 500 else ConnectFailed)(message)
+
+
+def _literal(host: str, port: int) -> list[AddrInfoType]:
+    """Return the address that `host` spells, or nothing for a host name. Raises InvalidUrl for forms like 127.1."""
+    if ":" in host:
+        return [(socket.AF_INET6, socket.SOCK_STREAM, 0, "", (host, port, 0, 0))]
+    if not host.replace(".", "").isdigit():
+        return []
+    try:
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (str(ipaddress.IPv4Address(host)), port))]
+    except ValueError:
+        raise InvalidUrl("has an IP address in a non-standard form") from None
 
 
 def _family(address: AddrInfoType) -> int:

@@ -17,6 +17,7 @@ from executor.base import watchdog
 from executor.base.interface import Assignment, CallObserver, Cancellable, Outcome, OutcomeKind, OutputSink
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
+from executor.base.resolver import Resolver
 from executor.base.text import one_line
 from executor.http.auth.aws import AwsIdentities
 from executor.http.auth.credential import Credential
@@ -27,7 +28,6 @@ from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRejected, redirected
 from executor.http.request import ACCEPTED, HttpCall, PreparedCall, build_call, is_accepted, refuses_retry
-from executor.http.resolver import Resolver
 
 CONNECTIONS_MAX = 512
 """Default limit on connections, below the usual limit of 1,024 file descriptors."""

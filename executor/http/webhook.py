@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
+from executor.base.resolver import Resolver
 from executor.http.client import HttpClient
 from executor.http.connection import Response
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status
 from executor.http.request import build_webhook
-from executor.http.resolver import Resolver
 from executor.http.urls import endpoint_of
 
 TIMEOUT_S = 10.0

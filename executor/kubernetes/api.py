@@ -20,6 +20,7 @@ from kubernetes_asyncio.config import load_incluster_config, load_kube_config
 
 from executor.base.interface import Unavailable
 from executor.base.keepalive import keepalive_socket
+from executor.base.resolver import CachingResolver
 from executor.base.text import one_line
 
 REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=35, sock_connect=5)
@@ -154,7 +155,7 @@ def _open_session(config: Configuration) -> aiohttp.ClientSession:
     if config.cert_file:
         tls.load_cert_chain(config.cert_file, config.key_file)
     # Each running container has a log stream, so slots limit the connections.
-    connector = aiohttp.TCPConnector(limit=0, ssl=tls, socket_factory=keepalive_socket)
+    connector = aiohttp.TCPConnector(limit=0, ssl=tls, resolver=CachingResolver(), socket_factory=keepalive_socket)
     return aiohttp.ClientSession(connector=connector, proxy=config.proxy or None, trust_env=True)
 
 

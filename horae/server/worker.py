@@ -106,6 +106,8 @@ async def _run(
             stack.push_async_callback(asyncio.to_thread, tracer.close)
         connector = WorkerConnector(token, tls=tls, insecure=settings.insecure)
         stack.push_async_callback(connector.close)
+        for url in settings.urls:
+            connector.prefetch(url)
         agent = await stack.enter_async_context(open_agent(settings, node, connector, tracer))
         stack.enter_context(watchdog.watching(agent.worker.report_stall))
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import ssl
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 import aiohttp
 
 from executor.base.keepalive import keepalive_socket
+from executor.base.resolver import CachingResolver
 from httpapi.formats.websocket import WebSocketChannel
 from node.base.config import is_loopback
 from node.base.worker_protocol import (
@@ -34,15 +36,25 @@ class WorkerConnector:
 
     def __init__(self, token: str, *, tls: ssl.SSLContext | None, insecure: bool = False) -> None:
         self._tls = tls
+        self._resolver = CachingResolver()
         self._insecure = insecure
         self._headers = {"Authorization": f"Bearer {token}"}
-        self._connector = aiohttp.TCPConnector(limit=0, ssl=tls or True, socket_factory=keepalive_socket)
+        self._connector = aiohttp.TCPConnector(
+            limit=0, ssl=tls or True, resolver=self._resolver, socket_factory=keepalive_socket
+        )
 
     def url_of(self, address: str) -> str | None:
         """Return the URL of a member's HOST:PORT, or None if the token would cross the network unencrypted."""
-        if self._tls is not None:
-            return f"https://{address}"
-        return f"http://{address}" if self._insecure or is_loopback(urlsplit(f"//{address}").hostname or "") else None
+        if self._tls is None and not (self._insecure or is_loopback(urlsplit(f"//{address}").hostname or "")):
+            return None
+        self.prefetch(url := f"{'http' if self._tls is None else 'https'}://{address}")
+        return url
+
+    def prefetch(self, url: str) -> None:
+        """Resolve a member's name now, so that the worker can fail over to it while DNS is down."""
+        with suppress(ValueError):
+            parts = urlsplit(url)
+            self._resolver.cache.prefetch(parts.hostname or "", parts.port or (80 if self._tls is None else 443))
 
     async def connect(self, url: str) -> Channel:
         """Connect to the member with this base URL. Raises ChannelClosed or JoinRejected."""
@@ -74,3 +86,4 @@ class WorkerConnector:
 
     async def close(self) -> None:
         await self._connector.close()
+        await self._resolver.close()

@@ -13,6 +13,7 @@ import msgspec
 from aiohttp import web
 
 from executor.base.keepalive import keepalive_socket
+from executor.base.resolver import CachingResolver
 from httpapi.formats.problem import PeerResponseLost, PeerUnreachable
 from node.interface.access import CALLER
 from node.interface.errors import NotFound
@@ -38,6 +39,7 @@ class Peers:
     def __init__(self, node: str, tls: ssl.SSLContext | None = None) -> None:
         self.node = node
         self._tls = tls
+        self._resolver = CachingResolver()
 
     async def request(
         self,
@@ -114,7 +116,9 @@ class Peers:
         return f"{'http' if self._tls is None else 'https'}://{address}{path}"
 
     def _session(self, timeout: aiohttp.ClientTimeout) -> aiohttp.ClientSession:
-        connector = aiohttp.TCPConnector(ssl=self._tls or True, socket_factory=keepalive_socket)
+        connector = aiohttp.TCPConnector(
+            ssl=self._tls or True, resolver=self._resolver, socket_factory=keepalive_socket
+        )
         return aiohttp.ClientSession(connector=connector, timeout=timeout, auto_decompress=False)
 
     def _forwarding_headers(self) -> dict[str, str]:

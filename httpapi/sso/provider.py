@@ -19,6 +19,7 @@ from typing import Any
 import aiohttp
 import msgspec
 
+from executor.base.resolver import CachingResolver
 from httpapi.sso.config import Claims, ProviderConfig, is_secure_url
 from node.interface.errors import HoraeError, Unauthorized
 
@@ -66,6 +67,7 @@ class Provider:
         self.problem: str | None = "it has not responded yet"
         """Why the last request to the provider failed, or None."""
         self._wall_ms = wall_ms
+        self._resolver = CachingResolver()
         self._tls = ssl.create_default_context(cafile=config.ca_file) if config.ca_file else None
         self._discovery = _Discovery(issuer="", jwks_uri="")
         self._keys: list[Any] = []
@@ -251,9 +253,12 @@ class Provider:
     async def request(self, method: str, url: str, **options: Any) -> tuple[int, dict[str, Any]]:
         """Return the status and JSON object of a response, which is empty for other content. Raise ProviderError."""
         timeout, body = aiohttp.ClientTimeout(total=TIMEOUT_S), bytearray()
+        connector = aiohttp.TCPConnector(resolver=self._resolver)
         try:
             async with (
-                aiohttp.ClientSession(timeout=timeout, headers={"Accept": "application/json"}, trust_env=True) as http,
+                aiohttp.ClientSession(
+                    connector=connector, timeout=timeout, headers={"Accept": "application/json"}, trust_env=True
+                ) as http,
                 http.request(method, url, ssl=self._tls or True, allow_redirects=False, **options) as response,
             ):
                 async for chunk in response.content.iter_any():

@@ -6,9 +6,12 @@ import ipaddress
 import queue
 import socket
 import threading
+from dataclasses import dataclass
 from typing import NamedTuple
 
 TCP_KEEPALIVE_S = 30
+LOOKUP_TIMEOUT_S = 6.0
+"""Time after which a lookup is reported as failed. The C library repeats a lost query after 5 s."""
 
 
 class Address(NamedTuple):
@@ -26,12 +29,16 @@ class Target(NamedTuple):
     address: tuple[str, int]
 
 
-class Resolved(NamedTuple):
-    """The result of resolving a peer's host name: targets in order of preference, or a failure message."""
+@dataclass(slots=True)
+class Lookup:
+    """What is known about a host name."""
 
-    peer: str
-    targets: tuple[Target, ...]
+    targets: tuple[Target, ...] = ()
+    """The result of the last successful lookup, in order of preference."""
     failure: str = ""
+    """Why the last lookup failed, or empty if it succeeded."""
+    started_s: float = float("-inf")
+    is_pending: bool = False
 
 
 def stream_socket(family: int) -> socket.socket:
@@ -71,39 +78,53 @@ def numeric_target(address: Address) -> Target | None:
 class Resolver:
     """A resolver that uses background threads, so that a slow name server cannot delay heartbeats.
 
-    `wakeup` becomes readable when results are available. The caller has at most one request in flight per peer, which
-    bounds the number of threads.
+    A name keeps its last addresses after any failure. That is safe, because peers authenticate each other.
+    `wakeup` becomes readable when results are available. Each name has at most one thread.
     """
 
     def __init__(self) -> None:
-        self._results: queue.SimpleQueue[Resolved] = queue.SimpleQueue()
+        self._lookups: dict[Address, Lookup] = {}
+        self._results: queue.SimpleQueue[tuple[Address, tuple[Target, ...], str]] = queue.SimpleQueue()
         self.wakeup, self._signal = socket.socketpair()
         self.wakeup.setblocking(False)
         self._signal.setblocking(False)
 
-    def request(self, peer: str, address: Address) -> None:
-        threading.Thread(target=self._look_up, args=(peer, address), daemon=True, name=f"resolve-{peer}").start()
+    def lookup(self, address: Address) -> Lookup:
+        return self._lookups.setdefault(address, Lookup())
 
-    def take(self) -> list[Resolved]:
-        """Return the available results and clear `wakeup`."""
+    def refresh(self, address: Address, now_s: float, age_s: float = 0.0) -> Lookup:
+        """Start a lookup, unless one is pending or started less than `age_s` ago. Return what is known so far."""
+        lookup = self.lookup(address)
+        if not lookup.is_pending and now_s - lookup.started_s >= age_s:
+            lookup.is_pending, lookup.started_s = True, now_s
+            threading.Thread(target=self._look_up, args=(address,), daemon=True, name="resolve").start()
+        elif lookup.is_pending and now_s - lookup.started_s >= LOOKUP_TIMEOUT_S:
+            lookup.failure = lookup.failure or f"cannot resolve {address.host!r}: the name server does not respond"
+        return lookup
+
+    def collect(self) -> None:
+        """Record the available results and clear `wakeup`."""
         try:
             self.wakeup.recv(4096)
         except OSError:  # nothing to clear, or closed meanwhile
-            return []
-        return [self._results.get_nowait() for _ in range(self._results.qsize())]
+            return
+        while not self._results.empty():
+            address, targets, failure = self._results.get()
+            lookup = self._lookups[address]
+            lookup.targets, lookup.failure, lookup.is_pending = targets or lookup.targets, failure, False
 
     def close(self) -> None:
         self.wakeup.close()
         self._signal.close()
 
-    def _look_up(self, peer: str, address: Address) -> None:
+    def _look_up(self, address: Address) -> None:
         try:
             found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
         except (OSError, UnicodeError) as error:
-            self._results.put(Resolved(peer, (), f"cannot resolve {address.host!r}: {error}"))
+            self._results.put((address, (), f"cannot resolve {address.host!r}: {error}"))
         else:
             targets = tuple(Target(family, (str(to[0]), int(to[1]))) for family, _, _, _, to in found)
-            self._results.put(Resolved(peer, targets))
+            self._results.put((address, targets, ""))
         try:
             self._signal.send(b"\0")
         except OSError:  # closed meanwhile, or a wake-up is pending already

@@ -17,7 +17,7 @@ from dataclasses import replace
 from secrets import token_bytes
 from typing import Protocol
 
-from raftlog.base.addresses import Address, Resolved, Resolver, Target, numeric_target, parse_address, stream_socket
+from raftlog.base.addresses import Address, Resolver, Target, numeric_target, parse_address, stream_socket
 from raftlog.base.members import NODE_ID_LENGTH_MAX, Members
 from raftlog.base.messages import Message
 from raftlog.base.wire import FrameTooLarge
@@ -32,6 +32,8 @@ logger = logging.getLogger(__name__)
 
 UNAUTHENTICATED_MAX = 32
 """Maximum accepted connections still in their handshake. The oldest is closed first."""
+REFRESH_CONNECTED_S, REFRESH_DISCONNECTED_S = 10.0, 1.0
+"""Intervals between lookups of a peer's name."""
 LEARNERS_MAX = 256
 """Maximum learners connected to this node."""
 
@@ -87,6 +89,9 @@ class Peers:
         self._unauthenticated: dict[Connection, None] = {}
         self._listeners = [Listener(listen, selector, clock, self._warnings, self._accepted)] if listen else []
         self._resolver = Resolver()
+        self._refresh_at_s = 0.0
+        self.dns_error = ""
+        """Why the name of a connected peer does not resolve, or empty."""
         selector.register(self._resolver.wakeup, selectors.EVENT_READ, self._on_resolved)
 
     def errors(self) -> dict[str, str | None]:
@@ -147,6 +152,8 @@ class Peers:
         now_s = self._clock()
         if self._tls is not None:
             self._tls.turn(now_s)
+        if now_s >= self._refresh_at_s:
+            self._refresh_names(now_s)
         secrets = self._credentials.secrets()
         for link in [*self._links.values()]:
             if (live := link.live) and live.session and live.session.secret not in secrets:
@@ -243,25 +250,34 @@ class Peers:
 
     # --- dialling and accepting --------------------------------------------------------------------------------------
 
+    def _refresh_names(self, now_s: float) -> None:
+        """Resolve the peers' names ahead of time, so that either side can reconnect while DNS is down."""
+        self._refresh_at_s, self.dns_error = now_s + REFRESH_DISCONNECTED_S, ""
+        for link in self._links.values():
+            age_s = REFRESH_CONNECTED_S if link.live else REFRESH_DISCONNECTED_S
+            names = [address for address in link.addresses if numeric_target(address) is None]
+            failures = [self._resolver.refresh(name, now_s, age_s).failure for name in names]
+            # A stopped pod has no DNS record, and one of two addresses may be obsolete.
+            if link.live and names and sum(map(bool, failures)) == len(link.addresses):
+                self.dns_error = failures[0]
+
     def _find_and_dial(self, link: Link) -> None:
         if target := numeric_target(link.address):
             self._dial(link, target)
+        elif targets := self._resolver.refresh(link.address, self._clock()).targets:
+            self._dial(link, link.next_target(targets))
         else:
             link.resolving = True
-            self._resolver.request(link.peer, link.address)
 
     def _on_resolved(self, mask: int) -> None:
-        for resolved in self._resolver.take():
-            self._resolved(self._links[resolved.peer], resolved)
-
-    def _resolved(self, link: Link, resolved: Resolved) -> None:
-        link.resolving = False
-        if link.connection is not None or not link.addresses:
-            return  # the peer connected meanwhile, or is no longer needed
-        if resolved.targets and not self._isolated:
-            self._dial(link, link.next_target(resolved.targets))
-        else:
-            self._not_dialled(link, resolved.failure)
+        self._resolver.collect()
+        for link in self._links.values():
+            if link.connection is not None or not link.addresses:
+                link.resolving = False  # the peer connected meanwhile, or is no longer needed
+            elif link.resolving and not (lookup := self._resolver.lookup(link.address)).is_pending:
+                link.resolving = False
+                if lookup.failure:  # Otherwise the next turn dials.
+                    self._not_dialled(link, lookup.failure)
 
     def _dial(self, link: Link, target: Target) -> None:
         """Start a non-blocking connect. The result is known when the socket becomes writable."""

@@ -13,8 +13,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from executor.base import resolver
 from executor.base.interface import Assignment, OutcomeKind
-from executor.http import client, connection, connector, resolver, tls
+from executor.http import client, connection, connector, tls
 from executor.http.client import AGE_MAX_S
 from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor

@@ -12,11 +12,11 @@ import pytest
 from aiohttp import web
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind
+from executor.base.resolver import Resolver
 from executor.http.dialer import Dialer
 from executor.http.egress import EgressRules, parse_networks
 from executor.http.executor import HttpExecutor
 from executor.http.proxy import parse_proxy
-from executor.http.resolver import Resolver
 from executor.http.webhook import WebhookSender
 from executor.registry import has_no_retry_code
 from tests.support.executor.mutual_tls import mutual_tls_server

@@ -73,3 +73,29 @@ def test_tls_verifies_the_name_and_not_its_address(
     one = net.start("n1", {"n2": Address(NAME, net.start("n2", NOWHERE, tls=tls).port)}, tls=tls)
     net.run_until(lambda: bool(one.connected()) or "Hostname mismatch" in (one.errors()["n2"] or ""))
     assert bool(one.connected()) == (certified == NAME)
+
+
+@pytest.mark.parametrize("dialer", ["n1", "n2"])
+@pytest.mark.parametrize("hangs", [False, True])
+def test_either_side_reconnects_while_dns_is_down(
+    net: Net, records: list[str], monkeypatch: pytest.MonkeyPatch, dialer: str, hangs: bool
+) -> None:
+    monkeypatch.setattr("raftlog.transport.peers.REFRESH_CONNECTED_S", 1)
+    monkeypatch.setattr("raftlog.base.addresses.LOOKUP_TIMEOUT_S", 1)
+    records[:] = ["127.0.0.1"]
+    other, answer = "n2" if dialer == "n1" else "n1", threading.Event()
+    peer = net.start(other, {})
+    one = net.start(dialer, {other: (name := Address(NAME, peer.port))})
+    peer.reach({dialer: str(net.address(dialer))} if other == "n1" else {})
+    net.run_until(lambda: bool(one.connected() and one._resolver.lookup(name).targets))
+    peer.reach({dialer: "127.0.0.1:1"})
+    records.clear()
+    with monkeypatch.context() as patch:
+        if hangs:
+            patch.setattr(socket, "getaddrinfo", lambda *_, **__: answer.wait(60) and [])
+        net.run_until(lambda: NAME in one.dns_error, move_clock=True)
+        one._close_all("the network dropped")
+        net.run_until(lambda: bool(one.connected()), move_clock=True)
+    answer.set()
+    records[:] = ["127.0.0.1"]
+    net.run_until(lambda: not one.dns_error, move_clock=True)
