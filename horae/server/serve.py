@@ -345,13 +345,14 @@ def _compose(
     tls: NodeTls,
     cpu_waits: CpuWaits,
 ) -> Node:
+    log_store, bucket = _log_store(settings), _archive_bucket(settings)
     dependencies = NodeDependencies(
         log=log,
         reader=reader,
         executors=executors,
-        logs=_logs(settings),
+        logs=_logs(settings, log_store),
         archive_folder=ArchiveFolder(settings.data_dir / FOLDER_NAME),
-        archive_bucket=_archive_bucket(settings),
+        archive_bucket=bucket,
         archive_transport=Peers(settings.node_id, tls.peers).archive_request,
         sender=sender,
         alerts=alerts,
@@ -367,18 +368,21 @@ def _compose(
         raft_addresses=settings.peers,
         tzdata=pin_tzdata(),
     )
-    return compose(
+    node = compose(
         replace(settings.node_config(), keys=keys, host=host_id(settings.data_dir)),
         dependencies,
         identity,
         version=version("horae"),
         allow_link_local=settings.allow_link_local,
     )
+    for store in filter(None, (log_store, bucket)):
+        node.runtime.add_loop("archive" if store is bucket else "run_logs", store.watch)
+    return node
 
 
-def _logs(settings: ServeSettings) -> RunLogs:
+def _logs(settings: ServeSettings, store: S3Store | None) -> RunLogs:
     folder = LogFolder(settings.data_dir / LOGS_NAME, bytes_max=settings.log_mib * MIB)
-    return RunLogs(folder, node=settings.node_id, store=_log_store(settings))
+    return RunLogs(folder, node=settings.node_id, store=store)
 
 
 def _log_store(settings: ServeSettings) -> S3Store | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from node.archive.folder import sequence_of
@@ -76,6 +77,15 @@ class Replica(NodePart):
         missing = [file for file in local if sizes.get(file.path) != file.size_bytes]
         self._report(files, len(missing))
         await self._fetch(missing)
+        if self._store.bucket is not None:
+            await self._update_cache(files)
+
+    async def _update_cache(self, files: Sequence[HistoryFile]) -> None:
+        has_room = self._log.status.node not in self._log.status.low_disks
+        readable = (file for file in files if file.path not in self._lost_by_bucket or self._store.cache.path_of(file))
+        in_s3 = [file for file in readable if has_room and file.store]
+        with suppress(Unavailable):  # S3 is down.
+            await in_store_thread(self._store.cache.update, in_s3, self._store.parts)
 
     def _report(self, files: Sequence[HistoryFile], missing: int) -> None:
         self.status = ArchiveStatus(

@@ -9,6 +9,7 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import BinaryIO
 
+from node.archive.cache import CACHE_NAME, FileCache
 from node.archive.folder import ArchiveFolder
 from node.archive.peers import COPIED, ArchivePeers, Copy, Download, Inventory
 from node.base.s3 import S3Store, StoreError, in_store_thread
@@ -39,6 +40,7 @@ class ArchiveStore:
     def __init__(self, node: str, folder: ArchiveFolder, bucket: S3Store | None, peers: ArchivePeers) -> None:
         self.folder = folder
         self.bucket = bucket
+        self.cache = FileCache(folder.root.parent / CACHE_NAME)
         self.peers = peers
         self._node = node
         self._damaged: set[str] = set()
@@ -51,6 +53,8 @@ class ArchiveStore:
         """Return a local path or a seekable file, to read in a thread. Raise Unavailable."""
         if self._has(file):  # After a restore, that includes files from the original cluster's bucket.
             return self.folder.path_of(file)
+        if cached := self.cache.path_of(file):
+            return cached
         if file.store is None or self.bucket is None or self.bucket.is_down:
             raise self._unavailable(file)
         return self.bucket.open(s3_key(file.store, file.path), file.size_bytes)
@@ -88,6 +92,8 @@ class ArchiveStore:
 
     async def verify(self, file: HistoryFile) -> bool:
         """Return whether the local copy is intact. If it is damaged, the next `fetch` replaces it."""
+        if file.store is not None:
+            await asyncio.to_thread(self.cache.verify, file)
         if await asyncio.to_thread(self.folder.is_intact, file):
             self._damaged.discard(file.path)
             return True

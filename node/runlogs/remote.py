@@ -66,7 +66,7 @@ class LogStore:
             if name is None:
                 self._dropped += 1
             else:
-                self._push(name, team)
+                await self._push(name, team)
 
     def _link(self, run_id: str, attempt: int) -> str | None:
         try:
@@ -78,7 +78,7 @@ class LogStore:
     async def run(self) -> None:
         """Upload queued logs until cancelled, including those that a previous process queued."""
         for name in await in_thread(self._folder.queued_uploads):
-            self._push(name, "")
+            await self._push(name, "")
         async with asyncio.TaskGroup() as group:
             for _ in range(UPLOAD_CONCURRENCY):
                 group.create_task(self._upload_loop())
@@ -107,19 +107,19 @@ class LogStore:
         waiting = len(self._pending)
         return UploadStats(uploaded=self._uploaded, failed=self._failed, dropped=self._dropped, waiting=waiting)
 
-    def _push(self, name: str, team: str) -> None:
+    async def _push(self, name: str, team: str) -> None:
         if name in self._pending:
             return
         self._pending.add(name)
         self._queue.push(team, name)
+        self._idle.clear()
+        self._changed.set()
         if len(self._queue) > self._queue_length_max:
             self._dropped += 1
             largest, names = max(self._queue.flows.items(), key=lambda flow: len(flow[1]))
             self._queue.discard(largest, oldest := names[0])
             self._pending.remove(oldest)
-            in_thread(self._folder.dequeue_upload, oldest)
-        self._idle.clear()
-        self._changed.set()
+            await in_thread(self._folder.dequeue_upload, oldest)
 
     async def _upload_loop(self) -> None:
         retry_after_s = RETRY_AFTER_S

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from threading import Event
@@ -13,6 +11,7 @@ from typing import TYPE_CHECKING, BinaryIO, TypeVar
 
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
+from node.base.s3 import in_store_thread
 from node.interface.errors import Unavailable
 from node.service.core.paging import PAGE_BYTES_MAX, SEARCH_S
 from statemachine.model.history_files import HistoryFile
@@ -25,9 +24,6 @@ SEARCHES_MAX = 4
 """Concurrent searches on one node. One team gets up to half."""
 EMPTY_SEARCH_S = 5.0
 """SEARCH_S for a search that has found nothing yet."""
-
-_THREADS = ThreadPoolExecutor(SEARCHES_MAX, thread_name_prefix="history")
-"""Separate from the loop's default threads, which reads from a stalled object store would otherwise use up."""
 
 logger = logging.getLogger(__name__)
 
@@ -59,7 +55,7 @@ async def search(store: ArchiveStore, clock: Clock, files: list[HistoryFile], as
     try:
         while True:
             try:
-                return await asyncio.get_running_loop().run_in_executor(_THREADS, run)
+                return await in_store_thread(run)
             except _Unreadable as error:
                 file = error.file
             if file in repaired:

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 
-from node.archive.selection import END, FIRST, Newest, Selection, TickEntry, due_ms_of
+from node.archive.selection import END, FIRST, Newest, Selection, TickEntry, bound_at
 from node.interface.errors import NotFound, Unavailable
 from node.interface.paging import Consistency, Read
 from node.interface.shared_limit import SharedLimit
@@ -173,14 +173,16 @@ class RunHistory(BaseService):
     async def _search_or_cut(
         self, files: list[HistoryFile], selection: Selection, limit: int, recent_ids: Iterable[str]
     ) -> Newest:
-        """Like `_search`, but if S3 is slow or fails, end the page after the runs that are newer than every file."""
-        if any(file.store for file in files):
-            until_ms = max(file.until_ms for file in files)
-            if newer := [run_id for run_id in recent_ids if due_ms_of(run_id) > until_ms]:
-                try:
-                    return await asyncio.wait_for(self._search(files, selection, limit), S3_WAIT_S)
-                except (TimeoutError, Unavailable):
-                    return Newest([], min(newer))
+        """Like `_search`, but if S3 is slow or fails, end the page after the runs that do not need it."""
+        remote_ms = [file.until_ms for file in files if file.store and not self._deps.archive.cache.path_of(file)]
+        if remote_ms and (from_id := bound_at(max(remote_ms) + 1)) < selection.before_id:
+            with suppress(TimeoutError, Unavailable):
+                return await asyncio.wait_for(self._search(files, selection, limit), S3_WAIT_S)
+            local = [file for file in files if bound_at(file.until_ms) >= from_id]
+            runs, cut_at = await self._search(local, replace(selection, from_id=max(from_id, selection.from_id)), limit)
+            ids = [run_id for run_id in recent_ids if run_id >= from_id] + [run.run_id for run in runs]
+            if cut_at or ids:
+                return Newest(runs, cut_at or min(ids))
         return await self._search(files, selection, limit)
 
     async def ticks(

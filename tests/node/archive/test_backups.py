@@ -77,17 +77,22 @@ async def test_recent_runs_and_backups_do_not_need_s3(
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
     monkeypatch.setattr("node.base.s3.PROBE_RETRY_S", 0.01)
-    monkeypatch.setattr("node.service.backups.history.SILENCE_S", 0.2)
     backend.log.status_changes["cluster_id"] = "c1"
     deps = archive_of(backend)._deps
     with s3_server(tmp_path) as endpoint:
         bucket = deps.archive.bucket = open_archive_bucket(f"s3://{BUCKET}/history", endpoint)
         await archive_runs(backend)
-        assert await bucket._responds()
-    [job] = backend.jobs()
+        [job] = backend.jobs()
+        cached = backend.finish(backend.fire(job.job_id), b"local output")
+        advance([backend], DAY_MS)
+        await archive_of(backend).archiver.archive()
+        monkeypatch.setattr("node.archive.cache.CACHE_BYTES_MAX", files_of(backend)[-1].size_bytes)
+        await archive_of(backend).replica.step()
+        assert await bucket._responds() and backend.run(cached) is None
+    assert await (await api.get(f"/v1/runs/{cached}/log")).text() == "local output"
     recent = backend.finish(backend.fire(job.job_id), b"")
     page = await (await api.get(path := f"/v1/jobs/{job.job_id}/runs")).json()
-    assert [run["run_id"] for run in page["items"]] == [recent]
+    assert [run["run_id"] for run in page["items"]] == [recent, cached]
 
     watching = asyncio.create_task(bucket.watch())
     async with asyncio.timeout(60):
@@ -98,9 +103,9 @@ async def test_recent_runs_and_backups_do_not_need_s3(
     assert older.status == 503 and "S3" in await older.text()
 
     result = await run_cli("backup", tmp_path / "a.backup", "--server", api.make_url("/"))
-    assert result.exit_code == 0 and "1 of 1" in json.loads(result.stdout)["warning"]
+    assert result.exit_code == 0 and "1 of 2" in json.loads(result.stdout)["warning"]
     assert (await run_cli("verify-backup", tmp_path / "a.backup", "--no-history")).exit_code == 0
     store = FolderBackupStore(tmp_path / "scheduled")
     assert await ScheduledBackups(deps, BackupSchedule(store=store, interval_s=3600, keep=1)).step()
     assert any(name.endswith(".backup") for name in await store.names())
-    assert "1 of 1" in await (await api.get("/v1/cluster")).text()
+    assert "1 of 2" in await (await api.get("/v1/cluster")).text()
