@@ -27,6 +27,7 @@ from chaos.live.http import NodeHttp, log_in, open_session
 from chaos.live.network import BridgedNetwork, name_of
 from chaos.live.node import Exit, LiveNode
 from chaos.live.plan import CLOCK_KINDS, SYNC_KINDS, FaultFailed, LivePlan
+from chaos.live.services import S3, S3_ENVIRONMENT, Services
 from chaos.recording.archived import missing_files
 from chaos.recording.replica_log import Replica, SharedLog
 from chaos.workload.jobs import PINNED_TAGS
@@ -87,6 +88,7 @@ class LiveCluster:
         self.replicas: dict[str, Replica] = {}
         self.disks: dict[str, SmallDisk] = {}
         self.clock_offsets: dict[str, float] = {}
+        self.services = Services()
         self.shared = SharedLog()
         self.errors: list[str] = []
         self.operations: list[Operation] = []
@@ -156,6 +158,9 @@ class LiveCluster:
         for name in places:
             shutil.copy(self.secret_file, self.secret_file_of(name))
         await self._start_sink()
+        self._stack.push_async_callback(self.services.close)
+        if "s3-down" in self._plan.nemeses:
+            self.services.start_s3(self.root, self.network.addresses[S3], self._namespace_setter(S3))
         for place in places.values():
             self._add_node(place, places.values())
         for name in self._worker_names:
@@ -174,7 +179,7 @@ class LiveCluster:
             self._stack.callback(block.release)
             self.sink_url = f"http://127.0.0.1:{block.ports[0]}"
             return loopback_places(self.root, self._names, block.ports[1:])
-        self._network = BridgedNetwork((*self._names, *self._worker_names, SINK), self.root / "hosts")
+        self._network = BridgedNetwork((*self._names, *self._worker_names, SINK, S3), self.root / "hosts")
         self._stack.push_async_callback(self._network.close)
         await self._network.open()
         hosts = self._network.addresses
@@ -196,9 +201,12 @@ class LiveCluster:
         name = place.name
         listener = replace(place, raft=f"0.0.0.0:{RAFT_PORT}") if self._plan.isolated else place
         command = [*self._plan.program, *listener.serve_arguments(peers, self.secret_file_of(name)), *NODE_FLAGS]
+        if "block-log" in self._plan.nemeses:
+            command = self.services.with_log_reader(place, command)
+        command += self.services.s3_flags
         if name == self.pinned_node:
             command += [f"--tag={tag}={value}" for tag, value in PINNED_TAGS.items()]
-        environment, enter = self._environment(name), self._namespace_setter(name)
+        environment, enter = {**S3_ENVIRONMENT, **self._environment(name)}, self._namespace_setter(name)
         if SYNC_KINDS.intersection(self._plan.nemeses):
             command = [*slow_syncs.WRAPPER, *command]
             environment = {**environment, slow_syncs.DELAY_FILE_VARIABLE: str(self.sync_delay_file(name))}

@@ -12,7 +12,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -123,6 +123,15 @@ class BridgedNetwork:
     def _publish(self, addresses: dict[str, str]) -> None:
         lines = ["127.0.0.1 localhost", *(f"{address} {name_of(host)}" for host, address in addresses.items())]
         self._hosts_file.write_text("\n".join(lines) + "\n")  # in place, because the file is bind-mounted
+
+    @contextmanager
+    def without_names(self) -> Iterator[None]:
+        """Make lookups fall through to the name server, to which the namespaces have no route."""
+        self._publish({})
+        try:
+            yield
+        finally:
+            self._publish(self.addresses)
 
     @asynccontextmanager
     async def moved(self, host: str, port: int) -> AsyncIterator[str]:

@@ -102,8 +102,13 @@ KINDS = {
     "kill-gateway": Kind(DOWNTIMES_S),
     "revoke-token": Kind(AT_ONCE, exclusive=True),
     "power-cut": Kind(DOWNTIMES_S, exclusive=True),
+    "block-log": Kind((OUTAGE_S,), exclusive=True),
+    "dns-down": Kind((OUTAGE_S,), exclusive=True),
+    "freeze-raft": Kind((OUTAGE_S / 2,), exclusive=True),
+    "s3-down": Kind((2 * OUTAGE_S,), serial=True),
 }
-DEFAULT_KINDS = tuple(kind for kind in KINDS if kind != "power-cut")
+DEFAULT_KINDS = tuple(kind for kind in KINDS if kind not in ("power-cut", "block-log", "s3-down"))
+"""The others change how the nodes are set up."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

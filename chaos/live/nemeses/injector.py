@@ -12,7 +12,7 @@ from functools import partial
 from chaos.checkers.single_faults import CLEAR_S, clear_s, is_clear
 from chaos.history.events import Fault, HealthReport
 from chaos.live.cluster import RETRY_S, LiveCluster
-from chaos.live.nemeses import administration, commands, partitions, processes, storage, worker_faults
+from chaos.live.nemeses import administration, commands, dependencies, partitions, processes, storage, worker_faults
 from chaos.live.plan import KINDS, FaultFailed, PlannedFault
 
 CONCURRENT_MAX = 2
@@ -61,6 +61,10 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "partition-worker": worker_faults.partition_worker,
     "kill-gateway": worker_faults.kill_gateway,
     "revoke-token": worker_faults.revoke_token,
+    "block-log": dependencies.block_log,
+    "dns-down": dependencies.dns_down,
+    "freeze-raft": dependencies.freeze_raft,
+    "s3-down": dependencies.s3_down,
 }
 
 

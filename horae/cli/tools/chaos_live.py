@@ -31,6 +31,7 @@ from chaos.live.plan import (
     LivePlan,
 )
 from chaos.live.run import LiveRun, LiveVerdict
+from chaos.live.services import minio
 from horae.cli.support.options import POSITIVE_DURATION
 from horae.cli.tools.chaos_report import PAGE, write_page
 from horae.cli.tools.chaos_sim import parse_kinds, show_some
@@ -65,7 +66,7 @@ def _build(context: click.Context, parameter: click.Parameter, folder: Path | No
     "--nemesis",
     default=",".join(DEFAULT_KINDS),
     callback=partial(parse_kinds, "nemesis", KINDS),
-    help="Comma-separated fault types to inject. [default: all except power-cut]",
+    help="Comma-separated fault types to inject. [default: all except power-cut, block-log and s3-down]",
 )
 @click.option(
     "--upgrade-to",
@@ -168,6 +169,9 @@ def _available(kinds: tuple[str, ...], missing: list[str], upgrade_to: Path | No
     if CPU_KINDS.intersection(possible) and not cpu.is_supported():
         click.echo("no writable cgroup; skipping CPU faults")
         possible = tuple(kind for kind in possible if kind not in CPU_KINDS)
+    if "s3-down" in possible and minio() is None:
+        click.echo("minio not found; skipping S3 faults")
+        possible = tuple(kind for kind in possible if kind != "s3-down")
     if "upgrade" in possible and upgrade_to is None:
         click.echo("--upgrade-to not given; skipping upgrade faults")
         possible = tuple(kind for kind in possible if kind != "upgrade")
