@@ -50,7 +50,7 @@ from horae.server.settings import ServeSettings
 from horae.server.tls import NodeTls
 from httpapi.aiohttp_adapter import verify_aiohttp
 from httpapi.app import build_app, build_rebuilding_app
-from httpapi.framework.forwarding import Peers
+from httpapi.framework.forwarding import PEERS, Peers
 from httpapi.middleware.authorization import Access
 from httpapi.server import BACKLOG, serving
 from httpapi.sso.config import read_providers
@@ -66,6 +66,7 @@ from node.base.s3 import S3Store
 from node.composition import Node, NodeDependencies, compose
 from node.cron.schedule import pin_tzdata
 from node.cron.zones import load_all_zones
+from node.explain.member import check_dependencies
 from node.interface.errors import Rebuilding
 from node.runlogs.local import LogFolder
 from node.runlogs.remote import open_log_store
@@ -178,9 +179,6 @@ async def _serve(
         local_workers = LocalWorkers(settings, node.service.tokens)
         node.runtime.add_loop("gateway", local_workers.run)
         node.runtime.add_shutdown_step(local_workers.stop)
-        api_probe = ApiProbe(Peers(settings.node_id, tls.peers), node.service.cluster.node_addresses)
-        node.runtime.add_loop("diagnosis", api_probe.run)
-        node.runtime.conditions.add(lambda: [*api_probe.findings, *tls.expiry.findings(settings.node_id)])
         audit_metrics = _stream_audit_log(stack, settings, node, log, reader)
         for provider in sign_on.providers:
             stack.callback(asyncio.create_task(provider.run()).cancel)
@@ -198,6 +196,10 @@ async def _serve(
             peer_tls=tls.peers,
             more_metrics=lambda: tls.expiry.metrics_text() + audit_metrics(),
         )
+        # The probe shares the API's client, and so keeps the members' addresses resolved for forwarded requests.
+        api_probe = ApiProbe(app[PEERS], node.service.cluster.node_addresses)
+        node.runtime.add_loop("diagnosis", api_probe.run)
+        node.runtime.conditions.add(lambda: [*api_probe.findings, *tls.expiry.findings(settings.node_id)])
         await stack.enter_async_context(serving(app, listening, close_s=API_CLOSE_S, tls=tls.listener))
         await _start_grpc(stack, settings, app, tls)
         reloading = asyncio.create_task(tls.watch_files())
@@ -375,7 +377,9 @@ def _compose(
         version=version("horae"),
         allow_link_local=settings.allow_link_local,
     )
-    for store in filter(None, (log_store, bucket)):
+    stores = list(filter(None, (log_store, bucket)))
+    node.runtime.conditions.add(lambda: check_dependencies(log.status, stores))
+    for store in stores:
         node.runtime.add_loop("archive" if store is bucket else "run_logs", store.watch)
     return node
 

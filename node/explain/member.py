@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from node.base.clock import rfc3339
+from node.base.s3 import S3Store
 from node.base.wording import plural
 from node.interface.cluster import ArchiveStatus
 from node.interface.explanations import Finding, error, warning
 from node.session.lag import LagMonitor
 from node.session.quorum_probe import QuorumProbe
+from node.telemetry.log_writer import log_writers
 from raftlog.base.config import MIB
 from raftlog.base.interface import LogStatus
 from statemachine.model.records import BackupStatus, DiskUsage
@@ -27,7 +29,10 @@ START_REMEDY = "Start or reconnect the missing members, and keep every data dire
 def check_raft(status: LogStatus, probe: QuorumProbe, not_ready: str | None) -> Iterator[Finding]:
     """Yield the problems with this member's quorum, readiness and connections."""
     node = status.node
-    if not status.waiting_reason and not (status.quorum and (probe.is_current or probe.local_cause)):
+    if probe.is_raft_silent:
+        remedy = "The node exits if this lasts. Have a service manager restart it, and check its disk and memory."
+        yield error("raft_frozen", f"The Raft process of {node} is not responding.", remedy, node)
+    elif not status.waiting_reason and not (status.quorum and (probe.is_current or probe.local_cause)):
         reached = [one for one in status.members if one == node or status.peer_errors.get(one, "") is None]
         counts = f"{len(reached)} of {plural(len(status.members), 'member')} ({', '.join(reached) or 'none'})"
         remedy = LOAD_REMEDY if 2 * len(reached) > len(status.members) else START_REMEDY
@@ -51,6 +56,20 @@ def check_lag(node: str, lag: LagMonitor) -> Iterator[Finding]:
     if lag.cause == "network":
         remedy = "Check its bandwidth, latency and packet loss. For distant members, raise --timeout-scale."
         yield warning("link_slow", f"The network between {node} and the other members is slow.", remedy, node)
+
+
+def check_dependencies(status: LogStatus, stores: Iterable[S3Store]) -> Iterator[Finding]:
+    """Yield the services that this member is running without."""
+    node = status.node
+    if status.dns_error:
+        message = f"Node {node} uses a member's last known address, because it {status.dns_error}."
+        yield warning("dns_unavailable", message, "Restore DNS before you restart or move a node.", node)
+    if flags := " and ".join(f"--{store.setting}" for store in stores if store.is_down):
+        remedy = "Check the server, the network and the credentials. Uploads resume afterwards."
+        yield warning("s3_unavailable", f"Node {node} cannot reach the S3 server of {flags}.", remedy, node)
+    if any(writer.is_behind for writer in log_writers()):
+        message = f"The standard error of {node} is blocked, so log lines are delayed or dropped."
+        yield warning("log_blocked", message, "Check the log collector, or the disk of the log file.", node)
 
 
 def check_storage(status: LogStatus, space: DiskUsage, archive: ArchiveStatus) -> Iterator[Finding]:

@@ -34,6 +34,8 @@ ClusterCode = Literal[
     "disk_full", "disk_low", "disk_slow", "database_filling", "database_fragmented", "state_mismatch", "rebuilding",
     "corruption_alarm", "archive_files_missing", "archive_failed", "archive_behind", "backup_failed", "backup_overdue",
     "run_logs_lost", "audit_stream_stalled", "audit_stream_gap",
+    # Dependencies
+    "raft_frozen", "dns_unavailable", "s3_unavailable", "log_blocked",
     # Configuration
     "certificate_expiring", "certificate_expired", "key_missing", "key_file_invalid", "key_rotation_unfinished",
     "sso_unavailable", "upgrade_unfinished", "settings_differ", "tzdata_outdated", "target_type_down",

@@ -47,6 +47,11 @@ class QuorumProbe:
         return self.stale_s < QUORUM_LOST_S + self._log.status.extra_delay_s
 
     @property
+    def is_raft_silent(self) -> bool:
+        """True if the last probe failed because this node's own Raft process has stopped responding."""
+        return bool(self._refusal)
+
+    @property
     def local_cause(self) -> str:
         """The reason why probes fail although a majority may be reachable, or ""."""
         status = self._log.status

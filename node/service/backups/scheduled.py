@@ -107,7 +107,7 @@ class ScheduledBackups(BaseService):
 
     async def _write(self, name: str) -> str | None:
         """Write the history files and then the backup. Return the result of `copy_history`."""
-        left_out = None
+        left_out: str | None = None
 
         async def counted() -> AsyncIterator[bytes]:
             nonlocal left_out

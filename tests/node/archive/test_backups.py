@@ -14,6 +14,7 @@ from click.testing import CliRunner, Result
 from horae.cli.cluster.group import cluster
 from node.archive.folder import ArchiveFolder
 from node.archive.store import open_archive_bucket
+from node.explain.member import check_dependencies
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
 from node.service.backups.stores import FolderBackupStore
 from tests.support.httpapi.backend import Backend
@@ -86,7 +87,7 @@ async def test_recent_runs_and_backups_do_not_need_s3(
         cached = backend.finish(backend.fire(job.job_id), b"local output")
         advance([backend], DAY_MS)
         await archive_of(backend).archiver.archive()
-        monkeypatch.setattr("node.archive.cache.CACHE_BYTES_MAX", files_of(backend)[-1].size_bytes)
+        monkeypatch.setattr("node.archive.cache.CACHE_BYTES_MAX", max(file.size_bytes for file in files_of(backend)))
         await archive_of(backend).replica.step()
         assert await bucket._responds() and backend.run(cached) is None
     assert await (await api.get(f"/v1/runs/{cached}/log")).text() == "local output"
@@ -99,6 +100,7 @@ async def test_recent_runs_and_backups_do_not_need_s3(
         while not bucket.is_down:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
     watching.cancel()
+    assert [one.code for one in check_dependencies(backend.log.status, [bucket])] == ["s3_unavailable"]
     older = await api.get(path, params={"cursor": page["next_cursor"]})
     assert older.status == 503 and "S3" in await older.text()
 

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.base.config import NodeConfig
+from node.explain.member import check_raft
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogClosed, LogError, LogOverloaded, NoQuorum
 from raftlog.ipc.service import CLIENT_SILENCE_S
@@ -130,3 +131,11 @@ async def test_only_a_lost_quorum_stops_proposals() -> None:
     await probe.require_quorum()  # The quorum is current, so this does not meet the last error.
     probe = QuorumProbe(LaggingLog(clock), clock, every_s=1.0)  # type: ignore[arg-type]
     await probe.require_quorum()
+
+
+@pytest.mark.parametrize(("error", "code"), [(LogOverloaded("silent"), "raft_frozen"), (NoQuorum(), "no_quorum")])
+async def test_silent_raft_process_is_told_from_a_lost_quorum(error: LogError, code: str) -> None:
+    clock = Clock()
+    probe = QuorumProbe(Log(clock, error, LogClosed()), clock, every_s=0.0)  # type: ignore[arg-type]
+    await probe.run()
+    assert [finding.code for finding in check_raft(STATUS, probe, "not ready")] == [code]
