@@ -88,7 +88,7 @@ class ArchiveStore:
         """Like `fetch`, but also verify the local copies and replace corrupt ones. Raise Unavailable."""
         for file in files:
             await self.verify(file)
-        await self.fetch(files, source)
+        await self.fetch([file for file in files if not self.cache.path_of(file)], source)
 
     async def verify(self, file: HistoryFile) -> bool:
         """Return whether the local copy is intact. If it is damaged, the next `fetch` replaces it."""

@@ -12,7 +12,8 @@ async def dying_server() -> AsyncIterator[str]:
     """Start the server and yield its host:port."""
 
     async def take(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await reader.readuntil(b"\r\n\r\n")
+        while (await reader.readuntil(b"\r\n\r\n")).startswith(b"GET /healthz"):  # the SDK's probe
+            writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
         server.close()  # close the listener first, so that the client's retry cannot connect
         writer.close()
 

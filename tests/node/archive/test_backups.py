@@ -91,6 +91,9 @@ async def test_recent_runs_and_backups_do_not_need_s3(
         await archive_of(backend).replica.step()
         assert await bucket._responds() and backend.run(cached) is None
     assert await (await api.get(f"/v1/runs/{cached}/log")).text() == "local output"
+    with monkeypatch.context() as patch:
+        patch.setattr(bucket, "size", lambda key: pytest.fail("a cached file must not wait for S3"))
+        await deps.archive.fetch_intact([max(files_of(backend), key=lambda file: file.until_ms)])
     recent = backend.finish(backend.fire(job.job_id), b"")
     page = await (await api.get(path := f"/v1/jobs/{job.job_id}/runs")).json()
     assert [run["run_id"] for run in page["items"]] == [recent, cached]
