@@ -145,6 +145,10 @@ def test_write_that_cannot_be_abandoned_is_not_sent_to_a_frozen_node(script: Scr
     with pytest.raises(Refused) as failure:
         script.client(problem(422)).put_secret("a", "b")
     assert (script.now_s, failure.value.definite) == (SILENCE_S, True)
+    hurried = script.client(OK, deadline_s=1)
+    with pytest.raises(Unreachable):
+        hurried.put_secret("a", "b")
+    hurried.put_secret("a", "b")
 
 
 def test_backoff_is_bounded(script: Script) -> None:

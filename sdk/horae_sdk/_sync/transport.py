@@ -90,8 +90,7 @@ class Transport:
                     body = self._read(response, timeouts)
             except httpx.RequestError as error:
                 tries.failed(address, error, timeouts.silence_s)
-                if address in tries.silent:  # The next call starts elsewhere, even if this one runs out of time.
-                    self.addresses = (*(other for other in self.addresses if other != address), address)
+                self._avoid_silent(tries)
                 continue
             if response.is_success:
                 self._prefer(address)
@@ -136,8 +135,13 @@ class Transport:
                 self._read(response, timeouts)
         except httpx.RequestError as error:
             tries.failed(address, error, timeouts.silence_s, is_probe=True)
+            self._avoid_silent(tries)
             return False
         return True
+
+    def _avoid_silent(self, tries: Tries) -> None:
+        """Make the next call start elsewhere, even if this one runs out of time."""
+        self.addresses = tuple(sorted(self.addresses, key=tries.silent.__contains__))
 
     def _prefer(self, address: str) -> None:
         self._trusted_until[address] = time.monotonic() + TRUSTED_S
