@@ -19,6 +19,8 @@ from tests.support.docker_engine import running_engine
 from tests.support.paths import ROOT
 
 THREAD_EXIT_TIMEOUT_S = 20
+SHARED_POOLS = ("run-log", "store_", "backup-folder_", "dns_")
+"""Thread pools that last as long as the process. Their threads inherit the daemon flag of a test's server thread."""
 TIMED = [ROOT / "tests/cluster" / folder for folder in ("failures", "jobs", "security")]
 """The folders with the tests that flood a cluster, and those that assert how soon a run starts."""
 
@@ -113,6 +115,6 @@ def no_leaked_threads() -> Iterator[None]:
     for thread in set(threading.enumerate()) - before:
         # Native threads cannot be joined, and a child watcher may belong to a fixture that outlives the test.
         # gRPC has one idle polling thread per process, which runs until its last object is garbage collected.
-        if thread.daemon and not any(part in thread.name for part in ("Dummy", "waitpid", "_poll_")):
+        if thread.daemon and not any(part in thread.name for part in ("Dummy", "waitpid", "_poll_", *SHARED_POOLS)):
             thread.join(THREAD_EXIT_TIMEOUT_S)
             assert not thread.is_alive(), f"the test leaked the thread {thread.name}"
