@@ -44,7 +44,7 @@ EXPECTED = {
     "starve-raft": _STARVED,
     "slow-link": _SLOW_LINK,
     "narrow-link": _SLOW_LINK,
-    "disk-full": Expected(("disk_full",)),
+    "disk-full": Expected(("disk_full",), from_s=8.0, also=("member_down",)),
     "clock": Expected(("clock_skew",), from_s=10.0),
     "no-egress": Expected(("target_unreachable",)),
     "pause-cluster": Expected(("cluster_paused",), from_s=4.0, has_majority=False),

@@ -54,6 +54,13 @@ def _availability(view: ClusterView, reports: Mapping[str, Report]) -> Iterator[
     absent = {node.node for node in voters if node.live is False or not (node.live or node.reachable)}
     down = absent - {one.node for one in reported if one.code in ("node_not_ready", "no_quorum")} - {view.node}
     down -= {node.node for node in voters if node.disk_low and node.reachable}
+    reached = [node for node in voters if node.reachable]
+    if [(node.node, node.disk_low) for node in reached] == [(view.node, True)]:
+        down = set()  # A member with a full disk has closed its connections itself.
+    if 2 * len(reached) > len(voters):  # A lagging member only hears from the quorum too late.
+        lagging = {one.node for one in reported if one.code == "member_lagging"}
+        reported = [one for one in reported if one.code != "no_quorum" or one.node not in lagging]
+        down -= lagging
     yield from (one for one in reported if one.node not in down or not one.code.endswith("_unreachable"))
     for name in down - {alarm.node for alarm in view.alarms if not alarm.rebuilt}:
         causes = (one.message for one in reported if (one.code, one.node) == ("peer_unreachable", name))

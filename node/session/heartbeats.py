@@ -12,8 +12,6 @@ from node.base.context import NodeContext, NodePart
 from raftlog.base.interface import NOTES, Lease
 from statemachine.model.timekeeping import ClockReading
 
-PACE_KEPT_S = 2.5
-"""Time for which a heartbeat shows that its sender is working at the pace that it reports."""
 LAGGING_KEPT_S = 15.0
 """Time for which a report of lag holds. A lagging member's heartbeats are irregular."""
 HEARD_KEPT_S = 60.0
@@ -100,7 +98,7 @@ class Heartbeats(NodePart):
         heard_s = self._heard_s.get(node)
         return None if heard_s is None else self._clock.wall_ms() - round((self._clock.boottime() - heard_s) * 1000)
 
-    def paces(self, within_s: float = PACE_KEPT_S) -> dict[str, Pace]:
+    def paces(self, within_s: float) -> dict[str, Pace]:
         """Return the pace of each member that has sent a heartbeat recently."""
         since_s = self._clock.boottime() - within_s * self._config.timeout_scale
         return {node: pace for node, (heard_s, pace) in self._paces.items() if heard_s >= since_s}

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from math import inf
@@ -24,13 +24,15 @@ from raftlog.base.interface import Role
 from statemachine.store.keys import kind_of_lane
 
 CHECK_EVERY_S = 0.5
+PACE_KEPT_S = 2.5
+"""Time for which a heartbeat shows that its sender is working at the pace that it reports."""
 SLOW_S = 2.0
 """Delay from which a check finds the member slow, if a majority is FASTER_BY times as fast."""
 FASTER_BY = 3
 BEHIND_S = 4.0
 """Delay from which a slow member is behind. With the probe's interval and the session's TTL, it stays below 15 s."""
 SLOW_CHECKS, SLOW_CHECKS_WITHIN_S = 5, 30.0
-"""Slow checks before a member can be behind. One that returns from a pause or a partition catches up sooner."""
+"""Slow checks before a delay counts. A member that returns from a pause or a partition catches up sooner."""
 STUCK_S = 60.0
 """Delay from which a member also gives up its running attempts, because it would not see a request to stop them."""
 RECOVERY_S, RECOVERY_S_MAX = 15.0, 240.0
@@ -42,7 +44,7 @@ SHORT_OF_CPU_S = 60.0
 """Duration from which starvation is reported even if the other members are no faster."""
 CONGESTED_S = 1.0
 """Round trip from which a member's own link explains its delay."""
-SHARE_CHECKS = 4
+SHARE_WINDOW_S = 2.0
 PEAK_CHECKS = 10
 """Checks of which a member reports the worst, so that members that are all slow never seem fast to each other."""
 SLOW_COMMIT_S = 0.5
@@ -77,7 +79,7 @@ class LagMonitor(NodePart):
         """False if the session has refused claims since it was opened."""
         self.cause: Cause | None = None
         """The reason why this member is lagging, or None if it is not."""
-        self._waits: deque[tuple[float, Sequence[float]]] = deque(maxlen=SHARE_CHECKS + 1)
+        self._waits: deque[tuple[float, Sequence[float]]] = deque()
         self._samples = deque([_Sample(0.0, 0.0, 0.0)], maxlen=PEAK_CHECKS)
         self._slow_at_s = deque([-inf] * SLOW_CHECKS, maxlen=SLOW_CHECKS)
         self._starved_since_s = self._short_of_cpu_since_s = inf
@@ -115,10 +117,13 @@ class LagMonitor(NodePart):
         )
         peak = _Sample(*map(max, zip(*self._samples, strict=True)))
         commit_s = self._log.status.slow_disks.get(self._config.node, 0.0)
-        lag_s = self._lag_s(now_s, sample) / scale
-        if lag_s >= SLOW_S:
+        paces = self._heartbeats.paces(PACE_KEPT_S + late_s)
+        starved_s = self._starved_s(now_s, late_s, sample.cpu_share, paces) / scale
+        delayed_s = delay_s / scale if self._is_outpaced(delay_s, paces) else 0.0
+        if max(starved_s, delayed_s) >= SLOW_S:
             self._slow_at_s.append(now_s)
-        self.is_behind = lag_s >= BEHIND_S and now_s - self._slow_at_s[0] <= SLOW_CHECKS_WITHIN_S
+        persists = now_s - self._slow_at_s[0] <= SLOW_CHECKS_WITHIN_S
+        self.is_behind = starved_s >= BEHIND_S or (delayed_s >= BEHIND_S and persists)
         if self.is_behind:
             self._give_up_work(now_s, _cause_of(peak, commit_s))
         elif self.cause is not None:
@@ -128,29 +133,32 @@ class LagMonitor(NodePart):
         )
 
     def _cpu_share(self, now_s: float) -> float:
-        """Return the largest part of the last few checks that a process of this node spent waiting for a CPU."""
+        """Return the largest part of the last few seconds that a process of this node spent waiting for a CPU."""
         self._waits.append((now_s, waits := self._cpu_waits()))
+        while len(self._waits) > 2 and now_s - self._waits[1][0] >= SHARE_WINDOW_S:
+            self._waits.popleft()
         then_s, earlier = self._waits[0]
         waited_s = max(map(float.__sub__, waits, earlier), default=0.0)
         return min(waited_s / max(now_s - then_s, CHECK_EVERY_S), 1.0)
 
-    def _lag_s(self, now_s: float, own: _Sample) -> float:
-        """Return the replica's delay or the duration of CPU starvation. Each is 0 unless a majority does better."""
+    def _starved_s(self, now_s: float, late_s: float, share: float, paces: Mapping[str, Pace]) -> float:
+        """Return for how long this member has been starved of CPU time while a majority has not."""
         share_min = RELIEVED_SHARE if self.cause == "cpu" else STARVED_SHARE
-        if own.cpu_share >= share_min and self._majority(lambda pace: pace.cpu_share * FASTER_BY <= own.cpu_share):
-            self._starved_since_s = min(self._starved_since_s, now_s)
-        else:
-            self._starved_since_s = inf
-        trip_s = self._heartbeats.round_trip_s
-        is_delayed = own.delay_s >= SLOW_S and (
-            self._majority(lambda pace: pace.delay_s * FASTER_BY <= own.delay_s)
-            # A leader's congested link delays every replica alike.
-            or (trip_s >= CONGESTED_S and self._majority(lambda pace: pace.round_trip_s * FASTER_BY <= trip_s))
-        )
-        return max(own.delay_s if is_delayed else 0.0, now_s - self._starved_since_s)
+        is_starved = share >= share_min and self._majority(paces, lambda pace: pace.cpu_share * FASTER_BY <= share)
+        # The checks of a starved node process are seconds late, which is part of that time.
+        self._starved_since_s = min(self._starved_since_s, now_s - late_s) if is_starved else inf
+        return max(now_s - self._starved_since_s, 0.0)
 
-    def _majority(self, is_faster: Callable[[Pace], bool]) -> bool:
-        members, paces = self._log.status.members, self._heartbeats.paces()
+    def _is_outpaced(self, delay_s: float, paces: Mapping[str, Pace]) -> bool:
+        trip_s = self._heartbeats.round_trip_s
+        return delay_s >= SLOW_S and (
+            self._majority(paces, lambda pace: pace.delay_s * FASTER_BY <= delay_s)
+            # A leader's congested link delays every replica alike.
+            or (trip_s >= CONGESTED_S and self._majority(paces, lambda pace: pace.round_trip_s * FASTER_BY <= trip_s))
+        )
+
+    def _majority(self, paces: Mapping[str, Pace], is_faster: Callable[[Pace], bool]) -> bool:
+        members = self._log.status.members
         others = [paces[node] for node in members if node in paces and node != self._config.node]
         return sum(map(is_faster, others)) > len(members) // 2
 

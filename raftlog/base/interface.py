@@ -231,6 +231,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """Space available for this node's data, including free LMDB pages. None before the first measurement."""
     low_disks: tuple[str, ...] = ()
     """Members known to be low on disk space."""
+    left_with_low_disks: tuple[str, ...] = ()
+    """Members that were low on disk space when they disconnected, as a member with a full disk does."""
     rejects_clients: bool = False
     """True if client writes are rejected because this node, or too many members, is low on disk space."""
     disconnected: tuple[str, ...] = ()

@@ -117,6 +117,7 @@ class DiskMonitor:
         self._connections: dict[str, int] = {}
         self._low: dict[str, bool] = {}
         """The disk state reported by each connected peer."""
+        self._left_low: set[str] = set()
         self._sent_low: dict[str, bool] = {}
         """The disk state last sent to each peer."""
         self._level = Level.OK
@@ -197,8 +198,11 @@ class DiskMonitor:
             self._node.receive(peer, message, connection=connection)
         elif self._connections.get(peer) == connection:
             self._low[peer] = message.low
+            self._left_low.discard(peer)
 
     def _remove_peer(self, peer: str) -> None:
+        if self._low.get(peer) and peer in self._node.status.members:
+            self._left_low.add(peer)
         for known in (self._connections, self._low, self._sent_low):
             known.pop(peer, None)
 
@@ -227,6 +231,7 @@ class DiskMonitor:
             status,
             disk_free_bytes=self._free_bytes,
             low_disks=tuple(sorted(low)),
+            left_with_low_disks=tuple(sorted(self._left_low.intersection(status.members))),
             rejects_clients=self.is_low or (bool(low) and self._members_with_space(status) <= len(status.members) // 2),
         )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
@@ -63,8 +64,9 @@ class Diagnosis(BaseService):
     async def get(self, *, team: str | None = None) -> Verdict:
         """Return the findings about the members, and about the jobs of one team or of all. No quorum is needed."""
         if not self._probe.is_current:
-            with suppress(LogError):  # The quorum may have returned since the last probe.
-                await self._probe.barrier(CONFIRM_TIMEOUT_S)
+            with suppress(LogError, TimeoutError):  # The quorum may have returned since the last probe.
+                async with asyncio.timeout(CONFIRM_TIMEOUT_S):  # A slow disk would extend the barrier's own.
+                    await self._probe.barrier(CONFIRM_TIMEOUT_S)
         cluster = await self._cluster.status(consistency="local")
         clocks_ms = {node: reading.wall_ms for node, reading in self._skews.readings().items()}
         found = list(check_cluster(cluster, self.conditions.reports(), clocks_ms))

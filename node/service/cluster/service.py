@@ -392,7 +392,7 @@ class Cluster(BaseService):
                 keys=None if session.keys is None else NodeKeysResponse(**asdict(session.keys)),
                 applied_index=max(session.applied_index, self._heartbeats.applied_indexes.get(node, 0)) or None,
                 draining=_is_draining(session),
-                disk_low=node in status.low_disks,
+                disk_low=node in status.low_disks or node in status.left_with_low_disks,
                 slow_commit_s=status.slow_disks.get(node),
                 timeout_scale=view.timeout_scale(node),
                 skew_s=skews_s.get(node),

@@ -53,7 +53,7 @@ def test_fault_of_one_member(tmp_path: Path, fault: SingleFault) -> None:
 
 @pytest.mark.long
 def test_checkers_notice_a_member_that_keeps_its_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(LagMonitor, "_majority", lambda self, is_faster: False)
+    monkeypatch.setattr(LagMonitor, "_majority", lambda self, paces, is_faster: False)
     assert violated(play(tmp_path, SingleFault("hung-disk"))) == {"start-delay", "diagnosis"}
 
 

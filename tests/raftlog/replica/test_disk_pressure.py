@@ -215,7 +215,7 @@ class TestDiskMessages:
         node.watch.peer_disconnected("n2", connection=99)
         assert node.status.low_disks == ("n2",), "a different connection was closed"
         node.watch.peer_disconnected("n2", connection=1)
-        assert node.status.low_disks == ()
+        assert (node.status.low_disks, node.status.left_with_low_disks) == ((), ("n2",))
         assert node.node.calls == [("peer_disconnected", "n2", 99), ("peer_disconnected", "n2", 1)]
 
     def test_message_from_a_replaced_connection_is_dropped(self) -> None:
