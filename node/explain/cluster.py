@@ -57,7 +57,7 @@ def _availability(view: ClusterView, reports: Mapping[str, Report]) -> Iterator[
     reached = [node for node in voters if node.reachable]
     if [(node.node, node.disk_low) for node in reached] == [(view.node, True)]:
         down = set()  # A member with a full disk has closed its connections itself.
-    if 2 * len(reached) > len(voters):  # A lagging member only hears from the quorum too late.
+    if view.quorum or 2 * len(reached) > len(voters):  # A lagging member only hears from the quorum too late.
         lagging = {one.node for one in reported if one.code == "member_lagging"}
         reported = [one for one in reported if one.code != "no_quorum" or one.node not in lagging]
         down -= lagging

@@ -137,3 +137,13 @@ async def test_application_without_workers_is_shown_only_to_its_team(api: TestCl
     poll = {"team": "red", "worker": "w", "tasks": ["mail"], "capacity": 1, "sequence": 1}
     await send(api, "POST", "/v1/applications/shop:poll", poll)
     assert "no_task_worker" not in str(await send(api, "GET", PATH))
+
+
+async def test_member_does_not_blame_the_others_for_its_own_fault(backend: Backend) -> None:
+    backend.add_peer()
+    view = await backend.service.cluster.status()
+    lagging = Report(findings=[(code, "warning", "n2", "", None) for code in ("no_quorum", "member_lagging")])
+    assert brief(check_cluster(view, {"n2": lagging}, {"n1": 0})) == "warning member_lagging n2"
+    full = msgspec.structs.replace(view.nodes[0], disk_low=True)
+    cut_off = msgspec.structs.replace(view.nodes[1], live=None, reachable=False)
+    assert brief(check_cluster(replace(view, nodes=[full, cut_off]), {}, {"n1": 0})) == "error disk_full n1"
