@@ -168,6 +168,8 @@ class SessionClient(BaseSessionClient):
     _seen_ms = 0
     """The time at which this node last noticed a logged renewal of any member."""
     _logged_s = float("-inf")
+    _logged_count = 0
+    """The renewals that this session has logged. Their numbers have gaps if the log is slow."""
 
     async def _open(self, action: Open, notify: Notify) -> None:
         level = logging.DEBUG  # The quorum probe logs why a read index fails.
@@ -177,6 +179,7 @@ class SessionClient(BaseSessionClient):
             await self._learn_time()
             await self.flush_reports()
             self.lag.on_opening()
+            self._logged_count = 0
             sent_s, command = self.clock.boottime(), self._member_open_command(action)
             reply = await self._propose(command)
         except LogError as error:
@@ -277,7 +280,7 @@ class SessionClient(BaseSessionClient):
         if command.now_ms >= due_ms and session == min(live, key=lambda one: one.applied_index):
             return True
         # A replica is compared as soon as it starts: it begins a checkpoint, which the others then report.
-        if session.renewal < REPORTS_PER_CHECKPOINT:
+        if self._logged_count < REPORTS_PER_CHECKPOINT:
             return True
         has_newcomer = any(one.renewal <= 2 * REPORTS_PER_CHECKPOINT for one in live)
         # So do the members of a busy cluster, because only a majority at one checkpoint proves a divergence.
@@ -301,6 +304,7 @@ class SessionClient(BaseSessionClient):
         except LogError as error:
             logger.warning("failed to log renewal %d of the session: %s", command.renewal, error)
             return None
+        self._logged_count += 1
         self._observe_cluster_clock()
         return reply.code
 
