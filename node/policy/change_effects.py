@@ -34,7 +34,7 @@ def dropped_runs(view: ReadView, job: Job) -> Iterator[int]:
 
 def _dropped_by_delete(view: ReadView, job: Job, at_ms: int) -> Iterator[int]:
     for run in view.stored_runs_of_job(job.job_id):
-        yield run.ready_ms <= at_ms and (run.state in _WAITING or _is_skipped(run, SkipReason.SUPERSEDED, at_ms))
+        yield run.was_due_at(at_ms) and (run.state in _WAITING or _is_skipped(run, SkipReason.SUPERSEDED, at_ms))
     until_ms = job.paused_ms or at_ms
     if job.first_due_ms is not None and job.stopped_ms is not None and job.stopped_ms <= until_ms:
         plan = make_plan(job)
@@ -44,7 +44,7 @@ def _dropped_by_delete(view: ReadView, job: Job, at_ms: int) -> Iterator[int]:
 def _dropped_by_resume(view: ReadView, job: Job, paused_ms: int) -> Iterator[int]:
     for run in view.stored_runs_of_job(job.job_id):
         is_withdrawn = run.state in _WAITING[:-1] and cutoff_reason(job, run, run.job_version) == SkipReason.PAUSED
-        is_past = run.ready_ms <= job.updated_ms and (job.first_due_ms is None or run.due_ms < job.first_due_ms)
+        is_past = run.was_due_at(job.updated_ms) and (job.first_due_ms is None or run.due_ms < job.first_due_ms)
         yield run.count if is_past and (is_withdrawn or _is_skipped(run, SkipReason.PAUSED, paused_ms)) else 0
     yield _misfires(job, job)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from copy import copy
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
@@ -22,7 +23,14 @@ class ExcludedDays:
 
     def __init__(self, calendars: Sequence[Calendar], tz: str) -> None:
         """Use the time zone `tz` for calendars that have none."""
-        self._calendars = [(zone_info(calendar.tz or tz), calendar.spans) for calendar in calendars]
+        self._calendars = [(zone_info(calendar.tz or tz), calendar.spans, calendar.name) for calendar in calendars]
+        self._from_ms: dict[str, int] = {}
+
+    def starting_at(self, from_ms: dict[str, int]) -> ExcludedDays:
+        """Return a copy in which the named calendars exclude no tick before their times. `spans` is unaffected."""
+        later = copy(self)
+        later._from_ms = from_ms
+        return later
 
     def excluded_from(self, at_ms: int) -> int | None:
         """Return the start of the excluded period that contains `at_ms`, or None if it is not excluded."""
@@ -36,7 +44,7 @@ class ExcludedDays:
         """Yield the excluded parts of a range in order, as half-open (start, end) pairs."""
         edges = sorted(
             (_start_ms(first, zone), _start_ms(last + 1, zone))
-            for zone, spans in self._calendars
+            for zone, spans, _ in self._calendars
             for first, last in spans
         )
         at_ms = from_ms
@@ -55,11 +63,12 @@ class ExcludedDays:
         return found
 
     def _span_edge(self, at_ms: int, first: bool) -> int | None:
-        for zone, spans in self._calendars:
+        for zone, spans, name in self._calendars:
             day = datetime.datetime.fromtimestamp(at_ms / 1000, zone).toordinal()
             index = bisect_right(spans, (day, DAY_MAX)) - 1
-            if index >= 0 and spans[index][0] <= day <= spans[index][1]:
-                return _start_ms(spans[index][0] if first else spans[index][1] + 1, zone)
+            if index >= 0 and spans[index][0] <= day <= spans[index][1] and at_ms >= self._from_ms.get(name, 0):
+                edge_ms = _start_ms(spans[index][0] if first else spans[index][1] + 1, zone)
+                return max(edge_ms, self._from_ms.get(name, edge_ms))
         return None
 
 

@@ -56,6 +56,8 @@ def account_ticks(
 
     `expected_ms` counts as a tick. If other time zone rules gave it, its run replaces that of its counterpart.
     """
+    if excluded is not None and job.calendars_added:
+        excluded = excluded.starting_at(dict(job.calendars_added))
     late_ms = now_ms - round(job.misfire_grace_s * 1000) - jitter_ms - 1
     runs: list[FireRun] = []
     skips: list[FireSkip] = []

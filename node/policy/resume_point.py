@@ -49,6 +49,8 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
     The range is the old time of a moved one-off job. Raises Conflict if too many schedules still have due ticks.
     """
     old, first_ms = before.job, before.unrecorded_ms
+    if before.can_keep_ticks:
+        job = replace(job, calendars_added=_calendars_added(job, before, now_ms) or None)
     is_new_schedule = not has_same_ticks(spec_of(job), old)
     keeps_ticks = before.can_keep_ticks and None in (old.run_at_ms, job.run_at_ms)
     if is_new_schedule and keeps_ticks and old.paused_ms is not None:
@@ -76,6 +78,16 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
     return replace(
         job, earlier_schedules=tuple(earlier), first_due_ms=min(first_ms, job.first_due_ms or first_ms)
     ), None
+
+
+def _calendars_added(job: Job, before: Before, now_ms: int) -> tuple[tuple[str, int], ...]:
+    """Return `Job.calendars_added`, so that a new calendar excludes no tick that was already due."""
+    old = before.job
+    if old.paused_ms is None and (before.unrecorded_ms or now_ms) >= now_ms:
+        return ()
+    known = dict.fromkeys(old.exclude_calendars, 0) | dict(old.calendars_added or ())
+    from_ms = now_ms - stable_jitter_ms(old.job_id, old.jitter_s)
+    return tuple((name, at_ms) for name in job.exclude_calendars if (at_ms := known.get(name, from_ms)))
 
 
 def _starting_now(job: Job, old: Job, now_ms: int) -> Job:

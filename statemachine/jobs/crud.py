@@ -12,7 +12,7 @@ from statemachine.access.grants import GrantKey, grant_key, missing_grant
 from statemachine.access.idempotency import completion_key, find_idempotency_entry, store_idempotency_entries
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
 from statemachine.jobs.completed import runs_used_before_deletion
-from statemachine.jobs.groups import has_unknown_group
+from statemachine.jobs.groups import count_attempts_in_group, has_unknown_group
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key, unindex_job
 from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.validation import job_error
@@ -323,6 +323,8 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
     maybe_request_completion_check(ctx, job)
     if has_concurrency_limit(job) and not has_concurrency_limit(before):
         mark_active_runs(ctx, job)
+    if job.group not in (None, before.group):
+        count_attempts_in_group(ctx, job)
     store_idempotency_key(ctx, job, command)
     ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=job.version))
     return JobReply(job_id=job.job_id, version=job.version, next_ms=next_ms)

@@ -174,6 +174,8 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The latest changes that withdrew fired ticks, oldest first (runs/cutoffs.py)."""
     earlier_schedules: Annotated[tuple[EarlierSchedule, ...] | None, since(6)] = None
     """The ticks to fire before those of the job's own schedule, oldest first."""
+    calendars_added: Annotated[tuple[tuple[str, int], ...] | None, since(6)] = None
+    """The calendars that were added while due ticks had no run, each with the time from which it excludes ticks."""
 
     @property
     def target_type(self) -> str:
@@ -206,6 +208,7 @@ _SERVER_FIELDS = (
     "restored_version",
     "cutoffs",
     "earlier_schedules",
+    "calendars_added",
     *PAUSE_FIELDS,
 )
 """Job fields that a request cannot set."""
@@ -475,8 +478,8 @@ class Run(Record, frozen=True, kw_only=True):
     priority: int
     state: RunState
     reason: str | None = None
-    """The reason for a skipped, dead or cancelled state, optionally followed by ": detail". See also
-    `waits_for_resume`."""
+    """The reason for a skipped, dead or cancelled state, optionally followed by ": detail". A parked tick has the
+    reason for which it may still be skipped: a pause, or an overlap that is not yet certain."""
     attempt: int = 1
     attempts_max: int = 1
     """The number of the last attempt allowed. Each lost or unreachable attempt raises it by one."""
@@ -582,6 +585,10 @@ class Run(Record, frozen=True, kw_only=True):
     def ready_ms(self) -> int:
         """Return the release time without the delay that a concurrency group has added."""
         return self.release_ms if self.turn is None else min(self.release_ms, self.turn.ready_ms)
+
+    def was_due_at(self, at_ms: int) -> bool:
+        """Return whether the run was due. The release time of a node run moves with each claim, so it cannot tell."""
+        return (self.due_ms if self.kind is RunKind.NODE else self.ready_ms) <= at_ms
 
     @property
     def has_executed(self) -> bool:

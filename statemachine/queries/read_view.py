@@ -101,6 +101,7 @@ from statemachine.queries.task_index import TaskIndex
 from statemachine.queries.tick_index import TickIndex
 from statemachine.recovery.snapshot import digest_of
 from statemachine.repair.defects import RepairScan, find_stuck
+from statemachine.runs.lifecycle import RUN_ID_AT
 from statemachine.runs.max_runs import runs_used
 from statemachine.store.apply_context import (
     NO_OWNER,
@@ -143,6 +144,7 @@ from statemachine.store.keys import (
     secret_key,
     session_prefix,
     split_due_key,
+    split_fan_out_key,
     split_session_key,
     split_waiting_key,
     team_prefix,
@@ -550,6 +552,12 @@ class ReadView(TableReader):
         """Yield the ids of the runs in the ready queue, in key order."""
         for key, _ in self._transaction.cursor(db=self._tables.waiting):
             yield split_waiting_key(key)[3]
+
+    def blocked_run_ids(self) -> Iterator[str]:
+        """Yield the ids of the runs that wait for another run, a group, a destination, a task's worker or a fan-out."""
+        for name in ("parked", "group_queue_by_job", "destination_queue_by_job", "task_queue", "fan_outs"):
+            run_id_at = RUN_ID_AT.get(name, split_fan_out_key)
+            yield from (run_id_at(key) for key, _ in self._transaction.cursor(db=getattr(self._tables, name)))
 
     def needs_waiting(self) -> Iterator[tuple[bytes, Run]]:
         """Yield each need (runs/lanes.py) with one of its waiting runs, except needs for a tag that no node has."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from operator import attrgetter
 
 from statemachine.model.limits import CUTOFFS_KEPT_MAX
-from statemachine.model.records import Cutoff, Job, Run, RunKind, SkipReason
+from statemachine.model.records import Cutoff, Job, Run, SkipReason
 from statemachine.store.keys import is_tick
 
 _times = attrgetter("expressions", "run_at_ms", "tz", "dst_gap", "dst_fold", "interval_mode", "jitter_s")
@@ -27,9 +27,12 @@ def next_cutoffs(before: Job, job: Job, *, drops_backlog: bool = False) -> tuple
 
 def cutoff_reason(job: Job, run: Run, version: int) -> str | None:
     """Return the skip reason if a change after `version` has withdrawn the run's tick, or else None."""
-    release_ms = run.due_ms if run.kind is RunKind.NODE else run.ready_ms  # That of a node run moves with each claim.
     for cutoff in _cutoffs(job) if is_tick(run) and not run.retries else ():
-        if version < cutoff.version and release_ms > cutoff.released_after_ms and run.due_ms > cutoff.due_after_ms:
+        if (
+            version < cutoff.version
+            and not run.was_due_at(cutoff.released_after_ms)
+            and run.due_ms > cutoff.due_after_ms
+        ):
             return cutoff.reason
     return None
 

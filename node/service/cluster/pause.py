@@ -6,7 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 
 from node.cron.schedule import InvalidSchedule
 from node.interface.responses import ResumePreviewJobResponse
@@ -97,10 +97,10 @@ async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
     """Examine up to JOBS_MAX overdue jobs and RUNS_MAX waiting runs, and list the `limit` jobs with the most runs."""
     timers = [timer.run_id for timer in view.timers_until(now_ms, RUNS_MAX + 1)]
     claims = list(islice(view.claimed_run_ids(), RUNS_MAX + 1))
-    run_ids = [*claims, *islice(view.waiting_run_ids(), RUNS_MAX + 1), *timers]
+    run_ids = [*claims, *islice(chain(view.waiting_run_ids(), view.blocked_run_ids()), RUNS_MAX + 1), *timers]
     is_restored = view.scheduling().is_restored
     runs = [view.run(run_id) async for run_id in in_turns(run_ids[:RUNS_MAX])]
-    waiting = Counter(run.job_id for run in runs if run is not None and _may_start(run, is_restored))
+    waiting = Counter(run.job_id for run in runs if run and _may_start(run, is_restored) and not run.waits_for_resume)
     due = [(tick.job_id, tick.due_ms) async for tick in in_turns(view.due_until(now_ms, JOBS_MAX + 1))]
     first_missed: dict[str, int | None] = dict.fromkeys(waiting) | dict(due[:JOBS_MAX])
     jobs = []

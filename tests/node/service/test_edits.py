@@ -182,7 +182,50 @@ async def dropped_runs_are_counted(site: Site, operation: str = "delete_job") ->
     assert tried["results"][0]["dropped_runs"] == done["dropped_runs"] == sum(r.get("count", 1) for r in skipped) == 5
 
 
+async def calendar_added_during_a_pause(site: Site, policy: str = "catch_up") -> None:
+    first_ms = site.now_ms() // 1000 * 1000 + 2000
+    days = [rfc3339(first_ms + offset_ms)[:10] for offset_ms in (0, 86_400_000)]
+    await site.send("PUT", f"/v1/calendars/{policy}", {"days": days, "tz": "UTC"})
+    job = await site.create(f"calendar-{policy}", starts_at=rfc3339(first_ms), **CATCH_UP | {"misfire_policy": policy})
+    await site.send("POST", f"{job}:pause")
+    await sleep((first_ms + 2200 - site.now_ms()) / 1000)
+    for edit in ({"exclude_calendars": [policy]}, LABEL):
+        await site.send("PATCH", job, edit)
+        await sleep(2)
+    await site.send("POST", f"{job}:resume", FROM_PAUSE)
+    await sleep(3)
+    assert [due_ms - first_ms for due_ms in due_times(site, job)] == (
+        [0, 1000, 2000] if policy == "catch_up" else [2000]
+    )
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"overlap_policy": "queue_all"},
+        {"group": "g"},
+        {"all_nodes": True},
+        {"target": {"type": "task", "application": "shop", "task": "t"}},
+    ],
+    ids=",".join,
+)
+def test_the_preview_of_a_cluster_resume_counts_ticks_in_every_queue(tmp_path: Path, fields: Any) -> None:
+    async def scenario(site: Site) -> int:
+        first_ms = site.now_ms() // 1000 * 1000 + 2000
+        await site.send("PUT", "/v1/groups/g", {})
+        period = {"schedule": "@every 1s", "starts_at": rfc3339(first_ms), "ends_at": rfc3339(first_ms + 2000)}
+        await site.create("a", **period, **fields)
+        await sleep(1)
+        await site.send("POST", "/v1/cluster:pause")
+        await sleep(4)
+        return (await site.cluster.serving[0].node.service.pause.preview(limit=1)).due_ticks
+
+    assert play(tmp_path, scenario) == 3
+
+
 INPUTS = [
+    calendar_added_during_a_pause,
+    partial(calendar_added_during_a_pause, policy="run_once"),
     label_during_catch_up,
     pause_during_catch_up,
     *(partial(pause_within_the_grace, policy=policy) for policy in ("skip", "replace", "queue_one")),

@@ -331,6 +331,7 @@ def test_overlap_policy_applies_per_node(cluster: Cluster, policy: str, state: s
     cluster.tick()
     cluster.apply(fire(tick(NOW_MS + 1000, NOW_MS + 2000)))
     cluster.finish("n1", "w1")
+    cluster.apply(c.Start(now_ms=NOW_MS, run_id=cluster.run("n2").run_id, token=1, started_ms=NOW_MS))
     cluster.wait(1)
     cluster.apply(release(second))
     assert cluster.states(second) == {"n1": "claimed", "n2": state, "w1": "claimed"}
@@ -683,3 +684,12 @@ def test_worker_without_slots_gets_no_node_run(driver: Driver) -> None:
     driver.apply(worker_token(), open_worker("w1"), open_worker("w2", slots=0), put_job(all_nodes=True))
     driver.apply(run_now("A", "1"))
     assert driver.run(manual("A", "1")).fan_out.total == 1
+
+
+def test_pause_holds_the_node_runs_that_are_not_created_yet(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.dispatch.fan_out.FAN_OUT_MAX", 1)
+    cluster.put()
+    cluster.tick()
+    cluster.apply(c.PauseJob(now_ms=NOW_MS, job_id="A"))
+    cluster.wait(2)
+    assert [cluster.run(node).waits_for_resume for node in NODES] == [False, True, True]

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
+from node.policy.change_effects import dropped_runs
 from statemachine.model.limits import REDEFINED_ROWS_MAX
 from statemachine.model.records import AttemptOutcome, Run
 from statemachine.model.targets import HttpTarget
@@ -252,3 +253,12 @@ def test_a_tick_that_version_5_withdrew_stays_withdrawn(backlog: Backlog) -> Non
         write_version(transaction, transaction.tables, 6, index=backlog.driver.index)
     backlog.edit(priority=1)
     assert backlog.drain() == []
+
+
+def test_a_delete_counts_a_node_run_that_was_requeued_after_it(backlog: Backlog) -> None:
+    backlog.fill(1, all_nodes=True)
+    [run] = backlog.runs("claimed")
+    backlog.change(c.DeleteJob(now_ms=NOW_MS, job_id="A"), withdraws=False)
+    backlog.driver.apply(c.Withdraw(now_ms=NOW_MS + 5, run_id=run.run_id, token=run.token, reason=None))
+    with backlog.driver.read_view() as view:
+        assert sum(dropped_runs(view, view.job("A"))) == 1

@@ -46,11 +46,14 @@ def release_ticks(shop: Shop, count: int, every_s: int, scans: int) -> list[str]
 
 @pytest.mark.parametrize("scans", [0, 1])
 @pytest.mark.parametrize("fields", [{}, {"max_concurrent": 2, "overlap_policy": "queue_all"}, {"group": "g"}])
-def test_ticks_catch_up_one_at_a_time_when_a_worker_returns(shop: Shop, fields: dict[str, Any], scans: int) -> None:
+@pytest.mark.parametrize("every_s", [14, 40])
+def test_ticks_catch_up_one_at_a_time_when_a_worker_returns(
+    shop: Shop, fields: dict[str, Any], scans: int, every_s: int
+) -> None:
     shop.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=2))
-    shop.put(first_due_ms=NOW_MS, misfire_policy="catch_up", misfire_grace_s=60, **fields)
+    shop.put(first_due_ms=NOW_MS, misfire_policy="catch_up", misfire_grace_s=1.5 * every_s, **fields)
     shop.poll()
-    run_ids = release_ticks(shop, 5, 40, scans)
+    run_ids = release_ticks(shop, 5, every_s, scans)
     assert len(run_ids) == 5
     for run_id in run_ids:
         assert [taken for _ in range(4) for taken in shop.take()] == [run_id]
