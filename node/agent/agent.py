@@ -157,6 +157,7 @@ class Agent:
         worker = self.worker
         for run_id in self._claims.apply(update):
             self.link.output.release(run_id)
+        self._session.cluster_version = update.cluster_version
         self._session.observe_incarnation(update.incarnation)
         if worker.session is not None and (update.incarnation, not update.live) > (worker.session, False):
             worker.on_session_ended(worker.session)

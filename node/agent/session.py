@@ -75,6 +75,7 @@ class WorkerSessionClient(BaseSessionClient):
     random: Callable[[], float]
     error: str | None = field(default=None, init=False)
     """The reason why the cluster rejected the last request to open a session."""
+    cluster_version: int = field(default=VERSION_MIN, init=False)
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -92,10 +93,12 @@ class WorkerSessionClient(BaseSessionClient):
         await self._has_latest.wait()
         if self._short_sessions > 1 and not self.running():
             await asyncio.sleep(self.random() * min(2.0 ** (self._short_sessions - 1), BACKOFF_S_MAX))
-        await self.flush_reports()
+        started_until_ms = await self.flush_reports()
         incarnation, sent_s = self._latest + 1, self.clock.boottime()
         command = self._open_command(action, incarnation, VERSION_MIN, VERSION_MAX)
         command = replace(command, timeout_scale=self.link.timeout_scale)
+        if self.cluster_version >= 6:
+            command = replace(command, started_until_ms=started_until_ms.get(self._latest))
         try:
             reply = await self._propose(command)
         except LogError as error:

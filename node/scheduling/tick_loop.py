@@ -95,7 +95,7 @@ class TickLoop:
         with self._reader.read_view() as view:
             self._read_owned(view)
             self._ticker.scheduling = view.scheduling()
-            self._ticker.load = self._log.load
+            self._ticker.load, self._ticker.has_quorum = self._log.load, self._log.status.quorum
             self._ticker.expires_leases = self._deadlines.expires_leases = self._has_stable_leader()
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)

@@ -124,6 +124,7 @@ class Ticker:
         """The cluster-wide pause state, which the caller sets before each step."""
         self.load = Load()
         """The load, which the caller sets before each step."""
+        self.has_quorum = True
         self.expires_leases = True
         """False while targets may not have been able to report. The caller sets it before each step."""
         self._rewind_ms: int | None = None
@@ -185,7 +186,9 @@ class Ticker:
         firing = owned if self.scheduling.pause is None else {}
         fires = self._fires(now_ms, view, firing)
         self._releases.expires_leases = self.expires_leases
-        releases, wake_ms = self._releases.step(now_ms, view, owned, self._catching_up, self.load)
+        # Without a quorum, a Release would commit late, but with a time that makes it look punctual.
+        releasing = owned if self.has_quorum else {}
+        releases, wake_ms = self._releases.step(now_ms, view, releasing, self._catching_up, self.load)
         more = bool(firing) and (
             not self._read_all or self._is_reading_burst or (bool(self._queue) and self._may_fire())
         )
@@ -466,7 +469,7 @@ def _interruptions(view: ReadView, now_ms: int) -> list[Interruption]:
 def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, runs_max: int, memo: Memo) -> Account:
     """Return a job's runs and skips up to `until_ms`. Jobs with equal schedules and settings share one result."""
     job, ticks = plan.job, plan.due_ticks
-    rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s, held_until_ms(job))
+    rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s, held_until_ms(job), job.calendars_added)
     key = (id(ticks), id(plan.excluded), due_ms, until_ms, runs_max, *rules, plan.jitter_ms)
     known = memo.get(key)
     if known is not None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -65,9 +65,9 @@ class BaseSessionClient(ABC):
     """The target types that this node supports."""
     down: Callable[[], Collection[str]]
     """Returns the target types that are currently unavailable."""
-    flush_reports: Callable[[], Awaitable[object]]
+    flush_reports: Callable[[], Awaitable[Mapping[int, int]]]
     """Awaited before a session opens, because that revokes the previous session's claims, and their results would
-    then be rejected.
+    then be rejected. Returns `OpenSession.started_until_ms` by incarnation.
     """
 
     def __post_init__(self) -> None:
@@ -177,10 +177,10 @@ class SessionClient(BaseSessionClient):
             await self.probe.barrier(self.config.propose_timeout_s)  # Readings count only while the probe is current.
             level = logging.WARNING
             await self._learn_time()
-            await self.flush_reports()
+            started_until_ms = await self.flush_reports()
             self.lag.on_opening()
             self._logged_count = 0
-            sent_s, command = self.clock.boottime(), self._member_open_command(action)
+            sent_s, command = self.clock.boottime(), self._member_open_command(action, started_until_ms)
             reply = await self._propose(command)
         except LogError as error:
             logger.log(level, "failed to open a session: %s", error)
@@ -208,7 +208,7 @@ class SessionClient(BaseSessionClient):
             # After an outage, the leader needs the members' readings first. Its own then carries the time.
             await self.heartbeats.send([], self.log.status.applied_index, self.skews.reading())
 
-    def _member_open_command(self, action: Open) -> OpenSession:
+    def _member_open_command(self, action: Open, started_until_ms: Mapping[int, int]) -> OpenSession:
         with self.reader.read_view() as view:
             previous = view.session(self.config.node)
             version_min = VERSION_MIN if view.cluster_version() else VERSION_MAX  # The first session sets the version.
@@ -225,6 +225,7 @@ class SessionClient(BaseSessionClient):
             takes_buckets=self.config.takes_buckets,
             keys=self.config.keys.report(),
             timeout_scale=self.config.timeout_scale,
+            started_until_ms=started_until_ms.get(previous.incarnation) if previous and current >= 6 else None,
         )
 
     async def _request_renewal(self, action: Renew) -> str | None:

@@ -201,6 +201,8 @@ class ReleaseTimers:
 
     def __init__(self) -> None:
         self.session: int | None = None
+        self.started_until_ms: dict[int, int] = {}
+        """For the last session that lapsed, the latest release time of an unfinished claim that may have started."""
         self._held: dict[ClaimKey, _Held] = {}
         self._future: dict[int, _Group] = {}
         """Groups by the end of their interval."""
@@ -280,6 +282,8 @@ class ReleaseTimers:
                 if event.key in self._held:
                     self._done[event.key] = self._drop(event.key).index
             case SessionLost() if event.incarnation == self.session:
+                started_ms = (held.claim.release_ms for held in self._held.values() if held.started)
+                self.started_until_ms = {event.incarnation: max(started_ms, default=0)}
                 self._clear()
                 self.session = None
             case ShuttingDown():

@@ -580,9 +580,10 @@ class Worker:
         elif report.lease is not None and reply.code == "ok":
             self.leases.grant(key, report.lease)
 
-    async def flush_reports(self) -> None:
-        """Give pending reports a short time to commit."""
+    async def flush_reports(self) -> Mapping[int, int]:
+        """Give pending reports a short time to commit. Return `ReleaseTimers.started_until_ms`."""
         await self._reporter.wait_idle(FLUSH_REPORTS_S)
+        return self._timers.started_until_ms
 
     # Shutdown
 

@@ -39,7 +39,7 @@ from statemachine.protocol.events import SessionEnded, SessionRenewed
 from statemachine.runs.losses import revoke_claim
 from statemachine.runs.overlap import resume_postponed
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
-from statemachine.store.keys import session_prefix
+from statemachine.store.keys import U64, session_prefix
 from statemachine.store.sessions import NodeState, put_timeout_scale
 from statemachine.store.tables import read_applied_index
 
@@ -50,8 +50,7 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
     latest = latest_incarnation(node_state)
     if command.incarnation <= latest:
         return PlainReply(code="stale_incarnation", detail=f"latest incarnation is {latest}")
-    if node_state is not None and node_state.session.live:
-        end_session(ctx, node_state)
+    end_previous_session(ctx, node_state, command)
     if command.requires_tokens:
         if command.first_token is not None and not requires_tokens(ctx.transaction, ctx.tables):
             create_token(ctx, CreateToken(now_ms=command.now_ms, token=command.first_token))
@@ -63,6 +62,15 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
     adopt(ctx, command.node, latest)
     _announce(ctx, command, 0)
     return SessionReply()
+
+
+def end_previous_session(ctx: ApplyContext, node_state: NodeState | None, command: OpenSession) -> None:
+    """End the session that `command` replaces, and record for `reap` which of its claims never started."""
+    if node_state is not None and node_state.session.live:
+        end_session(ctx, node_state)
+    key, table = session_prefix(command.node, command.incarnation - 1), ctx.tables.ended_sessions
+    if command.started_until_ms is not None and ctx.transaction.get(key, db=table) is not None:
+        ctx.transaction.put(key, U64.pack(command.started_until_ms), db=table)
 
 
 def latest_incarnation(node_state: NodeState | None) -> int:
@@ -189,7 +197,7 @@ def end_session(ctx: ApplyContext, node_state: NodeState) -> None:
 def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
     """Revoke or move one batch of an ended session's claims. Return whether more remain."""
     prefix = session_prefix(node, incarnation)
-    if ctx.transaction.get(prefix, db=ctx.tables.ended_sessions) is None:
+    if (started_until := ctx.transaction.get(prefix, db=ctx.tables.ended_sessions)) is None:
         return False
     run_ids = claimed_run_ids(ctx, prefix)
     for run in claimed_runs(ctx, prefix, run_ids):
@@ -197,7 +205,7 @@ def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
             return True
         ctx.charge_bulk(team_of(node), run)
         if run.attempt_lease is None:
-            revoke_claim(ctx, run)
+            revoke_claim(ctx, run, is_unused=bool(started_until) and run.release_ms > U64.unpack(started_until)[0])
         else:
             keep_with_node(ctx, run)
     if len(run_ids) > REAP_SLICE_MAX:

@@ -16,7 +16,7 @@ from msgspec.structs import asdict, replace
 from statemachine.access.tokens import find_token, is_worker_token
 from statemachine.cluster.leases import adopt
 from statemachine.cluster.sessions import (
-    end_session,
+    end_previous_session,
     entry_index,
     is_repeat,
     latest_incarnation,
@@ -146,8 +146,7 @@ def _open(ctx: ApplyContext, command: c.OpenSession, token: Token) -> c.Reply:
     )
     if error := _limit_error(ctx, pool, is_new_worker=not is_own):
         return c.PlainReply(code="workers_limit", detail=error)
-    if previous is not None and previous.session.live:
-        end_session(ctx, previous)
+    end_previous_session(ctx, previous, command)
     session = WorkerSession(
         **asdict(replace(session_of(ctx, command), raft="", takes_buckets=False, keys=None, tags=pool.tags)),
         token_id=token.token_id,

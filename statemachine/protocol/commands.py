@@ -811,6 +811,8 @@ class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
     """A token to create if this command turns authentication on. Revoking it is therefore permanent."""
     timeout_scale: Annotated[int, Meta(ge=1, le=TIMEOUT_SCALE_MAX), OMIT_DEFAULT] = 1
     """The factor by which the node extends this session's timeouts, and so the leader must too."""
+    started_until_ms: Annotated[TimeMs | None, since(6)] = None
+    """The node's word that it started no remaining claim of session `incarnation` - 1 with a later release time."""
 
 
 class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):

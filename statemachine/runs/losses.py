@@ -49,9 +49,9 @@ _PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED, LossCause.WORKER_SH
 """Causes that do not count towards LOSSES_MAX."""
 
 
-def revoke_claim(ctx: ApplyContext, run: Run) -> None:
-    """Revoke the claim on a held run, then queue the run for redelivery or end it."""
-    if may_have_started(ctx, run):
+def revoke_claim(ctx: ApplyContext, run: Run, *, is_unused: bool = False) -> None:
+    """Revoke a claim, then queue its run for redelivery or end it. `is_unused` is its holder's denial of a start."""
+    if may_have_started(ctx, run) and not (is_unused and run.started_ms is None):
         lose_attempt(ctx, run, _cause(ctx, run))
     elif _must_stop(run):
         end_stopped(ctx, run, finished_ms=ctx.now_ms)

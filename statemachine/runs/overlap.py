@@ -21,6 +21,7 @@ from statemachine.model.health import REPLACED, WAITING, WAITING_DETAIL
 from statemachine.model.job_spec import OverlapPolicy, concurrency_limit
 from statemachine.model.limits import (
     CLOCK_SKEW_MAX_MS,
+    LATE_THRESHOLD_MS,
     OVERLAP_SCAN_MAX,
     OVERLAP_SCAN_MIN,
     PARKED_MAX,
@@ -125,8 +126,33 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
         note_blocked(ctx, job, run, blockers.active_id)
     else:
         cause = blockers.parked if policy == "queue_one" and blockers.parked is not None else blockers.cause
-        skip(ctx, run, f"{SkipReason.OVERLAP.value}: {cause}")
+        reason = f"{SkipReason.OVERLAP.value}: {cause}"
+        if _is_overlap_uncertain(ctx, job, run, blockers):
+            _park(ctx, replace(run, reason=reason), blockers)
+        else:
+            skip(ctx, run, reason)
         note_blocked(ctx, job, run, blockers.active_id)
+
+
+def _is_overlap_uncertain(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> bool:
+    """Return whether a tick may be blocked only by Horae's delay: it is late, or its blocker has yet to report."""
+    if ctx.version < 6:
+        return False
+    # Under `max_runs` a skip loses no run, while a parked tick could hold the last unit and stop the schedule.
+    if job.overlap_policy != "skip" or job.max_runs is not None or not is_tick(run) or len(blockers.active) != 1:
+        return False
+    ctx.freed.add(scope := overlap_scope(run))  # An earlier tick may have waited long enough.
+    is_unreported = ctx.listed_run(str(blockers.active_id)).state is RunState.CLAIMED
+    return (is_unreported or ctx.now_ms - run.ready_ms > LATE_THRESHOLD_MS) and not is_backlog_full(ctx, scope)
+
+
+def _has_overlapped(ctx: ApplyContext, job: Job, tick: Run) -> bool:
+    """Return whether the run in a parked tick's `reason` spanned its due time, or the grace to find out has ended."""
+    blocker = ctx.run(str(tick.reason).partition(": ")[2])
+    if blocker is None or ctx.now_ms - tick.ready_ms > job.misfire_grace_s * 1000:
+        return True
+    starts_ms = filter(None, (blocker.claimed_ms, *(attempt.started_ms for attempt in blocker.attempts)))
+    return any(start_ms <= tick.ready_ms < (blocker.finished_ms or 0) for start_ms in starts_ms)
 
 
 def _overflows_group(ctx: ApplyContext, job: Job, run: Run) -> bool:
@@ -190,7 +216,8 @@ def catch_up(ctx: ApplyContext, run: Run) -> None:
     """Make a queued tick run alone, in the order of due times."""
     deactivate(ctx, run)
     # A promotion has moved the release time, by which parked runs are ordered.
-    apply_overlap_policy(ctx, change(ctx, run, Transition.REARM, catch_up=True, exclusive=False, release_ms=run.due_ms))
+    run = change(ctx, run, Transition.REARM, catch_up=True, exclusive=False, release_ms=run.due_ms, reason=None)
+    apply_overlap_policy(ctx, run)
 
 
 def promote_freed(ctx: ApplyContext) -> None:
@@ -401,6 +428,9 @@ def _promote(ctx: ApplyContext, scope: str) -> None:
             continue
         if run.waits_for_resume:
             return
+        if run.reason is not None and _has_overlapped(ctx, job, run):
+            ctx.charge_bulk(run.team, skip(ctx, run, run.reason))
+            continue
         if apply_misfire_policy(ctx, job, run):
             ctx.charge_bulk(run.team, run)
             continue
@@ -409,7 +439,7 @@ def _promote(ctx: ApplyContext, scope: str) -> None:
             return
         # Time spent parked does not count as lateness.
         fields = {"release_ms": max(run.release_ms, ctx.now_ms)} | backfill_deadline_fields(ctx, job, run)
-        activate(ctx, change(ctx, run, Transition.PROMOTE, parked=False, **fields))
+        activate(ctx, change(ctx, run, Transition.PROMOTE, parked=False, reason=None, **fields))
         ctx.charge_bulk(run.team, run)
         blockers.active.append(active_key(run))
         blockers = blockers._replace(is_catching_up=blockers.is_catching_up or run.catch_up)

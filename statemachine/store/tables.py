@@ -152,7 +152,7 @@ class Tables:
     pool_workers: Any  # pool id, node → nothing (sessions.py)
     absences: Any  # member or pool id → last period without claims, by target type (misfires.py)
     free_workers: Any  # kind, ahead, room, pool id, node → nothing (sessions.py)
-    ended_sessions: Any  # node \0 incarnation → nothing: sessions with claims left to revoke
+    ended_sessions: Any  # node \0 incarnation → `started_until_ms`, if known: sessions with claims left to revoke
     replica_checks: Any  # node → ReplicaCheck
     buckets: Any  # bucket → BucketOwner
     idempotency: Any  # digests of team, key → IdempotencyEntry

@@ -14,7 +14,7 @@ from statemachine.model.job_spec import Notify
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
 from statemachine.model.records import AttemptOutcome, Notification, RunKind, RunState
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget
-from statemachine.protocol.commands import DeleteJob, Finish, PutJob, Release, RenewSession, RunNow
+from statemachine.protocol.commands import DeleteJob, Finish, PutJob, Release, RenewSession, RunNow, Start
 from statemachine.protocol.events import DueChanged, JobUpdated
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, put_job, skipped, tick
@@ -243,6 +243,7 @@ def test_a_new_overlap_policy_counts_existing_runs(owned: Driver) -> None:
     assert len(owned.table("active_by_job")) == 1
     owned.apply(fire(tick(NOW_MS + 2 * SECOND, version=2)))
     second = run_id_of("A", NOW_MS + 2 * SECOND)
+    owned.apply(Start(now_ms=NOW_MS, run_id=run_id_of("A", NOW_MS, RunKind.MANUAL, "x"), token=1, started_ms=NOW_MS))
     owned.apply(Release(now_ms=NOW_MS + 2 * SECOND, run_id=second, token=0))
     run = owned.run(second)
     assert run.state is RunState.SKIPPED

@@ -78,6 +78,7 @@ def test_a_redelivered_manual_run_counts_for_overlap(owned: Driver, policy: Any)
     assert states(owned, manual("a")) == [("queued", False)]
     owned.open("n1", 2)
     assert states(owned, manual("a")) == [("claimed", False)]
+    owned.apply(c.Start(now_ms=NOW_MS, run_id=manual("a"), token=2, started_ms=NOW_MS))
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.apply(c.Release(now_ms=NOW_MS + SECOND, run_id=run_id_of("A", NOW_MS + SECOND), token=0))
     run = owned.run(run_id_of("A", NOW_MS + SECOND))

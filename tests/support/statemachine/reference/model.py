@@ -1446,6 +1446,12 @@ class Model:
             self.set(run, state=RunState.QUEUED, parked=True)
         elif policy == "replace":
             self.replace(run, job, early)
+        elif policy == "skip" and run.kind is RunKind.SCHEDULED and len(active) == 1 and job.max_runs is None:
+            self.reviewed.pop(job.job_id, None)
+            if active[0].state is RunState.CLAIMED or self.now_ms > run.release_ms + SECOND:
+                self.set(run, state=RunState.QUEUED, parked=True, reason=f"overlap: {active[0].run_id}")
+            else:
+                self.skip(run, f"overlap: {active[0].run_id}")
         else:
             self.skip(run, f"overlap: {(parked if policy == 'queue_one' else active + parked)[0].run_id}")
 
@@ -1472,7 +1478,9 @@ class Model:
         elif run.catch_up or self.is_overtaken(job, run):
             return False
         else:
-            run = self.set(run, state=RunState.SCHEDULED, parked=False, exclusive=False, release_ms=run.due_ms)
+            run = self.set(
+                run, state=RunState.SCHEDULED, parked=False, exclusive=False, release_ms=run.due_ms, reason=None
+            )
             self.apply_overlap_policy(self.set(run, catch_up=True))
         return True
 
@@ -1508,22 +1516,31 @@ class Model:
         self.reviewed = dict(self.jobs)
 
     def promote_one(self, job_id: str, *, has_changed: bool) -> bool:
-        parked = [run for run in self.runs_of(job_id) if run.parked and run.reason is None]
+        parked = [run for run in self.runs_of(job_id) if run.parked and run.reason != "paused"]
         if not parked:
             return False
         run = min(parked, key=lambda run: (run.release_ms, run.run_id))
         job = self.jobs.get(job_id)
         if job is None or job.version != run.job_version:
             self.supersede(run)
+        elif has_changed and run.reason and self.has_overlapped(run, job):
+            self.skip(run, run.reason)
         elif has_changed and self.misfires(run):
             pass
         elif self.fits(run, job):
             release_ms = max(run.release_ms, self.now_ms)
             run = self.begin_backfill_deadline(run, job)
-            self.set(run, state=RunState.QUEUED, parked=False, exclusive=True, release_ms=release_ms)
+            self.set(run, state=RunState.QUEUED, parked=False, reason=None, exclusive=True, release_ms=release_ms)
         else:
             return False
         return True
+
+    def has_overlapped(self, tick: Run, job: Job) -> bool:
+        other = self.runs.get(str(tick.reason).removeprefix("overlap: "))
+        if other is None or self.now_ms > tick.release_ms + job.misfire_grace_s * SECOND:
+            return True
+        starts_ms = [other.claimed_ms, *(one.started_ms for one in other.attempts)]
+        return any(at_ms and at_ms <= tick.release_ms < (other.finished_ms or 0) for at_ms in starts_ms)
 
     def fits(self, run: Run, job: Job, early: Run | None = None) -> bool:
         active = self.active(job, early)
@@ -1542,7 +1559,7 @@ class Model:
         return sorted([run for run in active if run is not without], key=lambda run: run.run_id)
 
     def parked(self, job: Job) -> list[Run]:
-        parked = [run for run in self.runs_of(job.job_id) if run.parked and run.reason is None]
+        parked = [run for run in self.runs_of(job.job_id) if run.parked and run.reason != "paused"]
         return sorted(parked, key=lambda run: (run.release_ms, run.run_id))
 
     # Teams
