@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -72,26 +72,30 @@ class Services(grpc.GenericRpcHandler):
         # For a method with a single request, gRPC would receive it before the caller is authenticated.
         self._handlers[path] = grpc.stream_stream_rpc_method_handler(handle)
 
-    async def _receive(self, call: Call, message: Any, bytes_max: int = SMALL_BODY_BYTES) -> bool:
-        """Parse the client's next message into `message`. Return False if there is none."""
-        async with self._memory.wait_and_hold(BODY_BYTES_MAX):
+    @asynccontextmanager
+    async def _received(self, call: Call, message: Any, bytes_max: int = SMALL_BODY_BYTES) -> AsyncIterator[bool]:
+        """Parse the client's next message into `message`, and count its memory. Yield False if there is none."""
+        memory = await self._memory.wait(BODY_BYTES_MAX)
+        with memory:
             data = await call.receive()
-        if len(data or b"") > bytes_max:
-            raise TooLarge(f"The request is larger than {bytes_max} bytes.")
-        try:
-            message.ParseFromString(data or b"")
-        except DecodeError:
-            raise Malformed(f"The request is not a valid {message.DESCRIPTOR.full_name}.") from None
-        return data is not None
+            if len(data or b"") > bytes_max:
+                raise TooLarge(f"The request is larger than {bytes_max} bytes.")
+            memory.shrink(len(data or b""))  # After a release, the calls that wait would take all of it.
+            try:
+                message.ParseFromString(data or b"")
+            except DecodeError:
+                raise Malformed(f"The request is not a valid {message.DESCRIPTOR.full_name}.") from None
+            yield data is not None
 
     async def _serve(self, method: Method, call: Call) -> grpc.Status | None:
         exchange = _Exchange(method)
 
         async def handler(request: web.Request) -> web.StreamResponse:
             message = messages.new(method.request)
-            if not await self._receive(call, message, BODY_BYTES_MAX if method.operation.body else SMALL_BODY_BYTES):
-                raise Malformed("The call has no request message.")
-            with self._memory.hold(message.ByteSize()):
+            bytes_max = BODY_BYTES_MAX if method.operation.body else SMALL_BODY_BYTES
+            async with self._received(call, message, bytes_max) as has_message:
+                if not has_message:
+                    raise Malformed("The call has no request message.")
                 return await exchange.respond(call, message)
 
         return exchange.status(await call.run(handler))
@@ -99,9 +103,9 @@ class Services(grpc.GenericRpcHandler):
     async def _check(self, route: web.AbstractRoute, call: Call) -> grpc.Status | None:
         async def handler(request: web.Request) -> web.StreamResponse:
             message, answers = health_pb2.HealthCheckRequest(), health_pb2.HealthCheckResponse
-            await self._receive(call, message)
-            if message.service not in ("", HORAE):
-                raise NotFound(f"Unknown service; use {HORAE} or an empty name.")
+            async with self._received(call, message):
+                if message.service not in ("", HORAE):
+                    raise NotFound(f"Unknown service; use {HORAE} or an empty name.")
             try:
                 await route.handler(request)
             except Unavailable:
@@ -113,8 +117,9 @@ class Services(grpc.GenericRpcHandler):
     async def _reflect(self, call: Call) -> grpc.Status | None:
         async def requests() -> AsyncIterator[Any]:
             for _ in range(REFLECTION_REQUESTS_MAX):
-                if not await self._receive(call, message := reflection_pb2.ServerReflectionRequest()):
-                    return
+                async with self._received(call, message := reflection_pb2.ServerReflectionRequest()) as has_message:
+                    if not has_message:
+                        return
                 yield message
             raise TooLarge(f"A reflection stream may have {REFLECTION_REQUESTS_MAX} requests; open another one.")
 

@@ -38,6 +38,11 @@ class Hold:
     def release(self) -> None:
         self._limit._release(self._tenant, self._units)
 
+    def shrink(self, units: int) -> None:
+        """Release all but `units`."""
+        surplus, self._units = self._units - units, units
+        self._limit._release(self._tenant, surplus)
+
     def __enter__(self) -> None:
         pass
 

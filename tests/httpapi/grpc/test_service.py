@@ -1,5 +1,6 @@
 """The gRPC API, served for the real service and state machine."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -160,6 +161,15 @@ async def test_calls_beyond_the_limit_of_a_connection_wait(rpc: Api) -> None:
     await rpc("ListJobs")
     calls = [rpc("GetJob", job_id="missing") for _ in range(3 * CALLS_PER_CONNECTION_MAX)]
     assert {await call.code() for call in calls} == {Code.NOT_FOUND}
+
+
+async def test_received_request_keeps_its_memory_while_other_calls_wait_for_some(rpc: Api) -> None:
+    start = rpc.channel.stream_unary("/horae.v1.Horae/ListJobs")
+    calls: list[Any] = [start() for _ in range(CALLS_PER_CONNECTION_MAX // 2)]
+    await asyncio.gather(*(call.wait_for_connection() for call in calls))
+    await rpc.channel.unary_unary("/unknown/Method")(b"").code()  # The server accepts calls in order.
+    await asyncio.gather(*(call.write(b"") for call in calls))
+    assert {await call.code() for call in calls} == {Code.OK}
 
 
 async def test_log_is_read_and_followed(rpc: Api, backend: Backend) -> None:
