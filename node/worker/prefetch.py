@@ -25,8 +25,8 @@ SLICE_MAX = 128
 """Claims that are prefetched per step: a few milliseconds of work."""
 WARM_UP_CLAIMS_MIN = 8
 """Claims of one destination and release time that are worth a warm-up."""
-WARM_UP_EVERY_MS = 250
-"""Minimum time between warm-ups, which are repeated while further claims arrive."""
+WARM_UP_QUIET_SHARE = 0.25
+"""The part of the remaining time that a warm-up waits for further claims. Its handshakes would slow their firing."""
 
 
 class Prefetcher:
@@ -53,11 +53,10 @@ class Prefetcher:
         self._attempts: dict[str, ClaimedAttempt] = {}
         self._size_bytes = 0
         self._sample_token: str | None = None
-        self._bursts: dict[int, None] = {}
-        """The release times that have new attempts since their last warm-up."""
+        self._bursts: dict[int, int] = {}
+        """The wall time of the next warm-up, for each release time that has new attempts since its last one."""
         self.warm_up_ms: int | None = None
         """The wall time at which `warm_up` is next needed."""
-        self._warmed_up_ms = 0
 
     def check_signing_key(self) -> None:
         """Drop the prefetched attempts if the key of their completion tokens has been replaced."""
@@ -73,10 +72,10 @@ class Prefetcher:
             claim = self.waiting.popleft()
             if claim.release_ms > now_ms and self._size_bytes < PREFETCHED_BYTES_MAX:
                 with contextlib.suppress(Exception):  # The error recurs when the claim is due, and is reported.
-                    self._add(self.build(view, claim))
+                    self._add(self.build(view, claim), now_ms)
         self._plan_warm_up()
 
-    def _add(self, attempt: ClaimedAttempt | None) -> None:
+    def _add(self, attempt: ClaimedAttempt | None, now_ms: int) -> None:
         if attempt is None or attempt.args is not attempt.definition.job.args:
             return
         claim = attempt.claim
@@ -84,7 +83,8 @@ class Prefetcher:
         self._attempts[claim.run_id] = attempt
         self._size_bytes += attempt.definition.size_bytes
         if attempt.kind in self._executors and self._timers.count(claim.release_ms) >= WARM_UP_CLAIMS_MIN:
-            self._bursts[claim.release_ms] = None
+            quiet_ms = int(WARM_UP_QUIET_SHARE * (claim.release_ms - now_ms))
+            self._bursts[claim.release_ms] = max(claim.release_ms - WARM_UP_MS, now_ms + quiet_ms)
             attempt.tick_gap_ms()  # The result of a burst needs it.
 
     def build(self, view: WorkerView, claim: RunClaimed) -> ClaimedAttempt | None:
@@ -106,22 +106,17 @@ class Prefetcher:
 
     def warm_up(self, view: WorkerView, now_ms: int) -> None:
         """Tell the executors about the bursts that are released within WARM_UP_MS."""
-        for release_ms in [at_ms for at_ms in self._bursts if at_ms <= now_ms + WARM_UP_MS]:
+        for release_ms in [key for key, at_ms in self._bursts.items() if at_ms <= now_ms]:
             del self._bursts[release_ms]
             try:
                 if release_ms > now_ms:
                     self._warm_up(view, release_ms, (release_ms - now_ms) / 1000)
             except Exception as error:
                 contain("attempt", "the warm-up for a burst", error)
-        self._warmed_up_ms = now_ms
         self._plan_warm_up()
 
     def _plan_warm_up(self) -> None:
-        if not self._bursts:
-            self.warm_up_ms = None
-            return
-        first_ms = min(self._bursts)
-        self.warm_up_ms = min(max(first_ms - WARM_UP_MS, self._warmed_up_ms + WARM_UP_EVERY_MS), first_ms)
+        self.warm_up_ms = min(self._bursts.values(), default=None)
 
     def _warm_up(self, view: WorkerView, release_ms: int, in_s: float) -> None:
         for kind, executor in self._executors.items():

@@ -273,7 +273,7 @@ def test_the_executor_learns_of_the_first_attempts_of_a_burst(
     create(cluster, 60)
     urgent = JobRequest(name="urgent", run_at=RUN_AT, priority=9, target=HttpTarget(url="http://target/100"))
     run_until(cluster, DUE_S - 3)
-    assert [(calls[0][0], len(calls), round(in_s, 1)) for calls, in_s in warm_ups] == [("default", 10, 4.9)] * 3
+    assert [(calls[0][0], len(calls), round(in_s, 1)) for calls, in_s in warm_ups] == [("default", 10, 3.7)] * 3
     cluster.call(lambda service: service.jobs.create(urgent))
     run_until(cluster, DUE_S + 1)
     [(calls, _)] = warm_ups[3:]
