@@ -96,7 +96,8 @@ def _name_key(token: Token) -> bytes:
 
 
 def find_token(ctx: ApplyContext, token_id: str) -> Token | None:
-    return ctx.transaction.read(token_id.encode(), ctx.tables.tokens, decode_token)
+    token: Token | None = ctx.transaction.load(token_id.encode(), ctx.tables.tokens, decode_token)
+    return token
 
 
 def is_worker_token(ctx: ApplyContext, token_id: str) -> bool:

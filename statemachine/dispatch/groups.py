@@ -7,6 +7,7 @@ can take blocks no other. The limits rest only on `admits` and `take_turn`, whic
 from __future__ import annotations
 
 from collections.abc import Iterator
+from heapq import heappop, heappush
 from itertools import islice, takewhile
 from typing import Any
 
@@ -69,28 +70,36 @@ def _offer_from(ctx: ApplyContext, key: bytes, budget: int) -> int:
     first_ms, backoff = group.first_start_ms(now_ms), group.backoff_at(now_ms)
     gap_us = max((1000 << backoff) - group.interval_us, 0) if backoff else 0
     ctx.groups.set_timer(key, None)  # Its next timer comes after those of the groups that still wait.
+    heads = _due_heads(ctx, key)
     while used < budget and room:
         group = ctx.groups[key]
         start_us = max(group.next_offer_us, first_ms * 1000)
-        if start_us > (first_ms + GROUP_AHEAD_MS) * 1000 or (head := _next_due(ctx, key)) is None:
+        if start_us > (first_ms + GROUP_AHEAD_MS) * 1000 or (head := next(heads, None)) is None:
             break
         ctx.subject, used = head.run_id, used + 1
         if (run := _current_run(ctx, head.run_id, ctx.tables.group_queue, head.key)) is not None:
             _offer(ctx, group, run, start_us // 1000)
             ctx.groups.update(key, offered_us=start_us + gap_us)
             used, room = used + ctx.extra_weight(run), room - 1
+        else:
+            heads = _due_heads(ctx, key)  # The run may have moved to another priority.
         ctx.subject = None
     return used
 
 
-def _next_due(ctx: ApplyContext, key: bytes) -> QueueHead | None:
-    """Return the group's first due run, in the dispatcher's order."""
+def _due_heads(ctx: ApplyContext, key: bytes) -> Iterator[QueueHead]:
+    """Yield the group's due runs in the dispatcher's order. The caller must take each out of the queue."""
     now_ms = ctx.now_ms
 
-    def order(head: QueueHead) -> tuple[int, int]:
-        return max(head.class_ - (now_ms - head.release_ms >= AGED_AFTER_MS), 0), head.release_ms
+    def order(head: QueueHead) -> tuple[int, int, QueueHead]:
+        return max(head.class_ - (now_ms - head.release_ms >= AGED_AFTER_MS), 0), head.release_ms, head
 
-    return min((head for head in ctx.groups.heads(key) if head.release_ms <= now_ms), key=order, default=None)
+    heap = sorted(order(head) for head in ctx.groups.heads(key) if head.release_ms <= now_ms)
+    while heap:
+        yield (head := heappop(heap)[-1])
+        after = next(ctx.groups.heads(key, head.key), None)
+        if after is not None and after.class_ == head.class_ and after.release_ms <= now_ms:
+            heappush(heap, order(after))
 
 
 def _offer(ctx: ApplyContext, group: Group, run: Run, start_ms: int) -> None:

@@ -98,10 +98,12 @@ def _is_ahead_of(ctx: ApplyContext, item: FireItem) -> bool:
 
 
 def _must_catch_up(ctx: ApplyContext, job: Job | None, item: FireItem) -> bool:
-    """Return whether the ticks must run in order: they were missed, or lack a node, worker or destination."""
+    """Return whether the ticks join a backlog: they were missed, or the job waits for a node, worker or destination."""
     if any(map(_is_catch_up, item.runs)):
         return True
     if job is None or job.misfire_policy != "catch_up" or job.all_nodes:
+        return False
+    if not ctx.transaction.has_prefix(job.job_id.encode(), db=ctx.tables.parked):  # This is the cheapest check.
         return False
     if isinstance(target := job.target, TaskTarget):
         return not has_worker(ctx, task_key(application_key(job.team, target.application), target.task))

@@ -467,7 +467,7 @@ def target_types_at(version: int) -> tuple[str, ...]:
 
 def host_of(url: str) -> str:
     """Return the `host:port` of a URL. Never raises. Avoids urllib, whose results differ between Python versions."""
-    authority = re.split("[/?#]", url.partition("://")[2], maxsplit=1)[0]
+    authority = url.partition("://")[2].partition("/")[0].partition("?")[0].partition("#")[0]
     return authority.rpartition("@")[2].lower()
 
 

@@ -64,8 +64,8 @@ APPLYING_VERSION = ContextVar("applying_version", default=VERSION_MAX)
 """The cluster version of the entry being applied. Newer fields are not encoded, so all builds store the same bytes."""
 
 
-_RUN_START = _VERSION + b"\xdc" + (len(Run.__struct_fields__) - 9).to_bytes(2)
-"""The format version and a MessagePack `array 16` header."""
+_RUN_STARTS = [_VERSION + b"\xdc" + (len(Run.__struct_fields__) - omitted).to_bytes(2) for omitted in range(10)]
+"""The format version and a MessagePack `array 16` header, by the number of omitted fields."""
 
 
 class Undecodable(ValueError):
@@ -85,17 +85,12 @@ def encode_all(values: Iterable[Any]) -> list[bytes]:
 
 
 def encode_run(run: Run) -> bytes:
-    """Return `encode(run)`, several times faster: if no field depends on the version, the last nine are omitted."""
-    is_special = run.lease or run.fan_out or run.attempt_lease or run.waits or run.death or run.turn or run.pull
-    if (
-        is_special
-        or run.earlier_claims
-        or run.destination_wait
-        or run.passed_over
-        or run.previous_success_ms is not None
-    ):
+    """Return `encode(run)`, several times faster: if no field depends on the version, the last few are cut off."""
+    is_special = run.lease or run.fan_out or run.attempt_lease or run.death or run.pull or run.earlier_claims
+    if is_special or run.destination_wait or run.passed_over or run.previous_success_ms is not None:
         return encode(run)
-    return _RUN_START + _pack(run)[3:-9]
+    omitted = 4 if run.turn else 7 if run.waits else 9  # Each of these defaults takes one byte.
+    return _RUN_STARTS[omitted] + _pack(run)[3:-omitted]
 
 
 def decoder_of(kind: Any) -> Callable[[bytes], Any]:

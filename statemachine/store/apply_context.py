@@ -107,8 +107,7 @@ class ApplyContext:
         self.scheduling = read_scheduling(transaction, tables)
         self.events: list[Event] = []
         self.waiting = WaitingQueue(transaction, tables)
-        self.usage = Usage(transaction, tables)
-        self.targets = Targets(transaction, tables)
+        self.usage, self.targets = Usage(transaction, tables), Targets(transaction, tables)
         self.reachability, self.destinations = Reachability(transaction, tables), Destinations(transaction, tables)
         self.groups, self.tasks = Groups(transaction, tables), Tasks(transaction, tables)
         self.workers = Workers(transaction, tables)
@@ -125,6 +124,7 @@ class ApplyContext:
         self._stopping: dict[str, bool] = {}
         self._jobs: dict[str, Job | None] = {}
         self._runs: dict[str, Run] = {}
+        self._last_read: dict[str, Run] = {}  # The checks of one command often read a run again.
         self._changed_runs: dict[str, None] = {}
         self._periods_with_drops: set[str] = set()
         self._buckets: dict[int, BucketOwner] = {}
@@ -309,10 +309,10 @@ class ApplyContext:
         self._jobs[job_id] = None
 
     def run(self, run_id: str) -> Run | None:
-        run = self._runs.get(run_id)
-        if run is None:
-            value = self.transaction.get(run_id.encode(), db=self.tables.runs)
-            return None if value is None else decode_run(value)
+        run = self._runs.get(run_id) or self._last_read.get(run_id)
+        if run is None and (value := self.transaction.get(run_id.encode(), db=self.tables.runs)) is not None:
+            run = decode_run(value)
+            self._last_read = {run_id: run}
         return run
 
     def listed_run(self, run_id: str) -> Run:
@@ -346,6 +346,7 @@ class ApplyContext:
         """Delete a run, even if this apply created it."""
         self.transaction.delete(run.run_id.encode(), db=self.tables.runs)
         self._runs.pop(run.run_id, None)
+        self._last_read = {}
         self._periods_with_drops.add(run.run_id[:PERIOD_DIGITS])
         unindex_state(self.transaction, self.tables, run)
 

@@ -288,8 +288,12 @@ class Transaction:
 
     def has_prefix(self, prefix: bytes, *, db: Table) -> bool:
         """Return whether any key starts with `prefix`."""
-        cursor = Cursor(self, db)
-        return cursor.set_range(prefix) and cursor.key().startswith(prefix)
+        cursor = self.raw.cursor(db.handle)
+        if (found := cursor.set_range(prefix)) and cursor.key().startswith(prefix):
+            db.verify(*cursor.item())
+            return True
+        _verify_neighbours(db, cursor, prefix, found)
+        return False
 
     def rows(self, prefix: bytes, start: bytes = b"", *, db: Table) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows under a prefix in order, from the key `start`."""

@@ -98,9 +98,9 @@ class Groups:
             times_us = {name: getattr(group, name) for name in ("claimed_us", "previous_us", "offered_us")}
             self.update(key, **{name: at_us and at_us + step_ms * 1000 for name, at_us in times_us.items()})
 
-    def heads(self, key: bytes) -> Iterator[QueueHead]:
-        """Yield the first run of each priority class."""
-        cursor, start, at = self._transaction.cursor(db=self._tables.group_queue), key, len(key) + 1
+    def heads(self, key: bytes, start: bytes = b"") -> Iterator[QueueHead]:
+        """Yield the first run of each priority class, from the row `start`."""
+        cursor, start, at = self._transaction.cursor(db=self._tables.group_queue), start or key, len(key) + 1
         while cursor.set_range(start) and (row := cursor.key()).startswith(key):
             yield QueueHead(row[at - 1], U64.unpack_from(row, at)[0], row[at + U64.size :].decode(), row)
             start = row[:at] + LANE_END
