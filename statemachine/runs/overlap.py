@@ -165,12 +165,19 @@ def _follow_missed_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
     """Keep the overlap policy from dropping a due tick that the misfire policy wants to run. Return the tick."""
     if job.misfire_policy == "catch_up":
         is_held = has_no_node(ctx, job, run) or is_missed(ctx, job, run) or _is_held_by_cluster_pause(ctx, job, run)
-        return replace(run, catch_up=True) if is_held else run
+        return replace(run, catch_up=True) if is_held or _is_behind_missed_tick(ctx, job, run) else run
     if job.overlap_policy == "skip" and (active_id := _blockers_of(ctx, overlap_scope(run)).active_id):
         active = ctx.listed_run(active_id)
         if is_unstarted(active) and is_missed(ctx, job, active):
             skip(ctx, active, SUPERSEDED)
     return run
+
+
+def _is_behind_missed_tick(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether the active tick was released early and then missed. Only its next dispatch would notice."""
+    active_id = None if ctx.version < 6 else _blockers_of(ctx, overlap_scope(run)).active_id
+    active = None if active_id is None else ctx.listed_run(active_id)
+    return active is not None and not active.catch_up and active.started_ms is None and is_missed(ctx, job, active)
 
 
 def _is_held_by_cluster_pause(ctx: ApplyContext, job: Job, run: Run) -> bool:

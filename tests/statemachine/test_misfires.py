@@ -16,7 +16,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, missed, open_session, put_job, tick
 from tests.support.statemachine.runs import SECOND, run_now
 from tests.support.statemachine.workers import open_worker, renew_workers, worker_token
 
@@ -185,9 +185,14 @@ def test_ticks_claimed_by_a_lost_node_are_missed(
     assert cluster.drain() == started
 
 
-def test_tick_that_is_released_after_an_outage_catches_up_first(driver: Driver) -> None:
-    cluster, dues_ms = Cluster(driver, misfire_policy="catch_up"), (NOW_MS + SECOND, NOW_MS + 9 * SECOND)
+@pytest.mark.parametrize("overlap", ["allow", "skip", "replace"])
+@pytest.mark.parametrize("ahead", [0, 9])
+def test_tick_that_is_released_after_an_outage_catches_up_first(driver: Driver, ahead: int, overlap: str) -> None:
+    cluster = Cluster(driver, misfire_policy="catch_up", overlap_policy=overlap)
+    cluster.open(ahead=ahead)
+    dues_ms = NOW_MS + SECOND, NOW_MS + 9 * SECOND
     cluster.apply(fire(tick(*dues_ms), tick(dues_ms[1])))
+    assert bool(cluster.claims) == bool(ahead)
     cluster.second = 9
     cluster.wait(1, fires=False)
     releases = (c.Release(now_ms=cluster.now_ms, run_id=run_id_of("A", due_ms), token=0) for due_ms in dues_ms)
@@ -239,9 +244,10 @@ def test_absence_counts_if_its_node_returns_with_a_faster_clock(
 @pytest.mark.parametrize("limit", [None, 2, 9])
 def test_ticks_that_are_missed_while_they_are_parked_catch_up(driver: Driver, limit: int | None) -> None:
     cluster = Cluster(driver, misfire_policy="catch_up", max_concurrent=limit)
-    cluster.expire()
-    cluster.wait(1)
-    cluster.open()
+    cluster.wait(1, fires=False)
+    cluster.apply(fire(missed(tick(cluster.now_ms, cluster.now_ms + SECOND)), now_ms=cluster.now_ms))
+    cluster.apply(c.Release(now_ms=cluster.now_ms, run_id=run_id_of("A", cluster.now_ms), token=0))
+    cluster.next_tick = 2
     cluster.wait(2)  # Ticks 2 and 3 wait behind the catch-up run.
     cluster.renew("n2", draining=True)
     cluster.wait(5, fires=False)

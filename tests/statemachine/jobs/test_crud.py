@@ -17,7 +17,7 @@ from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarge
 from statemachine.protocol.commands import DeleteJob, Finish, PutJob, Release, RenewSession, RunNow, Start
 from statemachine.protocol.events import DueChanged, JobUpdated
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, put_job, skipped, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, missed, put_job, skipped, tick
 
 SECOND = 1000
 
@@ -343,7 +343,7 @@ def test_a_skipped_range_starts_after_existing_records(owned: Driver) -> None:
 
 def test_a_scheduled_run_of_an_older_version_is_superseded_at_release(owned: Driver) -> None:
     owned.put("A", misfire_policy="catch_up")
-    owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
+    owned.apply(fire(missed(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND))))
     owned.put("A", version=2, expressions=("@daily",), misfire_policy="catch_up", first_due_ms=NOW_MS + SECOND)
     first = run_id_of("A", NOW_MS + SECOND)
     owned.apply(Release(now_ms=NOW_MS + SECOND, run_id=first, token=0))

@@ -20,7 +20,7 @@ from statemachine.protocol.commands import (
 )
 from statemachine.store.keys import run_id_of
 from tests.support.marks import at_version_5
-from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, skipped, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, missed, skipped, tick
 
 SECOND = 1000
 YEAR_MS = 365 * 24 * 3600 * SECOND
@@ -43,7 +43,7 @@ def test_a_claim_withdrawn_after_a_pause_is_skipped(owned: Driver) -> None:
 
 def test_a_scheduled_run_is_skipped_as_paused_at_release(owned: Driver) -> None:
     owned.put("A", misfire_policy="catch_up")
-    owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
+    owned.apply(fire(missed(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND))))
     pause(owned)
     run_id = run_id_of("A", NOW_MS + SECOND)
     owned.apply(Release(now_ms=NOW_MS + SECOND, run_id=run_id, token=0))

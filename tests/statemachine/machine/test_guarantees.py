@@ -22,7 +22,7 @@ from statemachine.protocol.commands import (
 )
 from statemachine.protocol.events import RunClaimed, StopRequested
 from statemachine.store.keys import bucket_of, run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, skipped, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, missed, skipped, tick
 
 SECOND = 1000
 DUE_MS = NOW_MS + SECOND
@@ -120,7 +120,7 @@ def test_a_run_is_attempted_until_its_retries_are_exhausted(owned: Driver) -> No
 def test_an_unfinished_run_is_indexed_in_every_state(owned: Driver) -> None:
     """No run may get stuck in an intermediate state (quartz#145)."""
     owned.put("A", misfire_policy="catch_up")
-    owned.apply(fire(tick(DUE_MS)))
+    owned.apply(fire(missed(tick(DUE_MS))))
     with owned.read_view() as view:
         [first] = view.timers_until(DUE_MS)
         assert (first.run_id, view.has_timer(first), view.has_timer(first._replace(token=1))) == (RUN_ID, True, False)

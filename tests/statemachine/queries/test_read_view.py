@@ -18,7 +18,7 @@ from statemachine.protocol.commands import (
 )
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import bucket_of, run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, put_job, skipped, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, missed, put_job, skipped, tick
 from tests.support.statemachine.runs import finish
 
 SECOND = 1000
@@ -221,7 +221,7 @@ def test_due_ticks_are_paged_in_time_order(driver: Driver) -> None:
 def test_timers_are_paged_in_time_order(owned: Driver) -> None:
     owned.put("A", misfire_policy="catch_up")
     ticks = tuple(tick(NOW_MS + place * SECOND).runs[0] for place in (1, 2, 3))
-    owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=ticks)))
+    owned.apply(fire(missed(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=ticks))))
     with owned.read_view() as view:
         found = list(view.timers_until(NOW_MS + 2 * SECOND))
         assert [(row.at_ms - NOW_MS, short(row.run_id), row.kind) for row in found] == [

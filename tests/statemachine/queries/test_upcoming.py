@@ -49,7 +49,7 @@ def test_the_first_future_run_is_shown(owned: Driver) -> None:
 
 
 def test_a_finished_run_is_not_shown(owned: Driver) -> None:
-    owned.put(first_due_ms=second(1), misfire_policy="catch_up")
+    owned.put(first_due_ms=second(1), run_on={"no": "node"})
     fired(owned, range(1, 4))
     owned.apply(c.CancelRun(now_ms=NOW_MS, run_id=f"{second(1):012x}-A"))
     assert shown(owned) == second(2)

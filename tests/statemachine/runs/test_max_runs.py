@@ -55,7 +55,7 @@ def test_a_lowered_limit_applies_to_runs_that_were_fired_ahead(owned: Driver) ->
     reserve_two(owned, misfire_policy="catch_up")
     owned.put(version=2, max_runs=1, misfire_policy="catch_up")
     owned.apply(fire(tick(FIRST, SECOND, version=2)))
-    assert [owned.run(run_id_of("A", due_ms)).state for due_ms in (FIRST, SECOND)] == ["scheduled", "skipped"]
+    assert [owned.run(run_id_of("A", due_ms)).state for due_ms in (FIRST, SECOND)] == ["claimed", "skipped"]
     assert position(owned) is None
 
 

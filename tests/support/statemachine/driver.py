@@ -11,6 +11,7 @@ from typing import Any
 
 import lmdb
 import msgspec
+from msgspec.structs import replace
 
 from statemachine.machine import Applied, Machine
 from statemachine.model.cluster_version import VERSION_MAX
@@ -230,6 +231,11 @@ def tick(
     run = FireRun(due_ms=due_ms, release_ms=due_ms if release_ms is None else release_ms)
     usual: dict[str, Any] = {"version": 1, "epoch": 1, "runs": (run,)}
     return FireItem(job_id=job_id, expected_ms=due_ms, next_ms=next_ms, **(usual | fields))
+
+
+def missed(item: FireItem) -> FireItem:
+    """Return the item with catch-up runs, which are never released early."""
+    return replace(item, runs=tuple(replace(run, catch_up=True) for run in item.runs))
 
 
 def skipped(from_ms: int, until_ms: int, count: int, reason: str = "misfire", **fields: int) -> FireSkip:

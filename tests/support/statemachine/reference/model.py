@@ -814,7 +814,7 @@ class Model:
             (run.state is RunState.SCHEDULED for run in newest if run.token or run.state is RunState.SCHEDULED), False
         )
         is_soon = release_ms <= max(self.now_ms, due_ms) + 90 * SECOND
-        return is_soon and job.misfire_policy != "catch_up" and not self.active(job) and not waits
+        return is_soon and not self.active(job) and not waits
 
     def is_early(self, run: Run) -> bool:
         is_unused = run.started_ms is None and not run.attempts and not run.retries
@@ -970,7 +970,7 @@ class Model:
         ticks = [run for run in self.runs_of(job.job_id) if run.kind is RunKind.SCHEDULED]
         newest = sorted(ticks, key=lambda run: -run.due_ms)[:16]
         claimed_ms = next((run.due_ms for run in newest if run.token and run.state is not RunState.SCHEDULED), -1)
-        if job.misfire_policy == "catch_up" or self.active(job) or self.parked(job):
+        if self.active(job) or self.parked(job):
             return
         for run in [run for run in newest if run.state is RunState.SCHEDULED and run.due_ms > claimed_ms][-1:]:
             is_new = not (run.token or run.catch_up) and run.job_version == job.version
@@ -1456,7 +1456,8 @@ class Model:
             self.skip(run, f"overlap: {(parked if policy == 'queue_one' else active + parked)[0].run_id}")
 
     def must_catch_up(self, job: Job, run: Run) -> bool:
-        is_missed = self.absences.is_missed(job, run, self.sessions, self.now_ms)
+        early = [one for one in self.active(job)[:1] if not one.catch_up and one.started_ms is None]
+        is_missed = any(self.absences.is_missed(job, one, self.sessions, self.now_ms) for one in (run, *early))
         return job.misfire_policy == "catch_up" and (is_missed or self.absences.has_no_node(job, self.sessions))
 
     def is_overtaken(self, job: Job, run: Run) -> bool:
