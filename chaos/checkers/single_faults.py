@@ -48,7 +48,7 @@ EXPECTED = {
     "clock": Expected(("clock_skew",), from_s=10.0),
     "no-egress": Expected(("target_unreachable",)),
     "pause-cluster": Expected(("cluster_paused",), from_s=4.0, has_majority=False),
-    "wipe": Expected((), from_s=0.0, also=("member_down",)),
+    "wipe": Expected((), from_s=0.0, also=("member_down", "no_quorum")),  # It restarts without peers.
     "block-log": Expected(("log_blocked",), from_s=14.0),
     "dns-down": Expected(("dns_unavailable",)),
     "freeze-raft": Expected(("member_down",), from_s=11.0, until_s=19.0),
