@@ -137,7 +137,7 @@ def create_successor(directory: Path, inventory: Inventory, lifetime: timedelta,
     has_authority = (saved / CA_KEY).exists()
     authority = _authority(saved) if has_authority else _new_authority()
     _write_cluster(directory, inventory, lifetime, authority, files, settings)
-    warnings = [
+    warnings = _missing_settings(directory, settings, added) + [
         f"no new node is named {name}, so these settings of it were not copied: {', '.join(sorted(own))}"
         for name in added
         if name not in settings and (own := added[name].keys() - _common(added).keys())
@@ -169,14 +169,16 @@ def _write_cluster(
             _write_all(staging / name, {**shared, **_certificate(authority, inventory, name, lifetime), **config})
 
 
-def create_node(directory: Path, inventory: Inventory, name: str, lifetime: timedelta) -> None:
-    """Write the directory of a node that joins an existing cluster, and add it to the others. Raises CommandFailed."""
+def create_node(directory: Path, inventory: Inventory, name: str, lifetime: timedelta) -> list[str]:
+    """Write the directory of a joining node, add it to the others, and return warnings. Raises CommandFailed."""
+    added = _added_settings(directory, inventory)
     files = _certificate(_authority(directory), inventory, name, lifetime)
-    files[CONFIG] = _config(_generated(inventory, name) | _common(_added_settings(directory, inventory)))
+    files[CONFIG] = _config(_generated(inventory, name) | _common(added))
     files |= {SECRET: _secret(directory), CA: _read(directory / CA)}
     with _new_directory(directory / name) as staging:
         _write_all(staging, files)
     _update_addresses(directory, inventory, name)
+    return _missing_settings(directory, {name: _common(added)}, added)
 
 
 def move(directory: Path, inventory: Inventory, name: str, lifetime: timedelta) -> None:
@@ -287,6 +289,17 @@ def _common(added: Mapping[str, Settings]) -> Settings:
     """Return the settings that have the same value on every node."""
     first = next(iter(added.values()), {})
     return {key: value for key, value in first.items() if all(other.get(key) == value for other in added.values())}
+
+
+def _missing_settings(directory: Path, new: Mapping[str, Settings], former: Mapping[str, Settings]) -> list[str]:
+    """Return a warning for each new node that lacks a setting of any former node. Values may be secret."""
+    known = {key for settings in former.values() for key in settings}
+    return [
+        f"{directory / name / CONFIG} lacks these settings, which differ among {', '.join(former)}: "
+        f"{', '.join(sorted(missing))}. Add those that it needs"
+        for name, settings in new.items()
+        if (missing := known - settings.keys())
+    ]
 
 
 def _secret(directory: Path) -> bytes:

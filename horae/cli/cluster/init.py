@@ -150,7 +150,8 @@ def init_node(node: str, replaces: str | None, directory: Path, days: int) -> No
     if not inventory.nodes:
         raise click.UsageError(f"--replaces: {replaces} is the only member, so the new node would have no peers")
     name = inventory.add(node)
-    create_node(directory, inventory, name, timedelta(days=days))
+    for warning in create_node(directory, inventory, name, timedelta(days=days)):
+        click.echo(f"Warning: {warning}.", err=True)
     _update_contexts(former_urls, inventory.urls)
     entry = inventory.nodes[name]
     if replaces is not None:

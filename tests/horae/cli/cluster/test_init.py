@@ -227,6 +227,24 @@ def test_nodes_for_a_restore_keep_the_keys_and_settings_and_cannot_bootstrap() -
     handshake("n1", "m2", "horae.example.com")
 
 
+@pytest.mark.parametrize(
+    ("command", "lacking"),
+    [
+        ("init-node n4=d", "n4"),
+        ("init-node n4=d --replaces n3", None),
+        ("init n1=d n2=e n3=f --from horae-cluster --dir new --name new", "n3"),
+        ("init n1=d n2=e m3=f --from horae-cluster --dir new --name new", "m3"),
+    ],
+)
+def test_file_of_a_removed_member_does_not_silently_cost_a_setting(command: str, lacking: str | None) -> None:
+    cluster("init", "n1=a", "n2=b", "n3=c")
+    for name in ("n1", "n2"):
+        append(name, 'backup_store = "s3://backups"\n')
+    warnings = [line for line in cluster(*command.split()).splitlines() if line.startswith("Warning")]
+    assert len(warnings) == bool(lacking)
+    assert all(f"{lacking}/horae.toml" in line and "backup_store" in line for line in warnings)
+
+
 def test_restore_needs_only_the_secret_and_warns_of_the_rest(tmp_path: Path) -> None:
     cluster(*INIT, "--from", ".", exit_code=1)
     (tmp_path / "secret").write_text("0123456789abcdef")
