@@ -90,11 +90,13 @@ async def _collect(server: str, jobs_max: int) -> tuple[list[Json], bool]:
     open_client = partial(connect, token=current_token()[0], tls=current_tls(), timeout_s=REQUEST_TIMEOUT_S)
     verdicts: dict[str, Json] = {}
     failures = dict.fromkeys(parse_addresses(server), ("It did not respond in time.", HUNG_HINT))
+    names: dict[str, str] = {}  # The addresses without their passwords.
     was_refused = False
 
     async def ask(address: str) -> None:
         nonlocal was_refused
         async with open_client(address) as client:
+            names[address] = client.address
             try:
                 verdicts[address] = await read_verdict(client)
                 del failures[address]
@@ -102,17 +104,21 @@ async def _collect(server: str, jobs_max: int) -> tuple[list[Json], bool]:
                     deadline.reschedule(asyncio.get_running_loop().time() + STRAGGLERS_S)
             except ClientError as problem:
                 was_refused |= isinstance(problem, Refused) and not isinstance(problem, NoQuorum)
-                failures[address] = problem.detail, _remedy_for(problem)
+                failures[address] = problem.detail.removeprefix(f"{client.address}: "), _remedy_for(problem)
+                if isinstance(problem, NoQuorum):
+                    failures[address] = await _why_not_ready(client) or problem.detail, _remedy_for(problem)
 
     with suppress(TimeoutError):
         async with asyncio.timeout(None) as deadline:
             await asyncio.gather(*map(ask, failures))
     report = warning if verdicts else error
-    outside = [report("server_unavailable", f"{name}: {cause}", remedy) for name, (cause, remedy) in failures.items()]
+    outside = [
+        report("server_unavailable", f"{names[url]}: {cause}", remedy) for url, (cause, remedy) in failures.items()
+    ]
     usable = [address for address, verdict in verdicts.items() if verdict["quorum"]]
     expected = current_cluster_id()[0]
     if len({expected, *(verdict["cluster_id"] for verdict in verdicts.values())} - {""}) > 1:
-        listed = ", ".join(f"{address} to {one['cluster_id'] or 'none'}" for address, one in sorted(verdicts.items()))
+        listed = ", ".join(f"{names[url]} to {one['cluster_id'] or 'none'}" for url, one in sorted(verdicts.items()))
         summary = (
             f"Not every node belongs to the expected cluster {expected}"
             if expected
@@ -124,6 +130,18 @@ async def _collect(server: str, jobs_max: int) -> tuple[list[Json], bool]:
             with suppress(ClientError):  # for example, with a team's token
                 outside += await _unrunnable_jobs(client, jobs_max)
     return [*_merged(list(verdicts.values())), *map(asdict, outside)], bool(usable) if verdicts else was_refused
+
+
+async def _why_not_ready(client: AsyncClient) -> str:
+    """Return the reason from `/readyz`, or "". A node gives it even while it cannot check tokens."""
+    from horae_sdk import ClientError, NoQuorum
+
+    try:
+        await client.ready()
+    except ClientError as problem:
+        if isinstance(problem, NoQuorum):
+            return problem.detail
+    return ""
 
 
 def _merged(verdicts: Sequence[Json]) -> list[Json]:

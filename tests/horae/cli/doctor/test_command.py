@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from node.interface.errors import NotFound
+from node.interface.errors import NotFound, Unavailable
 from node.interface.explanations import Verdict
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
@@ -41,7 +41,18 @@ def test_every_command_shows_the_same_findings(horae: Horae, server: Server) -> 
 
 
 def test_unreachable_cluster_is_an_error(horae: Horae) -> None:
-    assert findings(horae, "doctor", "--server", NOWHERE, exit_code=3)["server_unavailable"]["severity"] == "error"
+    found = findings(horae, "doctor", "--server", f"me:hunter2@{NOWHERE}", exit_code=3)["server_unavailable"]
+    assert (found["severity"], found["message"].count(NOWHERE)) == ("error", 1)
+    assert "hunter2" not in found["message"]
+
+
+def test_node_that_refuses_the_request_says_what_it_waits_for(horae: Horae, server: Server) -> None:
+    def as_with_an_empty_data_directory(*_: Any, **__: Any) -> None:
+        raise Unavailable
+
+    server.backend.intercept("diagnosis.get", as_with_an_empty_data_directory)
+    server.backend.intercept("cluster.ready", lambda _: "pass --bootstrap")
+    assert "pass --bootstrap" in findings(horae, "doctor", exit_code=3)["server_unavailable"]["message"]
 
 
 def test_hung_address_is_not_awaited(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -60,8 +71,9 @@ def test_two_clusters_are_an_error(horae: Horae, server: Server, monkeypatch: py
         return replace(await get(**options), cluster_id=next(ids))
 
     server.backend.intercept("diagnosis.get", in_another_cluster)
-    both = f"{server.address},{server.address.replace('127.0.0.1', 'localhost')}"
-    assert "backup" in findings(horae, "doctor", "--server", both, exit_code=1)["different_clusters"]["remedy"]
+    both = f"{server.address},{server.address.replace('127.0.0.1', 'me:hunter2@localhost')}"
+    found = findings(horae, "doctor", "--server", both, exit_code=1)["different_clusters"]
+    assert "backup" in found["remedy"] and "hunter2" not in found["message"]
 
 
 def test_node_without_findings_does_not_look_healthy(horae: Horae, server: Server) -> None:
