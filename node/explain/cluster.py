@@ -65,7 +65,8 @@ def _availability(view: ClusterView, reports: Mapping[str, Report]) -> Iterator[
     for name in down - {alarm.node for alarm in view.alarms if not alarm.rebuilt}:
         causes = (one.message for one in reported if (one.code, one.node) == ("peer_unreachable", name))
         message = f"Node {name} is down, hung or cut off. {next(causes, 'It does not renew its session.')}"
-        yield error("member_down", message, "Check its machine and network, and restart it with its data.", name)
+        remedy = "Check its machine and network, and restart it. If its data is lost, see docs/runbooks/members.md."
+        yield error("member_down", message, remedy, name)
     if absent and len(voters) - len(absent) == len(voters) // 2 + 1:
         message = f"Only {len(voters) - len(absent)} of {len(voters)} members work, so no other may fail."
         yield warning("quorum_at_risk", message, "Bring the missing members back before you restart another one.")
