@@ -195,7 +195,7 @@ def test_alerts_and_panels_use_the_exported_metrics(dev: Any) -> None:
     # The panel and the alerts for horae_finding cover these.
     covered = (
         "horae_(archive_(lag|files_missing)|attempts_disconnected|audit_stream|backup|cluster_(paused|version)"
-        "|corruption|destination|disk_low|jobs_quarantined|keyring|lmdb|rebuilding|run_logs_lost"
+        "|corruption|destination|disk_low|jobs_quarantined|keyring|lmdb|log_lines_dropped|rebuilding|run_logs_lost"
         "|secrets|sso|stalls|state_digest)"
     )
     exempt = {"horae_raft_first_index", *(name for name in unused if re.match(covered, name))}
