@@ -67,7 +67,7 @@ def _availability(view: ClusterView, reports: Mapping[str, Report]) -> Iterator[
         message = f"Node {name} is down, hung or cut off. {next(causes, 'It does not renew its session.')}"
         remedy = "Check its machine and network, and restart it. If its data is lost, see docs/runbooks/members.md."
         yield error("member_down", message, remedy, name)
-    if absent and len(voters) - len(absent) == len(voters) // 2 + 1:
+    if view.quorum and absent and len(voters) - len(absent) == len(voters) // 2 + 1:
         message = f"Only {len(voters) - len(absent)} of {len(voters)} members work, so no other may fail."
         yield warning("quorum_at_risk", message, "Bring the missing members back before you restart another one.")
 

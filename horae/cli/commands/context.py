@@ -43,7 +43,7 @@ def list_contexts(output: str | None) -> None:
         {
             "name": item.name,
             "current": item.name == contexts.current,
-            "servers": list(item.servers),
+            "servers": _shown(item.servers),
             "token_file": item.token_file,
             "ca_file": item.ca_file,
         }
@@ -108,7 +108,7 @@ def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_
     write_contexts(path, replace(contexts, current=current, known={**contexts.known, name: after}))
     if before is None or not set(addresses) & set(before.servers):
         write_cluster_id(name, "")
-    click.echo(f"context {name}: {', '.join(after.servers)}", err=True)
+    click.echo(f"context {name}: {', '.join(_shown(after.servers))}", err=True)
 
 
 @context.command("accept-cluster")
@@ -148,6 +148,12 @@ def remove(name: str) -> None:
     write_contexts(path, replace(contexts, current=current, known=known))
     write_cluster_id(name, "")
     click.echo(f"removed context {name}" + ("; no current context is set" if current is None else ""), err=True)
+
+
+def _shown(servers: tuple[str, ...]) -> list[str]:
+    from horae_sdk._requests import without_password
+
+    return [without_password(server) for server in servers]
 
 
 def _table(response: Json) -> str:

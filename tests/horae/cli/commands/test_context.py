@@ -38,6 +38,11 @@ def unreachable() -> str:
         return f"http://127.0.0.1:{closed.getsockname()[1]}"
 
 
+def test_password_of_an_address_is_not_shown(run: Run) -> None:
+    output = run("context", "set", "prod", "--server", "http://me:hunter2@a:1").output + run("context", "list").output
+    assert output.count("a:1") == 2 and "hunter2" not in output
+
+
 def test_contexts_are_set_used_listed_and_removed(run: Run, tmp_path: Path) -> None:
     run("context", "set", "prod", "--server", "http://a:1,b:2", "--server", "http://c:3")
     run("context", "set", "test", "--server", "http://t:1", "--token-file", "/secret", "--ca-file", "/ca.pem")
