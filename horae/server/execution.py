@@ -270,7 +270,9 @@ def on_unhandled_exception(work: asyncio.Task[None], context: dict[str, object])
     OS errors are only logged: a client must not be able to stop a node by disconnecting at the wrong moment.
     """
     error = context.get("exception")
-    if not isinstance(error, BaseException) or isinstance(error, OSError):
+    # uvloop raises this when its TLS layer writes to a connection that a timeout has just closed.
+    is_closed = "transport" in context and isinstance(error, RuntimeError) and "the handler is closed" in str(error)
+    if not isinstance(error, BaseException) or isinstance(error, OSError) or is_closed:
         logger.warning("%s: %s", context.get("message"), error or "no exception")
         return
     if not isinstance(error, CorruptState):  # The rebuild logs damage, which is not a bug.

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import select
+import socket
 import ssl
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
+import uvloop
 
 from horae.server.execution import on_unhandled_exception
 from statemachine.store.errors import CorruptState
+from tests.support.certificates import Authority
 
 
 @pytest.mark.parametrize(
@@ -25,6 +31,30 @@ async def test_client_and_os_errors_do_not_stop_the_node(context: dict[str, obje
     on_unhandled_exception(work, context)
     await work
     assert not work.cancelled()
+
+
+def test_timeout_at_the_end_of_a_tls_handshake_does_not_stop_the_node(tmp_path: Path) -> None:
+    authority, server_tls = Authority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server_tls.load_cert_chain(*authority.issue("peer"))
+    tls = ssl.create_default_context(cafile=authority.file)
+
+    async def connect() -> None:
+        loop, work = asyncio.get_running_loop(), asyncio.create_task(asyncio.sleep(60))
+        loop.set_exception_handler(lambda _, context: on_unhandled_exception(work, context))
+        ours, theirs = socket.socketpair()
+        theirs.setblocking(False)
+        with ours, server_tls.wrap_socket(theirs, server_side=True, do_handshake_on_connect=False) as peer:
+            connection = loop.create_connection(asyncio.Protocol, sock=ours, ssl=tls, server_hostname="127.0.0.1")
+            connecting = asyncio.create_task(connection)
+            while not select.select([peer], [], [], 0)[0]:  # noqa: ASYNC110
+                await asyncio.sleep(0)
+            with suppress(ssl.SSLWantReadError):  # On a busy node, the response and the timeout share an iteration.
+                peer.do_handshake()
+            connecting.cancel()
+            await asyncio.wait([connecting])
+        assert not work.cancelling()
+
+    uvloop.run(connect())
 
 
 async def test_broken_invariant_stops_the_node() -> None:
