@@ -10,15 +10,20 @@ from collections.abc import Iterator
 from node.base.wording import plural
 from node.interface.cluster import ClusterView
 from node.interface.explanations import Finding, error, warning
-from node.policy.pending_reasons import unavailable_destinations, unplaceable
+from node.policy.pending_reasons import obstacles_in, unavailable_destinations, unplaceable
 from node.telemetry.applications import Load
 from node.telemetry.metrics import OVERDUE_AFTER_MS
+from statemachine.dispatch.obstacles import Obstacles
 from statemachine.history.activity import LAST_HOUR, percentile_ms
+from statemachine.model.records import Run, RunState
 from statemachine.queries.read_view import ReadView
+from statemachine.store.tasks import is_task_run
 
 DESTINATIONS_MAX = 200
 OVERDUE_READ_MAX = 1_000
 TASK_WAIT_MAX_S = 300
+TEAM_CAUSES = ("team_quota", "no_matching_node", "target_type_disabled", "slow_target")
+"""Obstacles that a team can meet on an idle cluster."""
 OVERLOAD_REMEDY = (
     "The cluster may be overloaded. Add cores if the nodes are busy, add workers or slots if the targets are "
     "slow, or pause some jobs (docs/concepts/how-it-works.md#overload)."
@@ -53,9 +58,7 @@ def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_m
         yield error("wrong_next_tick", message, EXPLAIN_REMEDY)
     if cluster.pause is not None:  # Ticks and runs are meant to wait.
         return
-    overdue = view.due_until(now_ms - OVERDUE_AFTER_MS, OVERDUE_READ_MAX)
-    if not all(view.has_parked_runs(tick.job_id) for tick in overdue):  # Catch-up waits for the job's own runs.
-        yield error("tick_overdue", f"Ticks are more than {OVERDUE_AFTER_MS // 1000} s overdue.", OVERLOAD_REMEDY)
+    yield from _overdue_ticks(view, team, now_ms)
     if count := healths["late"]:
         yield warning("jobs_late", f"{plural(count, 'job is', 'jobs are')} late.", EXPLAIN_REMEDY, team=team)
     minutes = view.activity(LAST_HOUR, team, now_ms)[-2:]  # The current one may have no results yet.
@@ -63,6 +66,31 @@ def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_m
     if delay_ms > OVERDUE_AFTER_MS:
         message = f"Recent runs waited a median of {delay_ms / 1000:,.0f} s to start."
         yield warning("started_late", message, OVERLOAD_REMEDY, team=team)
+
+
+def _overdue_ticks(view: ReadView, team: str | None, now_ms: int) -> Iterator[Finding]:
+    """Yield a warning for each team whose ticks are deferred behind its own blocked runs, and an error for others."""
+    overdue = f"more than {OVERDUE_AFTER_MS // 1000} s overdue"
+    obstacles, blocked = obstacles_in(view), set[str]()
+    for tick in view.due_until(now_ms - OVERDUE_AFTER_MS, OVERDUE_READ_MAX):
+        if tick.team in blocked or view.has_parked_runs(tick.job_id):  # Catch-up waits for the job's own runs.
+            continue
+        if not _is_blocked_by_team(view, obstacles, view.last_tick_run(tick.job_id, tick.due_ms)):
+            yield error("tick_overdue", f"Ticks are {overdue}.", OVERLOAD_REMEDY)
+            return
+        blocked.add(tick.team)
+        if team in (None, tick.team):
+            message = f"Ticks of team {tick.team} are {overdue}, because its earlier runs cannot start."
+            yield warning("tick_overdue", message, EXPLAIN_REMEDY, team=tick.team)
+
+
+def _is_blocked_by_team(view: ReadView, obstacles: Obstacles, run: Run | None) -> bool:
+    if run is None or run.state is not RunState.QUEUED:
+        return False
+    if is_task_run(run):
+        return True
+    wait = obstacles.of(run, view.team(run.team), view.team_use(run.team), None)
+    return wait is not None and wait.cause in TEAM_CAUSES
 
 
 def check_application(load: Load) -> Iterator[Finding]:

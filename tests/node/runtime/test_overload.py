@@ -11,9 +11,10 @@ import pytest
 from chaos.recording.replica_state import runs_of
 from node.policy.resources import TeamRequest
 from node.scheduling import ticker
+from node.telemetry.metrics import OVERDUE_AFTER_MS
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run, RunState
-from statemachine.model.targets import HttpTarget
+from statemachine.model.targets import HttpTarget, TaskTarget
 from tests.support.node.memory_cluster import MemoryCluster
 
 JOBS = 6
@@ -78,3 +79,21 @@ def test_a_single_burst_loses_no_tick_however_long_it_takes(cluster: MemoryClust
     job_ids = [create(cluster, f"job-{n}", "busy", 2000, "1 * * * *", tz="UTC", misfire_grace_s=1) for n in range(30)]
     cluster.run(100)
     assert sorted(attempt.job_id for attempt in cluster.attempts) == sorted(job_ids)
+
+
+@pytest.mark.slow
+def test_a_teams_own_backlog_is_no_error_of_the_cluster(cluster: MemoryCluster) -> None:
+    for n in range(JOBS):
+        create(cluster, f"quota-{n}", "busy", 100_000, "@every 2s")
+    create(cluster, "tags", "red", 10, "@every 2s", run_on={"gpu": "yes"})
+    task = JobRequest(name="task", team="red", schedule="@every 2s", target=TaskTarget(application="a", task="b"))
+    assert cluster.call(lambda service: service.jobs.create(task))
+    cluster.run(32)
+    assert cluster.read(lambda view: len(list(view.due_until(cluster.now_ms - OVERDUE_AFTER_MS)))) == JOBS + 2
+
+    def codes(team: str | None) -> set[str]:
+        verdict = cluster.wait_for(cluster.serving[0].node.service.diagnosis.get(team=team))
+        return {f"{one.severity} {one.team}" for one in verdict.findings if one.code == "tick_overdue"}
+
+    assert codes(None) == {"warning busy", "warning red"}
+    assert (codes("red"), codes("other")) == ({"warning red"}, set())
