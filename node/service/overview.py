@@ -144,7 +144,9 @@ async def failing_destinations(view: ReadView, team: str | None, now_ms: int) ->
     async for job_id in in_turns(islice(view.jobs_with_notification_failures(), UNDELIVERED_ROWS_MAX)):
         if (job := view.job(job_id)) is not None and team in (None, job.team):
             for failure in failures_of(view, job):
-                if now_ms - failure.at_ms < UNDELIVERED_AGE_MAX_MS:
+                # A one-off that deletes itself may send its notification afterwards, and that failure must show.
+                is_dismissed = job.deleted_ms is not None and job.deleted_ms >= failure.at_ms
+                if now_ms - failure.at_ms < UNDELIVERED_AGE_MAX_MS and not is_dismissed:
                     found.setdefault((job.team, failure.destination), (job, failure))
         if len(found) >= OVERVIEW_LISTED_MAX:
             break

@@ -144,3 +144,13 @@ async def test_a_failing_destination_is_in_the_overview_of_its_team_until_it_wor
     receiver.error = None
     await gather(idle, loop_of(idle, receiver))
     assert (await overview.get()).failing_destinations == []
+
+
+async def test_a_deleted_job_has_no_failing_destination(idle: LiveNode) -> None:
+    receiver = Receiver()
+    create_dead_runs(idle, "A")
+    receiver.error = "HTTP 404"
+    await run_step(loop_of(idle, receiver))
+    assert (await idle.service.overview.get()).failing_destinations
+    await idle.service.jobs.delete("A")
+    assert not (await idle.service.overview.get()).failing_destinations
