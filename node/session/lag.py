@@ -82,6 +82,7 @@ class LagMonitor(NodePart):
         self._waits: deque[tuple[float, Sequence[float]]] = deque()
         self._samples = deque([_Sample(0.0, 0.0, 0.0)], maxlen=PEAK_CHECKS)
         self._slow_at_s = deque([-inf] * SLOW_CHECKS, maxlen=SLOW_CHECKS)
+        self._late_s = 0.0
         self._starved_since_s = self._short_of_cpu_since_s = inf
         self._recovery_s, self._recovered_at_s = RECOVERY_S, -inf
 
@@ -122,7 +123,9 @@ class LagMonitor(NodePart):
         delayed_s = delay_s / scale if self._is_outpaced(delay_s, paces) else 0.0
         if max(starved_s, delayed_s) >= SLOW_S:
             self._slow_at_s.append(now_s)
-        persists = now_s - self._slow_at_s[0] <= SLOW_CHECKS_WITHIN_S
+        # A process that is stopped again and again would take too long to make SLOW_CHECKS checks.
+        is_late_again, self._late_s = min(late_s, self._late_s) >= CHECK_EVERY_S, late_s
+        persists = is_late_again or now_s - self._slow_at_s[0] <= SLOW_CHECKS_WITHIN_S
         self.is_behind = starved_s >= BEHIND_S or (delayed_s >= BEHIND_S and persists)
         if self.is_behind:
             self._give_up_work(now_s, _cause_of(peak, commit_s))

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -75,6 +76,15 @@ def test_member_keeps_its_work_unless_a_majority_is_much_faster(
     cluster.run(20)
     assert cluster.read(ReadView.buckets) == before
     assert (session(cluster).incarnation, session(cluster).down) == (1, ())
+
+
+def test_member_whose_checks_are_late_gives_up_its_work_in_time(
+    cluster: MemoryCluster, delays_s: dict[str, float], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.session.lag.asyncio", SimpleNamespace(sleep=lambda _: asyncio.sleep(2.5)))
+    delays_s["n2"] = 99
+    cluster.run(14)
+    assert not session(cluster).live
 
 
 def test_slow_member_keeps_its_work_if_the_majority_needs_it(
