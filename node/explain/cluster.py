@@ -48,6 +48,8 @@ def _availability(view: ClusterView, reports: Mapping[str, Report]) -> Iterator[
         Finding(code=code, severity=severity, node=node, message=message, remedy=remedy)
         for report in reports.values()
         for code, severity, node, message, remedy in report.findings
+        # The calls of a lagging member time out through its own fault.
+        if code != "api_unreachable" or all(row[0] != "member_lagging" for row in report.findings)
     ]
     voters = [node for node in view.nodes if node.role in VOTERS]
     # Without a quorum, `live` is None for a connected member whose session has ended, and it cannot open another.

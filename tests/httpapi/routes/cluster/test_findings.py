@@ -143,6 +143,7 @@ async def test_member_does_not_blame_the_others_for_its_own_fault(backend: Backe
     backend.add_peer()
     view = await backend.service.cluster.status()
     lagging = Report(findings=[(code, "warning", "n2", "", None) for code in ("no_quorum", "member_lagging")])
+    lagging.findings.append(("api_unreachable", "warning", "n1", "", None))
     assert brief(check_cluster(view, {"n2": lagging}, {"n1": 0})) == "warning member_lagging n2"
     full = msgspec.structs.replace(view.nodes[0], disk_low=True)
     cut_off = msgspec.structs.replace(view.nodes[1], live=None, reachable=False)
