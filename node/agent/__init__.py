@@ -1,1 +1,1 @@
-"""The stateless worker: runs attempts for a cluster of which it is not a member."""
+"""The worker: a stateless process that runs attempts for a cluster of which it is not a member."""

@@ -2,6 +2,8 @@
 
 It cannot resolve names, open connections or start programs. The node opens each connection for it, so the egress rules
 and the proxy apply exactly as they do to HTTP targets. Apprise's log messages contain credentials, and are discarded.
+
+These restrictions guard against Apprise's features. They are not a sandbox for hostile code.
 """
 
 from __future__ import annotations

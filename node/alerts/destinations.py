@@ -2,6 +2,8 @@
 
 Apprise trusts its URLs. Some schemes use the local machine, and some parameters read files, fetch URLs, add headers or
 lift time limits. Only what is listed here is accepted. This module does not import Apprise.
+
+To allow another service, first read its Apprise plugin for parameters that name files or URLs.
 """
 
 from __future__ import annotations

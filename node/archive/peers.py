@@ -2,6 +2,8 @@
 
 A request is signed with a key derived from the cluster secret. The signature grants nothing but this request, and every
 request is harmless to repeat, so it needs no expiry time and works with wrong clocks.
+
+The requests use the API port, because files would delay heartbeats on the Raft connection.
 """
 
 from __future__ import annotations

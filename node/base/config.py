@@ -67,6 +67,7 @@ class ClusterSettings:
     """Replaces the TTL for a member that has no Raft connection to the leader, so that a killed member's runs move
     within 4 s. A member cannot know whether the leader sees a connection, so it always fences itself by this time.
     Leaders rely on this value in every build: raising it needs a new cluster version.
+    A lease short enough for a 2 s failover would end during an ordinary election, and kill calls on healthy nodes.
     """
     renew_every_s: float = 1.5
     """Renewal interval of a worker. Four renewals per TTL tolerate two consecutive losses."""
@@ -205,7 +206,9 @@ class NodeConfig:
     kind_slots: Mapping[str, int] = field(default_factory=dict)
     """Slot limit per target type. A type that is not listed may use all slots."""
     connections_max: int = NODE_SLOTS_MAX
-    """Concurrent HTTP attempts for which there are file descriptors. Unlike `kind_slots`, it does not limit claims."""
+    """Concurrent HTTP attempts for which there are file descriptors. Unlike `kind_slots`, it does not limit claims,
+    because a burst needs many of them ahead of time.
+    """
     tags: Mapping[str, str] = field(default_factory=dict)
     """Node tags, matched against the `run_on` of jobs."""
     takes_buckets: bool = True

@@ -58,7 +58,10 @@ class Keys(_Private, frozen=True, kw_only=True):
 
 
 class RetiredCompletionKey(_Private, frozen=True, kw_only=True):
-    """The completion token key of a removed cluster secret. It is valid only for runs created up to `until_ms`."""
+    """The completion token key of a removed cluster secret. It is valid only for runs created up to `until_ms`.
+
+    An asynchronous attempt can last for days, and a rotation must not have to wait for it.
+    """
 
     key: Key
     until_ms: int

@@ -2,6 +2,8 @@
 
 Credentials come from the standard AWS sources: environment variables, web identity, and container or instance metadata.
 They never appear in logs or error messages.
+
+The library is obstore, which does not pin aiohttp as aiobotocore does, and keeps its connections off the event loop.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The member side of stateless workers."""
+"""The gateway: the part of a member to which workers connect."""

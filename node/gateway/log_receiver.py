@@ -1,4 +1,7 @@
-"""Store the output that a worker sends in this member's run logs."""
+"""Store the output that a worker sends in this member's run logs.
+
+The state does not record which member has a log, because that would enlarge every run. A reader asks all members.
+"""
 
 from __future__ import annotations
 

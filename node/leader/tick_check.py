@@ -3,6 +3,8 @@
 It normally reads a few rows a second. After a step of the cluster's time or a change of the time zone data, it makes a
 fast *full pass*, and records its end in the state. Several cursors take turns, so that the jobs that are due first do
 not wait for all others.
+
+Ticks move to new zone rules only when all live members have them, so that two leaders never disagree.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Validation of the requests of applications and their workers."""
+"""Validation of the requests of applications and their task workers."""
 
 from __future__ import annotations
 

@@ -337,7 +337,10 @@ def _parse_times(
 
 
 def with_interval_mode(spec: ScheduleSpec, requested: IntervalMode | None, replaced: Job | None) -> ScheduleSpec:
-    """Return the schedule with the requested mode, or else the default. `replaced` is the job that it is meant for."""
+    """Return the schedule with the requested mode, or else the default. `replaced` is the job that it is meant for.
+
+    The mode is a field, and does not follow from the job's age, so that an exported job keeps its ticks.
+    """
     if not has_interval_mode(spec.expressions, spec.tz, has_start=spec.starts_at_ms is not None):
         return spec
     default: IntervalMode = "anchored"

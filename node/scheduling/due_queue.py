@@ -1,4 +1,7 @@
-"""The queue of rows that were read from the `due` or `timers` index, and the pace of reading and proposing them."""
+"""The queue of rows that were read from the `due` or `timers` index, and the pace of reading and proposing them.
+
+Rows are sorted by team in memory. An index per team would avoid reading past a backlog, but cost a write per tick.
+"""
 
 from __future__ import annotations
 

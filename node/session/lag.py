@@ -36,7 +36,9 @@ SLOW_CHECKS, SLOW_CHECKS_WITHIN_S = 5, 30.0
 STUCK_S = 60.0
 """Delay from which a member also gives up its running attempts, because it would not see a request to stop them."""
 RECOVERY_S, RECOVERY_S_MAX = 15.0, 240.0
-"""Time for which a lagging member must keep up. It doubles if the member lags again within RELAPSE_S."""
+"""Time for which a lagging member must keep up. It doubles if the member lags again within RELAPSE_S, because a
+member without work can seem healthy.
+"""
 RELAPSE_S = 300.0
 STARVED_SHARE, RELIEVED_SHARE = 0.8, 0.5
 """Parts of its time that a process waits for a CPU when starvation begins, and when it ends."""

@@ -1,4 +1,4 @@
-"""Gauges of applications, for alerts and for autoscaling their workers."""
+"""Gauges of applications, for alerts and for autoscaling their task workers."""
 
 from __future__ import annotations
 

@@ -73,7 +73,7 @@ _ANSWERED, _LOST = (OutcomeKind.SUCCEEDED, OutcomeKind.ACCEPTED), OutcomeKind.LO
 
 
 class AttemptSink(Protocol):
-    """Receiver of attempt lifecycle events, implemented by the worker."""
+    """Receiver of attempt lifecycle events, implemented by the worker loop."""
 
     def commit_start(self, attempt: ClaimedAttempt) -> None:
         """Ask the cluster to commit a start, then call `grant_start` or `drop_pending`."""

@@ -4,6 +4,9 @@ The *window* follows latency, like that of FAST TCP. It counts only the calls th
 those that were sent after the newest call that has an answer. An older call is merely slow.
 
 The *cap* follows refusals. It counts all calls, but binds only the teams that were refused.
+
+Latency misleads in two cases. An unknown small server that answers nothing for a second is sent too much once. Calls
+that become steadily slower within a burst are sent too slowly until the base latency has followed.
 """
 
 from __future__ import annotations

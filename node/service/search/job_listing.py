@@ -25,7 +25,9 @@ JOBS_SCAN_MAX = 10_000
 JOBS_SORTED_MAX = 5_000
 """If an index narrows the list to this many jobs, they are sorted in memory instead of being searched for."""
 UNFINISHED_MAX = 100_000
-"""Unfinished jobs whose IDs a page may collect, so that it need not scan the finished ones."""
+"""Unfinished jobs whose IDs a page may collect, so that it need not scan the finished ones. An index of them would
+add a third to the writes of a create.
+"""
 LABEL_NAMES_MAX = 100
 LABEL_VALUES_MAX = 50
 NO_TICK_MS = TIME_MS_MAX + 1

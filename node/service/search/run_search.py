@@ -3,6 +3,9 @@
 A *plan* reads candidates newest first: from `runs`, from the indexes by state or node, or from the histories of the
 selected jobs. Which plan is fastest depends on data that has no statistics. So all plans that apply take turns, and
 the first that completes the page wins. That costs at most three times as much as the best plan alone.
+
+No fixed order works. With 200,000 jobs, the indexes alone found nothing for a common label in 3 s, and `runs` alone
+gave at most 13 runs of a rare label in a second. Taking turns filled both pages within 41 ms.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 A page covers consecutive jobs and a span of time. One read view gives their definitions, their stored runs and the list
 of files, so edits and archiving during the check cannot make a tick look lost.
+
+An unreadable file fails the request. Otherwise a scheduled check would pass while the archive is down.
 """
 
 from __future__ import annotations
