@@ -45,7 +45,10 @@ def put_secret(ctx: ApplyContext, command: PutSecret) -> SecretReply:
 
 
 def reencrypt_secrets(ctx: ApplyContext, command: ReencryptSecrets) -> SecretReply:
-    """Replace each ciphertext that is still the expected one."""
+    """Replace each ciphertext that is still the expected one.
+
+    Comparing versions would not do, because a secret that is deleted and created again has the same version.
+    """
     if not all(is_valid(item.secret) for item in command.items for _, is_valid in _CHECKS):
         return SecretReply(code="malformed", detail="a secret is out of range")
     for item in command.items:

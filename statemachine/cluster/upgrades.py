@@ -25,7 +25,7 @@ def newest_versions(sessions: Iterable[Session], members: Collection[str]) -> di
 def raise_version(ctx: ApplyContext, command: RaiseVersion) -> PlainReply:
     """Raise the cluster version from the next entry on. Raise UnsupportedVersion if this build lacks that version.
 
-    That happens on a node that was rolled back after it opened its session, or on a worker that was down.
+    That happens on a node that was rolled back after it opened its session, or on a learner that was down.
     """
     if command.version <= read_version(ctx.transaction, ctx.tables):
         return PlainReply()

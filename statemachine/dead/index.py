@@ -1,4 +1,9 @@
-"""The records of the dead list, and how to read them in apply and in queries."""
+"""The records of the dead list, and how to read them in apply and in queries.
+
+The list counts dead runs by job and cause without a row for each archived run. Each death has a *stamp*, which
+increases in log order, and a *slice* counts the runs in a range of stamps. A dismissal deletes the slices up to the
+stamp that the user has seen, so it needs no archive and cannot include a later death.
+"""
 
 from __future__ import annotations
 

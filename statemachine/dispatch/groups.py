@@ -2,6 +2,8 @@
 
 A group *offers* as many runs to the ready queue as its limits allow. An offer reserves nothing, so a run that no node
 can take blocks no other. The limits rest only on `admits` and `take_turn`, which the dispatcher calls for each claim.
+
+A group whose claims miss their start windows backs off, or an overloaded cluster would only claim and withdraw.
 """
 
 from __future__ import annotations

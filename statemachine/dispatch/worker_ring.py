@@ -1,4 +1,7 @@
-"""Find stateless workers with a free slot, round robin, with a bounded number of seeks in `free_workers`."""
+"""Find stateless workers with a free slot, round robin, with a bounded number of seeks in `free_workers`.
+
+Workers take turns so that one that overstates its slots gets no more runs than the others.
+"""
 
 from __future__ import annotations
 

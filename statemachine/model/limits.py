@@ -1,6 +1,6 @@
 """Limits and thresholds of the state machine.
 
-They are part of the replicated behaviour: changing one changes the result of a command and needs a new format version.
+They are part of the replicated behaviour: changing one changes the result of a command and needs a new cluster version.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The records of applications, their tasks and their workers. See "Tasks" in DESIGN.md."""
+"""The records of applications, their tasks and their task workers. See "Tasks" in DESIGN.md."""
 
 from typing import Annotated, NamedTuple
 from zlib import crc32

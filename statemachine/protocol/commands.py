@@ -581,7 +581,10 @@ class Finish(Command, frozen=True, kw_only=True, tag="finish"):
 
 
 class FinishUnsent(Finish, frozen=True, kw_only=True, tag="finish_unsent"):
-    """Report an attempt that failed or timed out before anything was sent. Another node may try without a retry."""
+    """Report an attempt that failed or timed out before anything was sent. Another node may try without a retry.
+
+    This is a command of its own, because a `since` field would slow down the encoding of every Finish.
+    """
 
 
 @since(6)

@@ -2,6 +2,8 @@
 
 The leader proposes suspicious rows (node/leader/repair.py), and each is checked again here with defects.py. A repair
 uses the normal state transition, so fencing tokens, counts and indexes stay consistent.
+
+A claim that is revoked from a live holder may overlap with its redelivery. The old result is then fenced.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 A *lock* is a place under a group's or task's limit or a job's overlap policy, and a `running` run holds it. An attempt
 that ends without word from its target therefore leaves the run running and detached, with the result in `Lease.ending`.
 attempts.py records that result when the target reports or the lease expires. See "Locks" in DESIGN.md.
+
+No lock is kept for a quarantined run that is damaged or follows a Kubernetes Job, or for a run that started after the
+backup from which the cluster was restored.
 """
 
 from __future__ import annotations

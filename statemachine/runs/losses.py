@@ -1,4 +1,9 @@
-"""Revoke the claims of lost nodes. A loss never consumes a retry; see "Delivery" in DESIGN.md."""
+"""Revoke the claims of lost nodes. A loss never consumes a retry; see "Delivery" in DESIGN.md.
+
+Three rules keep a run from reaching LOSSES_MAX only because it shares nodes with one that crashes them. Planned
+shutdowns do not count. After the first loss, only committed starts count. A node executes the runs that are close to
+the limit one at a time.
+"""
 
 from __future__ import annotations
 

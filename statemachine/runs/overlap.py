@@ -156,7 +156,10 @@ def _has_overlapped(ctx: ApplyContext, job: Job, tick: Run) -> bool:
 
 
 def _overflows_group(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """Return whether a tick would lengthen a full group queue. Catch-up and the job's own limit park it instead."""
+    """Return whether a tick would lengthen a full group queue. Catch-up and the job's own limit park it instead.
+
+    Such a tick is skipped. Deferring it would make one team's pause look like a stuck ticker to alerts and repair.
+    """
     is_unlimited = run.kind is RunKind.SCHEDULED and not run.catch_up and not has_concurrency_limit(job)
     return is_unlimited and is_unstarted(run) and is_queue_full(ctx, job) and has_earlier_run(ctx, run)
 

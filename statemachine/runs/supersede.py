@@ -1,4 +1,7 @@
-"""Bring a waiting run up to date with its job. See "Job changes" in DESIGN.md."""
+"""Bring a waiting run up to date with its job. See "Job changes" in DESIGN.md.
+
+Runs can lose their order if more than DISPATCH_MAX / 2 in the ready queue change their lane at once.
+"""
 
 from __future__ import annotations
 

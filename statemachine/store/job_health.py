@@ -2,6 +2,8 @@
 
 Health is a function of the job, its statistics and its row in `late_jobs`, so whatever changes one of these reports the
 health before and after. `new` and `healthy` jobs have no index rows, and creating a job writes nothing.
+
+Errors have their own tables, because a `since` field in JobStats would slow down the encoding of all statistics.
 """
 
 from __future__ import annotations

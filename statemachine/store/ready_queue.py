@@ -2,6 +2,8 @@
 
 Most runs are queued and dispatched in the same apply, so new keys stay in memory and only the remainder is written to
 `waiting`.
+
+A prototype that bypassed the queue saved only 8% of apply time, and needed a second set of fairness rules.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The rows of applications, tasks and their queues. statemachine/tasks decides when a run leaves a queue."""
+"""The rows of applications, tasks and their queues. statemachine/tasks decides when a run leaves a queue.
+
+`task_queue` is separate from `waiting`, so that an application that is down does not look like a lack of nodes. A
+task's limit is not a group, because a job has only one group, and its offers would cost a second commit per run.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Applications, whose workers pull the runs of `task` targets. See "Tasks" in DESIGN.md."""
+"""Applications, whose task workers pull the runs of `task` targets. See "Tasks" in DESIGN.md."""

@@ -1,4 +1,4 @@
-"""Register an application's releases, and keep track of its workers."""
+"""Register an application's releases, and keep track of its task workers."""
 
 from __future__ import annotations
 

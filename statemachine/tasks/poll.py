@@ -1,4 +1,4 @@
-"""Apply a worker's poll: record its results, extend its leases, and hand it due runs as detached attempts."""
+"""Apply a task worker's poll: record its results, extend its leases, and hand it due runs as detached attempts."""
 
 from __future__ import annotations
 
