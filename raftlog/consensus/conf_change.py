@@ -136,7 +136,7 @@ class ConfChanges(Snapshots):
     def _may_count(self) -> bool:
         """Return True if this node's acknowledgements may count toward a quorum.
 
-        A worker that uses a member's ID must not count. It never campaigns, so entries committed with its help could
+        A learner that uses a member's ID must not count. It never campaigns, so entries committed with its help could
         leave the cluster without an electable node.
         """
         return self._may_vote() and not (self._is_learner and self._node in self._members)

@@ -312,7 +312,11 @@ class Elections(SyncObjAdapter):
         return voter in self._members
 
     def _has_candidacy_expired(self) -> bool:
-        """Return True if votes no longer count, because a voter may have lost its disk and may vote again."""
+        """Return True if votes no longer count, because a voter may have lost its disk and may vote again.
+
+        The lowest timeout scale of the candidate and its voters applies. This assumes that a voter does not both lose
+        its disk and get a lower scale within that time.
+        """
         share = min(self._votes.timeout_scale / self._config.timeout_scale, 1.0)
         return self._clock() > self._requested_at + share * self._config.election_max_s
 

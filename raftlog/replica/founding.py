@@ -8,6 +8,9 @@ were added later may be missing from the configuration, so an empty store first 
 The founder is the member with the smallest ID among those that may bootstrap. Its random store ID becomes the cluster
 ID. The stores that it saw cannot have voted before, so they may vote at once. Any other store takes the ID of the
 first leader that it hears from, and catches up before it votes (see `Joining`).
+
+The wait for later members does not help if they are down, so `horae serve` does not let a configuration file bootstrap
+a lone node. A marker file would not do, because it would be lost with the machine.
 """
 
 from __future__ import annotations
@@ -147,7 +150,7 @@ class Founding:
     def _obstacle(self, peer: str, store: StoreReport) -> str:
         own = self._own
         if own.origin and peer not in own.members:
-            return ""  # a leftover worker of the old cluster must not block a restore
+            return ""  # a leftover learner of the old cluster must not block a restore
         if store.cluster_id and own.origin not in ("", store.origin):
             return (
                 f"this node was restored from a backup, but {peer} belongs to cluster {store.cluster_id}; restore "

@@ -131,7 +131,10 @@ class LeaderProposals:
         self.is_stalled = self._awaited is not None and now - self._awaited[1] > patience_s
 
     def offer(self, origin: str, proposal_id: ProposalId, envelope: bytes) -> None:
-        """Queue a proposal unless it is a duplicate, the queue is full or the log is stalled. Its node resends it."""
+        """Queue a proposal unless it is a duplicate, the queue is full or the log is stalled. Its node resends it.
+
+        In a stalled log, a proposal should expire at its node instead of taking effect minutes later.
+        """
         if proposal_id not in self._origins and len(self._waiting) < self._waiting_max and not self.is_stalled:
             self._origins[proposal_id] = origin
             self._waiting.append(envelope)

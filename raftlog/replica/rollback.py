@@ -3,6 +3,9 @@
 An older copy is consistent in itself, but it lacks votes and entries that the node has promised to keep. Only the peers
 can know. Each node therefore announces its `Position`, and the peers store the last one that they saw. They send it
 back in the first message of every connection, and the node verifies that it is part of its own history.
+
+A peer cannot tell if it was not connected since the copy was made, crashed before it saved a later position
+(SAVE_PERIOD_S), was itself rolled back or rebuilt, or knows only a position from over STARTS_KEPT_MAX starts ago.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 LMDB trusts its pages, so a damaged one can cause SIGSEGV or a failed assertion, and an unreadable or truncated file
 causes SIGBUS. A restart would crash again. Python's signal handlers run only after the faulting instruction has
 completed, which it never does, so the handler is installed with sigaction(2).
+
+Without the handler, 15 of 1,500 randomly damaged files killed the Raft process, and 14 did so again after a restart. A
+parent could run `lmdb.verify` instead, but the node process also maps the file and has no such parent.
 """
 
 from __future__ import annotations

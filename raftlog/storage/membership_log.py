@@ -27,7 +27,7 @@ class MembershipLog:
         """The members before any change."""
 
     def open(self, identity: Identity) -> None:
-        """Load the initial members. Raises LogStartError if a worker starts with a voting member's data directory."""
+        """Load the initial members. Raises LogStartError if a learner starts with a voting member's data directory."""
         self.initial_members = {
             node: identity.addresses.get(node, kept) for node, kept in self._meta.initial_members().items()
         }
