@@ -2,6 +2,9 @@
 
 It never resends a request that a server may have received, keeps no cookies, ignores the environment's proxy variables
 and never decompresses.
+
+A request with a 1 KB body took 27 µs of CPU time with httptools 0.9, 91 µs with pyreqwest 0.15 and 143 µs with pycurl
+7.49. Over HTTPS, it took 56, 246 and 184 µs. libcurl also computes handshakes on the event loop and resends POSTs.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 The rules are those of browsers and curl (RFC 9110, 15.4; Fetch, 4.4), with two restrictions that protect secrets: a
 job's own headers are never sent to another host, and https is never downgraded to http. The egress rules apply to every
 hop.
+
+A job must ask for redirects, because most turn a POST into a GET, whose response would look like completed work.
 """
 
 from __future__ import annotations

@@ -51,7 +51,10 @@ def signature_headers(key: bytes, *, message_id: str, timestamp_s: int, body: by
 
 
 def attempt_signature(key: bytes, webhook_signature: str, values: Iterable[object]) -> str:
-    """Return `Horae-Signature`, which binds the values of an attempt's headers to the signed id, time and body."""
+    """Return `Horae-Signature`, which binds the values of an attempt's headers to the signed id, time and body.
+
+    Without it, a replayed request with other callback URLs could send a target's reports to any address.
+    """
     return _sign(key, "\n".join((webhook_signature, *map(str, values))).encode())
 
 

@@ -1,6 +1,8 @@
 """Requests to the Kubernetes API server. kubernetes_asyncio provides the credentials.
 
 Objects are plain JSON instead of the library's models, which would drop the fields that they do not know.
+
+Of the alternatives, lightkube 1.0 rejects the `v1` API of exec plugins, and kr8s 0.20 leaves the client key in /tmp.
 """
 
 from __future__ import annotations

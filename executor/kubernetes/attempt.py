@@ -1,4 +1,7 @@
-"""Create or find the Job of one attempt, and follow it until none of its pods is active."""
+"""Create or find the Job of one attempt, and follow it until none of its pods is active.
+
+The Job is polled instead of watched, so that there is no resource version to resume from.
+"""
 
 from __future__ import annotations
 

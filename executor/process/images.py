@@ -2,6 +2,9 @@
 
 An image is private if a pull with credentials brought it to the node. It then has a directory `images/ID` beside the
 supervisor's socket, with an empty file for each team and credentials with which the registry has served it.
+
+Access is recorded by image ID, so another name does not bypass it. The engine still reuses a cached layer for a team
+that knows its digest, so an error must never confirm a guessed ID.
 """
 
 from __future__ import annotations

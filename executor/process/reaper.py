@@ -5,6 +5,9 @@
 The reaper is a child subreaper (PR_SET_CHILD_SUBREAPER), so a process whose parent exits becomes its child, whatever
 its session, user or environment. It exits when it has no children left. The supervisor sends it TERMINATE to have all
 of them receive SIGTERM. If the supervisor closes its socket or dies, they receive SIGKILL.
+
+Reapers are forks, because a new interpreter would need files that an upgrade replaces. Each costs 1.5 MB and 6 ms. One
+subreaper for all commands could not tell whose orphan it has adopted.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""One attempt inside the supervisor: its deadlines, its output and its outcome."""
+"""One attempt inside the supervisor: its deadlines, its output and its outcome.
+
+The supervisor masks the output itself, because a secret may change before a restarted node reads it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The supervisor: runs attempts for one node process at a time, and keeps them running while there is none."""
+"""The supervisor: runs attempts for one node process at a time, and keeps them running while there is none.
+
+Only the mode of its directory protects the socket. A command of the node's user could replace the socket, but such a
+command can also edit the database.
+"""
 
 from __future__ import annotations
 
