@@ -2,6 +2,8 @@
 
 Each line gets its own result, as if it were a separate request. Lines are validated in order and written in groups,
 several of which are in flight at a time.
+
+Reading never waits for the client to consume results, because many clients send everything before they read.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 Unless an attempt is chosen, the follower starts with the running or latest attempt, waits for one that has not started,
 and continues through retries until the run finishes. Output on another node is streamed from there. An unresponsive
 node is retried until the cluster records the attempt's outcome.
+
+The follower polls the run instead of using events, so that it also works without a quorum.
 """
 
 from __future__ import annotations

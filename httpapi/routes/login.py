@@ -1,6 +1,8 @@
 """Sign-in and sign-out. The dashboard and the CLI use the same authorization code flow with PKCE.
 
 The client keeps the verifier, in a cookie or in memory, so any node can finish a sign-in that another one started.
+
+The CLI does not use the device grant, because many providers do not offer it to a web client.
 """
 
 from __future__ import annotations
