@@ -66,7 +66,9 @@ CLOCK_GLITCHES_S = (0.2, 1.0, 3.0)
 TARGET_SLOWDOWN = 100.0
 NO_EGRESS_S = (1.0, 10.0, 30.0)
 ZOMBIE_RATE = 0.5
-"""Probability that a run's second or later claim is followed by a report under the previous fencing token."""
+"""Probability that a run's second or later claim is followed by a report under the previous fencing token. Faults
+alone rarely reach the fencing check.
+"""
 
 LEARNER = "l1"
 WORKER_CUTS_S = (0.3, 3.0, 9.0)
