@@ -1,4 +1,8 @@
-"""The nginx process behind the receiver: its configuration, its certificates, and its start."""
+"""The nginx process behind the receiver: its configuration, its certificates, and its start.
+
+nginx delays responses with `auth_delay` and turns the resulting 401 into a 200, which needs no extra module. The
+directive takes no variable, so each delay has its own location.
+"""
 
 from __future__ import annotations
 
