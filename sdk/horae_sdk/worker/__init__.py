@@ -1,1 +1,1 @@
-"""The worker command and its child processes. See "Tasks" in sdk/DESIGN.md."""
+"""The task worker command and its child processes. See "Tasks" in sdk/DESIGN.md."""

@@ -1,4 +1,7 @@
-"""Child processes as slots. Each leads a process group, so killing it also kills what its function has started."""
+"""Child processes as slots. Each leads a process group, so killing it also kills what its function has started.
+
+Children are new interpreters, because a fork would share the application's connections and lose its threads.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 Each input line is `GROUP DEADLINE`, with a time on the monotonic clock, or `GROUP` to forget that process group. The
 file runs as a script and imports only the standard library.
+
+PR_SET_PDEATHSIG would not do, because it exists only on Linux and spares the child's subprocesses.
 """
 
 import math
