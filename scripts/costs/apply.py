@@ -2,6 +2,9 @@
 
 Each workload fires, finishes, rolls up and archives two ticks of its jobs, in batches of the sizes that real nodes
 propose. It reports the second tick: the CPU time of apply, the LMDB operations, and the pages that the commits write.
+
+With 10,000 jobs, firing and dispatch took 45% of the time, finishing 20%, the rollup 10% and archiving 25%. No function
+dominates, and compiling the hot modules with mypyc saved only 13%.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Generators of the SDK's models, from the OpenAPI document, and of its blocking client, from the asyncio client."""
+"""Generators of the SDK's models, from the OpenAPI document, and of its blocking client, from the asyncio client.
+
+datamodel-code-generator is not used, because it emits numbered aliases such as `KeepDays11`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 //
 // The launcher unpacks the archive into a cache directory that is named after the archive's digest, and replaces itself
 // with the program there. The program therefore keeps the process ID, and never reads dist/horae again.
+//
+// PyInstaller's one-file mode and makeself would unpack at every start, and PEX's scies need downloads from GitHub.
 package main
 
 import (
