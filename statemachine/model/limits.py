@@ -45,9 +45,9 @@ TOKEN_DIGEST_BYTES = 32
 SECRET_NAME_LENGTH_MAX = 63
 SECRETS_TEAM_MAX = 256
 SECRETS_MAX = 10_000
+"""Secrets of all teams: about 160 MB at most."""
 REENCRYPTED_SECRETS_MAX = 16
 """Secrets in one ReencryptSecrets command: 272 KiB at most."""
-"""Secrets of all teams: about 160 MB at most."""
 SECRET_SEALED_BYTES_MAX = 17 * 1024
 """An encrypted secret: the value plus encryption overhead."""
 NODE_LENGTH_MAX = 64
