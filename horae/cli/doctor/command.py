@@ -27,6 +27,7 @@ EXAMPLES_MAX = 3
 STRAGGLERS_S = 2.0
 """Time that the other addresses get after the first has responded."""
 EXIT_WARNING = 4
+READINESS = ("no_quorum", "node_not_ready")
 HUNG_HINT = "The node is overloaded, paused, cut off or waiting for its disk. Check its machine and its log."
 TWO_CLUSTERS = (
     "After a restore or recovery, run `horae context accept-cluster`. Before you stop or erase any node, take a "
@@ -152,7 +153,9 @@ def _merged(verdicts: Sequence[Json]) -> list[Json]:
         known, is_trusted = set(map(key, merged)), verdict["quorum"] or not has_majority
         new = [one for one in verdict["findings"] if key(one) not in known]
         merged += [one for one in new if is_trusted or one["node"] == verdict["node"]]
-    return merged
+    # The others hear only after a few seconds that a node has become ready.
+    own = {verdict["node"]: set(map(key, verdict["findings"])) for verdict in verdicts}
+    return [one for one in merged if one["code"] not in READINESS or key(one) in own.get(one["node"], {key(one)})]
 
 
 async def _unrunnable_jobs(client: AsyncClient, jobs_max: int) -> list[Finding]:

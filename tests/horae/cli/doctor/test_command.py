@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from node.interface.errors import NotFound, Unavailable
-from node.interface.explanations import Verdict
+from node.interface.explanations import Verdict, error
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
 
@@ -74,6 +74,21 @@ def test_two_clusters_are_an_error(horae: Horae, server: Server, monkeypatch: py
     both = f"{server.address},{server.address.replace('127.0.0.1', 'me:hunter2@localhost')}"
     found = findings(horae, "doctor", "--server", both, exit_code=1)["different_clusters"]
     assert "backup" in found["remedy"] and "hunter2" not in found["message"]
+
+
+@pytest.mark.parametrize(("node", "exit_code"), [("n2", 0), ("n3", 1)])
+def test_node_that_is_asked_knows_best_whether_it_is_ready(
+    horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, node: str, exit_code: int
+) -> None:
+    monkeypatch.setattr("horae.cli.doctor.command.STRAGGLERS_S", 60)
+    changes: list[Any] = [{"findings": [error("no_quorum", "", "", node)]}, {"node": "n2"}]
+
+    async def on_two_nodes(get: Any, **options: Any) -> Verdict:
+        return replace(await get(**options), **changes.pop())
+
+    server.backend.intercept("diagnosis.get", on_two_nodes)
+    both = f"{server.address},{server.address.replace('127.0.0.1', 'localhost')}"
+    horae("doctor", "--server", both, exit_code=exit_code)
 
 
 def test_node_without_findings_does_not_look_healthy(horae: Horae, server: Server) -> None:
