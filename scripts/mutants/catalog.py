@@ -419,7 +419,7 @@ MUTANTS: dict[str, Mutant] = {
         GROUPS,
     ),
     "group-strands-one-priority": Mutant(
-        "statemachine.dispatch.groups:_next_due", "<= now_ms", "<= now_ms and head.class_ > 0", GROUPS
+        "statemachine.dispatch.groups:_due_heads", "if head.release_ms", "if head.class_ and head.release_ms", GROUPS
     ),
     "task-limit-ignored": Mutant("statemachine.tasks.poll:_due_rows", " and not ctx.tasks[row.task].is_full", ""),
     "task-heartbeat-dropped": Mutant("statemachine.tasks.poll:_extend", ' and heartbeat(ctx, beat).code == "ok"', ""),

@@ -37,7 +37,7 @@ class Script:
         self.now_s = 100.0
         self.deadlines = {"node": 101.0, "peers": 102.0, "server": 103.0}
         self.finished: str | None = None
-        self.failing = ""
+        self.failing = self.dns_error = ""
         self.out: dict[str, Any] = {"immediate": [ONE], "held": [TWO]}
         self.selector = Selector()
         self.selector.waits = []

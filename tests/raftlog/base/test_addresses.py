@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftlog.base.addresses import Address, Resolved, Resolver, Target, numeric_target, parse_address
+from raftlog.base.addresses import Address, Lookup, Resolver, Target, numeric_target, parse_address
 
 
 @pytest.mark.parametrize(
@@ -43,31 +43,30 @@ def resolver() -> Iterator[Resolver]:
     resolver.close()
 
 
-def response(resolver: Resolver) -> list[Resolved]:
+def resolve(resolver: Resolver, address: Address) -> Lookup:
+    resolver.refresh(address, 0.0)
     with selectors.DefaultSelector() as selector:
         selector.register(resolver.wakeup, selectors.EVENT_READ)
         assert selector.select(timeout=10)
-    return resolver.take()
+    resolver.collect()
+    return resolver.lookup(address)
 
 
 def test_resolver_wakes_the_loop_with_its_result(resolver: Resolver) -> None:
-    resolver.request("n2", Address("localhost", 7102))
-    (resolved,) = response(resolver)
-    assert resolved.peer == "n2"
+    resolved = resolve(resolver, Address("localhost", 7102))
     assert {target.address[0] for target in resolved.targets} <= {"127.0.0.1", "::1"}
     assert {target.address[1] for target in resolved.targets} == {7102}
 
 
 @pytest.mark.parametrize("host", ["a" * 64 + ".invalid", "..", "\ud800"])
 def test_unresolvable_name_reports_a_failure(resolver: Resolver, host: str) -> None:
-    resolver.request("n2", Address(host, 7102))
-    (resolved,) = response(resolver)
+    resolved = resolve(resolver, Address(host, 7102))
     assert resolved.targets == ()
     assert repr(host) in resolved.failure
 
 
 def test_resolver_tolerates_a_result_after_close(resolver: Resolver) -> None:
-    assert resolver.take() == []
     resolver.close()
-    resolver._look_up("n2", Address("127.0.0.1", 1))
-    assert resolver.take() == []
+    resolver._look_up(address := Address("127.0.0.1", 1))
+    resolver.collect()
+    assert resolver.lookup(address) == Lookup()
