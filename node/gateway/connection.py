@@ -76,6 +76,7 @@ class Connection(NodePart):
         self._urgent_until_s = float("-inf")
         self._pending_s = float("-inf")
         self._is_stale = True
+        self._has_caught_up = False
         self._is_closed = False
         self._wakeup = Wakeup()
 
@@ -140,7 +141,8 @@ class Connection(NodePart):
                 await self._wakeup.sleep(0 if self._is_stale else reconcile_at_s - self._clock.monotonic())
 
     def _update(self, *, reconcile: bool) -> list[GatewayMessage]:
-        if not (self._is_stale or reconcile):
+        if not self._has_caught_up or not (self._is_stale or reconcile):
+            self._is_stale = False
             return []
         with self._reader.read_view() as view:
             if reconcile:
@@ -150,6 +152,19 @@ class Connection(NodePart):
         return [] if update is None else [update]
 
     # From the worker
+
+    async def catch_up(self, first: Sequence[WorkerMessage]) -> list[WorkerMessage]:
+        """Wait until this replica has all that the worker has heard elsewhere, so that no finished claim returns.
+
+        Under load that outlasts a lease, so the renewals in `first` go ahead. Return the rest. Raises LogError.
+        """
+        for message in first:
+            if isinstance(message, Renew):
+                await self._handle(message)
+        await self._log.read_index(timeout_s=self._config.propose_timeout_s)
+        self._has_caught_up = True
+        self.refresh()
+        return [message for message in first if not isinstance(message, Renew)]
 
     async def receive(self, first: Sequence[WorkerMessage]) -> None:
         """Handle `first` and all further messages. Raises ChannelClosed or ProtocolError."""

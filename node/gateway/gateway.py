@@ -181,16 +181,12 @@ class Gateway(NodePart):
             self._disconnect(previous)
         self._connections[node] = connection
         self._log.subscribe(node, connection.on_events)
+        connection.post(self._members)
+        sending = asyncio.create_task(self._send(connection))
         try:
-            # Catch up with all that the worker has heard from other members, or a finished claim could return.
-            await self._log.read_index(timeout_s=self._config.propose_timeout_s)
-            connection.post(self._members)
-            sending = asyncio.create_task(self._send(connection))
-            try:
-                await connection.receive(messages)
-            finally:
-                sending.cancel()
+            await connection.receive(await connection.catch_up(messages))
         finally:
+            sending.cancel()
             self._disconnect(connection)
 
     async def _send(self, connection: Connection) -> None:

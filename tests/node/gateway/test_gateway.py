@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -190,3 +191,27 @@ async def test_a_worker_expands_run_values(member: Member) -> None:
         f"http://example.com/{first.run_id}/1970-01-01T00:00:00.000Z",
         f"http://example.com/{second.run_id}/{member.target.assignments[0].due_at}",
     ]
+
+
+async def test_renewal_does_not_wait_for_the_new_member_to_catch_up(
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await greet(old := member.connect(), "w1")
+    opening = replace(
+        open_session("w1", 1, now_ms=member.live.clock.wall_ms(), slots=0, ahead=0), version_max=VERSION_MAX
+    )
+    assert await ask(old, wire.Propose(request_id=1, command=encode_command(opening))) == ["ok"]
+    await greet(channel := member.connect(), "w1")
+    caught_up = asyncio.Event()
+    monkeypatch.setattr(member.live.log, "read_index", lambda **_: caught_up.wait())
+    async with asyncio.timeout(20):
+        assert await ask(channel, renew(1, wall_ms=member.live.clock.wall_ms())) == ["ok"]
+
+    def has_update() -> bool:
+        frames = map(wire.decode_gateway_frame, channel.received[1:])
+        return any(isinstance(message, wire.Update) for frame in frames for message in frame)
+
+    assert not has_update(), "a finished claim could return"
+    caught_up.set()
+    while not has_update():
+        await channel.receive()
