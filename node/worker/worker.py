@@ -165,6 +165,7 @@ class Worker:
             config=config, source=source, clock=clock, timers=self._timers, notify=self._on_reconciled
         )
         self._return_blocked_s = float("-inf")
+        self._returning: set[ClaimKey] = set()
         self._ending_session = False
         self._drain_by_s: float | None = None
 
@@ -294,10 +295,16 @@ class Worker:
         self._in_burst = now_s < self._burst_until_s and not self._keeper.shutting_down and self.may_start()
 
     def _return_blocked(self, now_s: float) -> None:
-        """Withdraw the claims that have no slot, because another node may be free. A burst fills those too."""
-        if self.attempts.waiting and not self._in_burst and now_s >= self._return_blocked_s and self.may_start():
+        """Withdraw the claims that have no slot, because another node may be free. A burst fills those too.
+
+        One batch is withdrawn at a time. A claim that waits for a busy log can start neither here nor elsewhere.
+        """
+        is_due = now_s >= self._return_blocked_s and not self._returning
+        if self.attempts.waiting and not self._in_burst and is_due and self.may_start():
             self._return_blocked_s = now_s + self._config.step_every_s
-            self._withdraw([attempt.claim for attempt in self.attempts.remove_blocked(BURST_STARTS)], None)
+            blocked = self.attempts.remove_blocked(BURST_STARTS)
+            self._returning = {attempt.key for attempt in blocked}
+            self._withdraw([attempt.claim for attempt in blocked], None)
 
     def _prefetch(self) -> None:
         """Read and prepare the jobs of some claims that are not due yet. Starts during a burst are more urgent."""
@@ -577,6 +584,8 @@ class Worker:
             logger.debug(message, kind, report.run_id, reply.code, extra={"run_id": report.run_id})
         key = ClaimKey(report.run_id, report.token)
         if not isinstance(report, Start):
+            if self._returning:
+                self._returning.discard(key)
             self.leases.release(key)
             self._timer_events.append(Finished(key=key))
         elif report.lease is not None and reply.code == "ok":

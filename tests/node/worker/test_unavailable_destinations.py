@@ -18,6 +18,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.http.egress import EgressRules
 from executor.registry import is_unavailable
 from node.worker.concurrency_limit import WINDOW_INITIAL
+from node.worker.reporter import Reporter
 from statemachine.model.records import Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_run, encode_command
@@ -169,3 +170,21 @@ def test_blocked_address_is_not_waited_for(address: str) -> None:
 def test_failures_that_are_waited_for(kind: str, statuses: list[int]) -> None:
     assert [status for status in range(600) if is_unavailable({"type": kind}, refusal(status))] == statuses
     assert is_unavailable({"type": kind}, DOWN) == bool(statuses)
+
+
+def test_claims_are_returned_no_faster_than_the_log_takes_them(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Those that a node still holds when a short outage ends start at once."""
+    report = Reporter._report
+
+    async def slowly(*arguments: Any) -> None:
+        await asyncio.sleep(10)
+        await report(*arguments)
+
+    monkeypatch.setattr(Reporter, "_report", slowly)
+    monkeypatch.setattr("node.worker.worker.BURST_STARTS", 20)
+    site.answer = lambda _: refusal(503)
+    site.create(450)
+    site.cluster.run(5)
+    site.answer = lambda _: OK
+    site.cluster.run(5)
+    assert len(site.delivered) >= 100
