@@ -133,8 +133,9 @@ class LagMonitor(NodePart):
             self._give_up_work(now_s, _cause_of(peak, commit_s))
         elif self.cause is not None:
             self._recover(now_s)
+        # A replica needs one commit to store an entry and one to apply it, even if its last checks were lucky.
         self._heartbeats.pace = Pace(
-            max(peak.delay_s, commit_s), sample.cpu_share, self._heartbeats.round_trip_s, self.cause is not None
+            max(peak.delay_s, 2 * commit_s), sample.cpu_share, self._heartbeats.round_trip_s, self.cause is not None
         )
 
     def _cpu_share(self, now_s: float) -> float:

@@ -24,9 +24,9 @@ IN_CI = SingleFault("slow-member")
 FAULTS = [SingleFault(kind, hits_leader) for kind in SINGLE_KINDS for hits_leader in (False, True)]
 
 
-def play(root: Path, fault: SingleFault, **changes: Any) -> History:
-    plan = Plan.draw(0, nodes=3, steps=0, faults=("kill",)).with_single(fault)
-    with closing(SimulatedCluster(0, replace(plan, **changes), root)) as cluster:
+def play(root: Path, fault: SingleFault, seed: int = 0, **changes: Any) -> History:
+    plan = Plan.draw(seed, nodes=3, steps=0, faults=("kill",)).with_single(fault)
+    with closing(SimulatedCluster(seed, replace(plan, **changes), root)) as cluster:
         return cluster.run()
 
 
@@ -66,15 +66,16 @@ def test_workers_leave_a_slow_gateway(tmp_path: Path, caplog: pytest.LogCaptureF
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
 def test_all_members_keep_working_when_all_are_slow(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def slow_down(faults: FaultInjector, _: SimulatedNode, seconds: float) -> None:
         for node in faults.nodes.values():
             SINGLE_KINDS["slow-member"](faults, node, seconds)
 
     monkeypatch.setitem(SINGLE_KINDS, "all-slow", slow_down)
-    assert not lost_sessions(play(tmp_path, SingleFault("all-slow", lasts_s=60.0), calm_s=5.0))
+    assert not lost_sessions(play(tmp_path, SingleFault("all-slow", lasts_s=60.0), seed, calm_s=5.0))
     assert "lags behind" not in caplog.text
 
 
