@@ -26,6 +26,7 @@ _RULES = (
     ("POST /v1/tokens:revoke", "admin", False),
     (r"\w+ /v1/(tokens.*|audit|jobs/\w+:release)", "admin", True),
     (r"GET /v1/cluster/(snapshot|history/.*)", "admin", False),
+    ("GET /v1/cluster/findings", "viewer", True),
     (r"GET /(metrics|v1/cluster/.*)", "viewer", False),
     (r"GET .*|POST /v1/(jobs|changes):(validate|batchGet)", "viewer", True),
     (r"POST /v1/jobs/.*:rollback", "editor", True),
