@@ -164,7 +164,8 @@ class LiveRun:
         for client in clients:
             client.sink_url = cluster.sink_url
         if self._plan.one_by_one:
-            return [asyncio.create_task(create_steady_jobs(clients[0], cluster.sink_url))]
+            # `no-egress` stops only new connections, so it would not affect calls on a kept one.
+            return [asyncio.create_task(create_steady_jobs(clients[0], f"{cluster.sink_url}/quick?close"))]
         pinned = ABSENT_TAGGED in self._plan.nemeses
         owner, task_user, lock_holder = clients[CLIENTS:]
         works = [

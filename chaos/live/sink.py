@@ -144,7 +144,11 @@ class Sink:
             )
             self._record.write(Line(end=end))
         await self._record.wait_on_disk()
-        return web.Response(status=SUCCEEDED if how == "succeeded" else FAILED) if response is None else response
+        if response is None:
+            response = web.Response(status=SUCCEEDED if how == "succeeded" else FAILED)
+        if "close" in request.query:
+            response.force_close()
+        return response
 
     async def _act(self, request: web.Request, rng: random.Random) -> Literal["succeeded", "failed"]:
         script = request.match_info["script"]

@@ -10,7 +10,7 @@ STEADY_JOBS = 8
 """Enough for every member to own and run some."""
 
 
-async def create_steady_jobs(client: Client, sink_url: str = "http://sink.example") -> None:
-    target = HttpTarget(url=f"{sink_url}/quick")
+async def create_steady_jobs(client: Client, url: str = "http://sink.example/quick") -> None:
+    target = HttpTarget(url=url)
     for number in range(STEADY_JOBS):
         await client.create(JobRequest(name=f"steady-{number}", schedule="@every 3s", target=target))
