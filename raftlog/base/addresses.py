@@ -31,12 +31,12 @@ class Target(NamedTuple):
 
 @dataclass(slots=True)
 class Lookup:
-    """What is known about a host name."""
+    """The addresses and lookup state of a host name."""
 
     targets: tuple[Target, ...] = ()
     """The result of the last successful lookup, in order of preference."""
     failure: str = ""
-    """Why the last lookup failed, or empty if it succeeded."""
+    """The error of the last lookup, or empty if it succeeded."""
     started_s: float = float("-inf")
     is_pending: bool = False
 

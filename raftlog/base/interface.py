@@ -240,7 +240,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     peer_errors: dict[str, str | None] = {}
     """Last connection error by peer, or None if connected. A learner is listed only while it is connected."""
     dns_error: str = ""
-    """Why the name of a connected peer does not resolve, or empty."""
+    """The DNS error for the name of a connected peer, or empty."""
     joined: bool = True
     """False until a node with a new database has caught up and may vote."""
     damaged_peers: Mapping[str, Damage] = {}

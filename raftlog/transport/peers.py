@@ -91,7 +91,7 @@ class Peers:
         self._resolver = Resolver()
         self._refresh_at_s = 0.0
         self.dns_error = ""
-        """Why the name of a connected peer does not resolve, or empty."""
+        """The DNS error for the name of a connected peer, or empty."""
         selector.register(self._resolver.wakeup, selectors.EVENT_READ, self._on_resolved)
 
     def errors(self) -> dict[str, str | None]:

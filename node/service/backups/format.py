@@ -74,7 +74,7 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
     created_at: str
     history: tuple[HistoryFile, ...] = ()
     settings: dict[str, str | int] = {}
-    """Where the node kept backups, logs and history, as settings of `horae serve`. Empty in an offline backup."""
+    """The `horae serve` settings for storing backups, logs and history. Empty in an offline backup."""
 
 
 ReadHistory = Callable[[BackupHeader, HistoryFile], Iterable[bytes]]
