@@ -1,4 +1,4 @@
-"""The runner for command targets.
+"""The driver for command targets.
 
 Each attempt runs one program with no shell and none of the node's environment. It lasts until the program and all of
 its descendants have exited (reaper.py).
@@ -17,9 +17,9 @@ from executor.base.pacing import CURRENT_TEAM
 from executor.base.sandbox import OUTPUT_BYTES_MAX, sandbox_hint
 from executor.process.allow_list import Allowed
 from executor.process.child_process import Child, Spawned, spawn
+from executor.process.driver import Origin, Progress, signal_name
 from executor.process.process_marks import MARK, Environment, kill_marked, kill_marked_and_wait
 from executor.process.reaper import ForkServer, Launch, cannot_start
-from executor.process.runner import Origin, Progress, signal_name
 from executor.process.users import User, is_allowed
 from executor.process.validation import check_command
 
@@ -30,8 +30,8 @@ SPAWNING_MAX = 4
 STILL_RUNNING = b"[some processes have not exited after SIGKILL; they may belong to another user, as after sudo]\n"
 
 
-class CommandRunner:
-    """Runs command targets. Implements Runner."""
+class CommandDriver:
+    """Runs command targets. Implements ProcessDriver."""
 
     def __init__(self, owner: Owner, users: Sequence[Allowed] = ()) -> None:
         self._owner = owner

@@ -10,9 +10,9 @@ from typing import Any
 
 from executor.base.environment import attempt_variables
 from executor.base.interface import Assignment
+from executor.process.driver import CannotRun
 from executor.process.linux import clear_ambient_capabilities, memory_file
 from executor.process.process_marks import MARK
-from executor.process.runner import CannotRun
 from executor.process.users import User
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

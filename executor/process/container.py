@@ -1,4 +1,4 @@
-"""The runner for container targets, using the local Docker Engine.
+"""The driver for container targets, using the local Docker Engine.
 
 A container's name is known before it is created, and every call uses that name. An attempt that is interrupted between
 two calls can therefore always remove its container. Orphaned containers are found by their labels.
@@ -23,9 +23,9 @@ from executor.base.pacing import CURRENT_TEAM, write_paced
 from executor.process.allow_list import Allowed
 from executor.process.container_plan import ContainerPlan, plan_container
 from executor.process.docker import DockerClient, DockerError, DockerUnavailable, FrameDecoder, InvalidFrame
+from executor.process.driver import CannotRun, Origin, Progress, signal_name
 from executor.process.images import Images
 from executor.process.mounts import Mounts
-from executor.process.runner import CannotRun, Origin, Progress, signal_name
 
 CONTAINERS_MAX = 128
 """Concurrent containers per node."""
@@ -39,8 +39,8 @@ _RUNTIME_NOISE = ("unable to start container process: ", "OCI runtime create fai
 _DIAL_ERROR = re.compile(r"dial tcp|TLS handshake timeout|while waiting for connection|context deadline exceeded")
 
 
-class ContainerRunner:
-    """Runs container targets. Implements Runner."""
+class ContainerDriver:
+    """Runs container targets. Implements ProcessDriver."""
 
     def __init__(
         self, engine: DockerClient, owner: Owner, *, allow_host_network: bool = False, mounts: Sequence[Allowed] = ()

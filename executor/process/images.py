@@ -17,7 +17,7 @@ from typing import NamedTuple
 from executor.base.pacing import CURRENT_TEAM
 from executor.process.container_plan import ContainerPlan
 from executor.process.docker import DockerClient
-from executor.process.runner import CannotRun, Progress
+from executor.process.driver import CannotRun, Progress
 
 
 class Pull(NamedTuple):

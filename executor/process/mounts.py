@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 
 from executor.process.allow_list import Allowed
 from executor.process.docker import DockerClient
-from executor.process.runner import CannotRun, Progress
+from executor.process.driver import CannotRun, Progress
 from executor.process.validation import Mount
 
 WRITER_POLL_S = 0.5

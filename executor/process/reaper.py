@@ -30,8 +30,8 @@ from executor.base.interface import Assignment
 from executor.base.text import one_line
 from executor.process import linux
 from executor.process.command_plan import execute
+from executor.process.driver import CannotRun
 from executor.process.process_marks import KILL_SIGNAL, mark_reaper
-from executor.process.runner import CannotRun
 
 TERMINATE = b"T"
 RELEASE = b"R"

@@ -16,7 +16,7 @@ from executor.base import watchdog
 from executor.base.interface import Assignment, Outcome, OutcomeKind, SurvivingAttempt
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
-from executor.process.runner import Progress, Runner
+from executor.process.driver import ProcessDriver, Progress
 from executor.supervisor.lease import CHECK_S, boot_time_s, kill_margin_s, lease_grace_s
 from executor.supervisor.output_buffer import OutputBuffer
 from executor.supervisor.protocol import Output, Start, key_of
@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 class Attempt:
     """Runs an attempt and stops it on time. `renewed_s` returns the time from which leases count."""
 
-    def __init__(self, start: Start, runner: Runner, renewed_s: Callable[[], float]) -> None:
+    def __init__(self, start: Start, driver: ProcessDriver, renewed_s: Callable[[], float]) -> None:
         self.assignment: Assignment = start.assignment
         self.outcome: Outcome | None = None
         self.stalled_in: str | None = None
@@ -47,7 +47,7 @@ class Attempt:
         self._stopped_as: Outcome | None = None
         self._kill_at_s = math.inf
         self._is_killed = False
-        self.task = asyncio.create_task(self._run(runner, start.team))
+        self.task = asyncio.create_task(self._run(driver, start.team))
         self.task.add_done_callback(self._on_done)
         self._check_deadlines()
 
@@ -74,15 +74,15 @@ class Attempt:
         else:
             self._on_output()
 
-    async def _run(self, runner: Runner, team: str) -> Outcome:
+    async def _run(self, driver: ProcessDriver, team: str) -> Outcome:
         CURRENT_TEAM.set(team)
         CURRENT_RUN.set(run_id := self.assignment.run_id)
         values = self.assignment.secret_values
         if not values:
-            return await runner.run(self.assignment, self._output, self._progress)
+            return await driver.run(self.assignment, self._output, self._progress)
         output = MaskedOutput(self._output, values)
         try:
-            outcome = await runner.run(self.assignment, output, self._progress)
+            outcome = await driver.run(self.assignment, output, self._progress)
         finally:
             with suppress(watchdog.Stalled):
                 watchdog.call(team, run_id, output.close)

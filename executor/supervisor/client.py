@@ -15,7 +15,7 @@ from pathlib import Path
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, SurvivingAttempt, Unavailable
 from executor.base.owner import ID_BYTES
 from executor.base.pacing import CURRENT_TEAM, write_paced
-from executor.process.runner import Origin
+from executor.process.driver import Origin
 from executor.supervisor.connection import Connection
 from executor.supervisor.lease import CHECK_S, boot_time_s, kill_margin_s
 from executor.supervisor.protocol import Forget, Key, Renew, Start, Stop, key_of
@@ -39,7 +39,7 @@ class SupervisedExecutor:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._runner = settings.runner()
+        self._driver = settings.driver()
         """Used only to kill orphans."""
         self._own: Connection | None = None
         self._connections: set[Connection] = set()
@@ -98,7 +98,7 @@ class SupervisedExecutor:
         await self._discover()
         previous = self._own
         self._supervisor()
-        killed = await self._runner.kill(lambda origin: origin[1:] not in self._spared)
+        killed = await self._driver.kill(lambda origin: origin[1:] not in self._spared)
         self._has_reaped = True
         if previous is not None and previous.hello.done() and previous.hello.result() is None:
             raise Unavailable(f"the supervisor process does not start; see {self._settings.error_log}")
@@ -115,7 +115,7 @@ class SupervisedExecutor:
             connection.close()
         if self._connections:
             await asyncio.wait([connection.task for connection in self._connections])
-        await self._runner.close()
+        await self._driver.close()
 
     # --- supervisors
 
@@ -236,5 +236,5 @@ class SupervisedExecutor:
             return origin[1:] == attempt
 
         with contextlib.suppress(Unavailable):
-            return await self._runner.kill(matches)
+            return await self._driver.kill(matches)
         return 0

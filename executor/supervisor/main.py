@@ -62,17 +62,17 @@ async def _clean_up(settings: Settings, *, has_crashed: bool) -> None:
     """Kill everything that the supervisor started. After a crash, look twice: a start may have been in progress."""
     with contextlib.suppress(OSError):
         settings.socket.unlink()
-    runner = settings.runner()
+    driver = settings.driver()
     end_s = asyncio.get_running_loop().time() + CLEAN_UP_S
     clean_passes = 0
     while asyncio.get_running_loop().time() < end_s:
         with contextlib.suppress(Unavailable):
-            killed = await runner.kill(lambda origin: origin.supervisor == settings.owner.supervisor)
+            killed = await driver.kill(lambda origin: origin.supervisor == settings.owner.supervisor)
             clean_passes = 0 if killed else clean_passes + 1
         if not has_crashed or clean_passes == 2:
             break
         await asyncio.sleep(CLEAN_UP_DELAY_S)
-    await runner.close()
+    await driver.close()
 
 
 if __name__ == "__main__":

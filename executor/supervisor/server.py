@@ -16,7 +16,7 @@ from typing import Any
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
 from executor.base.watchdog import Stall
-from executor.process.runner import Origin
+from executor.process.driver import Origin
 from executor.supervisor import protocol
 from executor.supervisor.attempt import CANCELLED, Attempt
 from executor.supervisor.lease import CHECK_S, boot_time_s
@@ -39,7 +39,7 @@ class Supervisor:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._runner = settings.runner()
+        self._driver = settings.driver()
         self._attempts: dict[Key, Attempt] = {}
         self._running: set[Attempt] = set()
         """Includes forgotten attempts that have not exited yet."""
@@ -61,7 +61,7 @@ class Supervisor:
         finally:
             server.close()
             reaping.cancel()
-            await self._runner.close()
+            await self._driver.close()
 
     def on_stall(self, stall: Stall) -> None:
         """Add the stall to its attempt's outcome, so that the node reports it."""
@@ -102,7 +102,7 @@ class Supervisor:
             await asyncio.sleep(REAP_EVERY_S)
             if self._node is None:
                 with contextlib.suppress(Unavailable):
-                    await self._runner.kill(self._is_orphan)
+                    await self._driver.kill(self._is_orphan)
 
     def _is_orphan(self, origin: Origin) -> bool:
         running = (attempt.assignment for attempt in self._running.copy())
@@ -141,7 +141,7 @@ class Supervisor:
             case Renew(boot_s):
                 self._renewed_s = min(max(boot_s, self._renewed_s or boot_s), boot_time_s())
             case Start(assignment) if (key := protocol.key_of(assignment)) not in self._attempts:
-                attempt = self._attempts[key] = Attempt(request, self._runner, self._lease_start_s)
+                attempt = self._attempts[key] = Attempt(request, self._driver, self._lease_start_s)
                 self._running.add(attempt)
                 attempt.task.add_done_callback(lambda _: self._running.discard(attempt))
             case Stop(key, immediately) if key in self._attempts:

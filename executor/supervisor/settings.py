@@ -8,10 +8,10 @@ from pathlib import Path
 from executor.base.open_files import original_limit
 from executor.base.owner import Owner
 from executor.process.allow_list import Allowed
-from executor.process.command import CommandRunner
-from executor.process.container import ContainerRunner
+from executor.process.command import CommandDriver
+from executor.process.container import ContainerDriver
 from executor.process.docker import DockerClient
-from executor.process.runner import Runner
+from executor.process.driver import ProcessDriver
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -39,8 +39,8 @@ class Settings:
         """The file that receives the supervisor's standard error. It stays empty unless the supervisor has a bug."""
         return Path(self.owner.directory, "errors.log")
 
-    def runner(self) -> Runner:
+    def driver(self) -> ProcessDriver:
         if self.docker_socket is None:
-            return CommandRunner(self.owner, self.users)
+            return CommandDriver(self.owner, self.users)
         engine = DockerClient(self.docker_socket)
-        return ContainerRunner(engine, self.owner, allow_host_network=self.allow_host_network, mounts=self.mounts)
+        return ContainerDriver(engine, self.owner, allow_host_network=self.allow_host_network, mounts=self.mounts)

@@ -9,7 +9,7 @@ import pytest
 
 from executor.base.interface import OutcomeKind
 from executor.process.child_process import Spawned, spawn
-from executor.process.command import CommandRunner
+from executor.process.command import CommandDriver
 from executor.supervisor.attempt import CANCELLED, Attempt
 from executor.supervisor.lease import boot_time_s
 from executor.supervisor.protocol import Start
@@ -42,8 +42,8 @@ async def test_signal_times(
     now_s = 0.0
     monkeypatch.setattr("executor.supervisor.attempt.boot_time_s", lambda: now_s)
     monkeypatch.setattr("executor.supervisor.attempt.CHECK_S", 0.002)
-    runner = CommandRunner(replace(owner(tmp_path), supervisor=tmp_path.name))
-    attempt = Attempt(Start(shell(LINE, **{"timeout_s": 3600} | fields), "team"), runner, lambda: 0.0)
+    driver = CommandDriver(replace(owner(tmp_path), supervisor=tmp_path.name))
+    attempt = Attempt(Start(shell(LINE, **{"timeout_s": 3600} | fields), "team"), driver, lambda: 0.0)
     now_s = term_s - 0.01
     await until("the command is up", lambda: attempt._output.read(0)[1])
     await asyncio.wait([attempt.task], timeout=0.02)
@@ -60,7 +60,7 @@ async def test_signal_times(
     now_s = kill_s
     await until("the command has been killed", lambda: attempt.outcome is not None)
     assert (attempt.outcome.kind, attempt.outcome.finished_ms) == (kind, kill_s * 1000)
-    await runner.close()
+    await driver.close()
 
 
 async def test_stop_during_spawn_keeps_the_grace_period(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -78,10 +78,10 @@ async def test_stop_during_spawn_keeps_the_grace_period(tmp_path: Path, monkeypa
         return spawned
 
     monkeypatch.setattr("executor.process.command.spawn", spawn_and_stop)
-    runner = CommandRunner(replace(owner(tmp_path), supervisor=tmp_path.name))
+    driver = CommandDriver(replace(owner(tmp_path), supervisor=tmp_path.name))
     line = f"trap 'echo term; exit' TERM; : > {is_up}; while :; do sleep 0.05; done 2> /dev/null"
-    attempt = Attempt(Start(shell(line), "team"), runner, boot_time_s)
+    attempt = Attempt(Start(shell(line), "team"), driver, boot_time_s)
     await asyncio.wait([attempt.task])
-    await runner.close()
+    await driver.close()
     assert attempt._output.read(0)[1] == b"term\n"
     assert attempt.outcome.kind == OutcomeKind.CANCELLED

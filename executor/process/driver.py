@@ -24,12 +24,12 @@ class Origin(NamedTuple):
 
 @dataclass(slots=True)
 class Progress:
-    """The state of an attempt, which the runner updates and the supervisor reads."""
+    """The state of an attempt, which the driver updates and the supervisor reads."""
 
     may_be_running: bool = False
-    """Set before the process is started, because it runs before the runner learns of the start."""
+    """Set before the process is started, because it runs before the driver learns of the start."""
     has_exited: bool = False
-    """True while the runner cleans up after the process."""
+    """True while the driver cleans up after the process."""
     delay_hint: str = ""
     """The likely reason why the process has not started yet or, once it may be running, has not ended."""
     _send_sigterm: Callable[[float], object] | None = None
@@ -49,7 +49,7 @@ class Progress:
             self._send_sigterm(grace_s)
 
 
-class Runner(Protocol):
+class ProcessDriver(Protocol):
     """Starts and kills commands or containers. It has no timers: the supervisor decides when an attempt must stop."""
 
     async def run(self, assignment: Assignment, output: OutputSink, progress: Progress) -> Outcome:
