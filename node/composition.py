@@ -21,6 +21,7 @@ from node.base.ulid import UlidSource
 from node.leader.delivery import Delivery, Sender
 from node.leader.log_tails import LogTails
 from node.runlogs.store import RunLogs
+from node.runner.target_secrets import TargetSecrets
 from node.runtime import Runtime
 from node.service.audit import Audit
 from node.service.backfills import Backfills
@@ -54,12 +55,11 @@ from node.service.tokens import Tokens
 from node.session.clock_skew import ClockSkews, CorrectedClock
 from node.session.lag import CpuWaits
 from node.telemetry.metrics import Metrics
-from node.worker.target_secrets import TargetSecrets
 from raftlog.base.interface import Log
 from statemachine.reader import StateReader
 
 if TYPE_CHECKING:
-    from node.worker.tracing import AttemptTracer
+    from node.runner.tracing import AttemptTracer
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -110,8 +110,8 @@ def compose(
         keys=config.keys,
         backup_interval_s=backup_interval_s,
         log_status=lambda: deps.log.status,
-        running=lambda: runtime.worker.attempts.running_by_kind(),
-        waiting=lambda: runtime.worker.attempts.waiting,
+        running=lambda: runtime.runner.attempts.running_by_kind(),
+        waiting=lambda: runtime.runner.attempts.waiting,
         executors_up=lambda: runtime.reaper.up_by_kind(),
         skew_s=lambda live: skews.skews_s(live).get(config.node),
         stale_s=lambda: runtime.probe.stale_s,

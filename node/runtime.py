@@ -22,6 +22,11 @@ from node.leader.tick_check import TickCheckLoop
 from node.leader.timekeeper import TimekeeperLoop
 from node.policy.plans import PlanCache
 from node.runlogs.store import RunLogs
+from node.runner.assignment import MemberCallbacks
+from node.runner.orphans import Reaper
+from node.runner.runner import Runner
+from node.runner.target_secrets import TargetSecrets
+from node.runner.timers import ClaimKey
 from node.scheduling.backfill_steps import BackfillSteps
 from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import BucketsReassigned, DueAdded, Ticker
@@ -34,11 +39,6 @@ from node.session.lag import CpuWaits, LagMonitor
 from node.session.lease_client import SessionClient
 from node.session.quorum_probe import QuorumProbe
 from node.telemetry.metrics import LoopLag, Metrics
-from node.worker.assignment import MemberCallbacks
-from node.worker.orphans import Reaper
-from node.worker.target_secrets import TargetSecrets
-from node.worker.timers import ClaimKey
-from node.worker.worker import Worker
 from raftlog.base.config import MIB
 from raftlog.base.errors import LogError
 from raftlog.base.interface import EVERY_NODE, LogStatus
@@ -66,7 +66,7 @@ from statemachine.protocol.events import (
 from statemachine.store.keys import kind_of_lane
 
 if TYPE_CHECKING:
-    from node.worker.tracing import AttemptTracer
+    from node.runner.tracing import AttemptTracer
 
 PRUNE_EVERY_S = 600.0
 UPLOAD_GRACE_S = 0.5
@@ -123,16 +123,16 @@ class Runtime(NodePart):
             probe=self.probe,
             version=version,
             tzdata=tzdata,
-            running=lambda: len(self.worker.attempts),
+            running=lambda: len(self.runner.attempts),
             kinds=executors.keys(),
             down=lambda: (
                 TARGET_TYPES
                 if self._lag.refuses_claims or self._key_check.outdated()
                 else self.reaper.unavailable.keys()
             ),
-            flush_reports=lambda: self.worker.flush_reports(),
+            flush_reports=lambda: self.runner.flush_reports(),
         )
-        self.worker = Worker(
+        self.runner = Runner(
             config=config,
             log=log,
             source=reader,
@@ -152,7 +152,7 @@ class Runtime(NodePart):
             knows_time=skews.knows_time,
             heartbeats=self.heartbeats,
             probe=self.probe,
-            has_lease=self.worker.may_start,
+            has_lease=self.runner.may_start,
             is_behind=lambda: self._lag.is_behind,
         )
         plans = PlanCache()
@@ -163,7 +163,7 @@ class Runtime(NodePart):
             clock=clock,
             ticker=Ticker(config, plans, monotonic=clock.monotonic, on_deferred=metrics.count_deferred_tick),
             backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
-            session=lambda: self.worker.session,
+            session=lambda: self.runner.session,
         )
         self._leader = LeaderLoop(context, self.heartbeats.lagging)
         self._timekeeper = TimekeeperLoop(context, skews=skews, probe=self.probe)
@@ -173,7 +173,7 @@ class Runtime(NodePart):
         self._notifier = Notifier(context, delivery=delivery)
         self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
-        self._shutdown_steps: list[Callable[[], Awaitable[None]]] = [self.worker.drain]
+        self._shutdown_steps: list[Callable[[], Awaitable[None]]] = [self.runner.drain]
         self._added_loops: list[tuple[Component, Callable[[], Awaitable[None]]]] = []
 
     def add_loop(self, component: Component, loop: Callable[[], Awaitable[None]]) -> None:
@@ -186,7 +186,7 @@ class Runtime(NodePart):
 
     def set_draining(self, on: bool, deadline_s: float | None) -> None:
         """Drain this node and its local workers, or return them to service."""
-        self.worker.set_draining(on, deadline_s)
+        self.runner.set_draining(on, deadline_s)
         for node in self._config.local_workers:
             self.gateway.drain(node, on, deadline_s)
 
@@ -200,7 +200,7 @@ class Runtime(NodePart):
 
     async def _exit(self) -> None:
         self.gateway.stop()
-        await self.worker.leave_attempts()
+        await self.runner.leave_attempts()
         await self._logs.stop()
 
     async def _run(self) -> None:
@@ -208,15 +208,15 @@ class Runtime(NodePart):
         self._log.subscribe(EVERY_NODE, self._on_events)
         self.heartbeats.subscribe(self._on_heartbeat)
         self._log.on_status(self._on_status)
-        await self.worker.leases.find_survivors()
+        await self.runner.leases.find_survivors()
         await self.reaper.reap()
         async with asyncio.TaskGroup() as group:
             loops = [
                 group.create_task(loop)
                 for loop in (
                     watch_replica(self._reader, self._config.node, lambda: self._log.status.members),
-                    self.worker.run(),
-                    self.worker.reconciliation.run(),
+                    self.runner.run(),
+                    self.runner.reconciliation.run(),
                     self._ticks.run(),
                     self._leader.run(),
                     self._timekeeper.run(),
@@ -244,7 +244,7 @@ class Runtime(NodePart):
             await self._logs.shutdown(UPLOAD_GRACE_S)
             for loop in loops:
                 loop.cancel()
-        self.worker.stop()
+        self.runner.stop()
 
     async def _transfer_leadership(self) -> None:
         """Transfer leadership so that the other nodes need not wait for an election timeout.
@@ -273,7 +273,7 @@ class Runtime(NodePart):
             return self.probe.local_cause or self.probe.failure + _connection_errors(status)
         if self._lag.is_behind:
             return "this node lags behind the majority"
-        if not self.worker.may_start():
+        if not self.runner.may_start():
             return "this node has no valid session"
         if self._clock.monotonic() - self._ticks.last_step_s > STALLED_S:
             return "scheduling on this node has stalled"
@@ -292,7 +292,7 @@ class Runtime(NodePart):
         self._timekeeper.on_clock_set()
         self._ticks.on_event(BucketsReassigned())
         self._leader.on_buckets_moved()
-        self.worker.on_snapshot_installed()
+        self.runner.on_snapshot_installed()
         self.gateway.on_snapshot_installed()
 
     def _on_events(self, index: int, bodies: Sequence[bytes]) -> None:
@@ -309,27 +309,27 @@ class Runtime(NodePart):
             else:
                 self._on_event(event)
         if claims:
-            self.worker.on_claimed(index, claims)
+            self.runner.on_claimed(index, claims)
 
     def _on_event(self, event: AnyEvent) -> None:
         self.gateway.on_event(event)
         match event:
             case StopRequested():
-                self.worker.on_stop_requested(ClaimKey(event.run_id, event.token))
+                self.runner.on_stop_requested(ClaimKey(event.run_id, event.token))
             case WithdrawRequested():
-                self.worker.on_withdraw_requested(ClaimKey(event.run_id, event.token))
+                self.runner.on_withdraw_requested(ClaimKey(event.run_id, event.token))
             case JobDeleted():
-                self.worker.on_superseded(event.job_id, INT_MAX)
+                self.runner.on_superseded(event.job_id, INT_MAX)
             case JobUpdated():
-                self.worker.on_superseded(event.job_id, event.version)
+                self.runner.on_superseded(event.job_id, event.version)
             case SessionEnded() if event.node == self._config.node:
-                self.worker.on_session_ended(event.incarnation)
+                self.runner.on_session_ended(event.incarnation)
             case SessionRenewed():
                 self._observe_session(event.node)
             case ClockSet():
                 self._timekeeper.on_clock_set()
             case ClusterPaused():
-                self.worker.on_paused()
+                self.runner.on_paused()
             case BucketsMoved():
                 self._ticks.on_event(BucketsReassigned())
                 self._leader.on_buckets_moved()
@@ -370,7 +370,7 @@ class Runtime(NodePart):
             )
 
     async def _prune_forever(self) -> None:
-        attached = await self.worker.leases.wait_attached()
+        attached = await self.runner.leases.wait_attached()
         await self._logs.start(lambda *attempt: attempt in attached or self._is_taken_over(*attempt))
         while True:
             await supervise("run_logs", self._prune)

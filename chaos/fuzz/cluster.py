@@ -189,7 +189,7 @@ class MemoryCluster:
         member = self.serving[0]
         assert member.node is not None
         stall = Stall(team, job_id, "scenario")
-        self.loop.call_soon(member.node.runtime.worker.report_stall, stall, context=member.process.context)
+        self.loop.call_soon(member.node.runtime.runner.report_stall, stall, context=member.process.context)
         self.run(0.2)
 
     async def call_node(self, name: str, call: Callable[[Scheduler], Awaitable[T]]) -> T:

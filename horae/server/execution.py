@@ -39,7 +39,7 @@ from node.telemetry.log_format import set_up_logging
 from statemachine.store.errors import CorruptState
 
 if TYPE_CHECKING:
-    from node.worker.tracing import AttemptTracer
+    from node.runner.tracing import AttemptTracer
 
 CONTAINER_SLOTS_DEFAULT = 32
 """Concurrent containers per node. Each costs memory and Docker start-up time."""
@@ -234,7 +234,7 @@ def open_tracer(endpoint: str | None, node: str) -> AttemptTracer | None:
     if endpoint is None:
         return None
     try:
-        from node.worker import tracing
+        from node.runner import tracing
     except ModuleNotFoundError as missing:
         if not str(missing.name).startswith("opentelemetry"):
             raise

@@ -85,7 +85,7 @@ from raftlog.storage.crash_handler import on_database_crash
 from statemachine.reader import StateReader
 
 if TYPE_CHECKING:
-    from node.worker.tracing import AttemptTracer
+    from node.runner.tracing import AttemptTracer
 
 LOGS_NAME = "logs"
 API_CLOSE_S = 2.0
@@ -175,7 +175,7 @@ async def _serve(
             stack.push_async_callback(asyncio.to_thread, tracer.close)
         node = _compose(settings, keys, log, reader, executors, sender, alerts, tracer, tls, _cpu_waits(stack, log))
         step_max_s = watchdog.STEP_MAX_S * settings.timeout_scale
-        stack.enter_context(watchdog.watching(node.runtime.worker.report_stall, step_max_s))
+        stack.enter_context(watchdog.watching(node.runtime.runner.report_stall, step_max_s))
         local_workers = LocalWorkers(settings, node.service.tokens)
         node.runtime.add_loop("gateway", local_workers.run)
         node.runtime.add_shutdown_step(local_workers.stop)

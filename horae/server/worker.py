@@ -37,7 +37,7 @@ from node.base.worker_protocol import JoinRejected
 from raftlog.transport.tls_files import TlsFilesError, client_context
 
 if TYPE_CHECKING:
-    from node.worker.tracing import AttemptTracer
+    from node.runner.tracing import AttemptTracer
 
 EXIT_REJECTED = 78
 """Exit code after the cluster has rejected the worker for good: EX_CONFIG, because a restart cannot help."""
@@ -109,7 +109,7 @@ async def _run(
         for url in settings.urls:
             connector.prefetch(url)
         agent = await stack.enter_async_context(open_agent(settings, node, connector, tracer))
-        stack.enter_context(watchdog.watching(agent.worker.report_stall))
+        stack.enter_context(watchdog.watching(agent.runner.report_stall))
 
         def stop() -> None:
             notifier.notify("STOPPING=1")

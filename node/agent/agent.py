@@ -1,4 +1,4 @@
-"""A stateless worker: the worker loop of a member, fed by a link to the cluster instead of a replica."""
+"""A stateless worker: the runner of a member, fed by a link to the cluster instead of a replica."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import run_with_cleanup, supervise
 from node.base.worker_protocol import Drain, GatewayMessage, Members, TakeBack, Update, Welcome
+from node.runner.orphans import Reaper
+from node.runner.runner import Runner
+from node.runner.timers import ClaimKey
 from node.telemetry.metrics import AttemptMetrics
-from node.worker.orphans import Reaper
-from node.worker.timers import ClaimKey
-from node.worker.worker import Worker
 from statemachine.dispatch.dispatcher import claim_event
 
 if TYPE_CHECKING:
-    from node.worker.tracing import AttemptTracer
+    from node.runner.tracing import AttemptTracer
 
 logger = logging.getLogger(__name__)
 
@@ -59,11 +59,11 @@ class Agent:
             deliver=self._on_message,
             clock=member_clock,
             random=random,
-            has_attempts=lambda: bool(self.worker.attempts),
+            has_attempts=lambda: bool(self.runner.attempts),
         )
         self.metrics = AttemptMetrics(
-            running=lambda: self.worker.attempts.running_by_kind(),
-            waiting=lambda: self.worker.attempts.waiting,
+            running=lambda: self.runner.attempts.running_by_kind(),
+            waiting=lambda: self.runner.attempts.waiting,
             executors_up=self._reaper.up_by_kind,
         )
         log = RemoteLog(self.link)
@@ -74,12 +74,12 @@ class Agent:
             clock=member_clock,
             random=random,
             version=version,
-            running=lambda: len(self.worker.attempts),
+            running=lambda: len(self.runner.attempts),
             kinds=executors.keys(),
             down=self._reaper.unavailable.keys,
-            flush_reports=lambda: self.worker.flush_reports(),
+            flush_reports=lambda: self.runner.flush_reports(),
         )
-        self.worker: Worker = Worker(
+        self.runner: Runner = Runner(
             config=config,
             log=log,
             source=self._claims,
@@ -103,7 +103,7 @@ class Agent:
         """Return the reason why this worker takes no runs, or None if it is ready."""
         if self._stopping.is_set():
             return "this worker is shutting down"
-        if self.worker.may_start():
+        if self.runner.may_start():
             return None
         reason = self.link.error if self.link.member is None else self._session.error
         return "this worker has no valid session" + (f": {reason}" if reason else "")
@@ -113,28 +113,28 @@ class Agent:
         await run_with_cleanup(self._run, self._exit)
 
     async def _exit(self) -> None:
-        self.worker.stop()
+        self.runner.stop()
         self._session.stop()
-        await self.worker.leave_attempts()
+        await self.runner.leave_attempts()
 
     async def _run(self) -> None:
-        await self.worker.leases.find_survivors()
+        await self.runner.leases.find_survivors()
         await self._reaper.reap()
         async with asyncio.TaskGroup() as group:
-            loops = (self.link.run(), self.worker.run(), self._reconcile(), supervise("reaper", self._reaper.run))
+            loops = (self.link.run(), self.runner.run(), self._reconcile(), supervise("reaper", self._reaper.run))
             tasks = [group.create_task(loop) for loop in loops]
             await self._stopping.wait()
             logger.info("shutting down: draining the worker")
-            await self.worker.drain()
+            await self.runner.drain()
             for task in tasks:
                 task.cancel()
 
     async def _reconcile(self) -> None:
         """Wait for the claims of the first session: an attempt that survived a restart is killed if it has none."""
-        while (session := self.worker.session) is None or self._claims.incarnation < session:  # noqa: ASYNC110
+        while (session := self.runner.session) is None or self._claims.incarnation < session:  # noqa: ASYNC110
             await asyncio.sleep(self._config.step_every_s)
-        self.worker.reconciliation.wake()
-        await self.worker.reconciliation.run()
+        self.runner.reconciliation.wake()
+        await self.runner.reconciliation.run()
 
     def _on_message(self, message: GatewayMessage | Welcome) -> None:
         match message:
@@ -146,27 +146,27 @@ class Agent:
             case Members():
                 self._claims.other_members = message.addresses
             case TakeBack():
-                self.worker.on_withdraw_requested(ClaimKey(message.run_id, message.token))
+                self.runner.on_withdraw_requested(ClaimKey(message.run_id, message.token))
             case Drain():
                 logger.info("an operator has %s this worker", "drained" if message.on else "undrained")
-                self.worker.set_draining(message.on, message.deadline_s)
+                self.runner.set_draining(message.on, message.deadline_s)
             case _:
                 pass
 
     def _on_update(self, update: Update) -> None:
-        worker = self.worker
+        runner = self.runner
         for run_id in self._claims.apply(update):
             self.link.output.release(run_id)
         self._session.cluster_version = update.cluster_version
         self._session.observe_incarnation(update.incarnation)
-        if worker.session is not None and (update.incarnation, not update.live) > (worker.session, False):
-            worker.on_session_ended(worker.session)
+        if runner.session is not None and (update.incarnation, not update.live) > (runner.session, False):
+            runner.on_session_ended(runner.session)
         if update.assigned:
-            worker.on_claimed(self._claims.applied_index(), [claim_event(claim.run) for claim in update.assigned])
+            runner.on_claimed(self._claims.applied_index(), [claim_event(claim.run) for claim in update.assigned])
         for claim in update.assigned:
             if claim.superseded_by is not None:
-                worker.on_superseded(claim.run.job_id, claim.superseded_by)
+                runner.on_superseded(claim.run.job_id, claim.superseded_by)
             if claim.run.stop is not None:
-                worker.on_stop_requested(ClaimKey(claim.run.run_id, claim.run.token))
+                runner.on_stop_requested(ClaimKey(claim.run.run_id, claim.run.token))
         if update.paused:
-            worker.on_paused()
+            runner.on_paused()

@@ -1,4 +1,4 @@
-"""The worker's copy of its own claims, read by the worker loop in place of the replicated state."""
+"""The worker's copy of its own claims, read by the runner in place of the replicated state."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Generic, TypeVar
 
 from executor.base.masking import SecretValue
 from node.base.worker_protocol import Assigned, Update
-from node.worker.assignment import with_other_members
-from node.worker.target_secrets import SecretMissing
+from node.runner.assignment import with_other_members
+from node.runner.target_secrets import SecretMissing
 from statemachine.model.records import Backfill, ClusterPause, Job, Run, Scheduling, Session, Team
 
 _RUNNING, _PAUSED = Scheduling(), Scheduling(pause=ClusterPause(since_ms=0))
@@ -33,7 +33,7 @@ class _Shared(Generic[K, V]):
 
 
 class Claims:
-    """The claims of one worker. Implements WorkerSource, WorkerView, SecretSource and Callbacks."""
+    """The claims of one worker. Implements RunnerSource, RunnerView, SecretSource and Callbacks."""
 
     def __init__(self) -> None:
         self._api_url, self._is_shared_url = "", False
@@ -96,7 +96,7 @@ class Claims:
         claims = reversed(self._by_job.get(job_id, {}).values())
         return next((claim for claim in claims if version in (None, claim.job.version)), None)
 
-    # WorkerView
+    # RunnerView
 
     def read_view(self) -> AbstractContextManager[Claims]:
         return nullcontext(self)

@@ -216,7 +216,7 @@ class NodeConfig:
     local_workers: tuple[str, ...] = ()
     """IDs of the workers that this node runs beside itself. They are drained with it."""
     step_every_s: float = 0.1
-    """Maximum sleep of the worker and tick loops. Events and timers wake them earlier."""
+    """Maximum sleep of the runner and the ticker. Events and timers wake them earlier."""
     coordinator_every_s: float = 0.25
     """Interval at which the leader checks sessions and buckets: an eighth of `suspect_after_s`."""
     rescan_every_s: float = 1.0

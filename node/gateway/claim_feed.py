@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from executor.base import watchdog
 from node.base.worker_protocol import Assigned, Update
-from node.worker.assignment import Callbacks
-from node.worker.target_secrets import TargetSecrets
+from node.runner.assignment import Callbacks
+from node.runner.target_secrets import TargetSecrets
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import DISCONNECTED, Job, Run, RunKind, RunState, Session, Token
 from statemachine.model.workers import WorkerSession, may_hold

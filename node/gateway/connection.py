@@ -28,8 +28,8 @@ from node.base.worker_protocol import (
 from node.gateway.claim_feed import ClaimFeed
 from node.gateway.log_receiver import LogReceiver
 from node.gateway.requests import Requests
+from node.runner.reporter import Report
 from node.session.lease import RENEWALS_IN_FLIGHT_MAX
-from node.worker.reporter import Report
 from statemachine.model.records import Token
 from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import Undecodable, decode_command, decode_event, encode_command

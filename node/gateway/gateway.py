@@ -30,10 +30,10 @@ from node.gateway.connection import Connection
 from node.gateway.log_receiver import LogReceiver
 from node.gateway.requests import Requests
 from node.runlogs.store import RunLogs
+from node.runner.assignment import MemberCallbacks
+from node.runner.target_secrets import TargetSecrets
 from node.session.heartbeats import Heartbeats
 from node.session.quorum_probe import QuorumProbe
-from node.worker.assignment import MemberCallbacks
-from node.worker.target_secrets import TargetSecrets
 from raftlog.base.errors import LogError
 from statemachine.model.records import Token
 from statemachine.model.workers import WorkerSession, team_of, worker_id

@@ -20,7 +20,7 @@ from node.base.clock import rfc3339
 from node.base.context import NodeContext, NodePart
 from node.base.encryption import SecretCipher
 from node.leader.log_tails import LogTails
-from node.worker.target_secrets import SecretMissing, TargetSecrets
+from node.runner.target_secrets import SecretMissing, TargetSecrets
 from statemachine.model.job_spec import NotifyEvent
 from statemachine.model.records import Job, Notification
 from statemachine.store.keys import parse_run_id

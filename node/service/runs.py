@@ -25,12 +25,12 @@ from node.interface.responses import RedrivenResponse
 from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX, Completion, Heartbeat, RunCancelled, RunFilter
 from node.policy.retry import retry_at_ms
 from node.runlogs.store import RunLogs
+from node.runner.target_secrets import TargetSecrets
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import decode_cursor, encode_cursor
 from node.service.core.proposer import expect_ok, in_slices, read_after_commit
 from node.service.dead_runs import DEAD, listed_runs
 from node.service.search.history import RunHistory, before_cursor, node_runs_of
-from node.worker.target_secrets import TargetSecrets
 from raftlog.base.interface import Lane
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import (

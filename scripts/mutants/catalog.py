@@ -95,14 +95,14 @@ def _clear_caches() -> None:
 MUTANTS: dict[str, Mutant] = {
     # Start delay
     "claim-events-ignored": Mutant(  # The claims then start at the next reconciliation.
-        "node.worker.timers:ReleaseTimers._handle", "event.index > self._reconciled_index", "False"
+        "node.runner.timers:ReleaseTimers._handle", "event.index > self._reconciled_index", "False"
     ),
     # Fencing and leases
     "fencing-check-removed": Mutant("statemachine.runs.attempts:held_run", "run.token != command.token or ", ""),
     "completion-not-fenced": Mutant("statemachine.runs.attempts:_attempted_run", "run.token != command.token or ", ""),
     "token-reused": Mutant("statemachine.runs.lifecycle:next_token", "last + 1", "max(last, 1)"),
     "lease-never-lapses": Mutant(
-        "node.worker.leases:AttemptLeases.is_granted", "key in self._granted_s", "True", LEASES
+        "node.runner.leases:AttemptLeases.is_granted", "key in self._granted_s", "True", LEASES
     ),
     "attempt-lease-never-lapses": Mutant(
         "node.base.config:ClusterSettings.lease_kill_s", "lease_s * (", "1e6 * (", LEASES
@@ -112,10 +112,10 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "attempt-lease-ignored": Mutant("statemachine.cluster.sessions:reap", "run.attempt_lease is None", "True", LEASES),
     "lost-session-kills-commands": Mutant(
-        "node.worker.leases:AttemptLeases.is_granted", "key in self._granted_s", "False", LEASES
+        "node.runner.leases:AttemptLeases.is_granted", "key in self._granted_s", "False", LEASES
     ),
     "survivors-ignored": Mutant(
-        "node.worker.leases:AttemptLeases.adopt", "self._survivors.pop(key, None)", "None", RESTARTS
+        "node.runner.leases:AttemptLeases.adopt", "self._survivors.pop(key, None)", "None", RESTARTS
     ),
     # Stateless workers
     "worker-expired-early": Mutant(
@@ -367,7 +367,7 @@ MUTANTS: dict[str, Mutant] = {
         FUZZ,
     ),
     "updated-secret-is-not-used": Mutant(
-        "node.worker.target_secrets:StepSecrets.clear", "        self._values.clear()\n", "", FUZZ
+        "node.runner.target_secrets:StepSecrets.clear", "        self._values.clear()\n", "", FUZZ
     ),
     "redirect-to-another-port-keeps-headers": Mutant(
         "executor.http.redirects:redirected", "url.origin() != call.url.origin()", "url.host != call.url.host", FUZZ

@@ -275,7 +275,7 @@ async def test_binary_as_process_1_beside_planted_modules(home: Path, tmp_path: 
 
 
 def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
-    binary.horae("-c", "import obstore.store, node.worker.tracing as traces; traces.sender_to('http://127.0.0.1:1')")
+    binary.horae("-c", "import obstore.store, node.runner.tracing as traces; traces.sender_to('http://127.0.0.1:1')")
     binary.horae("-c", "import executor.kubernetes.executor")
     send = (
         "import asyncio; from node.alerts.message import Message; from node.alerts.sender import AlertSender\n"

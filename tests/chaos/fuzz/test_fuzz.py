@@ -109,7 +109,7 @@ def test_planted_all_nodes_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: s
     assert check in {finding.check for finding in run_scenario(steps)}
 
 
-@pytest.mark.parametrize("name", ["statemachine.runs.overlap.stop", "node.worker.attempts.Attempts._stop_now"])
+@pytest.mark.parametrize("name", ["statemachine.runs.overlap.stop", "node.runner.attempts.Attempts._stop_now"])
 def test_a_call_that_is_not_replaced_is_found(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     """Its run is never stopped, or the call outlasts its grace."""
     monkeypatch.setattr(name, lambda *_: None)

@@ -21,8 +21,8 @@ from node.base.config import ClusterSettings
 ClusterSettings.fence_s = ClusterSettings.member_fence_s = 1e6
 ClusterSettings.kill_s, ClusterSettings.lease_kill_s = 2e6, lambda settings, lease_s: 2e6
 ClusterSettings.errors = lambda settings: []
-from node.worker.worker import Worker
-Worker._kill = lambda worker, action: None  # The news of the expiry can arrive before a call has its connection.
+from node.runner.runner import Runner
+Runner._kill = lambda runner, action: None  # The news of the expiry can arrive before a call has its connection.
 from horae.cli.main import main
 main()
 """

@@ -10,11 +10,11 @@ import pytest
 
 from executor.grpc.executor import GrpcExecutor
 from executor.http.egress import EgressRules
-from node.worker.attempts import Attempts
-from node.worker.concurrency_limit import PAUSE_S, WINDOW_INITIAL
+from node.runner.attempts import Attempts
+from node.runner.concurrency_limit import PAUSE_S, WINDOW_INITIAL
 from statemachine.model.targets import GrpcTarget
 from tests.support.executor.grpc_server import ANY, REPORTS, RPC, descriptor_set, grpc_server
-from tests.support.node.worker import NO_SECRETS, Clock, RecordingSink, claimed
+from tests.support.node.runner import NO_SECRETS, Clock, RecordingSink, claimed
 
 pytestmark = pytest.mark.slow
 OK = grpc.StatusCode.OK

@@ -19,10 +19,10 @@ from executor.http import client, connection, connector, tls
 from executor.http.client import AGE_MAX_S
 from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
-from node.worker.attempts import Attempts
+from node.runner.attempts import Attempts
 from tests.support.executor.servers import FakeResolver, assignment, run, run_as, self_signed
 from tests.support.executor.timeouts import HttpTimeouts
-from tests.support.node.worker import NO_SECRETS, Clock, RecordingSink, claimed
+from tests.support.node.runner import NO_SECRETS, Clock, RecordingSink, claimed
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 SUCCEEDED, FAILED, LOST = OutcomeKind.SUCCEEDED, OutcomeKind.FAILED, OutcomeKind.LOST

@@ -50,15 +50,15 @@ async def expire_session(node: LiveNode) -> None:
     renewal = session.renewal + 10
     expired = ExpireSession(now_ms=node.clock.wall_ms(), node="n1", incarnation=session.incarnation, renewal=renewal)
     node.log.apply([encode_command(expired)])
-    await node.wait_until(lambda: node.node.runtime.worker.session == session.incarnation + 1 or None)
+    await node.wait_until(lambda: node.node.runtime.runner.session == session.incarnation + 1 or None)
 
 
 async def drain_now(node: LiveNode, run: Run) -> None:
     """Drain the node until it has given up the run's first attempt."""
-    node.node.runtime.worker.set_draining(True, 0)
+    node.node.runtime.runner.set_draining(True, 0)
     [attempt] = (await node.wait_for_run(run, RunState.QUEUED)).attempts
     assert str(attempt.detail).startswith("node_drained")
-    node.node.runtime.worker.set_draining(False)
+    node.node.runtime.runner.set_draining(False)
 
 
 def job_request(*argv: str, max_retries: int = 0) -> JobRequest:

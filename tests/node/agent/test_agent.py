@@ -50,7 +50,7 @@ async def test_cancelling_a_run_stops_its_attempt(member: Member) -> None:
     run = await member.start_run()
     await member.api.runs.cancel(run.run_id)
     await member.live.wait_for_run(run, RunState.CANCELLED)
-    assert not agent.worker.attempts
+    assert not agent.runner.attempts
 
 
 @pytest.mark.slow
@@ -79,13 +79,13 @@ async def test_the_result_and_the_whole_log_survive_a_lost_connection(member: Me
     await anext(member.api.logs.follow(run.run_id, attempt=1))
     member.channels[0].peer.is_muted = True
     member.target.done.set()
-    await eventually(lambda: not agent.worker.attempts)
+    await eventually(lambda: not agent.runner.attempts)
     member.channels[0].close()
     finished = await member.live.wait_for_run(run, RunState.SUCCEEDED)
     log = await member.api.logs.read(run.run_id)
     assert log.output.startswith(b"0123456789") and log.output.endswith(b"789 end")
     assert log.cut_bytes == max(size + 4 - HEAD_BYTES_MAX - TAIL_BYTES_MAX, 0)
-    assert (finished.attempt, len(member.target.assignments), agent.worker.session) == (1, 1, 1)
+    assert (finished.attempt, len(member.target.assignments), agent.runner.session) == (1, 1, 1)
 
 
 async def test_shutdown_ends_the_session_and_requeues_the_run(member: Member) -> None:

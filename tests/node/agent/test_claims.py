@@ -6,9 +6,9 @@ import pytest
 
 from node.agent.claims import Claims
 from node.base.worker_protocol import Assigned, Update
-from node.worker.target_secrets import SecretMissing
+from node.runner.target_secrets import SecretMissing
 from statemachine.model.records import Run, RunKind, RunState
-from tests.support.node.worker import claimed
+from tests.support.node.runner import claimed
 
 
 def update(values: dict[str, str], removed: list[str]) -> Update:

@@ -17,9 +17,9 @@ from node.base.config import NodeConfig
 from node.base.worker_protocol import ChannelClosed, Members, Pending, decode_gateway_frame, encode_frame
 from node.gateway.gateway import SILENCE_S
 from node.gateway.requests import IN_FLIGHT_MAX
+from node.runner.reporter import Reporter
+from node.runner.runner import FLUSH_REPORTS_S
 from node.service.tokens import TokenRequest
-from node.worker.reporter import Reporter
-from node.worker.worker import FLUSH_REPORTS_S
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Lane
 from statemachine.protocol.codec import decode_command, encode_command
@@ -83,7 +83,7 @@ class Scenario:
         return self.spawn(RemoteLog(self.agent.link).propose(command, timeout_s=5))
 
     def end_session(self) -> None:
-        self.agent.worker.on_session_ended(1)
+        self.agent.runner.on_session_ended(1)
 
     def queue_commands(self, queue_s: float) -> None:
         """Make the worker's commands wait on n1 while the log applies others."""
@@ -105,7 +105,7 @@ class Scenario:
     def assert_never_fenced(self, seconds: int) -> None:
         for _ in range(seconds * 10):
             self.cluster.run(0.1)
-            assert (self.agent.worker.session, self.agent.not_ready()) == (1, None)
+            assert (self.agent.runner.session, self.agent.not_ready()) == (1, None)
 
 
 @pytest.fixture
@@ -220,7 +220,7 @@ def test_commands_that_wait_in_a_long_queue_are_proposed_once(scenario: Scenario
     scenario.cluster.run(queue_s + 8)
     assert scenario.proposed == {Withdraw: 1, OpenSession: 1}
     assert isinstance(report.result(), bytes)
-    assert (scenario.agent.worker.session, scenario.agent.not_ready(), len(scenario.channels)) == (2, None, 1)
+    assert (scenario.agent.runner.session, scenario.agent.not_ready(), len(scenario.channels)) == (2, None, 1)
 
 
 def test_command_does_not_wait_for_the_end_of_an_outage(scenario: Scenario) -> None:
@@ -304,7 +304,7 @@ def test_committed_reports_keep_a_worker_from_moving(scenario: Scenario, monkeyp
     for _ in range(12):
         scenario.report()
         scenario.cluster.run(0.5)
-    assert (scenario.agent.worker.session, scenario.handshakes) == (1, 1)
+    assert (scenario.agent.runner.session, scenario.handshakes) == (1, 1)
 
 
 @pytest.mark.parametrize(("latency_s", "moves"), [(0.0, True), (0.8, False)])

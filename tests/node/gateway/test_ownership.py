@@ -117,7 +117,7 @@ async def test_a_delayed_connection_does_not_replace_that_of_another_team(member
 
 
 async def test_a_team_worker_with_the_name_of_a_member_does_not_affect_it(member: Member) -> None:
-    session = member.live.node.runtime.worker.session
+    session = member.live.node.runtime.runner.session
     rogue = await connect(member, await token_of(member, "a"), "n1")
     assert [await rogue.expire(session), await rogue.open(session + 1)] == ["unknown_session", "ok"]
     with member.live.read_view() as view:

@@ -12,7 +12,7 @@ from node.base.tasks import Tasks
 from node.runlogs import batcher
 from node.runlogs.batcher import LogBatcher
 from node.runlogs.live_log import LiveFiles, LiveLog
-from tests.support.node.worker import settle
+from tests.support.node.runner import settle
 
 
 class BlockingDisk:

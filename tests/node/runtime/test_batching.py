@@ -12,7 +12,7 @@ import pytest
 
 from node.base.clock import rfc3339
 from node.base.proposals import BATCH_EVERY_MS
-from node.worker.timers import GROUP_MS
+from node.runner.timers import GROUP_MS
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_command

@@ -15,10 +15,10 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.masking import SecretValue
 from executor.registry import REGISTRY
 from node.base.clock import rfc3339
+from node.runner import assignment, prefetch, worker
+from node.runner.assignment import MemberCallbacks
+from node.runner.backlog import Slots
 from node.service.secrets import SecretRequest
-from node.worker import assignment, prefetch, worker
-from node.worker.assignment import MemberCallbacks
-from node.worker.backlog import Slots
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from node.base.config import NodeConfig
 from node.cron.schedule import SCHEDULE_CACHE_SIZE, ScheduleSpec, compile_schedule
 from node.policy.plans import PlanCache
-from node.worker import assignment
-from node.worker.target_secrets import StepSecrets
+from node.runner import assignment
+from node.runner.target_secrets import StepSecrets
 from statemachine.dispatch.dispatcher import claim_event
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
-from tests.support.node.worker import NO_SECRETS
+from tests.support.node.runner import NO_SECRETS
 
 ARGS_BYTES = 60_000
 

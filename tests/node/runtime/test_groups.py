@@ -82,7 +82,7 @@ def test_redeliveries_keep_the_rate(cluster: MemoryCluster) -> None:
 def test_stalled_nodes_do_not_catch_up(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     submit(cluster, 100, GroupSpec(max_per_s=20))
     with monkeypatch.context() as patch:
-        patch.setattr("node.worker.backlog.Slots.room", lambda slots, attempt: 0)
+        patch.setattr("node.runner.backlog.Slots.room", lambda slots, attempt: 0)
         cluster.run(2)
     cluster.run(10)
     check_rate(cluster, 100, 20)

@@ -25,11 +25,11 @@ from tests.support.planted_bugs import SECRET, plant_bug
 pytestmark = [pytest.mark.plants_bug, pytest.mark.slow]
 
 EXECUTION_PATH = (
-    "node.worker.assignment.AttemptBuilder.build",
-    "node.worker.assignment.ClaimedAttempt.assignment",
-    "node.worker.worker.Worker.started",
-    "node.worker.worker.Worker.ended",
-    "node.worker.outcomes.report_of",
+    "node.runner.assignment.AttemptBuilder.build",
+    "node.runner.assignment.ClaimedAttempt.assignment",
+    "node.runner.runner.Runner.started",
+    "node.runner.runner.Runner.ended",
+    "node.runner.outcomes.report_of",
 )
 
 

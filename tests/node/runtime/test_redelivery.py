@@ -13,8 +13,8 @@ import pytest
 
 from chaos.fuzz.cluster import MemoryNode
 from executor.base.interface import Outcome, OutcomeKind
+from node.runner.attempts import ISOLATE_AFTER_LOSSES
 from node.session.lease import SetDraining
-from node.worker.attempts import ISOLATE_AFTER_LOSSES
 from raftlog.base.errors import OutcomeUnknown
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.limits import LOSSES_MAX
@@ -82,7 +82,7 @@ def test_a_run_that_kills_its_nodes_dies_alone(cluster: MemoryCluster) -> None:
     for name in NAMES[1:]:
         node = cluster.nodes[name].node
         assert node is not None
-        node.runtime.worker.on_session_event(SetDraining(on=True))
+        node.runtime.runner.on_session_event(SetDraining(on=True))
     cluster.run(2)
     bystanders = [create(cluster, 20_000, name=f"innocent-{number}", max_runs=1) for number in range(3)]
     crashing = create(cluster, 20_000, name="culprit", max_runs=1)

@@ -112,7 +112,7 @@ async def test_run_timeout_kills_the_run_despite_remaining_retries(live: LiveNod
     created = await live.service.jobs.create(sink.job_request(timeout_s=60.0, run_timeout_s=0.5))
     run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.DEAD)
     assert (run.reason, len(run.attempts), run.attempts_max) == ("run_timeout", 1, 4)
-    assert len(live.node.runtime.worker.attempts) == 0
+    assert len(live.node.runtime.runner.attempts) == 0
 
 
 async def test_run_that_misses_its_start_deadline_is_skipped(live: LiveNode, sink: Sink) -> None:
@@ -143,7 +143,7 @@ async def test_cancelled_run_is_killed_within_two_seconds_and_not_retried(
     assert (cancelled.run.state, cancelled.run.reason) == (RunState.CANCELLED, "cancelled: enough")
     assert [attempt.outcome for attempt in cancelled.run.attempts] == [AttemptOutcome.CANCELLED]
     assert (await live.service.runs.cancel(run.run_id)).run == cancelled.run
-    assert len(live.node.runtime.worker.attempts) == 0
+    assert len(live.node.runtime.runner.attempts) == 0
 
 
 async def test_run_cancelled_before_it_is_due_is_withdrawn(live: LiveNode, sink: Sink) -> None:

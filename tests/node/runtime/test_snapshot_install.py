@@ -53,27 +53,27 @@ async def test_ticks_in_a_snapshot_are_fired(live: LiveNode) -> None:
 
 
 async def test_session_that_ended_in_a_snapshot_lapses_immediately(live: LiveNode) -> None:
-    worker = live.node.runtime.worker
+    runner = live.node.runtime.runner
     with live.read_view() as view:
         session = view.session("n1")
-    assert session is not None and session.incarnation == worker.session
+    assert session is not None and session.incarnation == runner.session
     expired = ExpireSession(
         now_ms=live.clock.wall_ms(), node="n1", incarnation=session.incarnation, renewal=session.renewal
     )
     live.log.apply([encode_command(expired)])
-    worker.step()
-    assert worker.session == session.incarnation, "the event was lost"
+    runner.step()
+    assert runner.session == session.incarnation, "the event was lost"
     live.log.state_replaced()
-    worker.step()
-    assert worker.session != session.incarnation
+    runner.step()
+    assert runner.session != session.incarnation
 
 
 async def test_session_that_is_live_in_a_snapshot_continues(live: LiveNode) -> None:
-    worker = live.node.runtime.worker
-    session = worker.session
+    runner = live.node.runtime.runner
+    session = runner.session
     live.log.state_replaced()
-    worker.step()
-    assert worker.session == session
+    runner.step()
+    assert runner.session == session
 
 
 async def test_metrics_report_snapshots_and_the_raft_log(live: LiveNode) -> None:

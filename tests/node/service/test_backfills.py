@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from node.base.config import NodeConfig
 from node.interface.errors import Conflict, Invalid
 from node.policy.resources import CalendarRequest
-from node.worker.assignment import AttemptBuilder, MemberCallbacks
-from node.worker.target_secrets import StepSecrets
+from node.runner.assignment import AttemptBuilder, MemberCallbacks
+from node.runner.target_secrets import StepSecrets
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.records import Backfill, RunKind, RunState
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
-from tests.support.node.worker import NO_SECRETS
+from tests.support.node.runner import NO_SECRETS
 
 HOUR_MS = 3_600_000
 

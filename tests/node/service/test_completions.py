@@ -16,8 +16,8 @@ from node.base.config import ConfigError, NodeConfig
 from node.interface.errors import Fenced, LogElsewhere, NotFound
 from node.interface.runs import Completion
 from node.runlogs.local import LogFolder
-from node.worker.assignment import ClaimedAttempt, Definition
-from node.worker.outcomes import report_of
+from node.runner.assignment import ClaimedAttempt, Definition
+from node.runner.outcomes import report_of
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import AttemptOutcome, Job, RunState
 from statemachine.model.targets import HttpTarget, NoopTarget
@@ -25,7 +25,7 @@ from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Complete, Detach, OpenSession
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.http_sink import Sink
-from tests.support.node.worker import claim
+from tests.support.node.runner import claim
 
 pytestmark = pytest.mark.slow
 DONE = Completion(outcome="succeeded")
@@ -41,7 +41,7 @@ async def detached(live: LiveNode, sink: Sink, **fields: object) -> str:
     """Return the ID of a run that its target has accepted."""
     created = await live.service.jobs.create(sink.job_request(**fields))
     run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.RUNNING)
-    await live.wait_until(lambda: True if not live.node.runtime.worker.attempts else None)
+    await live.wait_until(lambda: True if not live.node.runtime.runner.attempts else None)
     return run.run_id
 
 
@@ -176,7 +176,7 @@ async def test_completion_may_arrive_before_the_202_response(live: LiveNode, sin
     assert (await live.service.runs.heartbeat(run.run_id, token=1)).until_ms is None
     done = await live.service.runs.complete(run.run_id, token=1, completion=DONE)
     sink.may_respond.set()
-    await live.wait_until(lambda: True if not live.node.runtime.worker.attempts else None)
+    await live.wait_until(lambda: True if not live.node.runtime.runner.attempts else None)
     assert done.state is RunState.SUCCEEDED
     assert (await live.service.runs.get(run.run_id))[0].attempts == done.attempts
 

@@ -11,9 +11,9 @@ import pytest
 from node.base.encryption import DecryptionError, SecretCipher
 from node.base.keyring import Keyring, KeyStore
 from node.interface.errors import Conflict, Invalid, OutcomeUnknown, PreconditionFailed, Unavailable
+from node.runner.target_secrets import SecretMissing, TargetSecrets
 from node.service.backups.format import restore
 from node.service.secrets import SecretRequest
-from node.worker.target_secrets import SecretMissing, TargetSecrets
 from raftlog.base import errors as log_errors
 from raftlog.process import database_path
 from statemachine.model.records import Secret

@@ -191,7 +191,7 @@ def test_renewals_in_flight_are_bounded() -> None:
 
 
 def test_shutdown_without_a_session_schedules_no_step() -> None:
-    """Simulator seed 104: shutting down without a session made the worker loop spin."""
+    """Simulator seed 104: shutting down without a session made the runner spin."""
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
     keeper.step(1.0, [Ended(incarnation=1), Shutdown()])
@@ -211,7 +211,7 @@ def test_shutdown_without_a_session_schedules_no_step() -> None:
     st.booleans(),
 )
 def test_next_step_is_always_in_the_future(turns: list[tuple[float, str]], drain_at: int, is_member: bool) -> None:
-    """Otherwise the worker loop would spin."""
+    """Otherwise the runner would spin."""
     keeper, now_s, opening = SessionKeeper(CLUSTER, is_member=is_member), 0.0, 0
     for number, (wait_s, what) in enumerate(turns):
         now_s += wait_s

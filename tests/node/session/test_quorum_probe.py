@@ -12,7 +12,7 @@ from node.explain.member import check_raft
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogClosed, LogError, LogOverloaded, NoQuorum
 from raftlog.ipc.service import CLIENT_SILENCE_S
-from tests.support.node.worker import Clock
+from tests.support.node.runner import Clock
 from tests.support.raftlog.sample_status import STATUS
 
 

@@ -96,14 +96,14 @@ def _logs_a_run(node: ast.AST) -> bool:
 
 @pytest.mark.slow
 async def test_attempt_start_and_finish_are_logged(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level(logging.DEBUG, logger="node.worker.worker")
+    caplog.set_level(logging.DEBUG, logger="node.runner.runner")
     run_ids = []
     for name, target in (("a", NoopTarget()), ("b", HttpTarget(url="http://127.0.0.1:1/${secret:missing}"))):
         job = await live.service.jobs.create(JobRequest(name=name, schedule="@every 1h", target=target, max_retries=0))
         run = await live.service.jobs.run_now(job.job_id)
         run_ids.append(run.run_id)
         await live.wait_for_run(run, RunState.SUCCEEDED if name == "a" else RunState.DEAD)
-    lines = [vars(item) for item in caplog.records if item.name == "node.worker.worker" and hasattr(item, "run_id")]
+    lines = [vars(item) for item in caplog.records if item.name == "node.runner.runner" and hasattr(item, "run_id")]
     logged = [(line["run_id"], line["attempt"], line.get("outcome")) for line in lines]
     succeeded, dead = run_ids
     expected = [(succeeded, 1, None), (succeeded, 1, "succeeded"), (dead, 1, None), (dead, 1, "failed")]

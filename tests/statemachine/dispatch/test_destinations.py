@@ -1,4 +1,4 @@
-"""Runs that wait for an unavailable destination. tests/node/worker has whole outages and rate limits."""
+"""Runs that wait for an unavailable destination. tests/node/runner has whole outages and rate limits."""
 
 from __future__ import annotations
 

@@ -147,7 +147,7 @@ class Backend:
         self.service, self.skews = node.service, node.skews
         # Stand in for the runtime, which reports readiness and announces a drain in its next renewal.
         self.intercept("cluster.ready", lambda _: self.not_ready)
-        node.runtime.worker.on_session_event = lambda event: self._renew(draining=event.on)
+        node.runtime.runner.on_session_event = lambda event: self._renew(draining=event.on)
         self.open_session(config.http)
 
     def app(self, **options: Any) -> web.Application:

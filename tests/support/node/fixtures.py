@@ -23,9 +23,9 @@ from node.base.s3 import S3Store
 from node.composition import Node, NodeDependencies, compose
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
+from node.runner.tracing import AttemptTracer
 from node.service.core.base import Identity
 from node.service.scheduler import Scheduler
-from node.worker.tracing import AttemptTracer
 from statemachine.model.records import Run, RunState
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
@@ -109,7 +109,7 @@ class LiveNode:
         return await self.wait_until(there)
 
     async def wait_for_session(self) -> int:
-        return await self.wait_until(lambda: self.node.runtime.worker.session)
+        return await self.wait_until(lambda: self.node.runtime.runner.session)
 
 
 @pytest.fixture

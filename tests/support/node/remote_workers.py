@@ -126,7 +126,7 @@ class Member:
             version="0",
         )
         self.tasks.append(task := asyncio.create_task(agent.run()))
-        await eventually(agent.worker.may_start)
+        await eventually(agent.runner.may_start)
         return agent, task
 
     async def create_job(self, name: str = "a", *, url: str = "http://example.com/", **fields: Any) -> str:

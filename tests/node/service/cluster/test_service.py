@@ -39,7 +39,7 @@ async def test_status_includes_members_without_a_session(idle: LiveNode) -> None
 
 
 async def test_waiting_claims_are_exported(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.worker.attempts.Attempts.waiting", 3)
+    monkeypatch.setattr("node.runner.attempts.Attempts.waiting", 3)
     assert b"horae_claims_waiting 3.0" in idle.service.cluster.metrics_text()[0]
 
 

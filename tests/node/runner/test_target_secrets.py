@@ -21,8 +21,8 @@ from executor.registry import build_executors
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
 from node.interface.runs import Completion
+from node.runner.target_secrets import SecretMissing, TargetSecrets
 from node.service.secrets import SecretRequest
-from node.worker.target_secrets import SecretMissing, TargetSecrets
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run, RunState, Secret
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, Target

@@ -1,4 +1,4 @@
-"""The worker loop: renews the session, releases claims, starts attempts and reports results.
+"""The runner: renews the session, releases claims, starts attempts and reports results.
 
 One loop both starts attempts and renews the session. If it hangs, the session expires, so a node cannot keep its claims
 without running them.
@@ -21,6 +21,29 @@ from node.base.config import NodeConfig
 from node.base.isolation import contain
 from node.base.proposals import BATCH_EVERY_MS
 from node.base.tasks import Wakeup
+from node.runner.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
+from node.runner.attempts import STARTS_PER_STEP, Attempts
+from node.runner.buffered_log import AttemptLogs, BufferedLog
+from node.runner.leases import AttemptLeases
+from node.runner.outcomes import Success, internal_error_report, report_of
+from node.runner.prefetch import Prefetcher
+from node.runner.reconciliation import Reconciliation
+from node.runner.reporter import Report, Reporter
+from node.runner.target_secrets import SecretSource
+from node.runner.timers import (
+    Claimed,
+    ClaimKey,
+    Finished,
+    Paused,
+    Reconciled,
+    ReleaseTimers,
+    SessionLost,
+    ShuttingDown,
+    Stopped,
+    Superseded,
+    TimerEvent,
+)
+from node.runner.view import RunnerSource
 from node.session.lease import (
     Ended,
     KillAll,
@@ -35,29 +58,6 @@ from node.session.lease import (
 )
 from node.session.lease_client import BaseSessionClient
 from node.telemetry.metrics import AttemptMetrics
-from node.worker.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
-from node.worker.attempts import STARTS_PER_STEP, Attempts
-from node.worker.buffered_log import AttemptLogs, BufferedLog
-from node.worker.leases import AttemptLeases
-from node.worker.outcomes import Success, internal_error_report, report_of
-from node.worker.prefetch import Prefetcher
-from node.worker.reconciliation import Reconciliation
-from node.worker.reporter import Report, Reporter
-from node.worker.target_secrets import SecretSource
-from node.worker.timers import (
-    Claimed,
-    ClaimKey,
-    Finished,
-    Paused,
-    Reconciled,
-    ReleaseTimers,
-    SessionLost,
-    ShuttingDown,
-    Stopped,
-    Superseded,
-    TimerEvent,
-)
-from node.worker.view import WorkerSource
 from raftlog.base.interface import Proposer
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 from statemachine.model.limits import DETAIL_LENGTH_MAX, STALL_MIN_MS
@@ -67,7 +67,7 @@ from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import kind_of_lane
 
 if TYPE_CHECKING:
-    from node.worker.tracing import AttemptTracer
+    from node.runner.tracing import AttemptTracer
 
 DRAIN_ACK_TIMEOUT_S = 1.0
 """Time allowed at shutdown for the cluster to acknowledge the drain."""
@@ -96,7 +96,7 @@ OVERLAP_GAP_MIN_MS = 60_000
 logger = logging.getLogger(__name__)
 
 
-class Worker:
+class Runner:
     """The execution side of a node. `run` continues until cancelled; call `drain` first for a graceful shutdown."""
 
     def __init__(
@@ -104,7 +104,7 @@ class Worker:
         *,
         config: NodeConfig,
         log: Proposer,
-        source: WorkerSource,
+        source: RunnerSource,
         executors: Mapping[str, Executor],
         logs: AttemptLogs,
         clock: Clock,

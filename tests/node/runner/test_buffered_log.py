@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.worker.buffered_log import BUFFER_BYTES_MAX, BufferedLog
-from tests.support.node.worker import RecordingSink, claim
+from node.runner.buffered_log import BUFFER_BYTES_MAX, BufferedLog
+from tests.support.node.runner import RecordingSink, claim
 
 
 @pytest.mark.parametrize(("size", "is_open"), [(BUFFER_BYTES_MAX - 1, False), (BUFFER_BYTES_MAX, True)])

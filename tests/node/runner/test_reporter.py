@@ -9,14 +9,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.worker import reporter as module
-from node.worker.reporter import Report, Reporter
+from node.runner import reporter as module
+from node.runner.reporter import Report, Reporter
 from raftlog.base.errors import LogClosed, LogError, OutcomeUnknown
 from raftlog.base.interface import Lane, Proposer
 from raftlog.base.load import Load
 from statemachine.protocol.codec import decode_command, encode_reply
 from statemachine.protocol.commands import AnyReply, PlainReply, Start, Withdraw
-from tests.support.node.worker import settle
+from tests.support.node.runner import settle
 
 OK = encode_reply(PlainReply())
 

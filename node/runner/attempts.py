@@ -45,12 +45,12 @@ from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
 from executor.registry import REGISTRY, describe_missing
 from node.base.clock import Clock
 from node.base.isolation import contain
-from node.worker.assignment import ClaimedAttempt
-from node.worker.backlog import Backlog, Slots
-from node.worker.buffered_log import AttemptLogs, BufferedLog
-from node.worker.outcomes import INTERNAL_ERROR
-from node.worker.target_secrets import ResolvedTarget, SecretMissing, SecretSource, StepSecrets
-from node.worker.timers import ClaimKey
+from node.runner.assignment import ClaimedAttempt
+from node.runner.backlog import Backlog, Slots
+from node.runner.buffered_log import AttemptLogs, BufferedLog
+from node.runner.outcomes import INTERNAL_ERROR
+from node.runner.target_secrets import ResolvedTarget, SecretMissing, SecretSource, StepSecrets
+from node.runner.timers import ClaimKey
 from statemachine.access.grants import GrantKey, grant_key
 from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import Job
@@ -59,7 +59,7 @@ from statemachine.protocol.commands import AbandonCause
 from statemachine.protocol.events import RunClaimed
 
 if TYPE_CHECKING:
-    from node.worker.tracing import AttemptSpan, AttemptTracer
+    from node.runner.tracing import AttemptSpan, AttemptTracer
 
 ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
 """Runs that have lost this many attempts run one at a time on a node. If one of them is crashing its nodes, only that
@@ -73,7 +73,7 @@ _ANSWERED, _LOST = (OutcomeKind.SUCCEEDED, OutcomeKind.ACCEPTED), OutcomeKind.LO
 
 
 class AttemptSink(Protocol):
-    """Receiver of attempt lifecycle events, implemented by the worker loop."""
+    """Receiver of attempt lifecycle events, implemented by the runner."""
 
     def commit_start(self, attempt: ClaimedAttempt) -> None:
         """Ask the cluster to commit a start, then call `grant_start` or `drop_pending`."""

@@ -7,7 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from node.worker.timers import (
+from node.runner.timers import (
     DUE_MAX,
     Claimed,
     ClaimKey,
@@ -22,7 +22,7 @@ from node.worker.timers import (
 )
 from statemachine.protocol.events import RunClaimed
 from tests.support.marks import example_count
-from tests.support.node.worker import claim
+from tests.support.node.runner import claim
 
 pytestmark = pytest.mark.slow
 

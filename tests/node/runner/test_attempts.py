@@ -10,12 +10,12 @@ import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
-from node.worker import buffered_log
-from node.worker.assignment import ClaimedAttempt
-from node.worker.attempts import Attempts
+from node.runner import buffered_log
+from node.runner.assignment import ClaimedAttempt
+from node.runner.attempts import Attempts
 from statemachine.model.records import GroupTurn
 from statemachine.model.targets import ContainerTarget, NoopTarget
-from tests.support.node.worker import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
+from tests.support.node.runner import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 
 
 def limited(one: ClaimedAttempt, start_by_ms: int) -> ClaimedAttempt:

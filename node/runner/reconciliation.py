@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.tasks import Wakeup
-from node.worker.timers import ClaimKey, Reconciled, ReleaseTimers
-from node.worker.view import WorkerSource, WorkerView
+from node.runner.timers import ClaimKey, Reconciled, ReleaseTimers
+from node.runner.view import RunnerSource, RunnerView
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.protocol.events import RunClaimed
 
@@ -29,7 +29,7 @@ class Reconciliation:
         self,
         *,
         config: NodeConfig,
-        source: WorkerSource,
+        source: RunnerSource,
         clock: Clock,
         timers: ReleaseTimers,
         notify: Callable[[Reconciled], None],
@@ -72,7 +72,7 @@ class Reconciliation:
             self._notify(Reconciled(index=index, shown=shown, unknown=unknown, stopped=stopped))
 
 
-def _claims_of_run(view: WorkerView, key: ClaimKey) -> Iterable[RunClaimed]:
+def _claims_of_run(view: RunnerView, key: ClaimKey) -> Iterable[RunClaimed]:
     """Rebuild a claim's event from its run record."""
     run = view.run(key.run_id)
     return [claim_event(run)] if run is not None and run.token == key.token else []

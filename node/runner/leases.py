@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from executor.base.interface import DurableExecutor, Executor, SurvivingAttempt
 from node.base.config import NodeConfig
-from node.worker.assignment import ClaimedAttempt
-from node.worker.timers import ClaimKey
-from node.worker.view import WorkerView
+from node.runner.assignment import ClaimedAttempt
+from node.runner.timers import ClaimKey
+from node.runner.view import RunnerView
 from statemachine.model.limits import LEASE_S_MIN
 from statemachine.model.records import AttemptLease
 from statemachine.model.workers import name_of
@@ -133,7 +133,7 @@ class AttemptLeases:
         gone = [key for key, (at_s, _) in self._missing.items() if at_s <= now_s]
         return [self._missing.pop(key)[1] for key in gone]
 
-    def drop_unclaimed(self, view: WorkerView) -> None:
+    def drop_unclaimed(self, view: RunnerView) -> None:
         """Kill the survivors whose claims have ended. The view must include this process's session."""
         for key, survivor in list(self._survivors.items()):
             run = view.run(key.run_id)

@@ -19,21 +19,21 @@ from aiohttp.test_utils import TestServer
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
-import node.worker
+import node.runner
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
 from horae.server.execution import open_tracer
 from horae.server.settings import ServeSettings
 from node.base.config import ConfigError
-from node.worker import tracing
-from node.worker.assignment import ClaimedAttempt
-from node.worker.attempts import Attempts
-from node.worker.tracing import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, AttemptSpan, trace_id_of
+from node.runner import tracing
+from node.runner.assignment import ClaimedAttempt
+from node.runner.attempts import Attempts
+from node.runner.tracing import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, AttemptSpan, trace_id_of
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run, RunState
 from statemachine.model.targets import HttpTarget, NoopTarget
 from tests.support.node.fixtures import LiveNode, open_node
-from tests.support.node.worker import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
+from tests.support.node.runner import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 
 CLOSED_ENDPOINT = "http://127.0.0.1:1"
 
@@ -175,8 +175,8 @@ def test_opentelemetry_is_not_imported_without_tracing() -> None:
 
 
 def test_missing_extra_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(sys.modules, "node.worker.tracing")
-    monkeypatch.delattr(node.worker, "tracing")
+    monkeypatch.delitem(sys.modules, "node.runner.tracing")
+    monkeypatch.delattr(node.runner, "tracing")
     monkeypatch.setitem(sys.modules, "opentelemetry.context", None)  # type: ignore[arg-type]
     with pytest.raises(ConfigError, match=r"otel-endpoint:.*pip install '.\[otel\]'"):
         open_tracer(CLOSED_ENDPOINT, node="n1")

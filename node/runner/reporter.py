@@ -18,7 +18,7 @@ import msgspec
 
 from executor.base.fair_queue import FairQueue
 from node.base.proposals import BATCH_EVERY_MS, BATCH_GAP_MS, BATCH_OFFSET_MS, until_next_batch_s
-from node.worker.outcomes import Success
+from node.runner.outcomes import Success
 from raftlog.base.errors import LogClosed, LogError
 from raftlog.base.interface import Lane, Proposer
 from statemachine.protocol.codec import decode_reply, encode_command

@@ -11,7 +11,7 @@ import pytest
 
 from executor.base.interface import Assignment, Executor, Outcome, OutputSink, Unavailable
 from executor.noop import SUCCEEDED, NoopExecutor
-from node.worker.orphans import Reaper
+from node.runner.orphans import Reaper
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import RunState
 from statemachine.model.targets import ContainerTarget
@@ -91,7 +91,7 @@ async def test_executor_outage_and_recovery_are_each_logged_once(
 async def test_hanging_executor_is_marked_unavailable(
     reaper: Reaper, engine: DockerClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.worker.orphans.REAP_TIMEOUT_S", 0.01)
+    monkeypatch.setattr("node.runner.orphans.REAP_TIMEOUT_S", 0.01)
     engine.hangs = True
     await reaper.reap()
     assert "0.01 s" in reaper.unavailable["container"]
@@ -100,7 +100,7 @@ async def test_hanging_executor_is_marked_unavailable(
 async def test_reaping_repeats_periodically(
     reaper: Reaper, engine: DockerClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.worker.orphans.REAP_EVERY_S", 0.0)
+    monkeypatch.setattr("node.runner.orphans.REAP_EVERY_S", 0.0)
     running = asyncio.create_task(reaper.run())
     await engine.called_thrice.wait()
     running.cancel()
@@ -114,7 +114,7 @@ async def test_runs_wait_while_their_executor_is_unavailable(
     engine: DockerClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The node stops offering the target type within one reaper pass and one renewal."""
-    monkeypatch.setattr("node.worker.orphans.REAP_EVERY_S", 0.01)
+    monkeypatch.setattr("node.runner.orphans.REAP_EVERY_S", 0.01)
     config = replace(CONFIG, cluster=replace(CONFIG.cluster, renew_every_s=0.05))
     async with open_node(tmp_path, config, executors={"container": engine}) as live:
         running = asyncio.create_task(live.node.runtime.run())

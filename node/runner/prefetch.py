@@ -13,10 +13,10 @@ from itertools import islice
 from executor.base.interface import Executor, PreparingExecutor
 from node.base.config import WARM_UP_MS
 from node.base.isolation import contain
-from node.worker.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
-from node.worker.backlog import Slots
-from node.worker.timers import ReleaseTimers
-from node.worker.view import WorkerView
+from node.runner.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
+from node.runner.backlog import Slots
+from node.runner.timers import ReleaseTimers
+from node.runner.view import RunnerView
 from statemachine.protocol.events import RunClaimed
 
 PREFETCHED_BYTES_MAX = 256 * 1024 * 1024
@@ -65,7 +65,7 @@ class Prefetcher:
             self._sample_token = sample
             self._keep(())
 
-    def prefetch(self, view: WorkerView, now_ms: int) -> None:
+    def prefetch(self, view: RunnerView, now_ms: int) -> None:
         """Build the attempts of up to SLICE_MAX waiting claims."""
         self.check_signing_key()
         for _ in range(min(len(self.waiting), SLICE_MAX)):
@@ -87,7 +87,7 @@ class Prefetcher:
             self._bursts[claim.release_ms] = max(claim.release_ms - WARM_UP_MS, now_ms + quiet_ms)
             attempt.tick_gap_ms()  # The result of a burst needs it.
 
-    def build(self, view: WorkerView, claim: RunClaimed) -> ClaimedAttempt | None:
+    def build(self, view: RunnerView, claim: RunClaimed) -> ClaimedAttempt | None:
         """Like `AttemptBuilder.build`, but remove and return the prefetched attempt if there is one."""
         attempt = self._attempts.pop(claim.run_id, None)
         if attempt is not None:
@@ -104,7 +104,7 @@ class Prefetcher:
         self._attempts = {attempt.claim.run_id: attempt for attempt in attempts}
         self._size_bytes = sum(attempt.definition.size_bytes for attempt in self._attempts.values())
 
-    def warm_up(self, view: WorkerView, now_ms: int) -> None:
+    def warm_up(self, view: RunnerView, now_ms: int) -> None:
         """Tell the executors about the bursts that are released within WARM_UP_MS."""
         for release_ms in [key for key, at_ms in self._bursts.items() if at_ms <= now_ms]:
             del self._bursts[release_ms]
@@ -118,7 +118,7 @@ class Prefetcher:
     def _plan_warm_up(self) -> None:
         self.warm_up_ms = min(self._bursts.values(), default=None)
 
-    def _warm_up(self, view: WorkerView, release_ms: int, in_s: float) -> None:
+    def _warm_up(self, view: RunnerView, release_ms: int, in_s: float) -> None:
         for kind, executor in self._executors.items():
             by_destination: dict[str | None, list[tuple[str, object]]] = {}
             is_granted: dict[str, bool] = {}

@@ -20,7 +20,7 @@ from opentelemetry.sdk.trace.id_generator import IdGenerator, RandomIdGenerator
 from opentelemetry.trace import Span, SpanKind, Status, StatusCode
 
 from executor.base.interface import Outcome, OutcomeKind
-from node.worker.assignment import ClaimedAttempt
+from node.runner.assignment import ClaimedAttempt
 
 TRACES_PATH = "/v1/traces"
 SPANS_WAITING_MAX = 16_384

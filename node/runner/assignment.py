@@ -22,10 +22,10 @@ from node.base.clock import rfc3339
 from node.base.config import NodeConfig
 from node.cron.schedule import InvalidSchedule, compile_schedule
 from node.policy.plans import spec_of
-from node.worker.concurrency_limit import ConcurrencyLimit
-from node.worker.target_secrets import ResolvedTarget, SecretMissing, StepSecrets
-from node.worker.timers import ClaimKey
-from node.worker.view import WorkerView
+from node.runner.concurrency_limit import ConcurrencyLimit
+from node.runner.target_secrets import ResolvedTarget, SecretMissing, StepSecrets
+from node.runner.timers import ClaimKey
+from node.runner.view import RunnerView
 from statemachine.model.job_spec import Notify, concurrency_limit
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, RunKind
@@ -179,7 +179,7 @@ class ClaimedAttempt:
 class Callbacks(Protocol):
     """The addresses and the credential with which a target completes an attempt asynchronously."""
 
-    def api_urls(self, view: WorkerView) -> tuple[str, ...]: ...
+    def api_urls(self, view: RunnerView) -> tuple[str, ...]: ...
 
     def completion_token(self, run_id: str, fence_token: int) -> str | None: ...
 
@@ -192,13 +192,13 @@ class MemberCallbacks:
     members: Callable[[], Iterable[str]]
     """Returns the ids of the cluster's members."""
 
-    def other_addresses(self, view: WorkerView) -> tuple[str, ...]:
+    def other_addresses(self, view: RunnerView) -> tuple[str, ...]:
         """Return the API addresses (HOST:PORT) of the other members, live ones first, or none behind a proxy."""
         others = () if self.config.public_url else (one for one in self.members() if one != self.config.node)
         sessions = sorted(filter(None, map(view.session, others)), key=lambda session: not session.live)
         return tuple(session.http for session in sessions)
 
-    def api_urls(self, view: WorkerView) -> tuple[str, ...]:
+    def api_urls(self, view: RunnerView) -> tuple[str, ...]:
         return with_other_members(self.config.api_url, () if self.config.callback_url else self.other_addresses(view))
 
     def completion_token(self, run_id: str, fence_token: int) -> str | None:
@@ -230,7 +230,7 @@ class AttemptBuilder:
         self._definitions: OrderedDict[tuple[str, int], Definition] = OrderedDict()
         self._cached_bytes = 0
 
-    def build(self, view: WorkerView, claim: RunClaimed) -> ClaimedAttempt | None:
+    def build(self, view: RunnerView, claim: RunClaimed) -> ClaimedAttempt | None:
         """Return the attempt for a claim, or None if its job version is no longer stored."""
         definition = self._definition(view, claim)
         if definition is None:
@@ -247,7 +247,7 @@ class AttemptBuilder:
             drift_fraction=self._drift_fraction,
         )
 
-    def build_started(self, view: WorkerView, claim: RunClaimed, kind: str) -> ClaimedAttempt:
+    def build_started(self, view: RunnerView, claim: RunClaimed, kind: str) -> ClaimedAttempt:
         """Return a started attempt for attaching. If it outlived its job version, the latest sets its retry delay."""
         job = view.job_version(claim.job_id, claim.job_version) or view.job(claim.job_id)
         assert job is not None, "a job's record outlives its runs"
@@ -264,7 +264,7 @@ class AttemptBuilder:
             if definition.used_ms <= now_ms - DEFINITION_KEPT_MS:
                 self._cached_bytes -= self._definitions.pop(key).size_bytes
 
-    def _definition(self, view: WorkerView, claim: RunClaimed) -> Definition | None:
+    def _definition(self, view: RunnerView, claim: RunClaimed) -> Definition | None:
         job_id, version = claim.job_id, claim.job_version
         cached = self._definitions.get((job_id, version))
         if cached is not None and self._is_current(cached):
@@ -322,7 +322,7 @@ def _run_values(claim: RunClaimed) -> RunValues:
     )
 
 
-def _args_override(view: WorkerView, claim: RunClaimed) -> bytes | None:
+def _args_override(view: RunnerView, claim: RunClaimed) -> bytes | None:
     """Return the args override of a manual or backfill run. Scheduled runs have none and cost no read."""
     if claim.run_id == run_id_of(claim.job_id, claim.due_ms):
         return None

@@ -17,8 +17,8 @@ from chaos.fuzz.cluster import MemoryCluster
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.http.egress import EgressRules
 from executor.registry import is_unavailable
-from node.worker.concurrency_limit import WINDOW_INITIAL
-from node.worker.reporter import Reporter
+from node.runner.concurrency_limit import WINDOW_INITIAL
+from node.runner.reporter import Reporter
 from statemachine.model.records import Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_run, encode_command
@@ -181,7 +181,7 @@ def test_claims_are_returned_no_faster_than_the_log_takes_them(site: Site, monke
         await report(*arguments)
 
     monkeypatch.setattr(Reporter, "_report", slowly)
-    monkeypatch.setattr("node.worker.worker.BURST_STARTS", 20)
+    monkeypatch.setattr("node.runner.runner.BURST_STARTS", 20)
     site.answer = lambda _: refusal(503)
     site.create(450)
     site.cluster.run(5)

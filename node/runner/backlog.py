@@ -15,9 +15,9 @@ from math import inf
 
 from executor.base import watchdog
 from executor.registry import REGISTRY
-from node.worker.assignment import ClaimedAttempt, FlowKey
-from node.worker.concurrency_limit import WINDOW_INITIAL, ConcurrencyLimit
-from node.worker.timers import Rank, StartQueue, rank_of
+from node.runner.assignment import ClaimedAttempt, FlowKey
+from node.runner.concurrency_limit import WINDOW_INITIAL, ConcurrencyLimit
+from node.runner.timers import Rank, StartQueue, rank_of
 from statemachine.model.fair_share import admits, headroom
 
 DESTINATIONS_KEPT_MAX = 10_000

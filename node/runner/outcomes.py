@@ -11,8 +11,8 @@ from executor.base.interface import Outcome, OutcomeKind
 from executor.registry import has_no_retry_code, is_unavailable
 from node.base.isolation import contain
 from node.policy.retry import backoff_s, retry_at_ms
-from node.worker.assignment import ClaimedAttempt
-from node.worker.buffered_log import BufferedLog
+from node.runner.assignment import ClaimedAttempt
+from node.runner.buffered_log import BufferedLog
 from statemachine.model.limits import DETAIL_LENGTH_MAX, RETRY_AFTER_MAX_S
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol.commands import (

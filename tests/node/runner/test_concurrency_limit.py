@@ -11,7 +11,7 @@ from itertools import count
 
 import pytest
 
-from node.worker.concurrency_limit import WINDOW_INITIAL, ConcurrencyLimit
+from node.runner.concurrency_limit import WINDOW_INITIAL, ConcurrencyLimit
 
 LARGE = 100_000
 SLOTS = 1792

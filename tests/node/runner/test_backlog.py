@@ -8,11 +8,11 @@ from dataclasses import replace
 import pytest
 from msgspec.structs import replace as replaced
 
-from node.worker.assignment import ClaimedAttempt
-from node.worker.backlog import TURN_CALLS, Backlog, Slots
-from node.worker.concurrency_limit import WINDOW_INITIAL
+from node.runner.assignment import ClaimedAttempt
+from node.runner.backlog import TURN_CALLS, Backlog, Slots
+from node.runner.concurrency_limit import WINDOW_INITIAL
 from statemachine.model.targets import ContainerTarget
-from tests.support.node.worker import claimed
+from tests.support.node.runner import claimed
 
 
 def of_team(run_id: str, team: str, *, release_ms: int = 0, priority: int = 5) -> ClaimedAttempt:
@@ -113,7 +113,7 @@ def test_a_team_with_a_connection_keeps_its_place_for_a_few_calls() -> None:
 
 
 def test_only_idle_destinations_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.worker.backlog.DESTINATIONS_KEPT_MAX", 3)
+    monkeypatch.setattr("node.runner.backlog.DESTINATIONS_KEPT_MAX", 3)
     backlog = Backlog(slots := Slots(2048, {}))
     push_calls(backlog, "a", "busy", 1)
     start_all(backlog, slots)

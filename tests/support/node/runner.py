@@ -10,9 +10,9 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.base.encryption import SecretCipher
 from node.base.keyring import KeyStore
 from node.runlogs.live_log import LiveFiles, LiveLog
-from node.worker.assignment import ClaimedAttempt, Definition
-from node.worker.buffered_log import BufferedLog
-from node.worker.target_secrets import TargetSecrets
+from node.runner.assignment import ClaimedAttempt, Definition
+from node.runner.buffered_log import BufferedLog
+from node.runner.target_secrets import TargetSecrets
 from statemachine.model.records import Job
 from statemachine.model.targets import HttpTarget, Target
 from statemachine.protocol.commands import AbandonCause

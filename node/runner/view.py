@@ -1,4 +1,4 @@
-"""The state that the worker loop reads: a member's replica (`ReadView`), or a stateless worker's `Claims`."""
+"""The state that the runner reads: a member's replica (`ReadView`), or a stateless worker's `Claims`."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import Protocol
 from statemachine.model.records import Backfill, Job, Run, Scheduling, Session, Team
 
 
-class WorkerView(Protocol):
-    """The queries of `ReadView` that the worker loop uses. They are documented there."""
+class RunnerView(Protocol):
+    """The queries of `ReadView` that the runner uses. They are documented there."""
 
     def applied_index(self) -> int: ...
 
@@ -41,5 +41,5 @@ class WorkerView(Protocol):
     def owned_buckets(self, node: str) -> Mapping[int, int]: ...
 
 
-class WorkerSource(Protocol):
-    def read_view(self) -> AbstractContextManager[WorkerView]: ...
+class RunnerSource(Protocol):
+    def read_view(self) -> AbstractContextManager[RunnerView]: ...

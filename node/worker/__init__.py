@@ -1,1 +1,0 @@
-"""The worker loop: the part of a member or a worker that runs attempts."""
