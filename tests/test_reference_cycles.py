@@ -11,7 +11,7 @@ import pytest
 
 from executor.http.connection import Connection
 from executor.http.executor import HttpExecutor
-from node.agent.output import OutputQueue
+from node.worker.output import OutputQueue
 from raftlog.base.config import RaftConfig
 from raftlog.ipc.batcher import Batcher
 from tests.support.executor.servers import Recorder, assignment, run, self_signed, serving

@@ -21,7 +21,6 @@ from chaos.sim.hosts.host import SimulatedClock
 from chaos.workload.requests import NodeUnreachable
 from executor.base.interface import Executor
 from executor.base.watchdog import Stall
-from node.agent.agent import Agent
 from node.archive.folder import ArchiveFolder
 from node.base import worker_protocol as wire
 from node.base.config import NodeConfig
@@ -33,6 +32,7 @@ from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
 from node.service.core.base import Identity
 from node.service.scheduler import Scheduler
+from node.worker.worker import Worker
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import (
     NOTES,
@@ -141,7 +141,7 @@ class MemoryCluster:
             return self._connect(name, token_id, self.nodes[address.partition(":")[0]], self._worker_process, rng)
 
         async def work() -> None:
-            await Agent(
+            await Worker(
                 config=NodeConfig(node=name, http="", raft="", tags={"host": name}),
                 addresses=[f"{member}:80" for member in NAMES],
                 connect=connect,

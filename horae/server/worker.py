@@ -30,10 +30,10 @@ from horae.server.execution import (
 from horae.server.sd_notify import Notifier
 from horae.server.worker_channel import WorkerConnector
 from horae.server.worker_settings import WorkerSettings
-from node.agent.agent import Agent
 from node.base.clock import SystemClock
 from node.base.config import ConfigError
 from node.base.worker_protocol import JoinRejected
+from node.worker.worker import Worker
 from raftlog.transport.tls_files import TlsFilesError, client_context
 
 if TYPE_CHECKING:
@@ -74,9 +74,9 @@ def tls_context(settings: WorkerSettings) -> ssl.SSLContext | None:
 
 
 @asynccontextmanager
-async def open_agent(
+async def open_worker(
     settings: WorkerSettings, node: str, connector: WorkerConnector, tracer: AttemptTracer | None = None
-) -> AsyncIterator[Agent]:
+) -> AsyncIterator[Worker]:
     """Yield a worker that is ready to run, with its executors. Raises StartError."""
     async with AsyncExitStack() as stack:
         config, data_dir = settings.execution_config(node), settings.data_dir
@@ -84,7 +84,7 @@ async def open_agent(
             data_dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="horae-worker-")))
             config = replace(config, stop_attempts_on_exit=True)
         executors = await stack.enter_async_context(open_executors(settings, settings.egress_rules(), data_dir, node))
-        yield Agent(
+        yield Worker(
             config=config if data_dir is None else replace(config, host=host_id(data_dir)),
             addresses=settings.urls,
             connect=connector.connect,
@@ -108,30 +108,30 @@ async def _run(
         stack.push_async_callback(connector.close)
         for url in settings.urls:
             connector.prefetch(url)
-        agent = await stack.enter_async_context(open_agent(settings, node, connector, tracer))
-        stack.enter_context(watchdog.watching(agent.runner.report_stall))
+        worker = await stack.enter_async_context(open_worker(settings, node, connector, tracer))
+        stack.enter_context(watchdog.watching(worker.runner.report_stall))
 
         def stop() -> None:
             notifier.notify("STOPPING=1")
-            agent.stop()
+            worker.stop()
 
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, stop)
         if settings.http is not None:
-            await stack.enter_async_context(_serving_probes(agent, settings.http))
-        stack.callback(asyncio.create_task(notifier.run(agent.not_ready)).cancel)
-        work = asyncio.create_task(agent.run())
+            await stack.enter_async_context(_serving_probes(worker, settings.http))
+        stack.callback(asyncio.create_task(notifier.run(worker.not_ready)).cancel)
+        work = asyncio.create_task(worker.run())
         loop.set_exception_handler(lambda _, context: on_unhandled_exception(work, context))
         await work
 
 
 @asynccontextmanager
-async def _serving_probes(agent: Agent, address: str) -> AsyncIterator[None]:
+async def _serving_probes(worker: Worker, address: str) -> AsyncIterator[None]:
     """Serve /healthz, /readyz and /metrics. They need no token, and show no job or team."""
     from aiohttp import web
 
     async def respond(request: web.BaseRequest) -> web.Response:
-        match request.path, agent.not_ready():
+        match request.path, worker.not_ready():
             case "/healthz", _:
                 return web.json_response({"status": "ok"})
             case "/readyz", None:
@@ -139,7 +139,7 @@ async def _serving_probes(agent: Agent, address: str) -> AsyncIterator[None]:
             case "/readyz", reason:
                 return web.json_response({"status": "unavailable", "detail": reason}, status=503)
             case "/metrics", _:
-                body, content_type = agent.metrics.text()
+                body, content_type = worker.metrics.text()
                 return web.Response(body=body, headers={"Content-Type": content_type})
             case _:
                 return web.json_response({"detail": "A worker serves /healthz, /readyz and /metrics."}, status=404)

@@ -3,7 +3,7 @@
 One loop both starts attempts and renews the session. If it hangs, the session expires, so a node cannot keep its claims
 without running them.
 
-Members and workers (node/agent) both run this loop.
+Members and workers (node/worker) both run this loop.
 """
 
 from __future__ import annotations

@@ -11,9 +11,9 @@ from chaos.sim.environment.virtual_loop import Process
 from chaos.sim.environment.world import World
 from chaos.sim.hosts.host import SHUTDOWN_TIMEOUT_S, Host
 from chaos.sim.hosts.node import SimulatedNode
-from node.agent.agent import Agent
 from node.base.config import NodeConfig
 from node.base.worker_protocol import Channel, ChannelClosed, JoinRejected
+from node.worker.worker import Worker
 from statemachine.model.limits import TOKEN_DIGEST_BYTES
 from statemachine.model.records import Token
 from statemachine.protocol.codec import encode_command
@@ -34,7 +34,7 @@ class SimulatedWorker(Host):
         super().__init__(name, world, tags, self._rng)
         self._nodes = nodes
         self.process: Process | None = None
-        self.agent: Agent | None = None
+        self.worker: Worker | None = None
         self._tokens = 1
 
     @property
@@ -44,7 +44,7 @@ class SimulatedWorker(Host):
     @property
     def member(self) -> SimulatedNode | None:
         """The member that the worker is connected to."""
-        return None if self.agent is None else self._nodes.get(self.agent.link.member or "")
+        return None if self.worker is None else self._nodes.get(self.worker.link.member or "")
 
     # Lifecycle
 
@@ -64,7 +64,7 @@ class SimulatedWorker(Host):
 
     async def _work(self) -> None:
         world, rng = self._world, self._world.rng("worker", self.name, len(self.dead))
-        self.agent = Agent(
+        self.worker = Worker(
             config=NodeConfig(
                 node=self.name,
                 http="",
@@ -82,7 +82,7 @@ class SimulatedWorker(Host):
             version="simulated",
         )
         try:
-            await self.agent.run()
+            await self.worker.run()
         except* JoinRejected:
             self._tokens += 1
         except* Exception as errors:  # Left to the task, it would be reported only by a later garbage collection.
@@ -111,16 +111,16 @@ class SimulatedWorker(Host):
     def crash(self, reason: str = "killed", downtime_s: float | None = None) -> None:
         if self.process is not None:
             self._kill(reason)
-            self.process = self.agent = None
+            self.process = self.worker = None
             self._boot_later(downtime_s, self._rng)
 
     # Faults
 
     def drain(self) -> None:
         """Drain, exit and restart, as after SIGTERM."""
-        if self.process is not None and self.agent is not None:
+        if self.process is not None and self.worker is not None:
             self._world.trace_event("leave", self.name)
-            self._world.loop.call_soon(self.agent.stop, context=self.process.context)
+            self._world.loop.call_soon(self.worker.stop, context=self.process.context)
 
     def pause(self, seconds: float) -> None:
         if self.process is not None:

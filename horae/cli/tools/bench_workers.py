@@ -9,7 +9,7 @@ from pathlib import Path
 
 import uvloop
 
-from horae.server.worker import open_agent
+from horae.server.worker import open_worker
 from horae.server.worker_channel import WorkerConnector
 from horae.server.worker_settings import WorkerSettings
 from node.base.config import GC_THRESHOLDS
@@ -23,8 +23,8 @@ async def run_workers(settings: WorkerSettings, prefix: str, count: int) -> None
     connector = WorkerConnector(settings.read_token(), tls=None)
 
     async def run(node: str) -> None:
-        async with open_agent(settings, node, connector) as agent:
-            await agent.run()
+        async with open_worker(settings, node, connector) as worker:
+            await worker.run()
 
     async with asyncio.TaskGroup() as group:
         for number in range(1, count + 1):

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from node.agent.clock import MemberClock
 from node.leader.timekeeper import Timekeeper
 from node.session.clock_skew import CLOCK_EVERY_MS, TRUSTED_MS, ClockSkews
+from node.worker.clock import MemberClock
 from statemachine.model.timekeeping import ClockJump
 from statemachine.protocol import commands as c
 from tests.support.statemachine.driver import Driver, scratch_driver

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
-from node.agent.agent import Agent
-from node.agent.link import Connect
 from node.base.config import NodeConfig
 from node.base.keyring import Keyring, KeyStore
 from node.base.worker_protocol import ChannelClosed
 from node.service.tokens import TokenCreated, TokenRequest
+from node.worker.link import Connect
+from node.worker.worker import Worker
 from statemachine.model.records import Run
 from statemachine.model.targets import HttpTarget
 from tests.support.node.fixtures import CONFIG, WAIT_S, LiveNode, open_node
@@ -112,11 +112,11 @@ class Member:
         self.tasks.append(asyncio.create_task(self.api.workers.serve(far, token_id or self.token_id)))
         return near
 
-    async def start_worker(self, node: str = "w1", connect: Connect | None = None) -> tuple[Agent, asyncio.Task[None]]:
+    async def start_worker(self, node: str = "w1", connect: Connect | None = None) -> tuple[Worker, asyncio.Task[None]]:
         async def connect_queue(address: str) -> QueueChannel:
             return self.connect()
 
-        agent = Agent(
+        worker = Worker(
             config=NodeConfig(node=node, http="", raft="", shutdown_timeout_s=0),
             addresses=["n1"],
             connect=connect or connect_queue,
@@ -125,9 +125,9 @@ class Member:
             random=lambda: 0.0,
             version="0",
         )
-        self.tasks.append(task := asyncio.create_task(agent.run()))
-        await eventually(agent.runner.may_start)
-        return agent, task
+        self.tasks.append(task := asyncio.create_task(worker.run()))
+        await eventually(worker.runner.may_start)
+        return worker, task
 
     async def create_job(self, name: str = "a", *, url: str = "http://example.com/", **fields: Any) -> str:
         return (await self.api.jobs.create(job_request(name, target=HttpTarget(url=url), run_on=TAGS, **fields))).job_id

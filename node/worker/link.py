@@ -17,8 +17,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from node.agent.clock import MemberClock
-from node.agent.output import AttemptOutput, OutputQueue
 from node.base.tasks import Wakeup
 from node.base.worker_protocol import (
     PROPOSE_WAIT_S,
@@ -47,6 +45,8 @@ from node.base.worker_protocol import (
     decode_greeting,
     encode_frame,
 )
+from node.worker.clock import MemberClock
+from node.worker.output import AttemptOutput, OutputQueue
 from raftlog.base.errors import LogError, OutcomeUnknown
 
 FAILOVER_AFTER_S = 1.0

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from node.agent.link import Link
 from node.base.worker_protocol import Propose, Renew
 from node.session import lease
 from node.session.lease_client import BaseSessionClient, Notify, opened
+from node.worker.link import Link
 from raftlog.base.errors import LogError
 from raftlog.base.interface import DELAY_PER_SCALE_S, Lane, Proposer
 from raftlog.base.load import Load

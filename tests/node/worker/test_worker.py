@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from node.agent.clock import MemberClock
-from node.agent.output import FINISHED_BYTES_MAX, AttemptOutput, OutputQueue
 from node.base.clock import rfc3339
 from node.base.worker_protocol import JoinRejected
 from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX
 from node.service.secrets import SecretRequest
+from node.worker.clock import MemberClock
+from node.worker.output import FINISHED_BYTES_MAX, AttemptOutput, OutputQueue
 from statemachine.model.records import RunState
 from tests.support.node.fixtures import ShiftedClock
 from tests.support.node.remote_workers import Member, eventually, open_member
@@ -46,11 +46,11 @@ async def test_a_missing_secret_fails_only_its_own_run(member: Member) -> None:
 
 
 async def test_cancelling_a_run_stops_its_attempt(member: Member) -> None:
-    agent, _ = await member.start_worker()
+    worker, _ = await member.start_worker()
     run = await member.start_run()
     await member.api.runs.cancel(run.run_id)
     await member.live.wait_for_run(run, RunState.CANCELLED)
-    assert not agent.runner.attempts
+    assert not worker.runner.attempts
 
 
 @pytest.mark.slow
@@ -72,26 +72,26 @@ async def test_a_change_withdraws_an_unstarted_claim(member: Member, change: str
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 100_000, 3_000_000])
 async def test_the_result_and_the_whole_log_survive_a_lost_connection(member: Member, size: int) -> None:
-    agent, _ = await member.start_worker()
+    worker, _ = await member.start_worker()
     member.target.output = (b"0123456789" * size)[:size]
     run = await member.start_run()
     await eventually(lambda: member.live.logs.is_live(run.run_id, 1))
     await anext(member.api.logs.follow(run.run_id, attempt=1))
     member.channels[0].peer.is_muted = True
     member.target.done.set()
-    await eventually(lambda: not agent.runner.attempts)
+    await eventually(lambda: not worker.runner.attempts)
     member.channels[0].close()
     finished = await member.live.wait_for_run(run, RunState.SUCCEEDED)
     log = await member.api.logs.read(run.run_id)
     assert log.output.startswith(b"0123456789") and log.output.endswith(b"789 end")
     assert log.cut_bytes == max(size + 4 - HEAD_BYTES_MAX - TAIL_BYTES_MAX, 0)
-    assert (finished.attempt, len(member.target.assignments), agent.runner.session) == (1, 1, 1)
+    assert (finished.attempt, len(member.target.assignments), worker.runner.session) == (1, 1, 1)
 
 
 async def test_shutdown_ends_the_session_and_requeues_the_run(member: Member) -> None:
-    agent, task = await member.start_worker()
+    worker, task = await member.start_worker()
     run = await member.start_run()
-    agent.stop()
+    worker.stop()
     await task
     await member.live.wait_for_run(run, RunState.QUEUED)
     assert member.api.cluster.worker_gateway("w1") is None

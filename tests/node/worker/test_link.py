@@ -11,8 +11,6 @@ from typing import Any
 import pytest
 
 from chaos.sim.hosts.host import SimulatedClock
-from node.agent.agent import Agent
-from node.agent.session import RemoteLog
 from node.base.config import NodeConfig
 from node.base.worker_protocol import ChannelClosed, Members, Pending, decode_gateway_frame, encode_frame
 from node.gateway.gateway import SILENCE_S
@@ -20,6 +18,8 @@ from node.gateway.requests import IN_FLIGHT_MAX
 from node.runner.reporter import Reporter
 from node.runner.runner import FLUSH_REPORTS_S
 from node.service.tokens import TokenRequest
+from node.worker.session import RemoteLog
+from node.worker.worker import Worker
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Lane
 from statemachine.protocol.codec import decode_command, encode_command
@@ -49,7 +49,7 @@ class Scenario:
         self.cluster.run(2)
 
     async def _start(self) -> None:
-        self.agent = Agent(
+        self.worker = Worker(
             config=NodeConfig(node="w1", http="", raft=""),
             addresses=["n1:80"],
             connect=self._connect,
@@ -58,7 +58,7 @@ class Scenario:
             random=lambda: 0.5,
             version="0",
         )
-        self._tasks.append(asyncio.create_task(self.agent.run()))
+        self._tasks.append(asyncio.create_task(self.worker.run()))
 
     async def _connect(self, address: str) -> QueueChannel:
         self.handshakes += 1
@@ -80,10 +80,10 @@ class Scenario:
 
     def report(self) -> asyncio.Task[Any]:
         command = encode_command(Withdraw(now_ms=self.cluster.now_ms, run_id="gone", token=1, reason=None))
-        return self.spawn(RemoteLog(self.agent.link).propose(command, timeout_s=5))
+        return self.spawn(RemoteLog(self.worker.link).propose(command, timeout_s=5))
 
     def end_session(self) -> None:
-        self.agent.runner.on_session_ended(1)
+        self.worker.runner.on_session_ended(1)
 
     def queue_commands(self, queue_s: float) -> None:
         """Make the worker's commands wait on n1 while the log applies others."""
@@ -105,7 +105,7 @@ class Scenario:
     def assert_never_fenced(self, seconds: int) -> None:
         for _ in range(seconds * 10):
             self.cluster.run(0.1)
-            assert (self.agent.runner.session, self.agent.not_ready()) == (1, None)
+            assert (self.worker.runner.session, self.worker.not_ready()) == (1, None)
 
 
 @pytest.fixture
@@ -117,10 +117,10 @@ def scenario(tmp_path: Path) -> Iterator[Scenario]:
 
 def test_worker_leaves_one_silent_member_after_another_without_being_fenced(scenario: Scenario) -> None:
     for _ in range(3):
-        member = scenario.agent.link.member
+        member = scenario.worker.link.member
         scenario.channels[-1].is_muted = True
         scenario.assert_never_fenced(4)
-        assert scenario.agent.link.member not in (None, member)
+        assert scenario.worker.link.member not in (None, member)
 
 
 @pytest.mark.parametrize(("logs", "size"), [(300, 30_000), (20, 500_000), (20_000, 1)])
@@ -129,9 +129,9 @@ def test_renewals_do_not_wait_behind_output_that_the_member_reads_slowly(
 ) -> None:
     async def write_logs() -> None:
         for number in range(logs):
-            log = scenario.agent.link.output.open(f"run-{number}", 1)
+            log = scenario.worker.link.output.open(f"run-{number}", 1)
             log.write(bytes(size))
-            scenario.agent.link.output.close(log)
+            scenario.worker.link.output.close(log)
 
     scenario.channels[-1].peer.read_s = 0.2
     scenario.unreachable |= {"n2:80", "n3:80"}
@@ -151,8 +151,8 @@ def test_worker_ignores_the_clock_of_a_member_that_has_just_started(scenario: Sc
     scenario.unreachable.add("n2:80")
     for _ in range(400):
         cluster.run(0.05)
-        assert scenario.agent.link._clock.wall_ms() - cluster.now_ms < 2000
-    assert (scenario.agent.link.member, scenario.agent.not_ready()) == ("n1", None)
+        assert scenario.worker.link._clock.wall_ms() - cluster.now_ms < 2000
+    assert (scenario.worker.link.member, scenario.worker.not_ready()) == ("n1", None)
 
 
 def test_worker_opens_no_other_connection_while_its_member_is_only_slow(scenario: Scenario) -> None:
@@ -209,7 +209,7 @@ def test_further_workers_stay_on_a_backlogged_member(
     scenario.channels[0].peer.backlog_s = backlog_s
     scenario.cluster.run(backlog_s + 10)
     assert len(scenario.channels) == 1
-    assert scenario.agent.not_ready() is None
+    assert scenario.worker.not_ready() is None
 
 
 @pytest.mark.parametrize("queue_s", [6, SILENCE_S + 5, 40])
@@ -220,7 +220,7 @@ def test_commands_that_wait_in_a_long_queue_are_proposed_once(scenario: Scenario
     scenario.cluster.run(queue_s + 8)
     assert scenario.proposed == {Withdraw: 1, OpenSession: 1}
     assert isinstance(report.result(), bytes)
-    assert (scenario.agent.runner.session, scenario.agent.not_ready(), len(scenario.channels)) == (2, None, 1)
+    assert (scenario.worker.runner.session, scenario.worker.not_ready(), len(scenario.channels)) == (2, None, 1)
 
 
 def test_command_does_not_wait_for_the_end_of_an_outage(scenario: Scenario) -> None:
@@ -268,7 +268,7 @@ def test_workers_of_a_large_cluster_back_off_from_slow_members(
     assert (scenario.handshakes - 1) // (1 if is_connected else 2) in searches
     scenario.handshake_s = 0
     scenario.cluster.run(15)
-    assert scenario.agent.not_ready() is None
+    assert scenario.worker.not_ready() is None
 
 
 def test_worker_learns_the_size_of_the_cluster(scenario: Scenario) -> None:
@@ -281,7 +281,7 @@ def test_slow_request_to_start_does_not_move_the_worker(scenario: Scenario, offs
     scenario.queue_commands(4)
     scenario.cluster.run(offset_s)
     start = Start(now_ms=scenario.cluster.now_ms, run_id="gone", token=1, started_ms=1, intent=True)
-    scenario.spawn(RemoteLog(scenario.agent.link).propose(encode_command(start), lane=Lane.URGENT))
+    scenario.spawn(RemoteLog(scenario.worker.link).propose(encode_command(start), lane=Lane.URGENT))
     scenario.cluster.run(6)
     assert (scenario.proposed, scenario.handshakes) == ({Start: 1}, 1)
 
@@ -290,7 +290,7 @@ def test_refused_report_backs_off_until_it_is_flushed(scenario: Scenario, monkey
     async def report() -> None:
         reporter.report(Withdraw(now_ms=1, run_id="gone", token=1, reason=None), lambda *_: None)
 
-    reporter = Reporter(RemoteLog(scenario.agent.link), timeout_s=5)
+    reporter = Reporter(RemoteLog(scenario.worker.link), timeout_s=5)
     with monkeypatch.context() as patch:
         patch.setitem(IN_FLIGHT_MAX, "report", 0)
         scenario.spawn(report())
@@ -304,7 +304,7 @@ def test_committed_reports_keep_a_worker_from_moving(scenario: Scenario, monkeyp
     for _ in range(12):
         scenario.report()
         scenario.cluster.run(0.5)
-    assert (scenario.agent.runner.session, scenario.handshakes) == (1, 1)
+    assert (scenario.worker.runner.session, scenario.handshakes) == (1, 1)
 
 
 @pytest.mark.parametrize(("latency_s", "moves"), [(0.0, True), (0.8, False)])
@@ -317,9 +317,9 @@ def test_worker_of_a_large_cluster_moves_at_once_only_if_its_member_was_fast(
     scenario.cluster.run(6)
     first.is_muted = True
     scenario.cluster.run(5)
-    assert (scenario.agent.link.member == "n2") == moves
+    assert (scenario.worker.link.member == "n2") == moves
     scenario.cluster.run(35)
-    assert scenario.agent.not_ready() is None
+    assert scenario.worker.not_ready() is None
 
 
 def test_member_that_was_paused_does_not_disconnect_its_workers(

@@ -8,10 +8,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor
-from node.agent.claims import Claims
-from node.agent.clock import MemberClock
-from node.agent.link import Connect, Link
-from node.agent.session import RemoteLog, WorkerSessionClient
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import run_with_cleanup, supervise
@@ -20,6 +16,10 @@ from node.runner.orphans import Reaper
 from node.runner.runner import Runner
 from node.runner.timers import ClaimKey
 from node.telemetry.metrics import AttemptMetrics
+from node.worker.claims import Claims
+from node.worker.clock import MemberClock
+from node.worker.link import Connect, Link
+from node.worker.session import RemoteLog, WorkerSessionClient
 from statemachine.dispatch.dispatcher import claim_event
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 
-class Agent:
+class Worker:
     """All parts of a worker except its transport. `addresses`, `connect` and `address_of` are those of `Link`.
 
     Of `config`, the addresses, keys and authentication settings are not used. The caller closes the executors.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.agent.claims import Claims
 from node.base.worker_protocol import Assigned, Update
 from node.runner.target_secrets import SecretMissing
+from node.worker.claims import Claims
 from statemachine.model.records import Run, RunKind, RunState
 from tests.support.node.runner import claimed
 
