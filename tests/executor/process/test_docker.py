@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
-from executor.process.container import ContainerRunner
+from executor.process.container import ContainerDriver
 from executor.process.docker import DockerClient, DockerError, DockerUnavailable, chosen_version, split_image
 from executor.supervisor.attempt import CANCELLED, Attempt
 from executor.supervisor.lease import boot_time_s
@@ -175,10 +175,10 @@ async def test_stop_before_the_start_response_keeps_the_grace_period(engine: Fak
         return web.json_response({"StatusCode": 0})
 
     engine.handlers |= {"/start": start, "/stop": stop, "/wait": wait}
-    runner = ContainerRunner(DockerClient(engine.path), owner(tmp_path))
-    supervised = Attempt(Start(attempt("true"), "team"), runner, boot_time_s)
+    driver = ContainerDriver(DockerClient(engine.path), owner(tmp_path))
+    supervised = Attempt(Start(attempt("true"), "team"), driver, boot_time_s)
     await asyncio.wait([supervised.task])
-    await runner.close()
+    await driver.close()
     assert stopped.is_set()
     assert supervised.outcome.kind == OutcomeKind.CANCELLED
 

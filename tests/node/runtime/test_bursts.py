@@ -15,7 +15,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.masking import SecretValue
 from executor.registry import REGISTRY
 from node.base.clock import rfc3339
-from node.runner import assignment, prefetch, worker
+from node.runner import assignment, prefetch, runner
 from node.runner.assignment import MemberCallbacks
 from node.runner.backlog import Slots
 from node.service.secrets import SecretRequest
@@ -68,7 +68,7 @@ def cluster(
     monkeypatch.setattr(Target, "run", succeed)
     monkeypatch.setattr(Target, "prepare", prepare, raising=False)
     monkeypatch.setattr(Target, "warm_up", lambda _, *arguments: warm_ups.append(arguments), raising=False)
-    monkeypatch.setattr(worker, "BURST_STARTS", 2)
+    monkeypatch.setattr(runner, "BURST_STARTS", 2)
     monkeypatch.setitem(REGISTRY, "http", REGISTRY["http"]._replace(slots_max=1))
     with closing(MemoryCluster(tmp_path)) as started:
         started.run(2)
@@ -99,7 +99,7 @@ def test_results_are_held_until_the_burst_has_been_sent(cluster: MemoryCluster) 
 
 
 def test_results_are_held_for_a_limited_time(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(worker, "BURST_HOLD_MS", 2000)
+    monkeypatch.setattr(runner, "BURST_HOLD_MS", 2000)
     create(cluster, 60)  # 4 s of calls for each node
     run_until(cluster, DUE_S + 1.85)
     assert len(cluster.attempts) == 30 and succeeded(cluster) == 0
