@@ -530,12 +530,25 @@ class Fault:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Outage:
-    """A period in which a node was down or suspended (SIGSTOP). `until_s` is infinite if it never came back."""
+class Window:
+    """A period in which the harness observed a fault on a node. `until_s` is infinite if it never ended."""
 
     node: str
     from_s: float
     until_s: float
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClockError(Window):
+    """A period in which a node's wall clock was `offset_s` ahead of true time."""
+
+    offset_s: float
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Outage(Window):
+    """A period in which a node was down or suspended (SIGSTOP)."""
+
     kind: Literal["down", "paused"]
     process: Literal["both", "node", "log"] = "both"
     """The process that was suspended."""
@@ -663,6 +676,12 @@ class History:
     preemptive_pauses: bool = False
     """True if a node can be suspended between a check and the next step, as a real process can."""
     metadata: Metadata | None = None
+    clock_errors: Sequence[ClockError] = field(default=())
+
+    @property
+    def observation_lag_s(self) -> float:
+        """The most by which the harness records an event late. The simulator records it at once."""
+        return OBSERVATION_LAG_S if self.metadata and self.metadata.harness == "live" else 0.0
 
     def wall_ms(self, at_s: float) -> int:
         """Convert a time on the test clock to true Unix milliseconds."""

@@ -24,6 +24,7 @@ EVENTS: Mapping[str, tuple[type, ...]] = {
     "faults": (h.Fault,),
     "states": (h.FinalState,),
     "outages": (h.Outage,),
+    "clock_errors": (h.ClockError,),
     "leaders": (h.LeaderObserved,),
     "samples": (h.Sample,),
     "notifications": (h.Notification,),

@@ -29,6 +29,7 @@ from chaos.live.node import Exit, LiveNode
 from chaos.live.plan import CLOCK_KINDS, SYNC_KINDS, FaultFailed, LivePlan
 from chaos.live.services import S3, S3_ENVIRONMENT, Services
 from chaos.recording.archived import missing_files
+from chaos.recording.clocks import ClockLog
 from chaos.recording.replica_log import Replica, SharedLog
 from chaos.workload.jobs import PINNED_TAGS
 from chaos.workload.requests import NodeUnreachable
@@ -87,6 +88,7 @@ class LiveCluster:
         """The SDK's workers. They reach the members as the clients do, so partitions do not cut them off."""
         self.replicas: dict[str, Replica] = {}
         self.disks: dict[str, SmallDisk] = {}
+        self.clocks = ClockLog()
         self.clock_offsets: dict[str, float] = {}
         self.services = Services()
         self.shared = SharedLog()
@@ -300,6 +302,7 @@ class LiveCluster:
     def set_clock(self, name: str, offset_s: float) -> None:
         """Set the wall clock offset of both processes of a node. It takes effect within a second."""
         write_offset(self._clock_file(name), offset_s)
+        self.clocks.observe(self.now(), name, {offset_s})
         self.clock_offsets.pop(name, None)
         if offset_s:
             self.clock_offsets[name] = offset_s

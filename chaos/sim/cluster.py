@@ -16,6 +16,7 @@ from chaos.checkers.single_faults import is_clear
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
 from chaos.recording.archived import with_archived_args
+from chaos.recording.clocks import ClockLog
 from chaos.recording.replica_state import Backlog, final_state
 from chaos.sim.environment.network import NO_PROCESS
 from chaos.sim.environment.virtual_loop import Process, VirtualLoop
@@ -101,6 +102,7 @@ class SimulatedCluster:
         self._errors_before = error_counts.copy()
         self._leaders: dict[int, str] = {}
         self._leader_changes: list[LeaderObserved] = []
+        self._clocks = ClockLog()
         self._backlog = Backlog()
         self._callbacks = 0
         self._leader_agreed_s: float | None = None
@@ -285,7 +287,7 @@ class SimulatedCluster:
             node.repair()
 
     def _monitor(self) -> None:
-        """Poll all nodes for leadership, recovery and busy loops."""
+        """Poll all nodes for leadership, recovery, wrong clocks and busy loops."""
         if self.loop.callbacks - self._callbacks > BUSY_LOOP_CALLBACKS:
             raise BusyLoop(f"{self.loop.busiest()} is in a busy loop at {self.loop.time():.3f}")
         self._callbacks = self.loop.callbacks
@@ -295,6 +297,8 @@ class SimulatedCluster:
                 self._errors.append(f"two leaders in term {status.term}")
         self._observe_leader(statuses)
         self._observe_recovery(statuses)
+        for host in self._hosts():  # A clock may have changed at any time since the last poll.
+            self._clocks.observe(self.loop.time() - LEADER_POLL_S, host.name, host.clock.offsets_s())
         self.loop.call_later(LEADER_POLL_S, self._monitor, context=NO_PROCESS)
 
     def _observe_leader(self, statuses: Sequence[LogStatus]) -> None:
@@ -385,6 +389,7 @@ class SimulatedCluster:
                 *self._contained_errors(),
             ],
             outages=self.world.outages.all(),
+            clock_errors=self._clocks.errors,
             leaders=self._leader_changes,
             notifications=list(self.world.receiver.notifications),
             health_reports=self.observer.reports,

@@ -50,6 +50,11 @@ class SimulatedClock:
         strobe_s = self.strobe_s if self.strobe_s and int(self._loop.now_s / STROBE_S) % 2 else 0.0
         return self._epoch_ms + int((now_s + self.offset_s + self.step_s + strobe_s) * 1000)
 
+    def offsets_s(self) -> set[float]:
+        """Return the offsets from true time between which the wall clock alternates."""
+        offset_s = self.offset_s + self.step_s - (0.0 if self.frozen_s is None else self._loop.now_s - self.frozen_s)
+        return {offset_s, offset_s + self.strobe_s}
+
     def command_ms(self) -> int:
         """Return the timestamp for an injected command. A real node would correct a clock that is ahead."""
         return min(self.wall_ms(), self._epoch_ms + int(self._loop.now_s * 1000))

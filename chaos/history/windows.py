@@ -1,0 +1,80 @@
+"""What a fault can excuse: on which node, for how long, and by how much. Times are on the test clock."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from math import inf
+from typing import TypeVar
+
+from chaos.history.allowances import MEASUREMENT, Allowance
+from chaos.history.events import History, TargetCall, Window
+
+_CLOCKS = "runbooks/clocks.md#small-errors"
+TRUSTED_S = Allowance(2.0, _CLOCKS, "within 2 s of the cluster time")
+FOLLOWED_S = Allowance(4.0, _CLOCKS, "agree within 4 s")
+"""The largest error with which a member's clock still agrees with correct ones, and so can move the cluster time."""
+CLOCK_MEMORY_S = Allowance(30.0, _CLOCKS, "for up to 30 s")
+"""The leader keeps a member's readings for 12 s, and the other nodes keep the leader's for as long."""
+KILL_NOTICE_S = Allowance(0.1, MEASUREMENT, "a killed call within 0.1 s")
+_SUSPENSION = "concepts/how-it-works.md#node-failure"
+RESUME_KILL_S = Allowance(1.0, _SUSPENSION, "within a second of resuming")
+RESUME_START_S = Allowance(0.5, _SUSPENSION, "a call that it was about to send")
+EARLY_S = Allowance(0.1, MEASUREMENT, "a suspension within 0.1 s")
+
+_W = TypeVar("_W", bound=Window)
+
+
+def during(windows: Iterable[_W], from_s: float, until_s: float, node: str | None = None) -> list[_W]:
+    """Return the windows that overlap a closed period, on one node or on any."""
+    return [one for one in windows if one.from_s <= until_s and from_s <= one.until_s and node in (None, one.node)]
+
+
+def has_fault(history: History, from_s: float, until_s: float) -> bool:
+    """Return whether a fault was injected or in force, or a node was down or suspended, during a period."""
+    faults = (Window(node=one.node or "", from_s=one.at_s, until_s=one.until_s or one.at_s) for one in history.faults)
+    return from_s <= history.healed_s and bool(during([*faults, *history.outages], from_s, until_s))
+
+
+def clock_range_s(history: History, from_s: float, until_s: float, node: str | None = None) -> tuple[float, float]:
+    """Return the lowest and highest offset from true time that one node, or any, may have acted on during a period."""
+    errors = during(history.clock_errors, from_s - CLOCK_MEMORY_S, until_s)
+    members_s = (one.offset_s for one in errors if one.node not in history.workers)
+    cluster_s = [0.0, *(offset_s for offset_s in members_s if abs(offset_s) <= FOLLOWED_S)]
+    own_s = [0.0, *(one.offset_s for one in errors if node in (None, one.node))]
+    if max(max(own_s) - min(cluster_s), max(cluster_s) - min(own_s)) > TRUSTED_S:
+        own_s += cluster_s
+    return max(min(own_s), min(cluster_s) - TRUSTED_S), min(max(own_s), max(cluster_s) + TRUSTED_S)
+
+
+def clock_spread_s(history: History, from_s: float, until_s: float) -> float:
+    """Return the most by which two readings of the time, on any nodes, may have disagreed during a period."""
+    low_s, high_s = clock_range_s(history, from_s, until_s)
+    return min(high_s - low_s, FOLLOWED_S + TRUSTED_S)
+
+
+def stop_deadline_s(history: History, call: TargetCall, at_s: float) -> float:
+    """Return the time by which a target must see the end of a call that had to be stopped at `at_s`.
+
+    A suspended node stops it on resuming. The result is infinite if the node died first, because nobody can recall its
+    request; checkers/locks.py limits that case. A command's supervisor needs no node.
+    """
+    deadline_s = at_s + KILL_NOTICE_S
+    outages = [] if call.supervised else during(history.outages, call.at_s - RESUME_START_S, inf, call.node)
+    for outage in sorted(outages, key=lambda one: one.from_s):
+        if outage.kind == "down":
+            if call.at_s <= outage.until_s and outage.from_s <= deadline_s + history.observation_lag_s:
+                return inf
+        elif outage.process != "log" and outage.from_s <= deadline_s:
+            deadline_s = max(deadline_s, outage.until_s + RESUME_KILL_S)
+    return deadline_s
+
+
+def is_preempted_start(history: History, call: TargetCall, release_ms: int) -> bool:
+    """Return whether a call may have passed its lease check just before its node was suspended.
+
+    This is possible only if the run was due before the suspension. Such a call does not violate lease safety.
+    """
+    return history.preemptive_pauses and any(
+        outage.kind == "paused" and outage.process != "log" and release_ms <= history.wall_ms(outage.from_s + EARLY_S)
+        for outage in during(history.outages, call.at_s - RESUME_START_S, call.at_s, call.node)
+    )
