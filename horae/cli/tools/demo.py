@@ -18,7 +18,7 @@ from click import ClickException
 from rich.live import Live
 
 from horae.cli.support.options import DURATION
-from horae.cli.tools.demo_jobs import sample_jobs, serve_sink
+from horae.cli.tools.demo_jobs import reserve_port, sample_jobs, serve_sink, serve_with_outages
 from horae.cli.tools.demo_nodes import DemoNodes
 from horae.cli.tools.demo_view import Feed, line, screen
 from horae_sdk import AsyncClient, ClientError, Refused
@@ -41,7 +41,8 @@ def demo(duration: float | None, plain: bool) -> None:
     """Run a local three-node cluster with sample jobs.
 
     The demo prints the dashboard's address and shows runs as they happen. One job is broken, for `horae job explain`.
-    Kill a node to watch a failover. Ctrl-C stops the nodes and deletes their data.
+    The target of another goes down once a minute, and its runs wait and catch up. Kill a node to watch a failover.
+    Ctrl-C stops the nodes and deletes their data.
 
     \b
     Examples:
@@ -75,12 +76,11 @@ class Demo:
             loop.add_signal_handler(signal.SIGHUP, self._stop.set)
         try:
             client = AsyncClient(self._nodes.addresses, token="", timeout_s=CALL_TIMEOUT_S, retry_s=0)
-            async with serve_sink() as sink, client:
+            async with client:
                 self._nodes.start()
                 self._print_nodes()
                 if await self._wait_ready(client):
-                    await self._create_jobs(client, sink)
-                    await self._show(client, duration_s)
+                    await self._run_jobs(client, duration_s)
         finally:
             with contextlib.suppress(OSError):  # The terminal or pipe may be closed.
                 click.echo("stopping the nodes")
@@ -109,8 +109,20 @@ class Demo:
                 return False
         raise ClickException(f"no quorum within {START_TIMEOUT_S:g} s ({reason}):\n{self._nodes.nodes[0].log_tail()}")
 
-    async def _create_jobs(self, client: AsyncClient, sink: str) -> None:
-        for request in sample_jobs(sink):
+    async def _run_jobs(self, client: AsyncClient, duration_s: float | None) -> None:
+        with reserve_port() as steady_port, reserve_port() as outage_port:
+            outages = asyncio.create_task(serve_with_outages(outage_port, self._note))
+            try:
+                async with serve_sink(steady_port):
+                    await self._create_jobs(client, sample_jobs(steady_port, outage_port))
+                    await self._show(client, duration_s)
+            finally:
+                outages.cancel()
+                with contextlib.suppress(asyncio.CancelledError):
+                    await outages
+
+    async def _create_jobs(self, client: AsyncClient, requests: list[dict[str, Any]]) -> None:
+        for request in requests:
             created = await self._create(client, request)
             self._feed.add_job(created["job_id"], request["name"])
             click.echo(f"job {request['name']:<12}  {request['schedule']:<10}  next run {created['next_run_at']}")

@@ -24,7 +24,7 @@ HEADINGS = 8
 SEEN_RUNS_MAX = 2_000
 """Number of runs whose last state is tracked. Older runs have long finished."""
 SHOWN_STATES = frozenset({"running", "retrying", "succeeded", "dead", "skipped", "cancelled"})
-"""States that are displayed. `scheduled`, `queued` and `claimed` are brief or concern future runs."""
+"""States that are always displayed. The others are brief or concern future runs, unless the target is down."""
 
 
 @dataclass
@@ -37,7 +37,9 @@ class Feed:
     """Counts of final states and retries by job name."""
     latest: list[Run] = field(default_factory=list)
     note: str = ""
-    """The latest news about the nodes."""
+    """The latest news about the nodes and targets."""
+    waiting: dict[str, str] = field(default_factory=dict)
+    """Job names by the IDs of the runs that wait for their target."""
     _seen: dict[str, tuple[str, int]] = field(default_factory=dict)
 
     def add_job(self, job_id: str, name: str) -> None:
@@ -46,7 +48,8 @@ class Feed:
 
     def record(self, runs: Iterable[Run]) -> list[Run]:
         """Record polled runs and return those that are new or changed, oldest first."""
-        changed = [run for run in runs if run["state"] in SHOWN_STATES and self._has_changed(run)]
+        shown = (run for run in runs if run["state"] in SHOWN_STATES or _waits_for_target(run))
+        changed = [run for run in shown if self._has_changed(run)]
         changed.sort(key=lambda run: (run["due_at"], run["run_id"]))
         for run in changed:
             self._count(run)
@@ -55,7 +58,7 @@ class Feed:
         return changed
 
     def _has_changed(self, run: Run) -> bool:
-        now = (run["state"], run["attempt"])
+        now = (run["state"], _retries(run))
         changed = self._seen.pop(run["run_id"], None) != now
         self._seen[run["run_id"]] = now
         while len(self._seen) > SEEN_RUNS_MAX:
@@ -64,14 +67,27 @@ class Feed:
 
     def _count(self, run: Run) -> None:
         counts = self.counts[self.name_of(run)]
-        if run["state"] == "skipped":
+        self.waiting.pop(run["run_id"], None)
+        if _waits_for_target(run):
+            self.waiting[run["run_id"]] = self.name_of(run)
+        elif run["state"] == "skipped":
             counts["skipped"] += run.get("count", 1)
         elif run["finished_at"] is not None and run["state"] in ("succeeded", "dead", "cancelled"):
             counts[run["state"]] += 1
-            counts["retries"] += run["attempt"] - 1
+            counts["retries"] += _retries(run)
 
     def name_of(self, run: Run) -> str:
         return self.names[run["job_id"]]
+
+
+def _waits_for_target(run: Run) -> bool:
+    return run["state"] == "queued" and bool(run["attempts"]) and run["attempts"][-1]["outcome"] == "unreachable"
+
+
+def _retries(run: Run) -> int:
+    """Return the retries that a run has used. A lost node or an unreachable target uses none."""
+    earlier = (item for item in run["attempts"] if item["attempt"] < run["attempt"])
+    return sum(item["outcome"] in ("failed", "timed_out") for item in earlier)
 
 
 def line(feed: Feed, run: Run) -> str:
@@ -85,12 +101,14 @@ def clock_time(instant: str) -> str:
 
 
 def details(run: Run) -> str:
-    """Summarize a run's node, attempt, start delay and error."""
+    """Summarize a run's node, retry, start delay and error."""
+    if _waits_for_target(run):
+        return "waiting for its target"
     parts = []
     if run["node"] is not None:
         parts.append(f"on {run['node']}")
-    if run["attempt"] > 1:
-        parts.append(f"attempt {run['attempt']}")
+    if retries := _retries(run):
+        parts.append(f"retry {retries}")
     sent = (item for item in run["attempts"] if item["outcome"] != "unreachable")
     starts = (unix_ms(item["started_at"]) for item in sent if item["started_at"])
     # A redrive releases the run again, and keeps the earlier attempts.
@@ -149,7 +167,8 @@ def _nodes_table(nodes: Sequence[NodeProcess], cluster: Mapping[str, Any] | None
 
 def _jobs_table(feed: Feed) -> RenderableType:
     columns = ("succeeded", "retries", "skipped", "dead")
-    grid = _grid("JOB", *(column.upper() for column in columns))
+    grid = _grid("JOB", *(column.upper() for column in columns), "WAITING")
+    waiting = Counter(feed.waiting.values())
     for name, counts in feed.counts.items():
-        grid.add_row(name, *(str(counts[column]) for column in columns))
+        grid.add_row(name, *(str(counts[column]) for column in columns), str(waiting[name]))
     return grid

@@ -117,3 +117,18 @@ def test_demo_stops_on_ctrl_c_or_hangup(tmp_path: Path, number: int) -> None:
         assert demo.wait(10) == 0
     assert "stopping the nodes" in rest
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.long(repeat=True)
+def test_the_demo_shows_a_target_that_goes_down_and_catches_up() -> None:
+    waited, succeeded = set[str](), set[str]()
+    with subprocess.Popen([*HORAE, "demo", "--duration", "60"], stdout=subprocess.PIPE, text=True) as demo:
+        assert demo.stdout is not None
+        for line in demo.stdout:
+            if found := re.match(r"(\S+)  outage +(queued|succeeded)", line):
+                (waited if found[2] == "queued" else succeeded).add(found[1])
+            if len(waited) > 1 and waited <= succeeded:
+                break
+        demo.terminate()
+        demo.communicate(timeout=READY_S)
+    assert len(waited) > 1 and waited <= succeeded

@@ -8,16 +8,21 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+import msgspec
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from rich.console import Console
 
 from horae.cli.run.listing import _run_row
-from horae.cli.tools.demo_jobs import sample_jobs, sink_application
+from horae.cli.tools.demo_jobs import reserve_port, sample_jobs, serve_sink, sink_application
 from horae.cli.tools.demo_view import LATEST_RUNS_MAX, SEEN_RUNS_MAX, Feed, details, line, screen
+from httpapi.formats import render
 from node.base.clock import unix_ms
 from node.launcher.process import NodePlace, NodeProcess
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.records import Run, RunState
 from tests.support.httpapi.backend import open_backend
+from tests.support.node.fixtures import LiveNode
 
 
 def run_of(number: int = 1, **changes: Any) -> dict[str, Any]:
@@ -55,6 +60,7 @@ def test_run_is_reported_once_per_state_change(feed: Feed) -> None:
     assert feed.record([run_of(2, state="claimed"), waiting]) == [waiting]
     assert feed.record([waiting]) == []
     done = run_of(attempt=2)
+    done["attempts"][0]["outcome"] = "failed"
     assert feed.record([done]) == [done]
     assert feed.latest == [done]
     assert feed.counts["hello"] == {"succeeded": 1, "retries": 1}
@@ -76,7 +82,7 @@ def test_line_shows_time_job_state_and_details(feed: Feed) -> None:
     assert line(feed, run_of(2)) == "01:00:02  hello         succeeded  on n2, +7 ms"
     failed = run_of(state="retrying", attempt=2)
     failed["attempts"][0] |= {"outcome": "failed", "detail": "status 500"}
-    assert details(failed) == "on n2, attempt 2, +7 ms, status 500"
+    assert details(failed) == "on n2, retry 1, +7 ms, status 500"
     assert details(run_of(state="skipped", node=None, attempts=[], reason="overlap: r1")) == "overlap: r1"
 
 
@@ -124,7 +130,7 @@ def test_the_screen_fits_into_the_terminal(feed: Feed, height: int) -> None:
 
 
 async def test_the_sample_jobs_are_accepted_and_are_of_several_kinds() -> None:
-    requests = sample_jobs("http://127.0.0.1:9")
+    requests = sample_jobs(9, 10)
     with open_backend() as backend:
         for request in requests:
             job_id = await backend.create_job(**request)
@@ -132,6 +138,25 @@ async def test_the_sample_jobs_are_accepted_and_are_of_several_kinds() -> None:
                 assert view.next_run_ms(job_id) is not None
     assert {request["target"]["type"] for request in requests} == {"http", "noop"}
     assert any(request["schedule"] == "@every 2s" for request in requests)
+
+
+@pytest.mark.slow
+async def test_run_of_the_outage_job_is_shown_waiting_and_uses_no_retry(live: LiveNode, feed: Feed) -> None:
+    def waiting() -> Run | None:
+        with live.read_view() as view:
+            found = view.run(run.run_id)
+        return found if found is not None and found.waits_for_destination else None
+
+    with reserve_port() as port:
+        [request] = (request for request in sample_jobs(9, port) if request["name"] == "outage")
+        job = await live.service.jobs.create(msgspec.convert(request, JobRequest))
+        feed.add_job(job.job_id, "outage")
+        run = await live.service.jobs.run_now(job.job_id)
+        [shown] = feed.record([render.run(await live.wait_until(waiting), "outage")])
+        assert (details(shown), feed.waiting) == ("waiting for its target", {run.run_id: "outage"})
+        async with serve_sink(port):
+            feed.record([render.run(await live.wait_for_run(run, RunState.SUCCEEDED), "outage")])
+    assert (feed.counts["outage"], feed.waiting) == ({"succeeded": 1, "retries": 0}, {})
 
 
 async def test_flaky_endpoint_fails_intermittently() -> None:
