@@ -1,4 +1,4 @@
-"""A stateless worker: the runner of a member, fed by a link to the cluster instead of a replica."""
+"""A stateless worker: a runner that is fed by a link to the cluster instead of a replica."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The worker's adaptive limit against a real gRPC server. The clock advances only between rounds of calls."""
+"""The runner's adaptive limit against a real gRPC server. The clock advances only between rounds of calls."""
 
 import asyncio
 from dataclasses import replace

@@ -1,7 +1,7 @@
 """The real service and state machine in the test's process, for tests of the HTTP API and its clients.
 
 The node's runtime is not started, so nothing happens in the background. Tests move runs with the commands that a
-scheduler and a worker would propose, and the wall clock only moves when a test moves it.
+scheduler and a runner would propose, and the wall clock only moves when a test moves it.
 """
 
 from __future__ import annotations
@@ -402,7 +402,7 @@ def open_backend() -> Iterator[Backend]:
     with (
         TemporaryDirectory(ignore_cleanup_errors=True) as directory,
         closing(scratch_environment(Path(directory) / "db")) as environment,
-        # No worker runs, so waiting for one to confirm a change would only slow the tests down.
+        # There is no runner, so waiting for one to confirm a change would only slow the tests down.
         patch.object(job_service, "EFFECTIVE_TIMEOUT_S", 0),
         patch.object(run_service, "CANCELLED_WITHIN_S", 0),
     ):

@@ -1,4 +1,4 @@
-"""Claims, attempts and fakes for testing the worker."""
+"""Claims, attempts and fakes for testing the runner."""
 
 from __future__ import annotations
 
