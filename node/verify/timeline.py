@@ -12,7 +12,8 @@ from itertools import accumulate, pairwise, zip_longest
 from typing import Literal, NamedTuple
 
 from node.archive.scan import retention_class
-from node.cron.schedule import InvalidSchedule, Schedule, stable_jitter_ms
+from node.archive.selection import TickEntry
+from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule, stable_jitter_ms
 from node.policy.plans import make_plan, spec_of
 from node.policy.validation import has_same_ticks
 from statemachine.history.retention import RetentionRule, retention_of
@@ -20,6 +21,7 @@ from statemachine.model.history_files import DAY_MS
 from statemachine.model.limits import BURST_AHEAD_MAX_MS, CLOCK_SKEW_MAX_MS, REPAIR_UNFIRED_AFTER_MS, TIME_MS_MAX
 from statemachine.model.records import FINAL_STATES, Job
 from statemachine.queries.read_view import ReadView
+from statemachine.queries.tick_index import TickIndex
 from statemachine.runs.misdated import last_stamp_ms
 from statemachine.store.expired_ticks import UNTRACKED, Span, files_scope, team_scope
 
@@ -127,6 +129,23 @@ class Timeline:
         """Yield the number of ticks between two times, inclusive, for each period."""
         for period in self.periods:
             yield period.ticks.count_between(max(period.after_ms, first_ms - 1), min(period.until_ms, last_ms))
+
+
+def is_idle(index: TickIndex, job: Job, first_ms: int, last_ms: int) -> bool:
+    """Return whether a job was never changed, and has no tick and no record in LMDB between two times, inclusive.
+
+    Such a job needs no Timeline, which costs far more. A large table has millions, such as reminders for later days.
+    """
+    if job.version > 1 or job.deleted_ms is not None:
+        return False
+    try:
+        tick_ms = compile_schedule(spec_of(job), job.job_id).next(first_ms - 1)
+    except InvalidSchedule:
+        return False
+    if tick_ms is not None and tick_ms <= last_ms:
+        return False
+    latest = next(index.records_until(job.job_id, last_ms), None)
+    return latest is None or (latest.due_ms if latest.run is None else TickEntry.of(latest.run).last_ms) < first_ms
 
 
 def _stops(view: ReadView, versions: Sequence[Job], untracked_until_ms: int) -> Iterator[Cover]:

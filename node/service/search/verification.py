@@ -25,7 +25,7 @@ from node.service.core.paging import in_turns, invalid_cursor
 from node.service.core.reads import stored_job
 from node.service.search.history import RunHistory
 from node.verify.reconcile import Reconciliation, Tally
-from node.verify.timeline import AHEAD_MS, Timeline
+from node.verify.timeline import AHEAD_MS, Timeline, is_idle
 from statemachine.model.history_files import DAY_MS, HistoryFile
 from statemachine.model.limits import JOB_ID_LENGTH_MAX, TIME_MS_MAX
 from statemachine.model.records import Job
@@ -93,14 +93,18 @@ class Verification(BaseService):
             async with self._reads.scan_at(index) as (view, read):
                 total = 1 if job_id else view.counters().jobs if team is None else view.team_use(team).jobs
                 ids = view.tick_index().job_ids(team, at.after_id) if job_id is None else iter([job_id])
-                timelines, last_id, has_more = await self._next_jobs(view, ids, team, at)
+                timelines, idle_ids, last_id, has_more = await self._next_jobs(view, ids, team, at)
                 files = await _files(view, at.at_ms, at.to_ms - 1)
-                last_ms = await _page_end_ms(timelines, files, at.at_ms, at.to_ms - 1)
+                last_ms = await _page_end_ms(timelines, files if timelines or idle_ids else [], at.at_ms, at.to_ms - 1)
                 entries = await _stored(view, timelines, at.at_ms, last_ms)
+            entries |= {idle_id: [] for idle_id in idle_ids}
             await self._add_archived(entries, files, at.at_ms, last_ms)
             async for timeline in in_turns(timelines):
                 await self._reconcile(timeline, entries.pop(timeline.job.job_id), at, last_ms, tally)
-        live, is_whole = sum(one.job.deleted_ms is None for one in timelines), last_ms == at.to_ms - 1
+            for idle_id in filter(entries.get, idle_ids):  # It has an archived record, although nothing was due.
+                if (found := await self._read_job(idle_id, at.at_ms, last_ms)) is not None:
+                    await self._reconcile(*found, at, last_ms, tally)
+        live, is_whole = len(idle_ids) + sum(one.job.deleted_ms is None for one in timelines), last_ms == at.to_ms - 1
         done = at.live_done + live * (last_ms + 1 - at.from_ms) / max(at.to_ms - at.from_ms, 1)
         following: _Position | None = replace(at, at_ms=last_ms + 1, last_id=last_id)
         if is_whole:
@@ -109,7 +113,7 @@ class Verification(BaseService):
         body = VerificationResponse(
             from_at=rfc3339(at.from_ms),
             to_at=rfc3339(at.to_ms),
-            jobs=len(timelines) if is_whole else 0,
+            jobs=len(timelines) + len(idle_ids) if is_whole else 0,
             due=tally.due,
             results=tally.results(),
             ran=tally.counts["ran"].total(),
@@ -140,21 +144,28 @@ class Verification(BaseService):
 
     async def _next_jobs(
         self, view: ReadView, ids: Iterator[str], team: str | None, at: _Position
-    ) -> tuple[list[Timeline], str, bool]:
-        """Return the jobs of the page, the last id read, and whether more ids follow."""
+    ) -> tuple[list[Timeline], list[str], str, bool]:
+        """Return the page's timelines, the ids of its idle jobs, the last id read, and whether more ids follow."""
         timelines: list[Timeline] = []
-        last_id, cost = at.after_id, 0
+        idle_ids: list[str] = []
+        last_id, cost, index = at.after_id, 0, view.tick_index()
         async for scanned, job_id in in_turns(enumerate(ids)):
             is_full = cost >= PAGE_TICKS_MAX if at.last_id is None else job_id > at.last_id
             if is_full or (at.last_id is None and scanned == PAGE_SCAN_MAX):
-                return timelines, last_id, True
-            if scanned > 2 * PAGE_SCAN_MAX or len(timelines) * VERSION_TICKS > 2 * PAGE_TICKS_MAX + VERSION_TICKS:
+                return timelines, idle_ids, last_id, True
+            jobs = len(timelines) + len(idle_ids)
+            if scanned > 2 * PAGE_SCAN_MAX or jobs * VERSION_TICKS > 2 * PAGE_TICKS_MAX + VERSION_TICKS:
                 raise invalid_cursor()  # No page has named so many jobs.
             last_id, job = job_id, stored_job(view, job_id)
-            if team in (None, job.team) and (job.deleted_ms or TIME_MS_MAX) + AHEAD_MS >= at.from_ms:
+            if team not in (None, job.team) or (job.deleted_ms or TIME_MS_MAX) + AHEAD_MS < at.from_ms:
+                continue
+            if is_idle(index, job, at.at_ms, at.to_ms - 1):
+                idle_ids.append(job_id)
+                cost += VERSION_TICKS
+            else:
                 timelines.append(timeline := await self._timeline(view, job))
                 cost += VERSION_TICKS * len(timeline.versions) + await _ticks([timeline], at.at_ms, at.to_ms - 1)
-        return timelines, last_id, False
+        return timelines, idle_ids, last_id, False
 
     async def _timeline(self, view: ReadView, job: Job) -> Timeline:
         timeline = Timeline(view, job, self._history.retention(view, job), self._clock.wall_ms())
@@ -164,7 +175,8 @@ class Verification(BaseService):
     async def _add_archived(self, entries: _Entries, files: list[HistoryFile], first_ms: int, last_ms: int) -> None:
         files = [file for file in files if file.from_ms <= last_ms]
         if files and entries:
-            for job_id, archived in (await self._history.ticks(files, tuple(entries), first_ms, last_ms)).items():
+            job_ids = tuple(sorted(entries))
+            for job_id, archived in (await self._history.ticks(files, job_ids, first_ms, last_ms)).items():
                 entries[job_id] += archived
 
     async def _reconcile(
@@ -176,14 +188,20 @@ class Verification(BaseService):
         ranges = [one for one in ranges if one.due_ms >= first_ms or first_ms == at.from_ms]
         whole = min([first_ms, *(one.due_ms for one in ranges)]), max([last_ms, *(one.last_ms for one in ranges)])
         if whole != (first_ms, last_ms):
-            async with self._reads.scan_at(0) as (view, _):
-                if (job := view.job(job_id)) is None:
-                    return  # Retention has just removed the deleted job.
-                timeline, files = await self._timeline(view, job), await _files(view, *whole)
-                found = await _stored(view, [timeline], *whole)
-            await self._add_archived(found, files, *whole)
-            entries = found[job_id]
+            if (found := await self._read_job(job_id, *whole)) is None:
+                return
+            timeline, entries = found
         await _finish(Reconciliation(timeline, first_ms, last_ms, tally).run(entries, whole))
+
+    async def _read_job(self, job_id: str, first_ms: int, last_ms: int) -> tuple[Timeline, list[TickEntry]] | None:
+        """Read one job and its records from a new view. Return None if retention has just removed the deleted job."""
+        async with self._reads.scan_at(0) as (view, _):
+            if (job := view.job(job_id)) is None:
+                return None
+            timeline, files = await self._timeline(view, job), await _files(view, first_ms, last_ms)
+            entries = await _stored(view, [timeline], first_ms, last_ms)
+        await self._add_archived(entries, files, first_ms, last_ms)
+        return timeline, entries[job_id]
 
 
 async def _finish(steps: Iterable[None]) -> None:
@@ -204,7 +222,7 @@ async def _files(view: ReadView, first_ms: int, last_ms: int) -> list[HistoryFil
 async def _page_end_ms(timelines: list[Timeline], files: list[HistoryFile], first_ms: int, last_ms: int) -> int:
     """Return the time up to which the jobs fit in one page."""
     starts_ms = sorted(file.from_ms for file in files if file.from_ms > first_ms)
-    if timelines and len(starts_ms) > PAGE_FILES_MAX:
+    if len(starts_ms) > PAGE_FILES_MAX:
         last_ms = starts_ms[PAGE_FILES_MAX] - 1
     first_ms = max(first_ms, min((timeline.job.created_ms for timeline in timelines), default=0))
     while last_ms > first_ms and (ticks := await _ticks(timelines, first_ms, last_ms)) > PAGE_TICKS_MAX:

@@ -10,6 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import urlencode
 
 import pytest
@@ -25,6 +26,7 @@ from node.service.search import verification
 from scripts.mutants.catalog import Mutant
 from statemachine.model.records import Run, RunState
 from statemachine.protocol.codec import encode
+from statemachine.queries.read_view import ReadView
 from statemachine.store.expired_ticks import UNTRACKED
 from statemachine.store.keys import pack_row, run_id_of, tick_row_key
 from tests.support.node.explanations import SlowTarget
@@ -326,6 +328,31 @@ def test_lost_ticks_are_found_in_every_kind_of_job(cluster: Cluster, small_pages
         cluster.until(seconds)
         assert cluster.verify()["unaccounted"] == len(jobs)
         assert cluster.problems == [("lost", at(15), 1)] * len(jobs)
+
+
+def test_jobs_without_ticks_are_counted_but_need_no_timeline(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster.create("yearly", schedule="0 0 1 1 *", tz="UTC")
+    for seconds in (9, 10, 19.999, 20):
+        cluster.create(f"at-{seconds}", schedule=None, run_at=at(seconds))
+    cluster.until(22)
+    monkeypatch.setattr(verification, "Timeline", timeline := Mock(wraps=verification.Timeline))
+    page = cluster.send("GET", f"verification?from={at(10)}&to={at(20)}")
+    assert (page["jobs"], page["due"], page["ran"], timeline.call_count) == (5, 2, 2, 2)
+
+
+def test_a_run_of_a_job_without_ticks_is_unexpected_in_both_tiers(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    job_id = cluster.create(max_runs=4)
+    cluster.until(22)
+    with cluster.read_view() as view:
+        yearly = replace(view.job(job_id), expressions=("0 0 1 1 *",), version=1)
+    monkeypatch.setattr(ReadView, "job", lambda *_: yearly)
+    for seconds in (23, 130):
+        cluster.until(seconds)
+        assert cluster.verify(to=at(6)) == {"unaccounted": 1}
+        assert cluster.problems == [("unexpected", at(5), 1)]
+    assert cluster.record(job_id, 5) is None
 
 
 def test_a_tick_that_runs_again_after_archiving_is_doubled(cluster: Cluster) -> None:
