@@ -5,7 +5,7 @@ DEV := $(VENV)/.installed-dev
 DIST := $(VENV)/.installed-dist
 NEWEST_PYTHON := 3.14
 NEWEST := $(VENV)/python$(NEWEST_PYTHON)
-PEER := build/peer
+PEER := build/peers
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
 INSTALL := $(PIP) install --constraint requirements.lock
 UV := $(VENV)/bin/uv --quiet --system-certs pip
@@ -33,7 +33,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
-	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-short mutants fuzz power-cut soak bench-random bench-tasks qualify nightly dist wheel release lock clean
+	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-short mutants fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -156,12 +156,15 @@ soak: test-tools  ## Check that a real cluster leaks nothing under a steady load
 bench-random: $(RUNTIME)  ## Check delivery under 20 random workloads (about 12 minutes; needs an idle machine)
 	$(VENV)/bin/horae bench random $(SEED_FLAG) --runs 20
 
-bench-tasks: $(DEV) $(PEER)/bin/procrastinate  ## Compare a task worker with procrastinate on PostgreSQL (4 minutes; needs micromamba)
-	$(VENV)/bin/python -m scripts.task_benchmark.run --peer $(PEER)/bin
+bench-peers: $(DEV) $(PEER)/bin/procrastinate $(PEER)/lib/node_modules/graphile-worker  ## Compare Horae with Graphile Worker and procrastinate (10 minutes; needs micromamba and nginx)
+	$(VENV)/bin/python -m scripts.peers.run --peers $(PEER) --save bench/results.json
 
-# The peer runs on the same interpreter as Horae.
+$(PEER)/lib/node_modules/graphile-worker: | $(PEER)/bin/procrastinate
+	PATH="$(abspath $(PEER))/bin:$$PATH" npm install --global --prefix $(PEER) --ignore-scripts graphile-worker@0.18.0 undici@8.14.1
+
+# procrastinate runs on the same interpreter as Horae.
 $(PEER)/bin/procrastinate: | $(DEV)
-	micromamba create --quiet --yes --prefix $(abspath $(PEER)) --override-channels --channel conda-forge postgresql
+	micromamba create --quiet --yes --prefix $(abspath $(PEER)) --override-channels --channel conda-forge postgresql=18 nodejs=22
 	$(VENV)/bin/python -m venv --without-pip $(PEER)
 	$(UV) install --python $(PEER)/bin/python procrastinate 'psycopg[binary]'
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -14,12 +13,10 @@ from bench.harness.cpu import CpuMeter
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import REALISTIC_SECRETS, create_jobs, distant_schedule, final_runs, names, realistic_fields
 from bench.harness.nginx import HOSTS
-from bench.harness.receiver import EXACTLY_ONCE, Deliveries, Receiver
+from bench.harness.receiver import Deliveries, Receiver
 from bench.harness.stats import Round
-from bench.harness.targets import Target
 from node.launcher.cluster import LocalCluster
 
-RATE_TO_BARE = "callbacks per s / bare"
 RESPONSE_S, HOST_RESPONSE_S = 0.2, (0.01, 5.0)
 PROBE_JOBS_MAX = 2_000
 """Size of the trial batch that estimates how long it takes to create the jobs."""
@@ -37,29 +34,21 @@ class Burst:
     """Use `realistic_fields`, HTTPS and a target that takes RESPONSE_S, instead of plain calls that return at once."""
     many_hosts: bool = False
     """Spread realistic jobs over HOSTS, whose response times are spaced logarithmically over HOST_RESPONSE_S."""
-    retries: bool = True
-    """If false, the jobs have `max_retries: 0`."""
+    teams: int = 1
+    """Number of teams that own the jobs. Teams share no connections, so each needs its own TLS handshakes."""
     overlap_policy: str = "allow"
-    slots: int = 0
-    """The nodes' `--slots`, or 0 for the default."""
     cron: bool = True
     """Use a cron expression, and so wait for a whole minute. Otherwise use `@every`, which is quicker to try out."""
-    speed_targets: Mapping[str, Target] | None = None
 
     @property
     def description(self) -> str:
         variants = {
             f", to {len(HOSTS)} hosts that take 10 ms to 5 s": self.realistic and self.many_hosts,
-            ", max_retries 0": not self.retries,
+            f", from {self.teams} teams": self.teams > 1,
             f", overlap policy {self.overlap_policy}": self.overlap_policy != "allow",
-            f", --slots {self.slots}": self.slots,
         }
         kind = f"{'realistic' if self.realistic else 'plain'} {'cron' if self.cron else 'interval'}"
         return f"{self.jobs:,} {kind} callbacks due at once{''.join(text for text, used in variants.items() if used)}"
-
-    @property
-    def targets(self) -> Mapping[str, Target]:
-        return {**(self.speed_targets or {}), **EXACTLY_ONCE}
 
     @property
     def margin_s(self) -> float:
@@ -70,13 +59,14 @@ class Burst:
         return min(10 + self.jobs / 1_500, 65) * max(self.jobs / 100_000, 1)
 
     async def measure(self, env: Environment) -> Round:
-        async with env.cluster(flags=["--slots", str(self.slots)] if self.slots else []) as (cluster, api):
+        async with env.cluster() as (cluster, api):
             return await self.measure_on(env, cluster, api)
 
     async def measure_on(self, env: Environment, cluster: LocalCluster, api: Api, prefix: str = "burst") -> Round:
         """Run the burst on an existing cluster. Job names start with `prefix`."""
-        for name, value in REALISTIC_SECRETS.items() if self.realistic else ():
-            await api.call("PUT", f"/v1/secrets/{name}", json={"value": value})
+        for number in range(self.teams if self.realistic else 0):
+            for name, value in REALISTIC_SECRETS.items():
+                await api.call("PUT", f"/v1/secrets/{name}", json={"value": value, "team": self._team(number)})
         lead_s = await self._estimate_creation_s(env, api, prefix) + self.margin_s
         step_s = 60 if self.cron else 10
         due_s = math.ceil((env.clock.wall_ms() / 1000 + lead_s) / step_s) * step_s
@@ -92,17 +82,20 @@ class Burst:
         await env.receiver.wait_for(job_ids, [due_s])
         await final_runs(api, job_ids[:: max(self.jobs // SAMPLE, 1)], "", timeout_s=FINISH_TIMEOUT_S)
         cpu_figures = cpu.figures(self.jobs)
-        return {**burst_figures(await env.receiver.deliveries(job_ids, [due_s]), due_s, env.bare_per_s), **cpu_figures}
+        return {**burst_figures(await env.receiver.deliveries(job_ids, [due_s]), due_s), **cpu_figures}
+
+    def _team(self, number: int) -> str:
+        return f"team-{number % self.teams}" if self.teams > 1 else "default"
 
     def _fields(self, receiver: Receiver, number: int) -> Json:
-        policies = {"overlap_policy": self.overlap_policy, **({} if self.retries else {"max_retries": 0})}
+        common = {"overlap_policy": self.overlap_policy, "team": self._team(number)}
         if not self.realistic:
-            return {"target": receiver.target(number), **policies}
+            return {"target": receiver.target(number), **common}
         host, delay_s = "localhost", RESPONSE_S
         if self.many_hosts:
             index, (fastest_s, slowest_s) = number % len(HOSTS), HOST_RESPONSE_S
             host, delay_s = HOSTS[index], fastest_s * (slowest_s / fastest_s) ** (index / (len(HOSTS) - 1))
-        return {**realistic_fields(number, receiver.url(number, delay_s=delay_s, https_host=host)), **policies}
+        return {**realistic_fields(number, receiver.url(number, delay_s=delay_s, https_host=host)), **common}
 
     def _schedule(self, due_s: int) -> str:
         if not self.cron:
@@ -117,7 +110,7 @@ class Burst:
         return (env.clock.monotonic() - started) / count * self.jobs * 1.25
 
 
-def burst_figures(deliveries: Deliveries, due_s: float, bare_per_s: float) -> Round:
+def burst_figures(deliveries: Deliveries, due_s: float) -> Round:
     """Compute a burst's figures. The rate counts from the due instant to the last arrival."""
     rate = len(deliveries.times_s) / (deliveries.last_s - due_s)
-    return {"callbacks per s": rate, RATE_TO_BARE: rate / bare_per_s, **deliveries.figures()}
+    return {"callbacks per s": rate, **deliveries.figures()}

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import ClassVar
 
 from bench.harness.api import Api, Json, spread
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, names, yearly_schedule
-from bench.harness.receiver import EXACTLY_ONCE
 from bench.harness.stats import Round
-from bench.harness.targets import Target, at_least, at_most
 from node.base.clock import rfc3339
 
 RATE, MISSING = "creates per s", "sampled jobs missing"
@@ -39,11 +36,6 @@ class Creates:
     def description(self) -> str:
         how = f"one by one over {self.connections} connections" if self.connections else "in batches"
         return f"{self.jobs:,} jobs created {how}"
-
-    @property
-    def targets(self) -> Mapping[str, Target]:
-        rate = at_least(1_500, 3_000, scaled=True) if self.connections else at_least(7_300, 12_600)
-        return {RATE: rate, MISSING: at_most(0)}
 
     async def measure(self, env: Environment) -> Round:
         def each(number: int) -> Json:
@@ -75,12 +67,6 @@ class OneOffs:
 
     seconds: int = 20
     connections: int = 32
-    targets: ClassVar[Mapping[str, Target]] = {
-        ONE_OFF_RATE: at_least(670, 1_000),
-        REFUSED: at_most(0),
-        KEPT: at_most(0),
-        **EXACTLY_ONCE,
-    }
 
     @property
     def description(self) -> str:

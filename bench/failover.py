@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import ClassVar
 
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
-from bench.harness.receiver import DUPLICATED, MISSING
-from bench.harness.stats import DELAY_MAX, Round
-from bench.harness.targets import Target, at_most
+from bench.harness.stats import Round
 from bench.sustained import start_load
 
 KILL_AFTER_S = 2.95
@@ -23,8 +19,6 @@ class Failover:
 
     rate: int = 1_000
     seconds: int = 15
-    targets: ClassVar[Mapping[str, Target]] = {DELAY_MAX: at_most(4, 2), MISSING: at_most(0), DUPLICATED: at_most(0)}
-    """The delay is not scaled, because timeouts determine it."""
 
     @property
     def description(self) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -13,10 +12,8 @@ from bench.harness.api import Api
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
 from bench.harness.jobs import create_jobs, names
-from bench.harness.receiver import EXACTLY_ONCE
 from bench.harness.stats import Round
-from bench.harness.targets import Target, at_least, at_most
-from bench.sustained import RATE, start_load, sustained_figures
+from bench.sustained import start_load, sustained_figures
 from executor.base.helper_process import module_command
 from node.launcher.cluster import LocalCluster
 
@@ -43,17 +40,6 @@ class Workers:
     @property
     def description(self) -> str:
         return f"{self.workers:,} workers, {self.rate:,} callbacks/s for {self.seconds} s"
-
-    @property
-    def targets(self) -> Mapping[str, Target]:
-        return {
-            CONNECTED: at_least(1_000, 5_000),
-            RATE: at_least(500),
-            LEASES_LOST: at_most(0),
-            READY: at_most(2),
-            MEMORY: at_most(100),
-            **EXACTLY_ONCE,
-        }
 
     async def measure(self, env: Environment) -> Round:
         async with env.cluster() as (cluster, api):

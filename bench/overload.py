@@ -1,12 +1,11 @@
-"""The overload benchmarks: offer more runs than the cluster can do, then stop, and watch it recover."""
+"""The overload benchmark: offer more runs than the cluster can do, then stop, and watch it recover."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import ClassVar
 
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -16,7 +15,6 @@ from bench.harness.cpu import memory_bytes
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, names
 from bench.harness.stats import DELAY_P99, Round
-from bench.harness.targets import Target, at_least, at_most
 from bench.sustained import CREATES_PER_S, START_AFTER_S
 from node.base.clock import rfc3339
 from node.launcher.cluster import LocalCluster
@@ -44,14 +42,6 @@ class Overload:
     """Response time of the target. With 0 the CPU limits the cluster, and otherwise its slots do."""
     grace_s: float = 60.0
     """The `misfire_grace_s` of the jobs."""
-    targets: ClassVar[Mapping[str, Target]] = {
-        KEPT: at_least(0.8),
-        RECOVERY: at_most(120),
-        EXPIRED: at_most(0),
-        ELECTIONS: at_most(0),
-        UNACCOUNTED: at_most(0),
-        OTHER_DELAY: at_most(2),
-    }
 
     @property
     def description(self) -> str:

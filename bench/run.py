@@ -95,7 +95,7 @@ async def _run_round(
         bare_per_s = await measure_bare_rate(receiver.url(), bare_requests)
         progress(f"the bare client sends {bare_per_s:,.0f} requests/s")
         (directory := root / "data").mkdir()
-        env = Environment(directory=directory, clock=clock, receiver=receiver, bare_per_s=bare_per_s, progress=progress)
+        env = Environment(directory=directory, clock=clock, receiver=receiver, progress=progress)
         return {**await benchmark.measure(env), BARE: bare_per_s}
 
 

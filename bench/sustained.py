@@ -1,9 +1,8 @@
-"""The sustained benchmarks: a steady load of recurring HTTP jobs. Other benchmarks use `start_load`."""
+"""The sustained benchmark: a steady load of recurring HTTP jobs. Other benchmarks use `start_load`."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -13,9 +12,8 @@ from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, names
-from bench.harness.receiver import EXACTLY_ONCE, Deliveries
+from bench.harness.receiver import DELIVERY_ERRORS, Deliveries
 from bench.harness.stats import Round
-from bench.harness.targets import Target
 from node.base.clock import rfc3339
 
 RATE, ARCHIVED = "callbacks per s", "runs archived"
@@ -36,15 +34,10 @@ class Sustained:
     seconds: int = 30
     every_s: int = 10
     """The jobs' interval. Above 1, jitter spreads their runs over it, and only the timed jobs have a start delay."""
-    speed_targets: Mapping[str, Target] | None = None
 
     @property
     def description(self) -> str:
         return f"{self.rate:,} callbacks/s for {self.seconds} s{', spread by jitter' if self.every_s > 1 else ''}"
-
-    @property
-    def targets(self) -> Mapping[str, Target]:
-        return {**(self.speed_targets or {}), **EXACTLY_ONCE}
 
     async def measure(self, env: Environment) -> Round:
         receiver, jobs, jitter_s = env.receiver, self.rate * self.every_s, self.every_s if self.every_s > 1 else 0
@@ -74,7 +67,7 @@ class Sustained:
         of_load, of_timed = await receiver.deliveries(job_ids, ticks_s), await receiver.deliveries(timed_ids, each_s)
         load, timed = sustained_figures(of_load, each_s), of_timed.figures()
         cpu_figures = cpu.figures(of_load.count_before(end_s) + of_timed.count_before(end_s))
-        errors = {name: load[name] + timed[name] for name in EXACTLY_ONCE}
+        errors = {name: load[name] + timed[name] for name in DELIVERY_ERRORS}
         return {**load, **(timed if jitter_s else {}), **errors, ARCHIVED: archived, **cpu_figures}
 
 

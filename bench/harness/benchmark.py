@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,7 +12,6 @@ from typing import Any, Protocol
 from bench.harness.api import Api
 from bench.harness.receiver import Receiver
 from bench.harness.stats import Round
-from bench.harness.targets import Target
 from node.base.clock import Clock
 from node.launcher.cluster import LocalCluster
 
@@ -25,8 +24,6 @@ class Environment:
     """An empty directory on the disk under test. It is deleted after the round."""
     clock: Clock
     receiver: Receiver
-    bare_per_s: float
-    """Requests per second that the bare client reached against `receiver` just before the round."""
     progress: Callable[[str], None]
 
     @asynccontextmanager
@@ -50,10 +47,6 @@ class Benchmark(Protocol):
     @property
     def description(self) -> str:
         """A short description of the load, including its size."""
-
-    @property
-    def targets(self) -> Mapping[str, Target]:
-        """The targets by figure name. Figures without a target are reported too."""
 
     async def measure(self, env: Environment) -> Round:
         """Run one round and return its figures. Raises BenchFailed if it cannot measure them."""

@@ -5,18 +5,20 @@ from __future__ import annotations
 import os
 import platform
 import subprocess
+import sysconfig
 from importlib.metadata import version
 from pathlib import Path
 
 
 def describe_machine(directory: Path) -> dict[str, str]:
     """Describe the CPU, the software versions and the file system of the data `directory`."""
+    is_optimized = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
     return {
         "machine": f"{_processor()} ({platform.machine()}), {platform.system()} {platform.release()}",
         "cores": str(os.cpu_count()),
         "commit": commit_of_build(),
         "horae": version("horae"),
-        "python": platform.python_version(),
+        "python": platform.python_version() + (" (PGO)" if is_optimized else ""),
         "disk": f"{_file_system(directory)}, fsync on",
     }
 

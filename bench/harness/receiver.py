@@ -13,15 +13,14 @@ from bench.harness.api import Json
 from bench.harness.errors import BenchFailed
 from bench.harness.nginx import ACCESS_LOG, DELAYS_MS, FLUSH_EVERY_S, TRUSTED, run_nginx
 from bench.harness.stats import Round, delay_figures, unix_s
-from bench.harness.targets import at_most
 from node.launcher.ports import PortBlock
 
 POLL_EVERY_S = 0.5
 IDLE_TIMEOUT_S = 20.0
 """Seconds without a new callback after which the remaining ones count as missing."""
 MISSING, DUPLICATED, REPEATED = "ticks missing", "ticks with two runs", "repeated requests"
-EXACTLY_ONCE = {MISSING: at_most(0), DUPLICATED: at_most(0), REPEATED: at_most(0)}
-"""Targets for a cluster without faults. After a crash, at-least-once delivery may repeat the request of a run."""
+DELIVERY_ERRORS = (MISSING, DUPLICATED, REPEATED)
+"""Counts that are 0 without faults. After a crash, at-least-once delivery may repeat the request of a run."""
 
 Ticks = Collection[int] | None
 """The due times that some jobs share, in Unix seconds, or None if each job has one tick of its own."""
@@ -50,7 +49,7 @@ class Deliveries:
         return sum(arrived_s < end_s for _, arrived_s in self.times_s)
 
     def figures(self) -> Round:
-        """Return the start delay percentiles and the counts that EXACTLY_ONCE limits."""
+        """Return the start delay percentiles and the DELIVERY_ERRORS."""
         return {
             **delay_figures([arrived - due for due, arrived in self.times_s]),
             MISSING: self.expected - len(self.times_s),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any
 
 Round = Mapping[str, float]
 """The measurements of one round, by name. Each name includes its unit."""
@@ -32,8 +31,3 @@ def delay_figures(delays_s: Sequence[float]) -> dict[str, float]:
 def unix_s(text: str) -> float:
     """Convert an RFC 3339 timestamp to Unix seconds."""
     return datetime.fromisoformat(text).timestamp()
-
-
-def start_delay_s(run: Mapping[str, Any]) -> float:
-    """Return the time from a run's release to its start."""
-    return unix_s(run["started_at"]) - unix_s(run["release_at"])

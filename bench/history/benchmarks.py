@@ -10,9 +10,7 @@ from bench.harness.api import Api, Json
 from bench.harness.benchmark import Environment
 from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, distant_schedule, names
-from bench.harness.receiver import EXACTLY_ONCE
 from bench.harness.stats import Round
-from bench.harness.targets import Target, at_most
 from bench.sustained import start_load, sustained_figures
 
 GROWTH = "database growth (last quarter / second quarter)"
@@ -36,10 +34,6 @@ class HistoryGrowth:
     @property
     def description(self) -> str:
         return f"{self.rate:,} callbacks/s for {self.seconds:,} s, with archiving"
-
-    @property
-    def targets(self) -> Mapping[str, Target]:
-        return {GROWTH: at_most(1.1), BYTES_PER_RUN: at_most(60, 25), **EXACTLY_ONCE}
 
     async def measure(self, env: Environment) -> Round:
         async with env.cluster() as (_, api):
@@ -87,10 +81,6 @@ class HistoryPages:
     @property
     def description(self) -> str:
         return f"a page of one job's history among {self.runs:,} runs of {self.days} days"
-
-    @property
-    def targets(self) -> Mapping[str, Target]:
-        return {SLOWEST_PAGE: at_most(500), BYTES_PER_RUN: at_most(60, 25)}
 
     async def measure(self, env: Environment) -> Round:
         from bench.history.generate import generate_archive  # imports pyarrow

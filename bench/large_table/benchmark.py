@@ -1,26 +1,28 @@
-"""The large-table benchmark: lists, a burst, a restart and a rebuilt node in a cluster with millions of jobs."""
+"""The large-table benchmark: lists, a burst, status, verify, a restart and a rebuilt node with millions of jobs."""
 
 from __future__ import annotations
 
 import asyncio
+import json
 import shutil
-from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from subprocess import PIPE
 
-from bench.burst import Burst
-from bench.harness.api import Api, spread
+from bench.burst import PROBE_JOBS_MAX, Burst
+from bench.harness.api import Api, Json, spread
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import CpuMeter, memory_bytes
 from bench.harness.errors import BenchFailed
-from bench.harness.receiver import EXACTLY_ONCE
+from bench.harness.receiver import DELIVERY_ERRORS
 from bench.harness.stats import DELAY_P99, Round
-from bench.harness.targets import Target, at_most
 from bench.large_table.generate import generate_cluster, job_name, team_of
 from bench.sustained import start_load
+from node.base.clock import rfc3339
 from node.launcher.cluster import LocalCluster
+from node.launcher.process import HORAE, death_signal
 
-BURST_RATIO, RESTART, MEMORY = "burst p99 / empty cluster", "restart (s)", "peak memory of a node (MB)"
+RESTART, MEMORY = "restart (s)", "peak memory of a node (MB)"
 SLOWEST_LIST, REJOIN = "slowest list (ms)", "wiped node rejoins (s)"
 REJOIN_TIMEOUT_S = 3_600.0
 LIST_REPEATS = 5
@@ -38,22 +40,14 @@ class LargeTable:
     burst_jobs: int = 10_000
     cron: bool = True
     """See `Burst.cron`."""
+    wipe: bool = True
+    """Also rebuild a wiped node, which takes minutes and needs room for a fourth copy of the database."""
     rate: int = 500
     """Callbacks per second while the wiped node rejoins."""
 
     @property
     def description(self) -> str:
         return f"{self.jobs:,} jobs defined"
-
-    @property
-    def targets(self) -> Mapping[str, Target]:
-        return {
-            BURST_RATIO: at_most(1.2),
-            RESTART: at_most(5, scaled=True),
-            MEMORY: at_most(500),
-            SLOWEST_LIST: at_most(200, scaled=True),
-            **EXACTLY_ONCE,
-        }
 
     async def measure(self, env: Environment) -> Round:
         directory = Path.cwd() / self.keep if self.keep else env.directory / "large"
@@ -66,23 +60,49 @@ class LargeTable:
             try:
                 await _delete_active_jobs(api)
                 await self._check_count(api, directory)
+                since = rfc3339(env.clock.wall_ms())  # A kept cluster has the runs of earlier rounds.
                 figures = await _idle_cpu(cluster, api) | await self._time_lists(env, api)
-                large = await self._burst().measure_on(env, cluster, api)
+                figures |= await Burst(jobs=self.burst_jobs, cron=self.cron).measure_on(env, cluster, api)
+                figures |= await self._check_commands(env, cluster, since)
+                size = (await api.call("GET", "/v1/cluster"))["database"]
+                figures["database of a node (GB)"] = size["file_bytes"] / 1e9
                 figures[RESTART] = await _restart(env, cluster, api)
-                figures |= await self._rejoin(env, cluster, api)
+                if self.wipe:
+                    rejoin = await self._rejoin(env, cluster, api)
+                    figures |= rejoin | {name: figures[name] + rejoin[name] for name in DELIVERY_ERRORS}
                 if self.keep:
                     await _delete_active_jobs(api)
             finally:
                 sampling.cancel()
-        empty = await self._burst().measure(env)
         for wiped in directory.glob("wiped-*"):
             await asyncio.to_thread(shutil.rmtree, wiped)
-        bursts = {"burst p99 (s)": large[DELAY_P99], "burst p99, empty cluster (s)": empty[DELAY_P99]}
-        errors = {name: figures[name] + large[name] for name in EXACTLY_ONCE}
-        return {BURST_RATIO: large[DELAY_P99] / empty[DELAY_P99], **bursts, MEMORY: peak.mb, **figures, **errors}
+        return {**figures, MEMORY: peak.mb}
 
-    def _burst(self) -> Burst:
-        return Burst(jobs=self.burst_jobs, cron=self.cron)
+    async def _check_commands(self, env: Environment, cluster: LocalCluster, since: str) -> Round:
+        """Time `horae status` and `horae verify` after the burst. Raises BenchFailed if either reports wrongly."""
+        probes = min(self.burst_jobs, PROBE_JOBS_MAX)
+        jobs = self.jobs + self.burst_jobs + probes
+        burst, burst_s = await _run_command(env, cluster, "verify", "--since", since, "--team", "default")
+        status, status_s = await _run_command(env, cluster, "status")
+        whole, whole_s = await _run_command(env, cluster, "verify", "--since", since)
+        peak = status["forecast"] and status["forecast"]["peak_24h"]
+        checks = {
+            "status counts every job": status["jobs"]["total"] == jobs,
+            "status has a health for every job": sum(status["jobs"].values()) - status["jobs"]["total"] == jobs,
+            "status shows no unhealthy job": not status["unhealthy_jobs"],
+            "status shows no open or dead run": status["running"] == status["queued"] == status["dead"] == 0,
+            "status counts the burst's runs": status["total"]["succeeded"] >= self.burst_jobs,
+            "status forecasts the next burst": peak and peak["runs"] == (self.burst_jobs if self.cron else probes),
+            "verify checks every job": whole["jobs"] == self.jobs + burst["jobs"] >= jobs,
+            "verify finds the burst's runs": whole["due"] == whole["results"]["succeeded"] == self.burst_jobs,
+        }
+        for finding in status["findings"]:
+            env.progress(f"status reports {finding}")
+        if failed := [claim for claim, holds in checks.items() if not holds]:
+            del status["intervals"], status["forecast"]
+            raise BenchFailed(f"these checks failed: {', '.join(failed)}; {status=}, {peak=}, verify={whole}")
+        figures = {"status (s)": status_s, "findings of status": len(status["findings"])}
+        return {**figures, "verify (s)": whole_s, "verify the burst's team (s)": burst_s}
 
     async def _check_count(self, api: Api, directory: Path) -> None:
         if (count := sum(team["jobs"] for team in await api.pages("/v1/teams?limit=500"))) != self.jobs:
@@ -129,13 +149,10 @@ class LargeTable:
         took_s, ticks_s = env.clock.monotonic() - started, range(ticks_s.start, env.clock.wall_ms() // 1000)
         await env.receiver.wait_for(job_ids, ticks_s)
         delivered = (await env.receiver.deliveries(job_ids, ticks_s)).figures()
-        size = (await api.call("GET", "/v1/cluster", node=before["leader"]))["database"]
         return {
             REJOIN: took_s,
             "start delay p99 while it rejoins (s)": delivered[DELAY_P99],
-            "data of the leader (MB)": size["live_bytes"] / 1e6,
-            "file of the leader (MB)": size["file_bytes"] / 1e6,
-            **{name: delivered[name] for name in EXACTLY_ONCE},
+            **{name: delivered[name] for name in DELIVERY_ERRORS},
         }
 
 
@@ -150,6 +167,17 @@ class _PeakMemory:
         while True:
             self.mb = max([self.mb, *(memory_bytes(self._cluster, name) / 1e6 for name in self._cluster.running)])
             await asyncio.sleep(MEMORY_EVERY_S)
+
+
+async def _run_command(env: Environment, cluster: LocalCluster, *arguments: str) -> tuple[Json, float]:
+    """Run a `horae` command, and return its JSON output and its duration in seconds. Raises BenchFailed."""
+    env.progress(f"running horae {' '.join(arguments)}")
+    started, command = env.clock.monotonic(), [*HORAE, *arguments, "--server", cluster.urls["n1"], "--output", "json"]
+    process = await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE, preexec_fn=death_signal())
+    output, errors = await process.communicate()
+    if process.returncode != 0:
+        raise BenchFailed(f"horae {arguments[0]} exited with {process.returncode}: {(errors or output).decode():.2000}")
+    return json.loads(output), env.clock.monotonic() - started
 
 
 async def _delete_active_jobs(api: Api) -> None:

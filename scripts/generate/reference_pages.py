@@ -21,7 +21,7 @@ from node.runlogs.store import RunLogStats
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from node.telemetry.metrics import Metrics, findings_text
 from raftlog.base.interface import LogStatus, Role
-from scripts.generate.performance_page import performance_files
+from scripts.generate.performance_page import performance_page
 from statemachine.model.targets import Target
 from statemachine.reader import StateReader
 from tests.support.httpapi.backend import open_backend
@@ -198,5 +198,5 @@ PAGES = {
     "reference/jobs.md": jobs_page,
     "reference/manifest.schema.json": manifest_schema,
     "reference/metrics.md": metrics_page,
-    **performance_files(Path(__file__).parents[2] / "docs"),
+    "performance.md": performance_page,
 }

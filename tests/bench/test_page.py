@@ -1,43 +1,44 @@
-"""Tests for the generated table and charts of the performance page."""
+"""Tests for the generated tables of the performance page."""
 
 from __future__ import annotations
 
-from xml.etree import ElementTree
+import pytest
+from msgspec.structs import replace
 
-from bench.harness.receiver import DUPLICATED, MISSING
-from bench.harness.stats import DELAY_MAX
-from bench.report import NOT_MEASURED
+from bench.catalog import BENCHMARKS
+from bench.harness.receiver import MISSING
+from bench.harness.stats import DELAY_P99
 from bench.results import Result, Results
-from scripts.generate.performance_page import BEGIN, END, callbacks_chart, cpu_chart, fill_page, targets_chart
+from scripts.generate.performance_page import COMPARISONS, OVERLOAD, RESOURCES, WORKLOADS, fill_page
+
+BUILD = {"horae": "0.5.0", "commit": "abc", "python": "3.11"}
+RESULT = Result(description="d", parameters={"jobs": 5}, machine=BUILD, date="", figures={DELAY_P99: [3], MISSING: [0]})
 
 
-def failover(*, missing: float) -> Results:
-    figures = {DELAY_MAX: [3.25], MISSING: [0, 0, missing], DUPLICATED: [0]}
-    return {"failover": Result(description="d", parameters={}, machine={"commit": "abc"}, date="", figures=figures)}
+def table(name: str, results: Results) -> str:
+    part = f"<!-- Generated from bench/results.json: {name}. -->\nstale\n<!-- End of the generated part. -->"
+    first, *lines, last = fill_page(f"before\n{part}\nafter", results).splitlines()
+    assert (first, last, "stale" in lines) == ("before", "after", False)
+    return "\n".join(lines)
 
 
-def test_page_shows_results_with_their_commit_and_marks_the_rest() -> None:
-    page = fill_page(f"before\n{BEGIN}old\n{END}after\n", failover(missing=0))
-    assert page.startswith("before\n")
-    assert page.endswith("after\n")
-    assert f"| `failover`: d | {DELAY_MAX} | 3.25 | ≤ 4 met | ≤ 2 **missed** |" in page
-    assert "commit: abc" in page
-    assert NOT_MEASURED in next(line for line in page.splitlines() if line.startswith("| `burst`"))
+def test_each_row_names_its_own_build() -> None:
+    newer = replace(RESULT, machine={"horae": "0.6.0", "commit": "def", "python": "3.14"})
+    text = table("workloads", {"realistic": RESULT, "sustained": newer})
+    assert "| `realistic`: d | p99 3 s | 0.5.0, `abc`, Python 3.11 |" in text
+    assert "| `sustained`: d | p99 3 s | 0.6.0, `def`, Python 3.14 |" in text
 
 
-def test_result_of_an_earlier_commit_is_labelled() -> None:
-    newer = Result(description="new", parameters={}, machine={"commit": "def"}, date="", figures={DELAY_MAX: [1]})
-    results = {**failover(missing=0), "burst": newer}
-    [older] = [line for line in fill_page(BEGIN + END, results).splitlines() if "older" in line]
-    assert older.startswith("| `failover`")
-    assert "commit abc" in older
-    assert "failover (older)" in targets_chart(results)
+def test_a_fault_in_any_round_is_shown() -> None:
+    result = replace(RESULT, figures={MISSING: [0, 0, 7]}, error="failed")
+    assert f"**{MISSING}: 0 (0 to 7)**; **did not finish**" in table("workloads", {"realistic": result})
 
 
-def test_a_missing_tick_in_any_round_misses_the_target() -> None:
-    assert f"| {MISSING} | 0 (0 to 7) | ≤ 0 **missed** |" in fill_page(BEGIN + END, failover(missing=7))
+@pytest.mark.parametrize("change", [{}, {"date": "later"}, {"machine": BUILD | {"commit": "def"}}, {"parameters": {}}])
+def test_a_peer_is_compared_only_under_the_same_conditions(change: dict[str, object]) -> None:
+    peer = replace(RESULT, figures={DELAY_P99: [9]}, **change)
+    assert ("p99 9 s" in table("peers", {"realistic": RESULT, "realistic/peer": peer})) == (not change)
 
 
-def test_charts_are_valid_with_partial_results() -> None:
-    for chart in (targets_chart, callbacks_chart, cpu_chart):
-        assert NOT_MEASURED in ElementTree.fromstring(chart(failover(missing=0))).itertext()
+def test_every_benchmark_is_on_the_page() -> None:
+    assert {*WORKLOADS, *COMPARISONS, *OVERLOAD, *RESOURCES} == {*BENCHMARKS, "tasks"}

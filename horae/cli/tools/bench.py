@@ -73,9 +73,9 @@ def bench(
 ) -> None:
     """Benchmark a temporary three-node cluster.
 
-    Runs the named benchmarks and compares the results with their targets. The default is `realistic`, a burst of HTTPS
-    callbacks with secrets. `main` and `all` select several benchmarks. Callbacks are timed at nginx, which must be
-    installed. The exit code is 1 if a benchmark could not finish, but not if it missed a target.
+    The default benchmark is `realistic`, a burst of HTTPS callbacks with secrets. `main` selects the short benchmarks,
+    and `all` every one. Callbacks are timed at nginx, which must be installed. The exit code is 1 if a benchmark could
+    not finish.
 
     `random` draws a workload from a seed, and needs no nginx. Its exit code is 1 if a lease lapses, a call repeats or
     dies without cause, or the work ends late.
@@ -117,7 +117,7 @@ def bench(
             if save is not None:
                 save_result(save, name, results[name])
             if output == "table":
-                Console().print(result_table(results, name, benchmark))
+                Console().print(result_table(name, results[name]))
     except (BenchFailed, OSError) as error:
         raise click.ClickException(str(error)) from error
     if output == "json":

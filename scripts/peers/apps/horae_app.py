@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from horae_sdk.tasks import Tasks
-from scripts.task_benchmark.starts import record
+from scripts.peers.apps.starts import record
 
 tasks = Tasks("bench")
 tasks.task(record)

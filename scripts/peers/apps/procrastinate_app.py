@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import procrastinate
 
-from scripts.task_benchmark.starts import record
+from scripts.peers.apps.starts import record
 
 app = procrastinate.App(connector=procrastinate.PsycopgConnector(max_size=32))
 task = app.task(record)

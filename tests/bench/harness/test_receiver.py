@@ -10,7 +10,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from bench.burst import RATE_TO_BARE, burst_figures
+from bench.burst import burst_figures
 from bench.harness.errors import BenchFailed
 from bench.harness.nginx import HOSTS, find_nginx
 from bench.harness.receiver import DUPLICATED, MISSING, REPEATED, match_deliveries, run_receiver
@@ -48,7 +48,7 @@ def test_no_deliveries_is_a_failure() -> None:
 
 def test_burst_rate_counts_from_the_due_instant() -> None:
     deliveries = match_deliveries([line("a", arrived=3.75), line("b", arrived=4)], ["a", "b"], [DUE_S])
-    assert burst_figures(deliveries, DUE_S, bare_per_s=2)[RATE_TO_BARE] == 0.25
+    assert burst_figures(deliveries, DUE_S)[RATE] == 0.5
 
 
 def test_sustained_rate_excludes_a_backlog() -> None:

@@ -20,8 +20,8 @@ from tests.support.programs import program
 @pytest.mark.long
 def test_bench_command_reports_plausible_results(tmp_path: Path) -> None:
     program("nginx")
-    names = [*MAIN, "single-create", "failover", "latency", "fairness"]
-    small = ("jobs=60", "rate=20", "seconds=8", "cron=false", "every_s=2", "writes=20", "hold_s=0.5", "alone_s=3")
+    names = list(MAIN)
+    small = ("jobs=60", "rate=20", "seconds=8", "cron=false", "every_s=2")
     path = tmp_path / "results.json"
     options = [*(f"--set={setting}" for setting in small), f"--directory={tmp_path}", f"--save={path}"]
     done = subprocess.run(
@@ -30,7 +30,7 @@ def test_bench_command_reports_plausible_results(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
     results = load_results(path)
     assert list(results) == names
-    for name in (*MAIN.keys() - {"bulk-create"}, "failover"):
+    for name in MAIN.keys() - {"bulk-create", "single-create"}:
         assert (results[name].median(MISSING), results[name].median(DUPLICATED)) == (0, 0)
     assert results["single-create"].median("sampled jobs missing") == 0
     assert results["one-offs"].median("jobs not deleted") == 0
@@ -40,7 +40,7 @@ def test_bench_command_reports_plausible_results(tmp_path: Path) -> None:
 async def test_realistic_burst_is_measured_at_the_receiver(tmp_path: Path) -> None:
     program("nginx")
     result = await run_benchmark(
-        Burst(jobs=60, realistic=True, cron=False), print, directory=tmp_path, bare_requests=50
+        Burst(jobs=60, realistic=True, teams=3, cron=False), print, directory=tmp_path, bare_requests=50
     )
     assert (result.error, result.median(MISSING), result.median(DUPLICATED)) == (None, 0, 0)
     assert "CPU per run, leader: Raft (µs)" in result.figures
