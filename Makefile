@@ -7,7 +7,8 @@ NEWEST_PYTHON := 3.14
 NEWEST := $(VENV)/python$(NEWEST_PYTHON)
 PEER := build/peers
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
-INSTALL := $(PIP) install --constraint requirements.lock
+# Without --use-pep517, the pip of Debian 12 prints a deprecation warning for PySyncObj.
+INSTALL := $(PIP) install --use-pep517 --constraint requirements.lock
 UV := $(VENV)/bin/uv --quiet --system-certs pip
 DEV_PACKAGES := --constraint requirements.lock --excludes scripts/excluded-packages.txt -e '.[dev]'
 PYTEST := $(VENV)/bin/python -m pytest
