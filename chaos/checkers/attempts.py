@@ -4,18 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from chaos.history.allowances import MAINTENANCE_S
 from chaos.history.events import Claimed, Completed, Detached, FinalState, Finished, History, Operation, Violation
 from chaos.history.queries import accepted_claims, acknowledged, claims_of, is_recorded, latest_state, redriven_runs
+from chaos.history.windows import clock_lead_s, is_preempted_start
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 
-LEASE_EXPIRY_S = 15.0
-"""Time allowed to end an asynchronous attempt after its lease expires or the faults heal, whichever is later."""
 COMPLETED_STATES = (RunState.SUCCEEDED, RunState.CANCELLED)
 """Valid run states after the target reports success. The run ends cancelled if a cancellation came first."""
 RUN_TIMEOUT = "run_timeout"
 """The `reason` of a run that exceeded its `run_timeout_s`."""
-CLOCK_SKEW_S = 15.0
-"""Maximum error of the clock that decided the run timeout."""
 
 
 def calls_have_claims(history: History) -> Iterator[Violation]:
@@ -65,7 +63,7 @@ def call_tokens_never_decrease(history: History) -> Iterator[Violation]:
     for call in sorted(history.calls, key=lambda item: item.at_s):
         known = highest.get(call.run_id, 0)
         release_ms = releases.get((call.run_id, call.token), 0)
-        if call.token < known and not history.is_preempted_start(call.node, call.at_s, release_ms):
+        if call.token < known and not is_preempted_start(history, call, release_ms):
             message = f"run {call.run_id}: {call.node} called with stale token {call.token} after token {known}"
             yield Violation("fencing", message)
         highest[call.run_id] = max(known, call.token)
@@ -148,7 +146,8 @@ def completions_are_durable(history: History) -> Iterator[Violation]:
     """
     state = latest_state(history)
     for operation in acknowledged(history, "complete"):
-        problem = _completion_problem(state, operation, history.wall_ms(operation.ended_s))
+        latest_s = operation.ended_s + clock_lead_s(history, operation.ended_s)
+        problem = _completion_problem(state, operation, history.wall_ms(latest_s))
         if problem is not None:
             message = (
                 f"{state.node}: run {operation.subject} {problem} (completion acknowledged at {operation.ended_s:.3f})"
@@ -169,7 +168,7 @@ def _completion_problem(state: FinalState, completion: Operation, acknowledged_m
 
 
 def _had_timed_out(run: Run, acknowledged_ms: int) -> bool:
-    return run.reason == RUN_TIMEOUT and (run.end_by_ms or 0) < acknowledged_ms + CLOCK_SKEW_S * 1000
+    return run.reason == RUN_TIMEOUT and (run.end_by_ms or 0) < acknowledged_ms
 
 
 def _matches(attempt: Attempt, completion: Operation) -> bool:
@@ -199,7 +198,7 @@ def silent_targets_time_out(history: History) -> Iterator[Violation]:
 def _silent_attempt_problem(history: History, run: Run, token: int, number: int | None) -> str | None:
     if run.lease is not None and run.token == token and run.state not in FINAL_STATES:
         stuck_s = history.healthy_s_since(run.lease.until_ms)
-        return f"still open {stuck_s:.0f} s after its lease expired" if stuck_s > LEASE_EXPIRY_S else None
+        return f"still open {stuck_s:.0f} s after its lease expired" if stuck_s > MAINTENANCE_S else None
     attempt = next((attempt for attempt in run.attempts if attempt.attempt == number), None)
     if attempt is None or attempt.outcome in (AttemptOutcome.TIMED_OUT, AttemptOutcome.CANCELLED):
         return None

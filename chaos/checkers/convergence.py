@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from chaos.history.allowances import MAINTENANCE_S, MEASUREMENT, Allowance
 from chaos.history.events import (
     PROCESS_NAMES,
     Completed,
@@ -18,6 +19,7 @@ from chaos.history.events import (
     Violation,
 )
 from chaos.history.queries import accepted_claims, latest_state, pulled_claims, redriven_runs
+from chaos.history.windows import outlasts, was_down
 from chaos.workload.hostile import STALL_TIMEOUT_S
 from chaos.workload.requests import REQUEST_TIMEOUT_S, RETRIES_MAX, RETRY_DELAY_S
 from statemachine.model.records import FINAL_STATES, Run
@@ -28,35 +30,33 @@ SETTLED_S = 35.0
 Covers three 4 s attempts, two backoffs of up to 2.2 s, a session TTL, an election and a margin.
 """
 WRITES = ("create", "delete", "run_now")
-LAG_MAX = 50
+LAG_MAX = Allowance(50, MEASUREMENT, "50 entries")
 """Maximum difference between the nodes' final log indexes. Jobs keep firing while the states are read."""
-LEADER_S = 5.0
+LEADER_S = Allowance(5.0, "concepts/chaos.md#checks", "a leader within 5 s")
 """Time after healing for all nodes to agree on a leader."""
-CAUGHT_UP_S = 30.0
+CAUGHT_UP_S = Allowance(30.0, "concepts/chaos.md#checks", "catch up within 30 s")
 """Time after healing for every node to catch up."""
 DRAINED_S = 30.0
 """Time after healing to start all runs that were released before it."""
 DEAD_WORKER_S = 30.0 + LEADER_S
 """Time after healing for which a dead worker may keep its task: the documented lease after an outage."""
-DRAIN_EXIT_S = 15.0
+DRAIN_EXIT_S = Allowance(15.0, "runbooks/restart.md#restart-or-drain-a-node", "--shutdown-timeout")
 """Upper bound on the time that a draining node takes to exit."""
-LEADER_CHANGES_MAX = 1
+LEADER_CHANGES_MAX = Allowance(1, MEASUREMENT, "one election")
 """Leader changes tolerated after recovery, to allow for a slow machine."""
-REQUEST_S_MAX = RETRIES_MAX * (REQUEST_TIMEOUT_S + RETRY_DELAY_S) + 1.0
+REQUEST_S_MAX = Allowance(
+    RETRIES_MAX * (REQUEST_TIMEOUT_S + RETRY_DELAY_S) + 1.0, "concepts/chaos.md#checks", "Every request ends"
+)
 TARGET_OPERATIONS = ("complete", "heartbeat")
-CALL_S_MAX = 10.0
+CALL_S_MAX = Allowance(10.0, MEASUREMENT, "10 s for a call")
 """Upper bound on the attempt timeouts of the default workload."""
-SESSION_EXPIRED_S = 30.0
-"""Downtime after which a node's session must have ended, even across leader changes."""
-RELEASE_S = 15.0
-"""Time after healing for the resources used by a backlog to be released."""
 WARM_UP_S = 5.0
 """Start-up period that the resource usage baseline excludes, because a new process uses fewer resources."""
-EXTRA_DESCRIPTORS_MAX = 24
+EXTRA_DESCRIPTORS_MAX = Allowance(24, MEASUREMENT, "24 descriptors")
 """Extra file descriptors tolerated, for client connections that happen to be open."""
-EXTRA_THREADS_MAX = 8
-EXTRA_RSS_BYTES_MAX = 128 * 1024 * 1024
-DISK_BYTES_MAX = 2 * 1024 * 1024 * 1024
+EXTRA_THREADS_MAX = Allowance(8, MEASUREMENT, "8 threads")
+EXTRA_RSS_BYTES_MAX = Allowance(128 * 1024 * 1024, MEASUREMENT, "128 MiB")
+DISK_BYTES_MAX = Allowance(2 * 1024 * 1024 * 1024, MEASUREMENT, "2 GiB")
 
 
 def no_errors(history: History) -> Iterator[Violation]:
@@ -193,7 +193,7 @@ def leader_changes(history: History) -> int:
     before = [seen.node for seen in led if seen.at_s <= since_s]
     after = [seen.node for seen in led if since_s < seen.at_s <= history.end_s]  # The final shutdown follows.
     return sum(
-        old != new and not (old is not None and history.went_down(old, since_s, since_s + DRAIN_EXIT_S))
+        old != new and not (old is not None and was_down(history, old, since_s, since_s + DRAIN_EXIT_S))
         for old, new in pairwise([*before[-1:], *after])
     )
 
@@ -224,12 +224,7 @@ def every_session_ends(history: History) -> Iterator[Violation]:
             yield Violation("termination", f"{node} has sessions {sorted(sessions)} at the end")
     for outage in history.outages:
         down_s = min(outage.until_s, history.end_s) - max(outage.from_s, history.healed_s)
-        if (
-            outage.kind == "down"
-            and outage.until_s >= history.end_s
-            and down_s > SESSION_EXPIRED_S
-            and opened[outage.node]
-        ):
+        if outage.kind == "down" and outage.until_s >= history.end_s and down_s > MAINTENANCE_S and opened[outage.node]:
             message = f"{outage.node} has been down for {down_s:.0f} s but has session {max(opened[outage.node])}"
             yield Violation("termination", message)
 
@@ -242,7 +237,7 @@ def every_call_ends(history: History) -> Iterator[Violation]:
         limit_s = CALL_S_MAX + (STALL_TIMEOUT_S if call.job_id in hostile else 0.0)
         open_s = history.end_s - call.at_s
         key = (call.run_id, call.token, call.node)
-        if open_s > limit_s and key not in ended and not history.went_down(call.node, call.at_s, history.end_s):
+        if key not in ended and outlasts(history, call, history.end_s, call.at_s + limit_s):
             message = f"{call.node}: the call of run {call.run_id} has been open for {open_s:.0f} s"
             yield Violation("termination", message)
 
@@ -270,7 +265,7 @@ def _before(history: History, samples: Sequence[Sample]) -> Sequence[Sample]:
 
 
 def _after(history: History, samples: Sequence[Sample]) -> Sequence[Sample]:
-    return [sample for sample in samples if sample.at_s >= history.healed_s + RELEASE_S]
+    return [sample for sample in samples if sample.at_s >= history.healed_s + MAINTENANCE_S]
 
 
 def _leaks(process: str, before: Sequence[Sample], after: Sequence[Sample]) -> Iterator[Violation]:

@@ -71,7 +71,12 @@ class _Claim:
     @property
     def may_wait(self) -> bool:
         """True if the destination was unavailable, and the run did not back off for a retry."""
-        return isinstance(self.report, Finished) and self.report.may_wait and not self.is_retried
+        return (
+            isinstance(self.report, Finished)
+            and self.report.may_wait
+            and self.report.status in (None, 429, 502, 503)
+            and not self.is_retried
+        )
 
     @property
     def is_lost(self) -> bool:
@@ -195,7 +200,7 @@ def _able_nodes(history: History, cycle: _Cycle, claim: _Claim) -> Iterator[str]
 
 
 def retries_stay_within_budget(history: History) -> Iterator[Violation]:
-    """Check that a target is called at most 1 + `max_retries` times for a run, not counting lost attempts.
+    """Check that a target is called at most 1 + `max_retries` times for a run, not counting nine lost attempts.
 
     Nor does the refusal of an unavailable destination count, unless the job is `at_most_once`.
     """
@@ -206,6 +211,8 @@ def retries_stay_within_budget(history: History) -> Iterator[Violation]:
         if sum(not claim.is_lost for claim in counted) >= budget:
             message = f"run {cycle.run_id} was delivered again after the {budget} attempts that its job allows"
             yield Violation("at-least-once", message)
+        if sum(claim.is_lost for claim in called[:-1]) >= LOSSES_MAX:
+            yield Violation("at-least-once", f"run {cycle.run_id} was delivered again after {LOSSES_MAX:g} losses")
 
 
 def refused_runs_are_not_retried(history: History) -> Iterator[Violation]:

@@ -7,9 +7,8 @@ from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
-from chaos.checkers.leases import KILL_NOTICE_S
+from chaos.history.allowances import Allowance
 from chaos.history.events import (
-    RESUME_GRACE_S,
     Adopted,
     BucketsAssigned,
     Claimed,
@@ -30,7 +29,15 @@ from chaos.history.events import (
     Violation,
     Withdrawn,
 )
-from chaos.history.queries import jobs_with_constant, latest_state, pulled_claims, redriven_runs
+from chaos.history.queries import (
+    backfill_id_of,
+    claims_of,
+    jobs_with_constant,
+    latest_state,
+    pulled_claims,
+    redriven_runs,
+)
+from chaos.history.windows import is_preempted_start, outlasts
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
 
 REASONS = frozenset(reason.value for reason in SkipReason)
@@ -38,7 +45,7 @@ HELD = (RunState.CLAIMED, RunState.RUNNING)
 _LEASED = -1
 """Replaces the session of a claim that has an attempt lease."""
 
-REASSIGN_S = 13.0
+REASSIGN_S = Allowance(13.0, "concepts/how-it-works.md#node-failure", "the leader returns them to the queue")
 """Time to reassign a dead node's claims: the other nodes' restart, and the full lease (10 s in all workloads)."""
 
 
@@ -66,24 +73,21 @@ def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
 def calls_do_not_overlap(history: History) -> Iterator[Violation]:
     """Check that the target of a job that forbids overlap never serves two of its runs at once.
 
-    Calls from a suspended or killed node, and asynchronously completed calls, have their own checkers.
+    locks.py checks a call that its node could not stop, and attempts.py one that was completed asynchronously.
     """
     ends_s = {(end.run_id, end.token): end.at_s for end in history.call_ends}
     completed = {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Completed)}
     completed -= pulled_claims(history).keys()
+    claims = claims_of(history)
     previous: dict[str, TargetCall] = {}
     for call in exclusive_calls(history):
         other, previous[call.job_id] = previous.get(call.job_id), call
         if other is None or (other.run_id, other.token) in completed:
             continue
-        had_outage = any(
-            outage.node in (other.node, call.node)
-            and outage.from_s <= call.at_s
-            and other.at_s <= outage.until_s + RESUME_GRACE_S
-            for outage in history.outages
-        )
-        is_exempt = had_outage and not other.supervised
-        if ends_s.get((other.run_id, other.token), 0.0) > call.at_s + KILL_NOTICE_S and not is_exempt:
+        claim = claims.get((call.run_id, call.token))
+        if claim is not None and is_preempted_start(history, call, claim.release_ms):
+            continue
+        if outlasts(history, other, ends_s.get((other.run_id, other.token), 0.0), call.at_s):
             message = f"run {call.run_id} reached its target at {call.at_s:.3f}, during the call of {other.run_id}"
             yield Violation("concurrency-limits", message)
 
@@ -142,10 +146,11 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
 def _allowed(history: History) -> set[str]:
     """Return the IDs of the runs that may overlap others by request.
 
-    A redrive resets a run's policy, so any redriven manual or backfill run may have had `allow`.
+    A redrive resets a run's policy, so the request decides for a redriven run, if its response arrived.
     """
     runs = (run for state in history.states for run in state.runs.values())
-    redriven = redriven_runs(history)
+    requested = {op.subject: op.overlap_policy for op in history.operations if op.kind in ("run_now", "backfill")}
+    redriven = {one for one in redriven_runs(history) if requested.get(backfill_id_of(one) or one, "allow") == "allow"}
     return {
         run.run_id
         for run in runs

@@ -11,19 +11,17 @@ from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
-from chaos.checkers.leases import KILL_NOTICE_S
-from chaos.checkers.timing import BOUND_MS
+from chaos.history.allowances import JITTER_S, Allowance
 from chaos.history.events import Detached, History, TargetCall, Violation
 from chaos.history.queries import accepted_claims, claims_of, requested_definitions
+from chaos.history.windows import CLOCK_ERROR_MAX_S, KILL_NOTICE_S, clock_range_s, clock_spread_s, has_fault, outlasts
 from statemachine.model.groups import GroupSpec
 
-JITTER_S = 0.3
-"""Variation in the time that a call takes to reach its target, plus the difference between correct clocks."""
-TRANSIT_S = 1.5 + JITTER_S
-"""The documented time from a claim to its call, while there is no fault."""
-RATE_SLACK_S = 0.5 + JITTER_S
-"""The documented time by which a start may be late, and so move closer to the following ones."""
-CLOCK_FAULTS = ("clock", "freeze", "strobe")
+LATE_START_S = Allowance(0.5, "how-to/groups.md#limit-the-calls-to-a-service", "up to 0.5 s late")
+"""The time by which a start may move closer to the following ones."""
+_CLAIMS = "how-to/groups.md#pause-a-group"
+CLAIM_AHEAD_S = Allowance(1.5, _CLAIMS, "within 1.5 s")
+BACKOFF_LASTS_S = Allowance(60.0, _CLAIMS, "for a minute after")
 
 
 class Attempt(NamedTuple):
@@ -32,10 +30,11 @@ class Attempt(NamedTuple):
     call: TargetCall
     admitted_s: float
     until_s: float
+    is_detached: bool
     settings: list[GroupSpec]
     """The settings that may have been in force between its admission and the call."""
-    skew_s: float
-    """The possible difference between the nodes' clocks after a clock fault, which the rate limit does not cover."""
+    clock_range_s: tuple[float, float]
+    """The lowest and highest error of the calling node's time."""
 
     def __str__(self) -> str:
         return f"run {self.call.run_id} reached its target at {self.call.at_s:.3f}"
@@ -46,7 +45,7 @@ def groups_stay_within_max_concurrent(history: History) -> Iterator[Violation]:
     for name, attempts in attempts_by_group(history).items():
         active: list[Attempt] = []
         for attempt in attempts:
-            active = [other for other in active if other.until_s > attempt.call.at_s + KILL_NOTICE_S]
+            active = [other for other in active if _is_active(history, other, attempt.call.at_s)]
             limit = max(one.max_concurrent or inf for one in attempt.settings)
             if len(active) >= limit:
                 others = ", ".join(other.call.run_id for other in active)
@@ -54,14 +53,23 @@ def groups_stay_within_max_concurrent(history: History) -> Iterator[Violation]:
             active.append(attempt)
 
 
+def _is_active(history: History, attempt: Attempt, at_s: float) -> bool:
+    if attempt.is_detached:  # It does not depend on its node.
+        return attempt.until_s > at_s + KILL_NOTICE_S
+    return outlasts(history, attempt.call, attempt.until_s, at_s)
+
+
 def groups_stay_within_rate(history: History) -> Iterator[Violation]:
     """Check that in no period the targets of a group receive more calls than its `max_per_s` allows."""
     for name, attempts in attempts_by_group(history).items():
         for position, first in enumerate(attempts):
-            from_s, rate = first.call.at_s, 0.0
+            from_s, rate, earliest_s, latest_s = first.call.at_s, 0.0, inf, -inf
             for count, last in enumerate(attempts[position:], start=1):
                 rate = max(rate, *(one.max_per_s or inf for one in last.settings))
-                if count > 1 + rate * (last.call.at_s - from_s + RATE_SLACK_S + last.skew_s):
+                low_s, high_s = last.clock_range_s
+                earliest_s, latest_s = min(earliest_s, last.call.at_s + low_s), max(latest_s, last.call.at_s + high_s)
+                period_s = min(latest_s - earliest_s, last.call.at_s - from_s + CLOCK_ERROR_MAX_S)
+                if count > 1 + rate * (period_s + LATE_START_S + JITTER_S):
                     calls = f"{count} calls from {from_s:.3f} to {last.call.at_s:.3f}"
                     yield Violation("concurrency-limits", f"group {name} allows {rate} per second, but made {calls}")
                     break
@@ -91,30 +99,29 @@ def attempts_by_group(history: History) -> dict[str, list[Attempt]]:
     claims, detached = claims_of(history), accepted_claims(history, Detached)
     ends_s = {(end.run_id, end.token): end.at_s for end in history.call_ends}
     completed_s = {(op.subject, op.token): op.invoked_s for op in reversed(history.operations) if op.kind == "complete"}
-    faults_from_s = min((fault.at_s for fault in history.faults), default=inf)
-    skewed_from_s = min((fault.at_s for fault in history.faults if fault.kind in CLOCK_FAULTS), default=inf)
     attempts = defaultdict(list)
     for call in sorted((call for call in history.calls if call.job_id in jobs), key=lambda call: call.at_s):
         job, key = jobs[call.job_id], (call.run_id, call.token)
-        name, admitted_s = str(job.group), call.at_s - TRANSIT_S
-        if key in claims and faults_from_s <= call.at_s and claims[key].at_s <= history.healed_s:
-            admitted_s = min(admitted_s, claims[key].at_s)  # A fault can hold up a claim on its way to the target.
-        skew_s = BOUND_MS / 1000 if call.at_s + job.timeout_s >= skewed_from_s else 0.0
+        name, admitted_s = str(job.group), call.at_s - CLAIM_AHEAD_S - JITTER_S
+        if key in claims and _may_be_held_up(history, claims[key].at_s, call.at_s):
+            admitted_s = min(admitted_s, claims[key].at_s)
         if key in detached:
-            until_s = admitted_s + job.timeout_s - skew_s
+            until_s = admitted_s + job.timeout_s - clock_spread_s(history, admitted_s, call.at_s + job.timeout_s)
         else:
-            until_s = min([ends_s.get(key, call.at_s), *_outages_s(history, call)])
+            until_s = ends_s.get(key, call.at_s)
         until_s = min(until_s, completed_s.get(key, inf))
         settings = _settings(history, name, admitted_s, call.at_s)
-        attempts[name].append(Attempt(call, admitted_s, until_s, settings, skew_s))
+        errors_s = clock_range_s(history, call.at_s, call.at_s, call.node)
+        attempts[name].append(Attempt(call, admitted_s, until_s, key in detached, settings, errors_s))
     return attempts
 
 
-def _outages_s(history: History, call: TargetCall) -> Iterator[float]:
-    """Yield the times from which the caller could not have stopped the call. locks.py covers these cases."""
-    for outage in history.outages:
-        if outage.node == call.node and outage.process != "log" and outage.until_s > call.at_s and not call.supervised:
-            yield outage.from_s
+def _may_be_held_up(history: History, claimed_s: float, called_s: float) -> bool:
+    """Return whether a fault may have delayed a claim's call, or made its group claim further ahead."""
+    return claimed_s <= history.healed_s and (
+        has_fault(history, claimed_s - BACKOFF_LASTS_S, called_s)
+        or clock_spread_s(history, claimed_s, called_s) > JITTER_S
+    )
 
 
 def _settings(history: History, name: str, from_s: float, until_s: float) -> list[GroupSpec]:

@@ -17,12 +17,8 @@ from chaos.history.events import (
     Violation,
 )
 from chaos.history.queries import claims_of, latest_state, leased_claims, redriven_runs
+from chaos.history.windows import is_preempted_start, outlasts
 from statemachine.model.records import RunState
-
-KILL_NOTICE_S = 0.1
-"""Time for a target to notice that its caller killed the attempt."""
-RESUME_KILL_S = 1.0
-"""Time for a suspended node to kill its attempts after it resumes."""
 
 
 def ended_sessions_start_nothing(history: History) -> Iterator[Violation]:
@@ -34,7 +30,7 @@ def ended_sessions_start_nothing(history: History) -> Iterator[Violation]:
         ended_s = None if claim is None else session_ends.get((claim.node, claim.session))
         if claim is None or ended_s is None or call.at_s <= ended_s:
             continue
-        if not history.is_preempted_start(call.node, call.at_s, claim.release_ms):
+        if not is_preempted_start(history, call, claim.release_ms):
             message = f"started run {call.run_id} at {call.at_s:.3f}, after its session ended at {ended_s:.3f}"
             yield Violation("lease-safety", f"{call.node} {message}")
 
@@ -62,10 +58,7 @@ def _late_kills(history: History, deadline_of: Callable[[TargetCall], float | No
         if (deadline_s := deadline_of(call)) is None:
             continue
         ended_s = ends.get((call.run_id, call.token, call.node), history.end_s)
-        # A supervisor enforces an attempt's own lease even while the node is down.
-        resumed_s = None if call.supervised and what == "lease" else history.outage_end_s(call.node, deadline_s)
-        limit_s = deadline_s + KILL_NOTICE_S if resumed_s is None else resumed_s + RESUME_KILL_S
-        if ended_s > limit_s and (call.supervised or not history.went_down(call.node, call.at_s, ended_s)):
+        if outlasts(history, call, ended_s, deadline_s):
             message = f"{call.node} ran {call.run_id} until {ended_s:.3f}, but its {what} ended at {deadline_s:.3f}"
             yield Violation("lease-safety", message)
 

@@ -7,13 +7,12 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from chaos.checkers.dispatch import exclusive_calls
-from chaos.checkers.groups import CLOCK_FAULTS, attempts_by_group
-from chaos.checkers.timing import BOUND_MS
+from chaos.checkers.groups import attempts_by_group
+from chaos.history.allowances import JITTER_S
 from chaos.history.events import Completed, Detached, Finished, History, TargetCall, Violation
 from chaos.history.queries import accepted_claims, claims_of, latest_state
+from chaos.history.windows import clock_spread_s
 
-RENEWAL_S = 2.0
-"""A node's leases count from its last renewal, which can precede a call by this much."""
 UNANSWERED = ("timed_out", "cancelled", "lost")
 
 
@@ -21,9 +20,9 @@ def unanswered_calls_keep_their_lock(history: History) -> Iterator[Violation]:
     """Check that a target could work on an unanswered call for `lease_s` before the lock's next call reached it."""
     claims, jobs = claims_of(history), latest_state(history).jobs
     answered = accepted_claims(history, Completed) | accepted_claims(history, Detached)
-    results = (entry for entry in history.truth if isinstance(entry, Finished) and entry.code == "ok")
-    answered |= {(entry.run_id, entry.token) for entry in results if entry.outcome not in UNANSWERED}
-    slack_s = RENEWAL_S + BOUND_MS / 1000 * any(fault.kind in CLOCK_FAULTS for fault in history.faults)
+    results = {(one.run_id, one.token): one for one in history.truth if isinstance(one, Finished) and one.code == "ok"}
+    answered |= {key for key, result in results.items() if result.outcome not in UNANSWERED}
+    ends_s = {(end.run_id, end.token): end.at_s for end in history.call_ends}
     for before, call in _handovers(history):
         key, job = (before.run_id, before.token), jobs.get(before.job_id)
         if key in answered or job is None or job.target_type != "http":
@@ -33,6 +32,9 @@ def unanswered_calls_keep_their_lock(history: History) -> Iterator[Violation]:
             continue  # The fencing checkers judge these.
         # A suspended node may send its call long after the lease began.
         from_s = min(before.at_s, max(claim.at_s, (claim.release_ms - history.epoch_ms) / 1000))
+        if key in results and key in ends_s:  # The lease counts from the time at which the node gave up.
+            from_s = min(ends_s[key], results[key].at_s or from_s, before.at_s + job.timeout_s)
+        slack_s = JITTER_S + history.observation_lag_s + clock_spread_s(history, from_s, call.at_s)
         if call.at_s < from_s + job.lease_s - slack_s:
             message = f"run {call.run_id} reached its target at {call.at_s:.3f}, within the lease of {before.run_id}"
             yield Violation("concurrency-limits", message)

@@ -5,24 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import groupby, pairwise
 
-from chaos.checkers.stops import REPORT_COMMITS
+from chaos.checkers.stops import slow_report_s
+from chaos.history.allowances import MAINTENANCE_S, PROMPT_S, Allowance
 from chaos.history.events import FinalState, Finished, History, Notification, Violation
-from chaos.history.queries import latest_state, runs_of
+from chaos.history.queries import claims_of, latest_state, redriven_runs, runs_of
+from chaos.history.windows import clock_lag_s
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Job, Run, RunKind, RunState, SkipReason
 
-DELIVERY_S = 15.0
-"""Time to deliver a notification after its event or after healing.
-
-Covers a session renewal, the leader's polling twice a second, and a rejected first try.
-"""
-CLOCK_SKEW_S = 12.0
-"""Maximum clock skew between nodes. Only timestamps further apart than this show which event came first."""
-RENEWAL_S = 1.5
-"""Interval between a member's renewals."""
-HELD_S = 300.0
+HELD_S = Allowance(300.0, "how-to/notifications.md#digests", "up to five minutes")
 """Longest time for which a notification waits for a digest."""
-SETTLE_FACTOR = 5
+SETTLE_FACTOR = Allowance(5, "how-to/notifications.md#when-a-job-stops", "work for that long")
 """Multiple of `late_s` for which a job may retry unreported, and a flapping job must work to have recovered."""
 OPENERS = ("dead", "failed", "unhealthy")
 FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
@@ -34,9 +27,9 @@ EventKey = tuple[str, str, int | None]
 def every_notification_arrives(history: History) -> Iterator[Violation]:
     """Check that every subscribed dead run, failed attempt, late start and skip reaches the receiver."""
     sent = {_key(notification) for notification in history.notifications if notification.accepted}
-    redriven = _redriven(history)
+    redriven = redriven_runs(history)
     for state in history.states:
-        for job, notify in _subscribed(history, state):
+        for job, notify in _subscribed(state):
             for run in runs_of(state, job.job_id):
                 if run.run_id in redriven or _follows_health(notify):
                     continue
@@ -61,20 +54,12 @@ def _key(notification: Notification) -> EventKey:
     return (notification.event, notification.run_id, notification.attempt if notification.event == "failed" else None)
 
 
-def _subscribed(history: History, state: FinalState) -> Iterator[tuple[Job, Notify]]:
-    """Yield the jobs with no notification threshold or silence. Redriven jobs are excluded, as their counts restart."""
-    redriven = _redriven(history)
+def _subscribed(state: FinalState) -> Iterator[tuple[Job, Notify]]:
+    """Yield the jobs with no notification threshold or silence."""
     for job in state.jobs.values():
         notify = job.notify
-        if notify is None or job.job_id in redriven:
-            continue
-        if notify.threshold == 1 and notify.silence_s == 0.0:
+        if notify is not None and notify.threshold == 1 and notify.silence_s == 0.0:
             yield job, notify
-
-
-def _redriven(history: History) -> set[str | None]:
-    """Return the run and job IDs for which a redrive was requested."""
-    return {op.subject for op in history.operations if op.kind.startswith("redrive")}
 
 
 def _expected(history: History, job: Job, notify: Notify, run: Run) -> Iterator[EventKey]:
@@ -120,13 +105,13 @@ def _is_late(notify: Notify, run: Run, attempt: Attempt) -> bool:
 
 
 def _is_long_ago(history: History, at_ms: int) -> bool:
-    return max(at_ms, history.wall_ms(history.healed_s)) <= history.wall_ms(history.end_s - DELIVERY_S)
+    return max(at_ms, history.wall_ms(history.healed_s)) <= history.wall_ms(history.end_s - MAINTENANCE_S)
 
 
 def recoveries_are_notified(history: History) -> Iterator[Violation]:
     """Check that a recovery notification is sent if, and only if, a run succeeds after a notified failure."""
     for state in history.states:
-        for job, notify in _subscribed(history, state):
+        for job, notify in _subscribed(state):
             if "recovered" not in notify.on:
                 continue
             sent = _created(history, state, job)
@@ -135,7 +120,7 @@ def recoveries_are_notified(history: History) -> Iterator[Violation]:
                 continue  # A success is not enough: see `alerts_follow_health`.
             for run in runs_of(state, job.job_id):
                 if run.state is RunState.SUCCEEDED and _is_long_ago(history, run.finished_ms or run.created_ms):
-                    failure = _last_failure_before(state, sent, run)
+                    failure = _last_failure_before(history, state, sent, run)
                     if failure is not None and not any(n > failure and e == "recovered" for n, e, _ in sent):
                         message = f"{state.node}: missing recovered notification for job {job.job_id}, run {run.run_id}"
                         yield Violation("notifications", message)
@@ -152,9 +137,9 @@ def alerts_follow_health(history: History) -> Iterator[Violation]:
     """Check that a job whose alerts follow its health gets one message when it stops, and one when it recovers."""
     state = latest_state(history)
     for number, job_id, event, at_ms in state.outbox:
-        if history.healthy_s_since(at_ms) > HELD_S + DELIVERY_S:
+        if history.healthy_s_since(at_ms) > HELD_S + MAINTENANCE_S:
             yield Violation("notifications", f"{event} notification {number} of job {job_id} is still pending")
-    for job, notify in _subscribed(history, state):
+    for job, notify in _subscribed(state):
         if not _follows_health(notify):
             continue
         events = [event for _, event, _ in _created(history, state, job) if event in (*OPENERS, "recovered")]
@@ -178,21 +163,21 @@ def _stayed_late(history: History, job: Job) -> bool:
     """Return whether the job was late for long enough that a renewal, which checks the alerts, must have committed."""
     for is_late, group in groupby(history.health_reports, lambda report: report.health.get(job.job_id) == "late"):
         first, *later = group
-        if is_late and any(one.at_s - first.at_s > RENEWAL_S + REPORT_COMMITS * one.slow_commit_s for one in later):
+        if is_late and any(one.at_s - first.at_s > PROMPT_S + slow_report_s(one) for one in later):
             return True
     return False
 
 
 def _is_stopped_at_end(history: History, job: Job, notify: Notify, state: FinalState) -> bool | None:
     """Return True if the job was late at the end, False if it had been working for a long time, and otherwise None."""
-    since_s = history.end_s - SETTLE_FACTOR * notify.late_s - DELIVERY_S
+    since_s = history.end_s - SETTLE_FACTOR * notify.late_s - MAINTENANCE_S
     reports = [report for report in history.health_reports if report.at_s >= since_s]
     healths = {report.health.get(job.job_id) for report in reports}
     if since_s < history.healed_s or len(reports) < 2:
         return None
     if healths == {"late"}:
         return True
-    since_ms = history.wall_ms(since_s - CLOCK_SKEW_S)
+    since_ms = history.wall_ms(since_s - clock_lag_s(history, since_s))
     recent = [run for run in runs_of(state, job.job_id) if (run.finished_ms or run.created_ms) >= since_ms]
     is_clean = all(run.state in (RunState.SUCCEEDED, RunState.CLAIMED) and run.attempt == 1 for run in recent)
     has_worked = any(run.state is RunState.SUCCEEDED and _is_long_ago(history, run.finished_ms or 0) for run in recent)
@@ -207,9 +192,11 @@ def _spurious_recoveries(sent: list[tuple[int, str, str]]) -> Iterator[Violation
         failing = event != "recovered" if event in (*OPENERS, "recovered") else failing
 
 
-def _last_failure_before(state: FinalState, sent: list[tuple[int, str, str]], run: Run) -> int | None:
+def _last_failure_before(history: History, state: FinalState, sent: list[tuple[int, str, str]], run: Run) -> int | None:
     """Return the number of the last notified failure that clearly preceded the run's success, or None."""
-    before_ms = (run.finished_ms or run.created_ms) - CLOCK_SKEW_S * 1000
+    ended_ms = run.finished_ms or run.created_ms
+    ended_s = (ended_ms - history.epoch_ms) / 1000
+    before_ms = ended_ms - 1000 * max(clock_lag_s(history, at_s) for at_s in (ended_s, ended_s + PROMPT_S))
     failures = [
         number
         for number, event, run_id in sent
@@ -227,9 +214,8 @@ def _failed_ms(state: FinalState, run_id: str) -> float:
 def no_spurious_notifications(history: History) -> Iterator[Violation]:
     """Check that every notification reports a real, subscribed event, and that duplicates are identical."""
     latest = latest_state(history)
-    had_outage = any(isinstance(entry, Finished) and entry.may_wait for entry in history.truth)
     first: dict[str, Notification] = {}
-    redriven = _redriven(history)
+    redriven = redriven_runs(history)
     for notification in history.notifications:
         before = first.setdefault(notification.message_id, notification)
         if (before.number, _key(before)) != (notification.number, _key(notification)):
@@ -238,15 +224,28 @@ def no_spurious_notifications(history: History) -> Iterator[Violation]:
                 f"message {notification.message_id} changed from {_key(before)} to {_key(notification)}",
             )
         job, run = latest.jobs.get(notification.job_id), latest.runs.get(notification.run_id)
-        if job is None or run is None or {notification.run_id, notification.job_id} & redriven:
+        if job is None or run is None or run.run_id in redriven:
             continue
         problem = _problem(notification, job.notify, run)
-        if notification.reason == "unavailable" and not had_outage:
-            problem = "no destination was unavailable"
+        if notification.reason == "unavailable" and not _had_outage(history, job, notification.at_s):
+            problem = "its destination had not been unavailable"
         if problem is not None:
             yield Violation(
                 "notifications", f"spurious {notification.event} notification for run {notification.run_id}: {problem}"
             )
+
+
+def _had_outage(history: History, job: Job, until_s: float) -> bool:
+    """Return whether a node had found the job's destination unavailable by `until_s`."""
+    jobs, claims = latest_state(history).jobs, claims_of(history)
+    alike = {one.job_id for one in jobs.values() if one.target.destination() == job.target.destination()}
+    return any(
+        (claim := claims.get((entry.run_id, entry.token)))
+        and claim.job_id in alike
+        and claim.at_s <= until_s + history.observation_lag_s
+        for entry in history.truth
+        if isinstance(entry, Finished) and entry.may_wait
+    )
 
 
 def _problem(notification: Notification, notify: Notify | None, run: Run) -> str | None:

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
-from chaos.checkers.attempts import LEASE_EXPIRY_S
 from chaos.checkers.convergence import SETTLED_S
-from chaos.checkers.leases import KILL_NOTICE_S, RESUME_KILL_S
+from chaos.checkers.retention import may_have_expired
+from chaos.history.allowances import MAINTENANCE_S, OBSERVATION_LAG_S
 from chaos.history.events import (
-    OBSERVATION_LAG_S,
     Archived,
     Claimed,
     Completed,
@@ -32,11 +31,10 @@ from chaos.history.queries import (
     pulled_claims,
     with_pulls_as_calls,
 )
+from chaos.history.windows import is_preempted_start, outlasts
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 
 CHANGES = ("pause", "resume", "update")
-IN_FLIGHT_S = 1.0
-"""Time for the request of an attempt that has started to reach its target."""
 
 
 def cancels_are_durable(history: History) -> Iterator[Violation]:
@@ -54,7 +52,7 @@ def _awaits_lease(history: History, run: Run) -> bool:
     """Return whether a cancelled run still had to keep its lock when the test ended."""
     if run.lease is None or run.ending is None or not (run.stop or "").startswith("cancelled"):
         return False
-    return history.healthy_s_since(run.lease.until_ms) <= LEASE_EXPIRY_S
+    return history.healthy_s_since(run.lease.until_ms) <= MAINTENANCE_S
 
 
 def cancelled_runs_stop(history: History) -> Iterator[Violation]:
@@ -80,16 +78,9 @@ def cancelled_runs_stop(history: History) -> Iterator[Violation]:
                 yield Violation("effective-changes", message)
             elif (call.run_id, call.token) in exempt:
                 continue
-            elif ended_s > _kill_deadline_s(history, cancel, call) and not history.went_down(
-                call.node, call.at_s, ended_s
-            ):
+            elif outlasts(history, call, ended_s, cancel.ended_s):
                 message = f"{call.node} ran {call.run_id} until {ended_s:.3f}, after its cancel at {cancel.ended_s:.3f}"
                 yield Violation("effective-changes", message)
-
-
-def _kill_deadline_s(history: History, cancel: Operation, call: TargetCall) -> float:
-    resumed_s = history.outage_end_s(call.node, cancel.ended_s)
-    return cancel.ended_s + KILL_NOTICE_S if resumed_s is None else resumed_s + RESUME_KILL_S
 
 
 def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
@@ -102,7 +93,7 @@ def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
     claims = claims_of(history)
     for change, call in _calls_after_changes(history, with_pulls_as_calls(history).calls):
         claim = claims.get((call.run_id, call.token))
-        use_run = claim is None or history.is_preempted_start(call.node, call.at_s, claim.release_ms)
+        use_run = claim is None or is_preempted_start(history, call, claim.release_ms)
         started = runs.get(call.run_id) if use_run else claim
         if started is not None and change.version is not None and started.job_version < change.version:
             message = (
@@ -133,7 +124,7 @@ def paused_cluster_starts_nothing(history: History) -> Iterator[Violation]:
         until_s = min((at_s for at_s in resumes_s if at_s > pause.invoked_s), default=history.end_s)
         for call in with_pulls_as_calls(history).calls:
             latest_s = pulled.get((call.run_id, call.token), call).at_s
-            if pause.ended_s + IN_FLIGHT_S < call.at_s and latest_s < until_s:
+            if pause.ended_s + OBSERVATION_LAG_S < call.at_s and latest_s < until_s:
                 message = f"run {call.run_id} started at {call.at_s:.3f}, after the pause at {pause.ended_s:.3f}"
                 yield Violation("effective-changes", message)
 
@@ -274,7 +265,8 @@ def _redriven(history: History, operation: Operation) -> Iterator[Redriven]:
     return (
         entry
         for entry in history.truth
-        if isinstance(entry, Redriven) and operation.invoked_s <= entry.at_s <= operation.ended_s + OBSERVATION_LAG_S
+        if isinstance(entry, Redriven)
+        and operation.invoked_s <= entry.at_s <= operation.ended_s + history.observation_lag_s
     )
 
 
@@ -288,14 +280,16 @@ def dismissals_are_durable(history: History) -> Iterator[Violation]:
     """Check that a run whose dismissal was acknowledged is not in the dead list, unless it has been redriven since."""
     redriven_s = {entry.run_id: entry.at_s for entry in history.truth if isinstance(entry, Redriven)}
     # A bulk dismissal keeps an archived run that shares a slice with a later one.
-    archived = {entry.run.run_id for entry in history.truth if isinstance(entry, Archived)}
+    archived_s = {entry.run.run_id: entry.at_s for entry in reversed(history.truth) if isinstance(entry, Archived)}
     for operation in _dismissals(history, "ok"):
         for state in history.states:
             for run in _dead_runs(state, is_listed=True):
                 if operation.kind == "dismiss":
                     is_exempt = redriven_s.get(run.run_id, 0.0) >= operation.invoked_s
                 else:
-                    is_exempt = run.run_id in archived
+                    is_exempt = (
+                        archived_s.get(run.run_id, float("inf")) <= operation.ended_s + history.observation_lag_s
+                    )
                 if _selects(operation, run) and not is_exempt:
                     message = f"{state.node}: run {run.run_id} is listed, but was dismissed at {operation.ended_s:.3f}"
                     yield Violation("durability", message)
@@ -306,9 +300,7 @@ def no_unrequested_dismissals(history: History) -> Iterator[Violation]:
     requests = _dismissals(history, "ok", "info")
     for state in history.states:
         for run in _dead_runs(state, is_listed=False):
-            job = state.jobs.get(run.job_id)
-            may_expire = job is not None and (job.keep_runs, job.keep_days) != (None, None)
-            if not may_expire and not any(_selects(one, run) for one in requests):
+            if not any(_selects(one, run) for one in requests) and not may_have_expired(history, state, run):
                 yield Violation("indexes", f"{state.node}: dead run {run.run_id} is not listed, but was not dismissed")
 
 

@@ -15,12 +15,14 @@ from math import inf
 from typing import Literal, NamedTuple
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
-from chaos.history.events import OBSERVATION_LAG_S, History, JobAutoChanged, Operation, Pruned, Violation
+from chaos.history.allowances import MAINTENANCE_S, MEASUREMENT, OBSERVATION_LAG_S, Allowance
+from chaos.history.events import History, JobAutoChanged, Operation, Pruned, Violation
 from chaos.history.queries import acknowledged
+from chaos.history.windows import has_fault
 from statemachine.model.limits import PRUNE_AFTER_MS
 from statemachine.model.records import FINAL_STATES, RunState
 
-DRIFT = 0.01
+DRIFT = Allowance(0.01, MEASUREMENT, "drift by 1%")
 """Maximum relative drift of the clock with which a node measures its staleness."""
 FREE = ""
 IMMUTABLE_STATES = FINAL_STATES - {RunState.DEAD}
@@ -205,7 +207,7 @@ def calls_by_name(history: History) -> dict[str, list[Call[Act]]]:
         if isinstance(entry, JobAutoChanged) and entry.job_id in names:
             kind: Literal["delete", "change"] = "delete" if entry.version is None else "change"
             act = Act(kind=kind, job_id=entry.job_id, version=entry.version)
-            call = Call(invoked_s=entry.at_s - OBSERVATION_LAG_S, returned_s=entry.at_s, act=act)
+            call = Call(invoked_s=entry.at_s - history.observation_lag_s, returned_s=entry.at_s, act=act)
             calls[names[entry.job_id]].append(call)
     return calls
 
@@ -345,7 +347,9 @@ def run_reads_are_monotonic(history: History) -> Iterator[Violation]:
     Its token never decreases, and a terminal state never changes, except that a dead run may be redriven.
     """
     created_s = {operation.subject: operation.ended_s for operation in acknowledged(history, "run_now")}
-    pruned_s = {entry.run_id: entry.at_s - OBSERVATION_LAG_S for entry in history.truth if isinstance(entry, Pruned)}
+    pruned_s = {
+        entry.run_id: entry.at_s - history.observation_lag_s for entry in history.truth if isinstance(entry, Pruned)
+    }
     last: dict[str, tuple[float, str, int]] = {}
     for operation in sorted(history.operations, key=lambda item: item.ended_s):
         if operation.kind != "read_run" or operation.result != "ok" or operation.subject is None:
@@ -385,8 +389,8 @@ def idempotency_keys_hold(history: History) -> Iterator[Violation]:
 def repeats_are_accepted(history: History) -> Iterator[Violation]:
     """Check that a repeated create is rejected with 409 if its job was deleted, and is accepted otherwise.
 
-    A job that deleted itself still counts as created, until retention may have removed it. A 507 is exempt, because a
-    node with a full disk rejects every create before it looks up the key.
+    A job that deleted itself still counts as created, until retention may have removed it. A node whose disk was just
+    full rejects every create before it looks up the key.
     """
     requested_s = {op.subject: op.invoked_s for op in reversed(history.operations) if op.kind == "delete"}
     deleted_s = {op.subject: op.ended_s for op in acknowledged(history, "delete")}
@@ -395,14 +399,17 @@ def repeats_are_accepted(history: History) -> Iterator[Violation]:
     }
     for entry in history.truth:
         if isinstance(entry, JobAutoChanged) and entry.version is None:
-            expired_s = entry.at_s - OBSERVATION_LAG_S + PRUNE_AFTER_MS / 1000
+            expired_s = entry.at_s - history.observation_lag_s + PRUNE_AFTER_MS / 1000
             requested_s[entry.job_id] = min(expired_s, requested_s.get(entry.job_id, inf))
     for operation in (op for op in history.operations if op.kind == "repeat"):
         job_id, status = operation.original_job_id, operation.error_status
         if operation.result == "ok" and job_id not in may_complete and deleted_s.get(job_id, inf) < operation.invoked_s:
             yield Violation("durability", f"repeated create of {job_id} succeeded, although the job was deleted")
         is_gone = status == HTTPStatus.CONFLICT and requested_s.get(job_id, inf) <= operation.ended_s
-        if status not in (None, HTTPStatus.INSUFFICIENT_STORAGE) and not is_gone:
+        is_full = status == HTTPStatus.INSUFFICIENT_STORAGE and has_fault(
+            history, operation.invoked_s - MAINTENANCE_S, operation.ended_s
+        )
+        if status is not None and not (is_gone or is_full):
             yield Violation("durability", f"repeated create of {job_id} was rejected: {status} {operation.detail}")
 
 

@@ -6,21 +6,20 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
+from chaos.history.allowances import MAINTENANCE_S, Allowance
 from chaos.history.events import Archived, Claimed, FileListed, FinalState, History, Pruned, Violation
-from chaos.history.queries import latest_state
+from chaos.history.queries import latest_state, runs_of
+from chaos.history.windows import clock_lead_s
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind
 
 DAY_MS = 86_400_000
 KEEP_DAYS_DEFAULT = 90.0
-MIN_RETENTION_MS = 60_000
+MIN_RETENTION_MS = Allowance(60_000, "concepts/how-it-works.md#background-work", "for at least a minute")
 """Minimum time for which a finished run is kept, whatever the job's settings."""
-CLOCK_SKEW_MS = 9_000
-"""Maximum error of the cluster clock, which decides expiry."""
-SCAN_S = 66.0
+SCAN_S = Allowance(66.0, "concepts/how-it-works.md#background-work", "about once a minute")
 """Time for the leader to scan all jobs."""
+STORED_CLOCK_S = Allowance(9.0, "concepts/how-it-works.md#background-work", "up to 9 s old")
 
-FETCH_S = 15.0
-"""Time for a node of a healthy cluster to fetch a file."""
 _outcome = attrgetter("state", "reason", "token", "attempt", "attempts", "finished_ms", "job_version", "count")
 
 
@@ -33,10 +32,22 @@ def no_early_pruning(history: History) -> Iterator[Violation]:
             run, job = latest.runs.get(entry.run_id), latest.jobs.get(entry.job_id)
             if run is None:
                 continue
-            now_ms = history.wall_ms(entry.at_s) + CLOCK_SKEW_MS
+            now_ms = history.wall_ms(entry.at_s + clock_lead_s(history, entry.at_s))
             problem = _early_pruning_problem(run, job, by_job[entry.job_id], now_ms)
             if problem is not None:
                 yield Violation("retention", f"run {run.run_id} was pruned too early, at {entry.at_s:.3f}: {problem}")
+
+
+def may_have_expired(history: History, state: FinalState, run: Run) -> bool:
+    """Return whether a finished run was past `keep_days` or `keep_runs` when the test ended."""
+    job, now_ms = state.jobs.get(run.job_id), history.wall_ms(history.end_s + clock_lead_s(history, history.end_s))
+    if (
+        job is not None
+        and job.keep_runs is not None
+        and _newer(run, runs_of(state, job.job_id), now_ms) >= job.keep_runs
+    ):
+        return True
+    return now_ms - _ended_ms(run) > _keep_ms(job)
 
 
 def _early_pruning_problem(run: Run, job: Job | None, runs: Sequence[Run], now_ms: int) -> str | None:
@@ -96,7 +107,7 @@ def expired_runs_are_pruned(history: History) -> Iterator[Violation]:
     by_job = _by_job(latest)
     for run in _present(latest).values():
         job = latest.jobs.get(run.job_id)
-        if job is not None and _has_expired(run, job, by_job[job.job_id], history.wall_ms(scanned_s) - CLOCK_SKEW_MS):
+        if job is not None and _has_expired(run, job, by_job[job.job_id], history.wall_ms(scanned_s - STORED_CLOCK_S)):
             message = f"run {run.run_id}, finished at {_ended_ms(run)}, has expired but was not pruned"
             yield Violation("retention", message)
 
@@ -156,10 +167,10 @@ def files_are_durable(history: History) -> Iterator[Violation]:
 
 
 def members_have_all_files(history: History) -> Iterator[Violation]:
-    """Check that every node has fetched every file, once the cluster has been healthy for FETCH_S."""
+    """Check that every node has fetched every file, once the cluster has been healthy for 15 s."""
     listed_s = {entry.path: entry.at_s for entry in history.truth if isinstance(entry, FileListed)}
     healthy_s = max(history.healed_s, history.caught_up_s or history.end_s)
     for state in history.states:
         for path in state.missing_files:
-            if max(listed_s.get(path, 0.0), healthy_s) + FETCH_S < history.end_s:
+            if max(listed_s.get(path, 0.0), healthy_s) + MAINTENANCE_S < history.end_s:
                 yield Violation("history", f"{state.node} still lacks the history file {path}")

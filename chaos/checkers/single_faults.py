@@ -6,13 +6,18 @@ from collections.abc import Collection, Iterator, Sequence
 from math import inf
 from typing import NamedTuple
 
+from chaos.history.allowances import Allowance
 from chaos.history.events import Fault, HealthReport, History, Violation
 from chaos.history.queries import acknowledged
 from chaos.history.tick_oracle import ticks_of
 
 TICK_DELAY_S_MAX = 15.0
-CLEAR_S = 45.0
-"""Time from healing until the findings must be gone. A very slow commit is reported for 30 s."""
+REMEMBERED_S = Allowance(30.0, "runbooks/diagnose.md#findings", "for up to 30 s after")
+KEEP_UP_S = Allowance(15.0, "concepts/how-it-works.md#slow-disks", "keeping up for 15 s")
+KEEP_UP_S_MAX = Allowance(240.0, "concepts/how-it-works.md#slow-disks", "up to 4 minutes")
+RELAPSE_S = Allowance(300.0, "concepts/how-it-works.md#slow-disks", "within 5 minutes")
+CLEAR_S = REMEMBERED_S + KEEP_UP_S
+"""Time from healing until the findings must be gone."""
 
 
 class Expected(NamedTuple):
@@ -104,8 +109,12 @@ def findings_clear(history: History) -> Iterator[Violation]:
 
 def clear_s(faults: Sequence[Fault]) -> float:
     """Return the time that the last fault's findings have to clear. Each relapse doubles a member's recovery."""
-    relapses = sum(one.node == faults[-1].node and "member_lagging" in EXPECTED[one.kind].codes for one in faults[:-1])
-    return CLEAR_S * 2.0**relapses
+    keep_up_s, recovered_s = float(KEEP_UP_S), -inf
+    lags = (one for one in faults[:-1] if one.node == faults[-1].node and "member_lagging" in EXPECTED[one.kind].codes)
+    for fault in (*lags, faults[-1]):
+        keep_up_s = min(2 * keep_up_s, KEEP_UP_S_MAX) if fault.at_s < recovered_s + RELAPSE_S else KEEP_UP_S
+        recovered_s = (fault.until_s or inf) + REMEMBERED_S + keep_up_s
+    return REMEMBERED_S + keep_up_s
 
 
 def is_clear(report: HealthReport, members: Collection[str]) -> bool:

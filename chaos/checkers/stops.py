@@ -10,20 +10,23 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from chaos.history.allowances import Allowance
 from chaos.history.events import HealthReport, History, Operation, Violation
 from chaos.history.queries import acknowledged, is_recorded
 from chaos.history.tick_oracle import period_ms_of, ticks_of
+from chaos.history.windows import clock_lag_s
 from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
 
-LATE_DEFAULT_S, LATE_MIN_S = 60.0, 10.0
-"""The documented time for which a run may wait before its job is late, and the least that covers a failover."""
-REPORT_S = 8.0
+_LATE = "reference/health.md#late-jobs"
+LATE_DEFAULT_S = Allowance(60.0, _LATE, "60 seconds")
+LATE_MIN_S = Allowance(10.0, _LATE, "10 s during a failover")
+REPORT_S = Allowance(8.0, _LATE, "within 8 s")
 """Time from a stop being known to its health being read: the maintenance step, replication and a poll."""
-REPORT_COMMITS = 4
+REPORT_COMMITS = Allowance(4, _LATE, "four commits")
 """Disk commits before health can be read: one that is under way and then its own, first to log and then to apply."""
-CLOCK_SKEW_S = 12.0
-"""Maximum difference between the cluster's time and true time. It shifts the ticks of a job, but not an interval."""
+SLOW_COMMIT_S = Allowance(8.0, "runbooks/diagnose.md#findings", "from 8 s per commit")
+"""The slowest commit that is only a warning. A cluster cannot excuse its silence by reporting more."""
 WORKED = ("succeeded", "accepted")
 STOPPED = ("failing", "late", "quarantined")
 RESTARTS = ("update", "pause", "resume", "cancel")
@@ -56,6 +59,11 @@ def stops_of(history: History) -> Iterator[Stop]:
         definition = create.definition
         if create.subject and definition and is_recorded(history, definition) and not definition.exclude_calendars:
             yield from _Job(history, create, create.subject, definition).stops()
+
+
+def slow_report_s(report: HealthReport) -> float:
+    """Return the time by which the slow disks that a report shows may delay a change of health."""
+    return REPORT_COMMITS * min(report.slow_commit_s, SLOW_COMMIT_S)
 
 
 class _Job:
@@ -111,8 +119,17 @@ class _Job:
 
     def _is_reported(self, report: HealthReport) -> bool:
         health = report.health.get(self._id)
-        was_paused = any(op.kind == "pause" and op.invoked_s <= report.at_s + REPORT_S for op in self._changes)
-        return report.is_halted or health in STOPPED or (health == "paused" and was_paused)
+        return report.is_halted or health in STOPPED or (health == "paused" and self._may_be_paused(report.at_s))
+
+    def _may_be_paused(self, at_s: float) -> bool:
+        """Return whether a client's pause may be in force. A try without a response can take effect after a resume."""
+        resumes = (op for op in self._changes if (op.kind, op.result) == ("resume", "ok") and op.ended_s < at_s)
+        resumed_s = max((op.invoked_s for op in resumes), default=float("-inf"))
+        return any(
+            op.invoked_s <= at_s + REPORT_S and (op.ended_s >= resumed_s or op.result != "ok" or op.tries > 1)
+            for op in self._changes
+            if op.kind == "pause"
+        )
 
     def _owed_since_s(self, at_s: float) -> float | None:
         """Return the time of the first tick after the job's last work or change before `at_s`, or None."""
@@ -131,8 +148,10 @@ class _Job:
         """Return whether the policy allows less time: a run may wait, and an attempt that began may time out."""
         definition, at_s = self._definition, report.at_s
         allowed_s = max(LATE_DEFAULT_S if definition.notify is None else definition.notify.late_s, LATE_MIN_S)
-        allowed_s += definition.jitter_s + REPORT_S + (0 if period_ms_of(self._expressions) else CLOCK_SKEW_S)
+        allowed_s += definition.jitter_s + REPORT_S
+        if not period_ms_of(self._expressions):  # A wrong time shifts the ticks of a job, but not an interval.
+            allowed_s += clock_lag_s(self._history, at_s)
         attempt_s = definition.timeout_s + definition.lease_s
         if any(since_s - attempt_s <= call_s <= at_s for call_s in self._calls_s):
             allowed_s += attempt_s
-        return at_s - since_s > allowed_s + REPORT_COMMITS * report.slow_commit_s
+        return at_s - since_s > allowed_s + slow_report_s(report)

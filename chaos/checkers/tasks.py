@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from chaos.checkers.groups import CLOCK_FAULTS
-from chaos.checkers.leases import KILL_NOTICE_S
-from chaos.checkers.timing import BOUND_MS
+from chaos.history.allowances import PROMPT_S, Allowance
 from chaos.history.application import TASK_LIMITS
-from chaos.history.events import OBSERVATION_LAG_S, Claimed, Completed, History, TargetCall, Violation
+from chaos.history.events import Claimed, Completed, History, TargetCall, Violation
 from chaos.history.queries import latest_state
+from chaos.history.windows import CLOCK_MEMORY_S, KILL_NOTICE_S, clock_spread_s, has_fault
 from statemachine.model.targets import TaskTarget
+
+LEASE_USED = Allowance(0.5, "reference/task-workers.md#poll", "half of its lease")
+"""The part of a lease that can pass before a delayed poll commits."""
 
 
 def tasks_stay_within_max_concurrent(history: History) -> Iterator[Violation]:
@@ -33,7 +35,6 @@ def repeated_tasks_have_a_cause(history: History) -> Iterator[Violation]:
     """Check that a task's run is handed out again only after its worker reported a failure or its lease ran out."""
     jobs = latest_state(history).jobs
     started = {(call.run_id, call.token) for call in history.calls}
-    slack_s = OBSERVATION_LAG_S + BOUND_MS / 1000 * any(fault.kind in CLOCK_FAULTS for fault in history.faults)
     last: dict[str, Claimed] = {}
     outcomes: dict[tuple[str, int], str] = {}
     for entry in history.truth:
@@ -43,10 +44,16 @@ def repeated_tasks_have_a_cause(history: History) -> Iterator[Violation]:
             before, last[entry.run_id] = last.get(entry.run_id), entry
             if before is None or (key := (before.run_id, before.token)) not in started:
                 continue
-            # A lease counts from before its commit, but a worker starts only with half of it left.
-            may_have_expired = entry.at_s >= before.at_s + jobs[entry.job_id].lease_s / 2 - slack_s
+            may_have_expired = entry.at_s >= _earliest_expiry_s(history, before, jobs[entry.job_id].lease_s)
             if outcomes.get(key) == "succeeded" or not (key in outcomes or may_have_expired):
                 message = (
                     f"run {entry.run_id} was taken again at {entry.at_s:.3f} without a failure or an expired lease"
                 )
                 yield Violation("at-least-once", message)
+
+
+def _earliest_expiry_s(history: History, pull: Claimed, lease_s: float) -> float:
+    """Return the earliest end of a lease, which counts from the time at which the poll was proposed."""
+    commit_s = LEASE_USED * lease_s if has_fault(history, pull.at_s - CLOCK_MEMORY_S, pull.at_s) else PROMPT_S
+    error_s = history.observation_lag_s + clock_spread_s(history, pull.at_s, pull.at_s + lease_s)
+    return pull.at_s + lease_s - commit_s - error_s

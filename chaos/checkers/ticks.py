@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from chaos.history.allowances import MAINTENANCE_S, Allowance
 from chaos.history.calendar_oracle import CalendarOracle
 from chaos.history.events import (
     CalendarSet,
@@ -43,19 +44,18 @@ from chaos.history.queries import (
     runs_of,
 )
 from chaos.history.tick_oracle import job_ticks
+from chaos.history.windows import FOLLOWED_S, clock_lag_s
 from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState, SkipReason
 from statemachine.model.targets import HttpTarget
 
-BOUND_MS = 10_000
+BOUND_MS = Allowance(10_000, "runbooks/diagnose.md#findings", "are 10 s late")
 """Ticks that were due at least this long before the end must have a record."""
-AHEAD_MS = 60_000
+FIRED_AHEAD_MS = Allowance(60_000, "concepts/how-it-works.md#life-of-a-run", "up to ten minutes for a burst")
 """Maximum time by which a run is created ahead of its tick."""
-CLOCK_SKEW_MS = 4_000
-"""Maximum error of the node clocks that determine a job's first tick."""
 WITHDRAWN = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
-CALENDAR_LAG_S = 20.0
+CALENDAR_LAG_S = Allowance(20.0, "concepts/policies.md#exclude-days-with-a-calendar", "ticks that have not been fired")
 """Time for which a replaced calendar may still apply, because a proposal that used it can be pending this long."""
 _DEFAULTED = ("tz", "misfire_policy", "interval_mode")
 """Fields that the server chooses when the request omits them."""
@@ -65,8 +65,6 @@ _tick_fields = attrgetter(
 )
 """Only an update of these may withdraw a tick."""
 
-AUTO_ACTION_S = 15.0
-"""Time allowed for an auto-delete or auto-pause after its cause or after healing. It waits for a session renewal."""
 SUPERSEDED = "superseded"
 """Skip reason of a run that an update or a deletion withdrew."""
 
@@ -127,11 +125,12 @@ def every_tick_is_recorded(history: History) -> Iterator[Violation]:
 def _tick_violations(history: History, state: FinalState, job: Job, first_ms: int | None) -> Iterator[Violation]:
     where = f"{state.node}: job {job.job_id}"
     start_ms = max(job.created_ms, job.starts_at_ms or 0)
-    until_ms = history.wall_ms(history.end_s) - BOUND_MS
-    ticks = _ticks_between(job, start_ms - CLOCK_SKEW_MS, history.wall_ms(history.end_s) + AHEAD_MS)
+    skew_ms = round(1000 * min(clock_lag_s(history, (job.created_ms - history.epoch_ms) / 1000), FOLLOWED_S))
+    until_ms = history.wall_ms(history.end_s) - round(BOUND_MS)
+    ticks = _ticks_between(job, start_ms - skew_ms, history.wall_ms(history.end_s) + round(FIRED_AHEAD_MS))
     if first_ms is None and job.deleted_ms is not None:
         return
-    if not _is_first(first_ms, ticks, start_ms):
+    if not _is_first(first_ms, ticks, start_ms + skew_ms):
         yield Violation(
             "no-silent-skips", f"{where}: wrong first tick {first_ms} for a job created at {job.created_ms}"
         )
@@ -146,7 +145,7 @@ def _tick_violations(history: History, state: FinalState, job: Job, first_ms: in
     elif job.paused_ms is not None and job.first_due_ms is not None:
         until_ms = min(until_ms, job.first_due_ms - 1)
     # An update is timestamped by another node's clock, so it may fire a tick from before the job's first tick.
-    earliest_ms = first_ms if job.version == 1 else min(first_ms, start_ms - CLOCK_SKEW_MS)
+    earliest_ms = first_ms if job.version == 1 else min(first_ms, start_ms - skew_ms)
     expected = {tick for tick in ticks if first_ms <= tick <= until_ms}
     for due_ms in sorted(expected - recorded.keys()):
         if not _was_stopped_until_update(history, state, job, due_ms):
@@ -203,9 +202,9 @@ def scheduled_runs(state: FinalState, job_id: str) -> list[Run]:
     ]
 
 
-def _is_first(first_ms: int | None, ticks: set[int], start_ms: int) -> bool:
+def _is_first(first_ms: int | None, ticks: set[int], latest_start_ms: int) -> bool:
     """Return whether `first_ms` is a valid first tick, allowing for clock error or a tick after the test ends."""
-    surely_later = {tick for tick in ticks if tick > start_ms + CLOCK_SKEW_MS}
+    surely_later = {tick for tick in ticks if tick > latest_start_ms}
     if first_ms in ticks:
         return first_ms <= min(surely_later, default=first_ms)
     return not surely_later and (first_ms is None or first_ms > max(ticks, default=0))
@@ -451,7 +450,7 @@ def _interval_ms(job: Job) -> int:
 
 
 def _completed_long_ago(history: History, state: FinalState, job: Job) -> bool:
-    """Return whether the job completed more than AUTO_ACTION_S ago. A paused job has not completed."""
+    """Return whether the job completed more than MAINTENANCE_S ago. A paused job has not completed."""
     runs = runs_of(state, job.job_id)
     if job.paused_ms is not None or not runs or not all(run.state in FINAL_STATES for run in runs):
         return False
@@ -460,7 +459,7 @@ def _completed_long_ago(history: History, state: FinalState, job: Job) -> bool:
     subjects = {job.job_id, *(run.run_id for run in runs)}
     dismissals = [op for op in history.operations if op.kind in ("dismiss", "dismiss_dead") and op.subject in subjects]
     ended_ms = max([*(run.finished_ms or 0 for run in runs), *(history.wall_ms(op.ended_s) for op in dismissals)])
-    return history.healthy_s_since(ended_ms) > AUTO_ACTION_S
+    return history.healthy_s_since(ended_ms) > MAINTENANCE_S
 
 
 def failing_jobs_auto_pause(history: History) -> Iterator[Violation]:
@@ -492,11 +491,11 @@ def _pause_violations(history: History, entry: JobAutoChanged) -> Iterator[Viola
 
 
 def _long_dead(history: History, state: FinalState, job: Job) -> list[int]:
-    """Return the finish times of the job's runs that died over AUTO_ACTION_S ago; empty if any run succeeded."""
+    """Return the finish times of the job's runs that died over MAINTENANCE_S ago; empty if any run succeeded."""
     runs = runs_of(state, job.job_id)
     if any(run.state is RunState.SUCCEEDED for run in runs):
         return []
-    until_ms = history.wall_ms(history.end_s) - AUTO_ACTION_S * 1000
+    until_ms = history.wall_ms(history.end_s) - MAINTENANCE_S * 1000
     ends_ms = [run.finished_ms or 0 for run in runs if run.state is RunState.DEAD]
     return [end_ms for end_ms in ends_ms if end_ms < until_ms]
 

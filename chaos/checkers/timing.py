@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from math import inf
 
+from chaos.history.allowances import MAINTENANCE_S, Allowance
 from chaos.history.events import (
     Claimed,
     Defined,
@@ -30,23 +31,20 @@ from chaos.history.queries import (
     redriven_runs,
 )
 from chaos.history.slots import SlotUsage
+from chaos.history.windows import clock_lag_s, clock_lead_s
 from statemachine.model.records import FINAL_STATES, RunKind, SkipReason
 
-BOUND_MS = 6_000
-"""Tolerated clock error: 3 s for a correct clock, 2 s by which a node may differ from cluster time, and a margin."""
-SLOW_COMMIT_MAX_S = 18.0
+_MISSED = "concepts/policies.md#missed-ticks"
+OUTAGE_EDGES_S = Allowance(6.0, _MISSED, "first and last seconds of an outage")
+SLOW_COMMIT_MAX_S = Allowance(18.0, _MISSED, "more so with slow disks")
 """The most that slow disks add to the timeout of a proposal."""
 RECOVERED_S = 10.0
 """Time after healing for the backlog to clear."""
 DELAY_P99_MAX_S = 2.0
-ENFORCED_S = 15.0
-"""Time to enforce a deadline after it passes or after healing. Covers cluster clock lag and killing the attempt."""
-CLOCK_SKEW_S = 12.0
-"""Maximum lag of the clock that enforces a deadline. A restarted node may be 10 s off until it hears its peers."""
 
 
 def no_early_misfires(history: History) -> Iterator[Violation]:
-    """Check that no tick is skipped as a misfire more than 6 s before its grace period ends."""
+    """Check that no tick is skipped as a misfire before its grace period ends, unless a clock was ahead."""
     graces_s = _graces_s(history)
     for entry in history.truth:
         if not isinstance(entry, Fired) or entry.at_s is None or entry.job_id not in graces_s:
@@ -56,7 +54,7 @@ def no_early_misfires(history: History) -> Iterator[Violation]:
         now_ms = history.wall_ms(entry.at_s)
         for _, until_ms, _, reason in entry.skips:
             early_ms = until_ms + grace_ms - now_ms
-            if reason.startswith(SkipReason.MISFIRE) and early_ms > BOUND_MS:
+            if reason.startswith(SkipReason.MISFIRE) and early_ms > 1000 * clock_lead_s(history, entry.at_s):
                 message = f"job {entry.job_id}: {until_ms} was skipped as a misfire {early_ms / 1000:.1f} s early"
                 yield Violation("no-silent-skips", message)
 
@@ -98,13 +96,13 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
                     release_s = max(release_s, (entry.release_ms - history.epoch_ms) / 1000)
                 created_s = (run.created_ms - history.epoch_ms) / 1000
                 ready_s = max(release_s, fired_s.get((job.job_id, run.due_ms), inf), created_s)
-                may_have_begun = entry.run_id in claimed and ready_s <= since_s + BOUND_MS / 1000
+                may_have_begun = entry.run_id in claimed and ready_s <= since_s + OUTAGE_EDGES_S
                 claimed.add(entry.run_id)
                 versions = graces_s[job.job_id]
                 grace_s = versions[max(version for version in versions if version <= entry.job_version)]
                 late_s = until_s - _slow_commit_s(history, until_s) - max(since_s, ready_s) - grace_s
                 if (
-                    late_s <= BOUND_MS / 1000
+                    late_s <= OUTAGE_EDGES_S
                     or may_have_begun
                     or run.catch_up
                     or (run.run_id, entry.token) not in delivered
@@ -132,12 +130,14 @@ def _graces_s(history: History) -> dict[str, dict[int, float]]:
 
 
 def no_early_starts(history: History) -> Iterator[Violation]:
-    """Check that no target is called more than 6 s before its run's release."""
+    """Check that no target is called before its run's release, unless its node's clock was ahead."""
     claims = claims_of(history)
     for call in history.calls:
         claim = claims.get((call.run_id, call.token))
         early_ms = 0 if claim is None else claim.release_ms - history.wall_ms(call.at_s)
-        if early_ms > BOUND_MS:
+        if early_ms > 0 and early_ms > 1000 * clock_lead_s(
+            history, call.at_s, None if claim and claim.is_pulled else call.node
+        ):
             yield Violation("start-delay", f"run {call.run_id} was started {early_ms / 1000:.1f} s early")
 
 
@@ -232,7 +232,7 @@ def deadlines_are_enforced(history: History) -> Iterator[Violation]:
             if run.state in FINAL_STATES or deadline_ms is None:
                 continue
             stuck_s = history.healthy_s_since(deadline_ms)
-            if stuck_s > ENFORCED_S:
+            if stuck_s > MAINTENANCE_S:
                 message = f"{state.node}: run {run.run_id} is {run.state.value} {stuck_s:.0f} s after its deadline"
                 yield Violation("at-least-once", message)
 
@@ -252,6 +252,6 @@ def no_starts_after_deadline(history: History) -> Iterator[Violation]:
             if started_s is None:
                 continue
             late_s = (history.wall_ms(started_s) - entry.release_ms) / 1000 - deadline_s
-            if late_s > CLOCK_SKEW_S:
+            if late_s > clock_lag_s(history, started_s):
                 message = f"run {entry.run_id} started {late_s:.1f} s after its start deadline"
                 yield Violation("at-least-once", message)

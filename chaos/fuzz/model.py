@@ -13,15 +13,16 @@ from zoneinfo import ZoneInfo
 from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.scenario import Json
 from chaos.fuzz.target import Call, Notification
+from chaos.history.allowances import PROMPT_S, Allowance
 from chaos.history.tick_oracle import ticks_of
 from node.base.clock import unix_ms
 from node.cron.schedule import stable_jitter_ms
 
 _SCHEDULE = ("schedule", "run_at", "tz", "dst_gap", "dst_fold", "starts_at", "ends_at")
 FINAL = ("succeeded", "dead", "cancelled", "skipped")
-PROMPT_MS = 1_500
+PROMPT_MS = round(1000 * PROMPT_S)
 """A healthy cluster starts a run, or records a result, within this time."""
-AHEAD_MS = 10_000
+AHEAD_MS = Allowance(10_000, "concepts/how-it-works.md#life-of-a-run", "looks five seconds ahead")
 """Ticks are recorded at most this long before they are due."""
 _GROUP_PATH = re.compile(r"/v1/groups/(\w+)(?::(\w+))?(?:\?team=(\w+))?")
 SECRET_REFERENCE = re.compile(r"\$\{secret:(\w+)\}")
@@ -292,9 +293,15 @@ class Model:
 
         return set(map(is_granted, self.values(f"/v1/teams/{team}", first_ms, last_ms)))
 
-    def may_fail_unsent(self, job: JobModel) -> bool:
-        """Return True if an attempt may have failed without reaching the target, for lack of a secret or a grant."""
+    def may_fail_unsent(self, job: JobModel, run: Json | None = None) -> bool:
+        """Return True if an attempt may have failed without reaching the target, for lack of a secret or a grant.
+
+        With `run`, only the time from its claim to its end counts.
+        """
         span = job.revisions[0].started.first_ms, inf
+        if run is not None:
+            end_ms = unix_ms(run["finished_at"]) + PROMPT_MS if run["state"] in FINAL else inf
+            span = max(span[0], unix_ms(run["due_at"]) - AHEAD_MS), end_ms
         names = SECRET_REFERENCE.findall(json.dumps(job.ever("target")))
         return any(None in self.secrets(job.team, name, *span) for name in names) or any(
             False in self.grants(job.team, target, *span) for target in job.ever("target")

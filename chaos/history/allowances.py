@@ -27,5 +27,7 @@ class Allowance(float):
 OBSERVATION_LAG_S = Allowance(1.0, MEASUREMENT, "a commit or a call up to 1 s late")
 JITTER_S = Allowance(0.3, MEASUREMENT, "vary by 0.3 s")
 """Variation in the time that a call or a clock reading takes to arrive."""
+PROMPT_S = Allowance(1.5, "concepts/how-it-works.md#background-work", "within 1.5 s")
+"""Time for a healthy cluster to start a run or to commit a result."""
 MAINTENANCE_S = Allowance(15.0, "concepts/how-it-works.md#background-work", "within 15 s")
 """Time for background work after its cause or after healing, whichever is later."""

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
+from chaos.history.allowances import OBSERVATION_LAG_S
 from node.interface.responses import VerificationResponse
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import JobRequest
@@ -22,12 +23,6 @@ BYSTANDER_GROUP = "bystander"
 """The concurrency group that never reaches its limits, so its runs must start on time."""
 PROCESS_NAMES = {"node": "node", "log": "Raft"}
 """Display names of a node's two processes."""
-OBSERVATION_LAG_S = 1.0
-"""Maximum delay with which a live test observes that an entry was applied."""
-RESUME_GRACE_S = 0.5
-"""Time after a suspended node resumes during which it may still finish the interrupted step."""
-EARLY_S = 0.1
-"""Clock error tolerated when deciding whether a run was due before its node was suspended."""
 
 # Client operations.
 
@@ -690,35 +685,6 @@ class History:
     def healthy_s_since(self, at_ms: int) -> float:
         """Return the seconds from `at_ms` or from healing, whichever is later, to the end of the test."""
         return (self.wall_ms(self.end_s) - max(at_ms, self.wall_ms(self.healed_s))) / 1000
-
-    def is_preempted_start(self, node: str, at_s: float, release_ms: int) -> bool:
-        """Return whether a target call at `at_s` may have passed its lease check just before the node was suspended.
-
-        This is possible only if the run was due before the suspension. Such a call does not violate lease safety.
-        """
-        return self.preemptive_pauses and any(
-            outage.node == node
-            and outage.kind == "paused"
-            and outage.from_s < at_s <= outage.until_s + RESUME_GRACE_S
-            and release_ms <= self.wall_ms(outage.from_s + EARLY_S)
-            for outage in self.outages
-        )
-
-    def went_down(self, node: str, from_s: float, until_s: float) -> bool:
-        """Return whether the node was killed or exited between `from_s` and `until_s`."""
-        return any(
-            outage.node == node and outage.kind == "down" and from_s <= outage.from_s <= until_s
-            for outage in self.outages
-        )
-
-    def outage_end_s(self, node: str, at_s: float) -> float | None:
-        """Return the end of the outage that the node process was in at `at_s`, or None if it was running."""
-        found = [
-            outage.until_s
-            for outage in self.outages
-            if outage.node == node and outage.process != "log" and outage.from_s <= at_s < outage.until_s
-        ]
-        return max(found, default=None)
 
 
 @dataclass(frozen=True, slots=True)

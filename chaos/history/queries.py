@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from chaos.history.events import (
-    OBSERVATION_LAG_S,
     Claimed,
     Completed,
     Detached,
@@ -52,7 +51,7 @@ def with_pulls_as_calls(history: History) -> History:
     A live test observes the commit late, so each such call has its earliest possible time. The claim has the latest.
     """
     pulled = pulled_claims(history)
-    lag_s = OBSERVATION_LAG_S if history.metadata and history.metadata.harness == "live" else 0.0
+    lag_s = history.observation_lag_s
     pulls = (
         TargetCall(
             at_s=one.at_s - lag_s, node=one.node, run_id=run_id, job_id=one.job_id, attempt=one.attempt, token=token

@@ -9,16 +9,18 @@ from __future__ import annotations
 import json
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from functools import partial
 from itertools import pairwise
 from math import inf
 
 from chaos.fuzz.model import AHEAD_MS, FINAL, PROMPT_MS, Finding, JobModel, Model, Revision
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
+from chaos.history.allowances import Allowance
 from node.base.clock import unix_ms
 
-PROBE_EVERY_MS = 15_000
-PASSED_OVER_MAX = 3
+PROBE_EVERY_MS = Allowance(15_000, "concepts/delivery.md#when-a-destination-is-unavailable", "every 15 seconds")
+PASSED_OVER_MAX = Allowance(3, "concepts/delivery.md#when-a-destination-is-unavailable", "three more times")
 """The documented number of refusals that never use a retry."""
 
 
@@ -43,7 +45,7 @@ class _JobOracle:
         for run in job.runs.values():
             if run["kind"] == "node":
                 self.node_runs[run["parent_run_id"]].append(run)
-        self.may_fail_unsent = model.may_fail_unsent(job)
+        self.may_fail_unsent = partial(model.may_fail_unsent, job)
         self.refusals = Counter(call.assignment.run_id for call in model.refusals(job))
 
     def findings(self) -> Iterator[Finding]:
@@ -114,7 +116,8 @@ class _JobOracle:
         )
 
     def _is_catching_up(self, revision: Revision) -> bool:
-        missed = self.model.faults or any(one.resumed_from == "paused_at" or not one.nodes for one in self.active)
+        had_fault = self.model.has_fault(self.job.revisions[0].started.first_ms, revision.ended.last_ms)
+        missed = had_fault or any(one.resumed_from == "paused_at" or not one.nodes for one in self.active)
         return revision["misfire_policy"] == "catch_up" and bool(missed or self.refusals)
 
     # No more than max_runs ticks execute.
@@ -170,7 +173,7 @@ class _JobOracle:
 
     def _may_count(self, run: Json, since_ms: float, at_ms: float) -> bool:
         if any(
-            self.calls[one["run_id"]] or (one["attempts"] and (self.may_fail_unsent or self._is_disturbed(one)))
+            self.calls[one["run_id"]] or (one["attempts"] and (self.may_fail_unsent(one) or self._is_disturbed(one)))
             for one in self._with_node_runs(run)
         ):
             return self._end_ms(run) >= since_ms
@@ -261,7 +264,7 @@ class _JobOracle:
     def _first_attempt(self, run: Json) -> list[Call]:
         """Return the run's first target call in a list, or an empty list if that call may be a retry or a redrive."""
         calls = self.calls[run["run_id"]][:1]
-        is_retry = calls and self.may_fail_unsent and calls[0].assignment.attempt > 1
+        is_retry = calls and calls[0].assignment.attempt > 1 and self.may_fail_unsent(run)
         return [] if is_retry or self._redrives(run) or self._redrives(self._parent_of(run)) else calls
 
     def _check_calls(self, run: Json) -> Iterator[Finding]:
@@ -283,13 +286,19 @@ class _JobOracle:
             is_retry = before.outcome not in ("succeeded", None) or self._redrives(run) or self._completions(run)
             if set(self.job.ever("delivery")) == {"at_most_once"} and not is_retry:
                 yield Finding("at-most-once", f"was repeated at {second(call.at_ms)}")
-        if self._is_disturbed(run) or self._redrives(run) or self._completions(run):
+        if self._redrives(run) or self._completions(run):
             return
-        allowed = 1 + max(self._retry_limits(run)) + self.refusals[run["run_id"]]
-        if len(calls) > allowed or any(c.outcome == "succeeded" for c in calls[:-1]):
+        counted = [call for call in calls[:-1] if not self._may_be_lost(call)]
+        allowed = max(self._retry_limits(run)) + self.refusals[run["run_id"]]
+        if len(counted) > allowed or any(call.outcome == "succeeded" for call in counted):
             yield Finding("extra-attempt", f"was called {len(calls)} times")
-        if any(call.refuses_retry for call in calls[:-1]):
+        if any(call.refuses_retry for call in counted):
             yield Finding("refused-retry", "was retried, although its target refused that")
+
+    def _may_be_lost(self, call: Call) -> bool:
+        """Return True if a fault or a quarantine came before the call's result was certainly recorded."""
+        span = call.at_ms, call.at_ms + call.duration_ms + PROMPT_MS
+        return any(one.meets(*span) for one in (*self.model.faults, *self.job.quarantines))
 
     def _is_current(self, revision: Revision, call: Call) -> bool:
         """Return True if the call matches the revision, and no later one was effective when it started."""
@@ -343,7 +352,8 @@ class _JobOracle:
 
     def _may_die(self, run: Json, reason: str) -> bool:
         if reason == "run_timeout":
-            return any(one["run_timeout_s"] is not None for one in self._origins(run))
+            limit_s = min(one["run_timeout_s"] or inf for one in self._origins(run))
+            return bool(self._end_ms(run) + PROMPT_MS >= unix_ms(run["due_at"]) + 1000 * limit_s)
         if reason == "unavailable":
             limits_s = [
                 one[name] or inf for one in self._origins(run) for name in ("start_deadline_s", "run_timeout_s")
@@ -363,9 +373,9 @@ class _JobOracle:
         calls = self.calls[run["run_id"]]
         may_repeat = all(one["delivery"] == "at_least_once" for one in self._origins(run)) and not self.job.deleted
         if may_repeat and 0 < len(calls) <= PASSED_OVER_MAX and calls[-1].is_unavailable and not self._completions(run):
-            return self.may_fail_unsent
+            return self.may_fail_unsent(run)
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
-        return self.may_fail_unsent or failures > min(self._retry_limits(run))
+        return self.may_fail_unsent(run) or failures > min(self._retry_limits(run))
 
     def _may_be_cancelled(self, run: Json, reason: str) -> bool:
         if reason == "replaced":
@@ -459,9 +469,12 @@ class _JobOracle:
         times = [unix_ms(run[name]) for name in ("release_at", "retry_at", "lease_until") if name in run]
         times += [int(call.at_ms + call.assignment.timeout_s * 1000) for call in self.calls[run["run_id"]]]
         if run["run_id"] in self.refusals:  # Waiting runs take turns, so it is enough that the probes continue.
-            times += [call.at_ms + PROBE_EVERY_MS for call in self.model.calls if call.is_unavailable]
-        is_retried = run["state"] == "claimed" and run["attempts"]
-        return max(times) > recent_ms or bool(is_retried)
+            times += [call.at_ms + round(PROBE_EVERY_MS) for call in self.model.calls if call.is_unavailable]
+        if run["state"] == "claimed" and run["attempts"]:  # A retry that is claimed ahead no longer shows its time.
+            job = self._revision_of(run)
+            wait_s = max(self.job.ever("backoff_max_s")) * (1 + job["backoff_jitter"]) + job["lease_s"]
+            times.append(max(times) + 1000 * wait_s)
+        return max(times) > recent_ms
 
     def _rivals(self, run: Json) -> list[Json]:
         """Return the other runs that share the run's overlap limit, which is per node for node runs."""

@@ -11,19 +11,17 @@ from collections.abc import Iterator
 from itertools import pairwise
 from math import inf
 
+from chaos.checkers.groups import BACKOFF_LASTS_S, LATE_START_S
 from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Span
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
+from chaos.history.allowances import Allowance
 from node.base.clock import unix_ms
 from statemachine.model.records import DESTINATION_MISFIRE
 
 ROLLUP_MS = 3 * PROMPT_MS
 """A run's result affects its job within this time."""
-RATE_SLACK_MS = 500
-"""The time by which a start in a group with `max_per_s` may be late."""
-BACKOFF_MS = 2_500
-BACKOFF_LASTS_MS = 60_000
-"""After late starts, a group with `max_per_s` claims up to BACKOFF_MS further ahead, for this long."""
+BACKOFF_MS = Allowance(2_500, "how-to/groups.md#pause-a-group", "2.5 s further ahead")
 
 
 def check_policies(model: Model) -> Iterator[Finding]:
@@ -51,7 +49,7 @@ def _check_groups(model: Model) -> Iterator[Finding]:
         members = [call for call in model.calls if is_member(call, team, name)]
         for (since, settings), (until, _) in pairwise([*changes, (Span(inf, inf), {})]):
             was_paced = any(old.get("max_per_s") for when, old in changes if when.first_ms < since.first_ms)
-            may_back_off = was_paced and model.has_fault(since.first_ms - BACKOFF_LASTS_MS, since.last_ms)
+            may_back_off = was_paced and model.has_fault(since.first_ms - 1000 * BACKOFF_LASTS_S, since.last_ms)
             effective_ms = since.last_ms + PROMPT_MS + (BACKOFF_MS if may_back_off else 0)
             calls = [call for call in members if effective_ms < call.at_ms < until.first_ms]
             limit, rate = (settings.get(key) or inf for key in ("max_concurrent", "max_per_s"))
@@ -62,7 +60,9 @@ def _check_groups(model: Model) -> Iterator[Finding]:
                     yield Finding("group-pause", detail)
                 if sum(bool(one.outcome) and call.at_ms < one.at_ms + one.duration_ms - 1 for one in before) >= limit:
                     yield Finding("group-concurrency", detail)
-                if any(1000 * n / rate > call.at_ms - one.at_ms + RATE_SLACK_MS for n, one in enumerate(before, 1)):
+                if any(
+                    1000 * n / rate > call.at_ms - one.at_ms + 1000 * LATE_START_S for n, one in enumerate(before, 1)
+                ):
                     yield Finding("group-rate", detail)
 
 
@@ -116,7 +116,7 @@ class _Policies:
             active = sum(
                 one.outcome is not None and one.at_ms <= call.at_ms < one.at_ms + one.duration_ms - 1
                 for other in others
-                if other["state"] != "cancelled"
+                if other["state"] != "cancelled" or self.settings["target"]["type"] in ("http", "grpc")
                 for one in self.calls[other["run_id"]]
             )
             if active >= limit:
@@ -180,7 +180,7 @@ class _Policies:
                 since_ms = following.started.first_ms
                 continue
             ended = revision.ended
-            if self.model.has_fault(since_ms - ROLLUP_MS, ended.last_ms):
+            if self.model.has_fault(max(since_ms, revisions[0].started.first_ms) - ROLLUP_MS, ended.last_ms):
                 continue
             dead = sum(since_ms - ROLLUP_MS <= at_ms <= ended.last_ms for at_ms, state, _ in results if state == "dead")
             if following.is_automatic and following.paused and dead < limit:

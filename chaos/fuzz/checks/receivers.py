@@ -22,7 +22,10 @@ from chaos.fuzz.definitions import SIGNING_KEY
 from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, SECRET_REFERENCE, Finding, JobModel, Model, Revision
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import MOVED, Call, Notification, Request
+from chaos.history.allowances import OBSERVATION_LAG_S, Allowance
 from executor.http.signing import SECRET_MASK
+
+LEASE_MARGIN = Allowance(0.1, "runbooks/restart.md#choose-the-lease", "up to 13% early")
 
 
 def check_receivers(model: Model) -> Iterator[Finding]:
@@ -64,9 +67,9 @@ def _check_call(model: Model, job: JobModel, call: Call) -> Iterator[Finding]:
     revisions = [
         revision
         for revision in job.revisions
-        if revision.started.first_ms <= call.at_ms
+        if revision.started.first_ms <= call.at_ms <= revision.fenced_ms
         and target in _expansions(model, job.team, with_run_values(revision["target"], job, call), since_ms, call.at_ms)
-        and _has_limits(revision, call)
+        and _has_limits(job, revision, call)
     ]
     if not revisions:
         yield Finding("assignment", f"matches no definition: {target}, timeout {seen.timeout_s}, lease {seen.lease_s}")
@@ -87,14 +90,16 @@ def _check_call(model: Model, job: JobModel, call: Call) -> Iterator[Finding]:
             yield Finding("http-request", detail)
 
 
-def _has_limits(revision: Revision, call: Call) -> bool:
+def _has_limits(job: JobModel, revision: Revision, call: Call) -> bool:
     seen = call.assignment
-    has_deadline = revision["run_timeout_s"] is not None or (seen.remote is not None and seen.remote.is_takeover)
+    origins = job.revisions[: revision.version] if seen.attempt > 1 else [revision]  # A retry keeps its deadline.
+    has_deadline = any(one["run_timeout_s"] for one in origins)
+    has_deadline |= seen.remote is not None and seen.remote.is_takeover
     return bool(
-        (seen.timeout_s == revision["timeout_s"] or has_deadline or seen.attempt > 1)
+        (seen.timeout_s == revision["timeout_s"] or has_deadline)
         and seen.timeout_s <= revision["timeout_s"]
         and seen.kill_grace_s == revision["kill_grace_s"]
-        and 0.9 * revision["lease_s"] <= seen.lease_s <= revision["lease_s"]
+        and (1 - LEASE_MARGIN) * revision["lease_s"] <= seen.lease_s <= revision["lease_s"]
     )
 
 
@@ -147,7 +152,7 @@ def _headers(call: Call, target: Json, request: Request, is_own: bool) -> dict[s
     }
     if target.get("oauth2"):
         private["authorization"] = call.requests[0].headers.get("authorization", "a bearer token")
-    if key and abs(int(request.headers.get("webhook-timestamp", 0)) - seen.started_ms / 1000) > 2:
+    if key and abs(int(request.headers.get("webhook-timestamp", 0)) - seen.started_ms / 1000) > 1 + OBSERVATION_LAG_S:
         private["webhook-timestamp"] = str(seen.started_ms // 1000)
     public = {
         "horae-job-id": seen.job_id,

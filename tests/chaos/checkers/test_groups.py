@@ -14,11 +14,23 @@ from chaos.checkers.groups import paused_groups_start_nothing as pause
 from chaos.checkers.isolation import bystander_ticks_are_on_time
 from chaos.checkers.locks import unanswered_calls_keep_their_lock as lease
 from chaos.checkers.verdict import Checker
-from chaos.history.events import BYSTANDER_GROUP, Fault, History, Operation
+from chaos.history.events import BYSTANDER_GROUP, ClockError, Fault, History, Operation
 from statemachine.model.groups import GroupSpec
 from statemachine.model.targets import HttpTarget
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, change_op, detached, params, paused
-from tests.support.chaos.histories import GOOD, JOB, claimed, create, target_call, target_call_end
+from tests.support.chaos.cases import (
+    LIVE,
+    InvalidCase,
+    ValidCase,
+    assert_violation,
+    change_op,
+    detached,
+    params,
+    partition,
+    paused,
+    wrong_clock,
+)
+from tests.support.chaos.edges import Edge
+from tests.support.chaos.histories import GOOD, JOB, claimed, create, finished, target_call, target_call_end
 from tests.support.statemachine.driver import a_job
 
 JOBS = (JOB, "other")
@@ -69,6 +81,17 @@ INVALID: list[InvalidCase] = [
     ("outage of another node", concurrency, calls(TOGETHER, LOCK, outages=[paused(11, 14, node="n2")]), "allows 1"),
     ("burst", rate, calls(paced(1000, 5), put(max_per_s=2)), "3 calls"),
     ("burst after a failover", rate, calls(paced(1000, 5), put(max_per_s=2), faults=[FAULT]), "3 calls"),
+    (
+        "burst an hour after a clock fault",
+        rate,
+        calls(
+            paced(1e6, 60),
+            put(max_per_s=10),
+            faults=[Fault(at_s=-3600, description="clock n1 +1s")],
+            clock_errors=[wrong_clock(1, -3599)],
+        ),
+        "allows 10",
+    ),
     ("slightly too fast", rate, calls(paced(2.2, 60), put(max_per_s=2)), "allows 2"),
     ("call in a pause", pause, calls(APART[:1], LOCK, PAUSE), "effective-changes"),
     ("early claim without a fault", pause, calls(APART[:1], LOCK, PAUSE, truth=[claimed(2)]), "was paused"),
@@ -88,7 +111,6 @@ VALID: list[ValidCase] = [
     ("completed attempt", concurrency, calls(APART, LOCK, COMPLETE, truth=[detached()])),
     ("suspended caller", concurrency, calls(TOGETHER, LOCK, outages=[paused(11, 14)])),
     ("at the rate", rate, calls(paced(2, 60), put(max_per_s=2))),
-    ("wrong clock", rate, calls(paced(9, 5), put(max_per_s=2), faults=[replace(FAULT, description="clock n1")])),
     ("resumed", pause, calls(APART, LOCK, PAUSE, put(9, 3))),
     ("claim held up by a fault", pause, calls(APART[:1], LOCK, PAUSE, truth=[claimed(2)], faults=[FAULT])),
     ("increasing tokens", tokens, calls(APART, LOCK)),
@@ -103,3 +125,39 @@ def test_violation_is_caught(checker: Checker, history: History, expected: str) 
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
+
+
+def squeezed(by_s: float, *errors: ClockError) -> History:
+    """Return a history with two calls of n1, the second at 20 s, that are `by_s` closer than the rate allows."""
+    return calls([(10 + by_s, 20), (20, 20)], put(max_per_s=0.1), clock_errors=errors)
+
+
+def given_up(early_s: float, **changes: Any) -> History:
+    """Return a history in which a call times out at 11 s, and the next comes `early_s` before the end of its lease."""
+    return replace(unanswered(41 - early_s, replace(finished(2), outcome="timed_out", at_s=11.1)), **changes)
+
+
+EDGES = [
+    Edge("late start", "LATE_START_S JITTER_S", rate, squeezed, 0.8),
+    Edge("rate with a wrong clock", "", rate, lambda s: squeezed(s, wrong_clock(1)), 1.8),
+    Edge("rate with another node's wrong clock", "", rate, lambda s: squeezed(s, wrong_clock(1, node="n2")), 0.8),
+    Edge("rate with a clock that is ignored", "TRUSTED_S", rate, lambda s: squeezed(s, wrong_clock(3600)), 2.8),
+    Edge(
+        "rate with two wrong clocks", "", rate, lambda s: squeezed(s, wrong_clock(4), wrong_clock(-4, node="n2")), 6.8
+    ),
+    Edge("clock that the cluster follows", "FOLLOWED_S", rate, lambda s: squeezed(3, wrong_clock(s, node="n2")), 4),
+    Edge("rate after a wrong clock", "CLOCK_MEMORY_S", rate, lambda s: squeezed(1.5, wrong_clock(1, 20 - s)), 30),
+    Edge("claimed before a pause", "CLAIM_AHEAD_S", pause, lambda s: calls([(5 + s, 9)], LOCK, PAUSE), 1.8),
+    Edge(
+        "claimed ahead after a fault",
+        "BACKOFF_LASTS_S",
+        pause,
+        lambda s: calls(APART[:1], LOCK, PAUSE, truth=[claimed(2)], faults=[partition(1 - s)]),
+        60,
+    ),
+    Edge("lock of a resumed node", "", concurrency, lambda s: calls(TOGETHER, LOCK, outages=[paused(11, 14 - s)]), 1),
+    Edge("kept lock", "", lease, given_up, 0.3),
+    Edge("kept lock in a live test", "OBSERVATION_LAG_S", lease, lambda s: given_up(s, metadata=LIVE), 1.3),
+    Edge("kept lock with a wrong clock", "", lease, lambda s: given_up(s, clock_errors=[wrong_clock(1)]), 1.3),
+    Edge("kept lock after a wrong clock", "", lease, lambda s: given_up(1, clock_errors=[wrong_clock(1, 11 - s)]), 30),
+]

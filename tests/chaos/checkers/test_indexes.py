@@ -35,6 +35,7 @@ def redriven(at_s: float) -> tuple[Truth, ...]:
 
 INVALID: list[InvalidCase] = [
     ("stale row", indexes_match_records, answers([JOB], []), "indexes"),
+    ("not yet expired", no_unrequested_dismissals, dead(listed=False, keep_runs=1), "indexes"),
     ("still listed", dismissals_are_durable, dead(DISMISS, listed=True), "durability"),
     ("redriven before", dismissals_are_durable, dead(DISMISS, listed=True, truth=redriven(9.0)), "durability"),
     ("job still listed", dismissals_are_durable, dead(DISMISS_JOB, listed=True), "durability"),
@@ -52,7 +53,7 @@ VALID: list[ValidCase] = [
         dead(DISMISS_JOB, listed=True, truth=(Archived(index=1, at_s=9.0, run=DEAD),)),
     ),
     ("indeterminate", no_unrequested_dismissals, dead(replace(DISMISS, result="info"), listed=False)),
-    ("expired", no_unrequested_dismissals, dead(listed=False, keep_runs=1)),
+    ("expired", no_unrequested_dismissals, dead(listed=False, keep_days=0.001)),
 ]
 
 

@@ -7,11 +7,17 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.leases import commands_survive, ended_sessions_kill_attempts, lost_leases_kill_attempts
+from chaos.checkers.leases import (
+    commands_survive,
+    ended_sessions_kill_attempts,
+    ended_sessions_start_nothing,
+    lost_leases_kill_attempts,
+)
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Finished, History, LeaseExpired, Outage, SessionEnded, Started
 from statemachine.model.records import RunState
-from tests.support.chaos.cases import InvalidCase, assert_violation, params
+from tests.support.chaos.cases import InvalidCase, assert_violation, params, paused
+from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import GOOD, claimed, run, state, target_call, target_call_end
 
 RUN_ID = run(2).run_id
@@ -64,3 +70,25 @@ def test_command_is_killed_only_on_request() -> None:
     killed = history(until_s=8.0, supervised=True)
     assert list(commands_survive(killed))
     assert not list(commands_survive(replace(killed, states=[state([run(2, RunState.CANCELLED)])])))
+
+
+def outlasting(by_s: float, *outages: Outage) -> History:
+    return history(EXPIRED, until_s=13 + by_s, outages=outages)
+
+
+def preempted(from_s: float, call_s: float) -> History:
+    """Return a history in which a run is due at 2 s, and its node is suspended until 10 s, beyond its session."""
+    suspended = history(until_s=11, outages=[paused(from_s, 10)], preemptive_pauses=True)
+    return replace(suspended, calls=[target_call(2, at_s=call_s)])
+
+
+EDGES = [
+    Edge("kill", "KILL_NOTICE_S", lost_leases_kill_attempts, outlasting, 0.1),
+    Edge("kill on resuming", "RESUME_KILL_S", lost_leases_kill_attempts, lambda s: outlasting(s, paused(3, 15)), 3),
+    Edge(
+        "kill without Raft", "", lost_leases_kill_attempts, lambda s: outlasting(s, paused(3, 15, process="log")), 0.1
+    ),
+    Edge("node dies too late", "", lost_leases_kill_attempts, lambda s: outlasting(9, replace(DOWN, from_s=s)), 13.1),
+    Edge("start on resuming", "RESUME_START_S", ended_sessions_start_nothing, lambda s: preempted(2, 10 + s), 0.5),
+    Edge("due in a suspension", "EARLY_S", ended_sessions_start_nothing, lambda s: preempted(2 - s, 10), 0.1),
+]

@@ -15,11 +15,12 @@ from chaos.checkers.notifications import (
     recoveries_are_notified,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import HealthReport, History, Notification
+from chaos.history.events import HealthReport, History, Notification, Redriven
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
-from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, job, operation, run, state
+from tests.support.chaos.edges import Edge
+from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, finished, job, operation, run, state
 
 URL = "http://sink.example/bell"
 ALL = Notify(url=URL, on=("dead", "failed", "recovered", "late", "skipped"), late_s=1.0)
@@ -72,7 +73,8 @@ JUST_NOW = ended(RunState.DEAD, attempt(1, FAILED, due_s=85), due_s=85)
 ONLY_DEAD = Notify(url=URL, on=("dead",))
 ONLY_FAILED = Notify(url=URL, on=("failed",))
 WITH_THRESHOLD = Notify(url=URL, on=("dead", "recovered"), threshold=2)
-REDRIVEN = replace(history(DEAD), operations=[replace(operation("read_run", DEAD.run_id), kind="redrive")])
+REDRIVEN = replace(history(DEAD), truth=[Redriven(index=9, at_s=9.0, run_id=DEAD.run_id)])
+NOT_REDRIVEN = replace(history(DEAD), operations=[replace(operation("read_run", DEAD.run_id), kind="redrive")])
 
 DEFAULT = Notify(url=URL, late_s=2.0)
 STOPPED, RECOVERED = notification("unhealthy"), notification("recovered", 40, 2)
@@ -116,6 +118,7 @@ INVALID: list[InvalidCase] = [
         history(replace_run(LATER, due_ms=EPOCH_MS), notify=Notify(url=URL, on=("late",), overdue_s=5)),
         "missing overdue",
     ),
+    ("redrive without effect", every_notification_arrives, NOT_REDRIVEN, "missing dead"),
     ("dead run not notified", every_notification_arrives, history(DEAD), "missing dead"),
     (
         "notification rejected by the receiver",
@@ -282,3 +285,31 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
+
+
+def unavailable(claimed_s: float) -> History:
+    """Return a history in which an unavailable destination is notified at 5 s."""
+    truth = [claimed(2, at_s=claimed_s), replace(finished(2), outcome="failed", may_wait=True)]
+    return replace(history(DEAD, sent=(notification("failed", reason="unavailable"),)), truth=truth)
+
+
+EDGES = [
+    Edge(
+        "notification", "MAINTENANCE_S", every_notification_arrives, lambda s: replace(history(DEAD), end_s=50 + s), 15
+    ),
+    Edge(
+        "digest",
+        "HELD_S",
+        alerts_follow_health,
+        lambda s: replace(watched("late", pending=("unhealthy",)), end_s=90 + s),
+        315,
+    ),
+    Edge(
+        "recovery",
+        "SETTLE_FACTOR",
+        alerts_follow_health,
+        lambda s: replace(watched("healthy", STOPPED), healed_s=95 - s),
+        25,
+    ),
+    Edge("notified before the outage", "", no_spurious_notifications, unavailable, 5),
+]

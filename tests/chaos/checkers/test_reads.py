@@ -429,7 +429,6 @@ VALID: list[ValidCase] = [
         by_name(("remove", {"result": "info"}), ("get", {"value": "a"}), ("get", NOT_THERE)),
     ),
     ("repeat accepted", repeats_are_accepted, with_request("repeat", subject=JOB)),
-    ("repeat on a full disk", repeats_are_accepted, with_request("repeat", result="fail", error_status=507)),
     ("repeat without a response", repeats_are_accepted, with_request("repeat", result="fail")),
     (
         "invalid request rejected",

@@ -7,11 +7,13 @@ from typing import Any
 
 import pytest
 
+from chaos.checkers.operations import no_unrequested_dismissals
 from chaos.checkers.retention import expired_runs_are_pruned, no_early_pruning, pruned_runs_stay_deleted
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Pruned
 from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
+from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, job, run, state
 
 KEEP_TWO = {"keep_runs": 2}
@@ -63,7 +65,7 @@ INVALID: list[InvalidCase] = [
         "pruned within a minute",
         no_early_pruning,
         retained(*FOUR, removed=(pruned(2, 40.0),), limits=KEEP_TWO),
-        "only 46.5 s",
+        "only 37.8 s",
     ),
     (
         "pruned while running",
@@ -154,3 +156,28 @@ def test_backfill_run_is_newer_than_the_scheduled_run_of_its_tick() -> None:
     """Seed 314."""
     filled = ended(6, run_id=f"6-{JOB}-bF1", kind=RunKind.BACKFILL)
     assert list(no_early_pruning(retained(*FOUR, filled, removed=(pruned(6, 90.0),), limits=KEEP_TWO))) == []
+
+
+def unlisted(early_s: float) -> History:
+    """Return a history that ends `early_s` before a dead run expires, which has already left the dead list."""
+    final = state([ended(2, RunState.DEAD)], jobs={JOB: job(keep_days=1 / 24)}, dead_list={f"2-{JOB}": False})
+    return replace(GOOD, states=[final], end_s=3602.5 - early_s)
+
+
+EDGES = [
+    Edge(
+        "early pruning",
+        "MIN_RETENTION_MS",
+        no_early_pruning,
+        lambda s: replace(PRUNED, truth=[pruned(2, 62.5 - s)]),
+        0.3,
+    ),
+    Edge(
+        "late pruning",
+        "SCAN_S STORED_CLOCK_S",
+        expired_runs_are_pruned,
+        lambda s: replace(scanned(*FOUR, limits=KEEP_TWO), end_s=62.5 + s),
+        75,
+    ),
+    Edge("expiry of a dead run", "", no_unrequested_dismissals, unlisted, 0.3),
+]

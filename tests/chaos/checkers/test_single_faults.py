@@ -13,6 +13,7 @@ from chaos.history.queries import acknowledged
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
 from tests.support.chaos.cases import assert_violation, params
+from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import GOOD, JOB
 
 RIGHT = (("member_lagging", "n2"), ("cpu_starved", "n2"))
@@ -67,3 +68,19 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize("checker", [findings_name_the_fault, findings_clear, one_fault_delays_no_tick])
 def test_valid_history_passes(checker: Checker) -> None:
     assert list(checker(history(*RIGHT, ("node_not_ready", "n2"), late_s=14))) == []
+
+
+def cleared(after_s: float, *earlier_s: float) -> History:
+    """Return a history whose findings clear `after_s` after its fault. Others ended at the earlier times."""
+    (last,) = (base := history()).faults
+    faults = [*(replace(last, at_s=at_s - 30, until_s=at_s) for at_s in earlier_s), last]
+    reports = [replace(base.health_reports[0], at_s=at_s) for at_s in (*earlier_s, 40 + after_s)]
+    return replace(base, faults=faults, health_reports=reports)
+
+
+EDGES = [
+    Edge("findings clear", "REMEMBERED_S KEEP_UP_S", findings_clear, cleared, 45),
+    Edge("relapse", "", findings_clear, lambda s: cleared(s, -50), 60),
+    Edge("many relapses", "KEEP_UP_S_MAX", findings_clear, lambda s: cleared(s, *range(-900, 0, 100)), 270),
+    Edge("old lag", "RELAPSE_S", findings_clear, lambda s: cleared(50, 10 - s), 345),
+]

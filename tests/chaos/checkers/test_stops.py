@@ -11,7 +11,8 @@ from chaos.checkers.stops import stopped_jobs_are_reported
 from chaos.checkers.verdict import Checker
 from chaos.history.events import HealthReport, History
 from statemachine.model.job_spec import Notify
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, change_op, params
+from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import GOOD, JOB, create, operation
 
 SILENT = f"job {JOB} did no work from"
@@ -70,3 +71,27 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
+
+
+def silent(for_s: float, slow_commit_s: float = 0.0, **fields: Any) -> History:
+    """Return a history with one read, `for_s` after the first tick without work. An attempt may take 14 s."""
+    report = HealthReport(at_s=10 + for_s, health={JOB: "healthy"}, slow_commit_s=slow_commit_s)
+    return replace(history(**fields), health_reports=[report])
+
+
+def resumed(for_s: float) -> History:
+    """Return a history in which a job is still shown as paused `for_s` after its first tick since a resume."""
+    stopped = history("pause")
+    operations = [*stopped.operations, change_op("resume", 9, 9)]
+    return replace(
+        stopped, operations=operations, health_reports=[HealthReport(at_s=10 + for_s, health={JOB: "paused"})]
+    )
+
+
+EDGES = [
+    Edge("low threshold", "LATE_MIN_S REPORT_S", CHECKER, silent, 32),
+    Edge("default threshold", "LATE_DEFAULT_S", CHECKER, lambda s: silent(s, notify=None), 82),
+    Edge("health on slow disks", "REPORT_COMMITS", CHECKER, lambda s: silent(s, 2), 40),
+    Edge("health on hung disks", "SLOW_COMMIT_S", CHECKER, lambda s: silent(s, 3600), 64),
+    Edge("paused after a resume", "", CHECKER, resumed, 32),
+]

@@ -15,9 +15,10 @@ from chaos.checkers.operations import (
 )
 from chaos.checkers.tasks import repeated_tasks_have_a_cause, tasks_stay_within_max_concurrent
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Completed, History, Metadata, Operation
+from chaos.history.events import Completed, History, Operation
 from statemachine.model.targets import TaskTarget
-from tests.support.chaos.cases import InvalidCase, assert_violation, change_op, params
+from tests.support.chaos.cases import LIVE, InvalidCase, assert_violation, change_op, params, partition, paused
+from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import GOOD, JOB, claimed, job, run, state, target_call, target_call_end
 
 TASK_JOB = job(target=TaskTarget(application="chaos", task="slow"), overlap_policy="skip", lease_s=10)
@@ -74,12 +75,29 @@ def test_valid_histories_pass() -> None:
 def test_a_pull_that_is_observed_late_may_lie_on_either_side_of_a_pause(
     scope: str, observed_s: float, version: int, is_valid: bool
 ) -> None:
-    paused = replace(
+    seen = replace(
         GOOD,
-        metadata=Metadata(harness="live", seed=1, nodes=3, commit="", command=""),
+        metadata=LIVE,
         operations=[change_op(f"pause{scope}", 1.0, 2.0), change_op(f"resume{scope}", 7.0, 7.6, version=3)],
         truth=[claimed(2, at_s=observed_s, job_version=version, is_pulled=True)],
         calls=[],
         states=[state([run(2)])],
     )
-    assert (not [*paused_jobs_start_no_ticks(paused), *paused_cluster_starts_nothing(paused)]) is is_valid
+    assert (not [*paused_jobs_start_no_ticks(seen), *paused_cluster_starts_nothing(seen)]) is is_valid
+
+
+def taken_again(early_s: float, **changes: Any) -> History:
+    return history(replace(AGAIN, at_s=11 - early_s), **changes)
+
+
+EDGES = [
+    Edge("task lease", "PROMPT_S", repeated_tasks_have_a_cause, taken_again, 1.5),
+    Edge("delayed poll", "LEASE_USED", repeated_tasks_have_a_cause, lambda s: taken_again(s, faults=[partition(1)]), 5),
+    Edge(
+        "poll after a fault", "", repeated_tasks_have_a_cause, lambda s: taken_again(4, faults=[partition(1 - s)]), 30
+    ),
+    Edge("task limit", "", tasks_stay_within_max_concurrent, lambda s: history(until_s=4.1 + s), 0.1),
+    Edge(
+        "overlap after a pause", "", calls_do_not_overlap, lambda s: history(until_s=4 + s, outages=[paused(3, 4)]), 1
+    ),
+]

@@ -18,9 +18,10 @@ from chaos.checkers.timing import (
     start_delay_is_bounded,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Claimed, Defined, Fault, Fired, History, SessionEnded, SessionOpened
+from chaos.history.events import Claimed, ClockError, Defined, Fault, Fired, History, SessionEnded, SessionOpened
 from statemachine.model.records import Run, RunState
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params, partition, paused, wrong_clock
+from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import (
     EPOCH_MS,
     GOOD,
@@ -225,3 +226,50 @@ def test_start_delay_excludes_the_wait_for_a_node_that_reaches_the_target(
         states=[state([run(70)], jobs={JOB: job(), "B": job("B", team=team)})],
     )
     assert (list(start_delay_is_bounded(history)) == []) is is_valid
+
+
+def early(by_s: float, *errors: ClockError, **changes: Any) -> History:
+    return replace(GOOD, truth=[claimed(40)], calls=[target_call(40, at_s=40 - by_s)], clock_errors=errors, **changes)
+
+
+def misfired(early_s: float) -> History:
+    skips = [(EPOCH_MS, EPOCH_MS, 1, "misfire")]
+    return with_truth(Fired(index=9, at_s=60 - early_s, job_id=JOB, runs_ms=[], skips=skips))
+
+
+EDGES = [
+    Edge("early start", "", no_early_starts, early, 0.3),
+    Edge("early start with a wrong clock", "", no_early_starts, lambda s: early(s, wrong_clock(1)), 1.3),
+    Edge("early start with an ignored clock", "", no_early_starts, lambda s: early(s, wrong_clock(60)), 0.3),
+    Edge(
+        "early start after a restart",
+        "",
+        no_early_starts,
+        lambda s: early(s, wrong_clock(60), outages=[paused(20, 30, kind="down")]),
+        6,
+    ),
+    Edge("early misfire", "", no_early_misfires, misfired, 0.3),
+    Edge("start deadline", "", no_starts_after_deadline, lambda s: started(10 + s), 2),
+    Edge(
+        "start deadline in a fault",
+        "UNCONFIRMED_S",
+        no_starts_after_deadline,
+        lambda s: replace(started(10 + s), faults=[partition(9)]),
+        12,
+    ),
+    Edge(
+        "start deadline after a fault",
+        "",
+        no_starts_after_deadline,
+        lambda s: replace(started(20), faults=[partition(20 - s)]),
+        30,
+    ),
+    Edge("missed tick", "OUTAGE_EDGES_S", missed_ticks_follow_policy, lambda s: after_absence(4, back_s=6 + s), 6),
+    Edge(
+        "missed tick on slow disks",
+        "SLOW_COMMIT_MAX_S",
+        missed_ticks_follow_policy,
+        lambda s: replace(after_absence(4, back_s=6 + s), faults=with_slow_disks(0, 50).faults),
+        24,
+    ),
+]

@@ -11,10 +11,13 @@ import pytest
 
 from chaos.checkers.verdict import GUARANTEES, Checker
 from chaos.history.events import (
+    ClockError,
     Completed,
     Detached,
+    Fault,
     History,
     JobAutoChanged,
+    Metadata,
     Operation,
     Outage,
     Redriven,
@@ -190,3 +193,14 @@ LATE_FAILURE = Attempt(attempt=2, node="n1", outcome=AttemptOutcome.FAILED, fini
 
 def paused(from_s: float, until_s: float, **changes: Any) -> Outage:
     return Outage(**{"node": "n1", "from_s": from_s, "until_s": until_s, "kind": "paused", **changes})
+
+
+def wrong_clock(offset_s: float, until_s: float = 50.0, node: str = "n1") -> ClockError:
+    return ClockError(node=node, from_s=until_s - 50, until_s=until_s, offset_s=offset_s)
+
+
+def partition(until_s: float) -> Fault:
+    return Fault(at_s=until_s - 1, description="partition n1", until_s=until_s)
+
+
+LIVE = Metadata(harness="live", seed=1, nodes=3, commit="", command="")

@@ -12,9 +12,9 @@ import msgspec
 
 from chaos.checkers.convergence import REQUEST_S_MAX
 from chaos.checkers.dispatch import exclusive_jobs
-from chaos.checkers.notifications import DELIVERY_S
 from chaos.checkers.ticks import counted_runs
 from chaos.checkers.timing import RECOVERED_S
+from chaos.history.allowances import MAINTENANCE_S
 from chaos.history.events import (
     CalendarSet,
     Claimed,
@@ -378,7 +378,7 @@ def lose_a_notification(history: History, rng: random.Random) -> History:
         notification
         for notification in history.notifications
         if notification.event in ("dead", "failed", "skipped") and notification.accepted and notification.run_id in runs
-        if notification.at_s < history.end_s - DELIVERY_S
+        if notification.at_s < history.end_s - MAINTENANCE_S
     ]
     subscribed = [op for op in sent if _notifies_every_event(history, op.job_id)]
     removed = pick(rng, subscribed).run_id

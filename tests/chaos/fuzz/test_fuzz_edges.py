@@ -1,0 +1,134 @@
+"""The limits of the fuzzer's allowances. Each case alters the record of one job, which ticks at 6 and 18 s."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from copy import deepcopy
+from dataclasses import replace
+from functools import cache
+
+import msgspec
+
+from chaos.fuzz.checks.oracle import check_model
+from chaos.fuzz.checks.policies import check_policies
+from chaos.fuzz.checks.receivers import check_receivers
+from chaos.fuzz.model import Exchange, Finding, JobModel, Model, Span, Token
+from chaos.fuzz.runner import run_scenario
+from chaos.fuzz.scenario import EPOCH_MS, Json, parse_scenario
+from chaos.fuzz.target import Call
+from executor.base.interface import OutcomeKind
+from node.base.clock import rfc3339
+from tests.support.chaos.edges import Edge
+
+SCENARIO = """
+4 POST /v1/jobs {"name": "a", "schedule": "@every 12s", "target": {"type": "http", "url": "http://t.test/"}, "args": {}}
+19 GET /v1/jobs/{a}
+"""
+
+
+def at(second: float) -> int:
+    return EPOCH_MS + round(1000 * second)
+
+
+@cache
+def _played() -> Model:
+    model = Model()
+    assert run_scenario(parse_scenario(SCENARIO), model) == []
+    return model
+
+
+def recorded(**settings: object) -> tuple[Model, JobModel, Json, Call]:
+    """Return a copy of the model, its job with other settings, and the run and call of the first tick."""
+    model = deepcopy(_played())
+    (job,), call = model.jobs.values(), model.calls[0]
+    for revision in job.revisions:
+        revision.definition |= settings
+    call.at_ms, call.duration_ms = at(6), 0
+    return model, job, job.runs[call.assignment.run_id], call
+
+
+def only(check: str, checker: Callable[[Model], Iterable[Finding]] = check_model) -> Callable[[Model], list[Finding]]:
+    return lambda model: [finding for finding in checker(model) if finding.check == check]
+
+
+def replaced(answers_after_s: float, state: str = "cancelled") -> Model:
+    model, _, run, call = recorded(overlap_policy="replace", kill_grace_s=3)
+    run["state"], call.duration_ms = state, 1000 * (12 + answers_after_s)
+    return model
+
+
+def repeated(fault_after_s: float) -> Model:
+    model, _, _, call = recorded()
+    model.calls.append(replace(call, at_ms=at(20)))
+    model.faults.append(Span(at(6 + fault_after_s), at(20)))
+    return model
+
+
+def timed_out(early_s: float) -> Model:
+    model, _, run, _ = recorded(run_timeout_s=10)
+    run |= {"state": "dead", "reason": "run_timeout", "finished_at": rfc3339(at(16 - early_s))}
+    return model
+
+
+def died(secret_deleted_after_s: float) -> Model:
+    model, job, run, _ = recorded(target={"type": "http", "url": "${secret:s}"})
+    run |= {"state": "dead", "reason": "failed", "finished_at": rfc3339(at(7))}
+    path = f"/v1/secrets/{job.team}/s"
+    model.writes += [(0, path, {"value": "v"}), (at(7 + secret_deleted_after_s), path, {})]
+    return model
+
+
+def refused(state: str, times: int = 1, for_s: float = 30) -> Model:
+    model, _, run, call = recorded(max_retries=0)
+    call.outcome, call.retry_after_s = OutcomeKind.FAILED, 1
+    call.assignment = msgspec.structs.replace(call.assignment, timeout_s=1)
+    run["state"], model.calls, model.end_ms = state, [call] * times, at(6 + for_s)
+    return model
+
+
+def claimed_retry(for_s: float) -> Model:
+    model, _, run, call = recorded(backoff_max_s=10, backoff_jitter=0, lease_s=10)
+    run["state"], model.end_ms = "claimed", at(6 + call.assignment.timeout_s + for_s)
+    return model
+
+
+def quarantined(for_s: float) -> Model:
+    model, job, _, _ = recorded()
+    job.quarantines.append(Span(at(6 - for_s), at(10)))
+    return model
+
+
+def paused_group(for_s: float, fault_s: float) -> Model:
+    model, _, _, call = recorded(group="g")
+    model.calls, model.faults = [call], [Span(at(fault_s), at(fault_s))]
+    for at_ms, body in ((0, {"max_per_s": 1}), (at(6 - for_s), {"paused": True})):
+        put = Exchange(Token(name="", role="admin"), "PUT", "/v1/groups/g", body, Span(at_ms, at_ms), 200, None)
+        model.exchanges.append(put)
+    return model
+
+
+def short_lease(by_s: float) -> Model:
+    model, _, _, call = recorded()
+    call.assignment = msgspec.structs.replace(call.assignment, lease_s=60 - by_s)
+    return model
+
+
+EDGES = [
+    Edge("kill grace", "", only("not-replaced", check_policies), replaced, 4.5),
+    Edge(
+        "no kill grace for a success", "", only("not-replaced", check_policies), lambda s: replaced(s, "succeeded"), 1.5
+    ),
+    Edge("lock during the kill grace", "", only("overlap", check_policies), replaced, 0, step=0.1),
+    Edge("lost result", "", only("extra-attempt"), repeated, 1.5),
+    Edge("run timeout", "", only("unjustified-dead"), timed_out, 1.5),
+    Edge("missing secret", "", only("unjustified-dead"), died, 1.5),
+    Edge("refusals", "PASSED_OVER_MAX", only("unjustified-dead"), lambda n: refused("dead", int(-n)), -4),
+    Edge("probes", "PROBE_EVERY_MS", only("unjustified-queued"), lambda s: refused("queued", for_s=s), 18),
+    Edge("claimed retry", "", only("unjustified-claimed"), claimed_retry, 23),
+    Edge("quarantine", "AHEAD_MS", only("quarantine", check_receivers), quarantined, 10),
+    Edge("group pause", "", only("group-pause", check_policies), lambda s: paused_group(s, -60), 1.5),
+    Edge(
+        "group pause after a fault", "BACKOFF_MS", only("group-pause", check_policies), lambda s: paused_group(s, 0), 4
+    ),
+    Edge("lease margin", "LEASE_MARGIN", only("assignment", check_receivers), short_lease, 6),
+]
