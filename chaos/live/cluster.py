@@ -483,10 +483,14 @@ class LiveCluster:
         if not self.leaders or (self.leaders[-1].node, self.leaders[-1].term) != (leader, term):
             self.leaders.append(LeaderObserved(at_s=self.now(), node=leader, term=term))
 
+    def sample(self) -> None:
+        """Add the current resource usage of every process to `samples`."""
+        for node in self.processes.values():
+            self.samples += node.samples()
+
     async def _watch_processes(self) -> None:
         while True:
-            for node in self.processes.values():
-                self.samples += node.samples()
+            self.sample()
             for _ in range(round(SAMPLE_EVERY_S / STATUS_EVERY_S)):
                 await asyncio.sleep(STATUS_EVERY_S)
                 self.check_exits()

@@ -87,6 +87,8 @@ class Nemeses:
             async with asyncio.timeout(until_s - start_s):
                 for planned in self._schedule:
                     await asyncio.sleep(start_s + planned.at_s - self._cluster.now())
+                    if planned is self._schedule[0]:
+                        self._cluster.sample()  # The baseline for leaks. Earlier samples may precede the workload.
                     await self._start_fault(planned)
                 await asyncio.sleep(until_s)
         except TimeoutError:
