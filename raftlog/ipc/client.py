@@ -29,6 +29,8 @@ EXTENSION_S: Final = 0.5
 """The step by which a timeout is extended while disks are slow."""
 HUNG_S: Final = 3.0
 """Time without a status, which is sent every second, after which a timeout is blamed on the Raft process."""
+HUNG_CHECKS, HUNG_CHECK_S = 20, 0.01
+"""Checks that confirm the silence. They are counted, because time also passes while both processes are stopped."""
 READS_IN_FLIGHT_MAX: Final = 4
 """Maximum read index requests in flight. Further readers share the next request."""
 LATE_VOTES_S: Final = 0.1
@@ -188,10 +190,18 @@ class LogClient(asyncio.Protocol):
                 finally:
                     timer.cancel()
         except TimeoutError:
-            if (silent_s := self._loop.time() - self._status_s) >= HUNG_S + self.status.extra_delay_s:
+            if silent_s := await self._hung_s():
                 raise LogOverloaded(f"the Raft process of this node has not responded for {silent_s:.0f} s") from None
             reason = self.status.describe_slow_disks() or f"no quorum confirmed the read index within {timeout_s:g} s"
             raise NoQuorum(reason) from None
+
+    async def _hung_s(self) -> float:
+        """Return the seconds for which the Raft process has been hung, or 0."""
+        for _ in range(HUNG_CHECKS):
+            if (silent_s := self._loop.time() - self._status_s) < HUNG_S + self.status.extra_delay_s:
+                return 0.0
+            await asyncio.sleep(HUNG_CHECK_S)
+        return silent_s
 
     async def poll_leases(
         self, leases: Sequence[Lease], *, silent_s: float | None = None, note: bytes = b"", timeout_s: float = 2.0

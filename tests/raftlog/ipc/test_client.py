@@ -16,7 +16,7 @@ from raftlog.base.errors import CommandTooLarge, DiskFull, LogClosed, LogError, 
 from raftlog.base.interface import Lane, Lease, LogStatus, Role
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, frame
 from raftlog.ipc import protocol
-from raftlog.ipc.client import READS_IN_FLIGHT_MAX, LogClient
+from raftlog.ipc.client import HUNG_S, READS_IN_FLIGHT_MAX, LogClient
 from tests.support.raftlog.fake_raft_process import INCARNATION, FakeRaftProcess
 from tests.support.raftlog.sample_status import STATUS
 
@@ -73,6 +73,23 @@ async def set_slow_disks(client: LogClient, process: FakeRaftProcess, slow_disks
     client.on_status(lambda status: notified.set())
     process.send(protocol.STATUS, to_builtins(replace(STATUS, slow_disks=slow_disks)))
     await notified.wait()
+
+
+@pytest.mark.parametrize(("stops", "error"), [(1, NoQuorum), (5, NoQuorum), (1000, LogOverloaded)])
+async def test_raft_process_is_not_blamed_for_stops_of_the_whole_node(
+    client: LogClient, monkeypatch: pytest.MonkeyPatch, stops: int, error: type[LogError]
+) -> None:
+    async def stop(seconds: float) -> None:
+        nonlocal stops
+        client._status_s -= 0.9
+        if not (stops := stops - 1):
+            client._on_status(to_builtins(STATUS))
+
+    client._status_s -= HUNG_S
+    with monkeypatch.context() as patch:
+        patch.setattr(asyncio, "sleep", stop)
+        with pytest.raises(error):
+            await client.read_index(timeout_s=0.001)
 
 
 async def test_timeouts_wait_for_a_slow_disk_until_it_is_stuck(client: LogClient, process: FakeRaftProcess) -> None:
