@@ -189,7 +189,27 @@ def move(directory: Path, inventory: Inventory, name: str, lifetime: timedelta) 
     _update_addresses(directory, inventory, name)
 
 
-def _update_addresses(directory: Path, inventory: Inventory, changed: str) -> None:
+def update_member(directory: Path, name: str, raft: str | None, members: Mapping[str, str]) -> bool:
+    """Drop a removed member, or restore one that was added again at `raft`. Return whether any file changed.
+
+    `members` has the current members' API addresses, so that another cluster's directory is left alone.
+    """
+    if not (directory / INVENTORY).exists():
+        return False
+    inventory = read_inventory(directory)
+    if not any(members.get(node) == entry.address(entry.http_port) for node, entry in inventory.nodes.items()):
+        return False
+    if raft is None and name in inventory.nodes:
+        del inventory.nodes[name]
+    elif raft and name in members and name not in inventory.nodes and (directory / name).is_dir():
+        inventory.add(f"{name}={members[name]}:{raft.rpartition(':')[2]}")
+    else:
+        return False
+    _update_addresses(directory, inventory, changed=None)
+    return True
+
+
+def _update_addresses(directory: Path, inventory: Inventory, changed: str | None) -> None:
     """Write the addresses of node `changed` to its own file, every node's peers and cluster.json."""
     for name in inventory.nodes:
         if (path := directory / name / CONFIG).exists():

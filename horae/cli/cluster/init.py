@@ -145,7 +145,7 @@ def init_node(node: str, replaces: str | None, directory: Path, days: int) -> No
 
     inventory = read_inventory(directory)
     former_urls = inventory.urls
-    if replaces is not None and inventory.nodes.pop(replaces, None) is None:
+    if replaces is not None and inventory.nodes.pop(replaces, None) is None and not (directory / replaces).is_dir():
         raise click.UsageError(f"--replaces: there is no node {replaces!r}; the nodes are {', '.join(inventory.nodes)}")
     if not inventory.nodes:
         raise click.UsageError(f"--replaces: {replaces} is the only member, so the new node would have no peers")
@@ -156,10 +156,10 @@ def init_node(node: str, replaces: str | None, directory: Path, days: int) -> No
     entry = inventory.nodes[name]
     if replaces is not None:
         click.echo(f"If {replaces} is a member that is gone, remove it first:\n  horae cluster remove {replaces}")
+    click.echo(COPY_PEERS)  # This comes first: a founder that knows the new node cannot bootstrap without it.
     click.echo(f"Copy {directory / name} to {entry.host}, and start the node:")
     click.echo(f"  horae serve --config {directory / name / 'horae.toml'}")
     click.echo(f"Then make it a member:\n  horae cluster add {name} --raft {entry.address(entry.raft_port)}")
-    click.echo(COPY_PEERS)
 
 
 @click.command("move-node")

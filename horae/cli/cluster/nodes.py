@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from horae.cli.cluster.init import COPY_PEERS, directory_option
 from horae.cli.support.api import CommandFailed, call, client_options, optional
 from horae.cli.support.completers import complete_nodes
 from horae.cli.support.contexts import replace_servers
@@ -43,8 +44,9 @@ def transfer(node: str | None, server: str, output: str | None) -> None:
 @click.command()
 @click.argument("node")
 @click.option("--raft", required=True, metavar="HOST:PORT", help="Raft address of the new member (its --raft setting).")
+@directory_option
 @client_options
-def add(node: str, server: str, output: str | None, raft: str) -> None:
+def add(node: str, server: str, output: str | None, raft: str, directory: Path) -> None:
     """Add a voting member to the cluster.
 
     First start NODE with an empty data directory and with --peers listing the current members and itself. Wait until it
@@ -54,34 +56,35 @@ def add(node: str, server: str, output: str | None, raft: str) -> None:
     Example:
       horae cluster add n4 --raft 10.0.0.4:7101
     """
-    _change_member(node, server, output, lambda client: client.add_member(node, raft=raft))
+    _change_member(node, raft, server, output, directory)
 
 
 @click.command()
 @click.argument("node", shell_complete=complete_nodes)
+@directory_option
 @client_options
-def remove(node: str, server: str, output: str | None) -> None:
+def remove(node: str, server: str, output: str | None, directory: Path) -> None:
     """Remove a voting member from the cluster.
 
     NODE may be running or down. A leader transfers leadership first. A running node keeps executing jobs without a vote
-    until you stop it. Its address is removed from your contexts.
+    until you stop it. Its address is removed from your contexts, and from --dir if that exists.
 
     \b
     Example:
       horae cluster remove n3
     """
-    _change_member(node, server, output, lambda client: client.remove_member(node))
+    _change_member(node, None, server, output, directory)
 
 
-def _change_member(
-    node: str, server: str, output: str | None, change: Callable[[AsyncClient], Awaitable[Json]]
-) -> None:
-    """Add or remove a member, and do the same in the contexts that list the members."""
+def _change_member(node: str, raft: str | None, server: str, output: str | None, directory: Path) -> None:
+    """Add a member at `raft` or else remove it, and do the same in the contexts and the cluster's directory."""
+    from horae.cli.cluster.directory import update_member
 
     async def work(client: AsyncClient) -> tuple[dict[str, str], Json]:
         status = await optional(client.cluster(consistency="local"))  # Afterwards, it may lack the node.
         scheme, nodes = client.address.partition(":")[0], status["nodes"] if status else []
-        return {one["node"]: f"{scheme}://{one['http']}" for one in nodes if one["http"]}, await change(client)
+        change = client.remove_member(node) if raft is None else client.add_member(node, raft=raft)
+        return {one["node"]: f"{scheme}://{one['http']}" for one in nodes if one["http"]}, await change
 
     urls, result = call(server, work)
     show(result, output, _members)
@@ -93,6 +96,12 @@ def _change_member(
             replace_servers(members, removed=[urls[node]])
     except click.UsageError as error:
         click.echo(f"Warning: the contexts were not updated: {error.message}", err=True)
+    addresses = {name: url.partition("://")[2] for name, url in urls.items() if url in members}
+    try:
+        if update_member(directory, node, raft, addresses):
+            click.echo(f"Updated {directory}. {COPY_PEERS}", err=True)
+    except (click.ClickException, OSError) as error:
+        click.echo(f"Warning: {directory} was not updated: {error}", err=True)
 
 
 def _members(response: Json) -> str:

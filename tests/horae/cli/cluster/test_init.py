@@ -189,7 +189,8 @@ def test_file_of_a_lone_node_cannot_bootstrap(line: str) -> None:
     append("n1", line)
     assert not settings(DIRECTORY / "n1")["bootstrap"]
     assert settings(DIRECTORY / "n1", "--bootstrap")["bootstrap"]
-    cluster("init-node", "n2=10.0.0.2")
+    steps = cluster("init-node", "n2=10.0.0.2")
+    assert steps.index("new peers") < steps.index("horae cluster add")
     assert list(settings(DIRECTORY / "n1")["peers"]) == ["n1", "n2"]
 
 
