@@ -38,11 +38,12 @@ async def findings(api: Scheduler, team: parameters.TeamFilter) -> web.Response:
     Works without a quorum. Members that are connected give the same findings within a few seconds. A token that is
     limited to a team sees no other team's findings, and only the code of those about the installation.
     """
+    teams = [] if team is None else [team]
     if team is not None:
         scopes.check_team(team)
     elif (caller := CALLER.get()) is not None and caller.team is not None:
-        team = caller.default_team or caller.team  # `cluster status` must not make a person choose a team.
-    return json_response(scopes.visible_verdict(await api.diagnosis.get(team=team)))
+        teams = [caller.team] if caller.default_team else list(caller.teams or [caller.team])
+    return json_response(scopes.visible_verdict(await api.diagnosis.get(teams=teams)))
 
 
 @route(

@@ -10,17 +10,15 @@ from collections.abc import Iterator
 from node.base.wording import plural
 from node.interface.cluster import ClusterView
 from node.interface.explanations import Finding, error, warning
-from node.policy.pending_reasons import obstacles_in, unavailable_destinations, unplaceable
+from node.policy.pending_reasons import DESTINATIONS_READ_MAX, unavailable_destinations, unplaceable
 from node.telemetry.applications import Load
 from node.telemetry.metrics import OVERDUE_AFTER_MS
 from statemachine.dispatch.obstacles import Obstacles
 from statemachine.history.activity import LAST_HOUR, percentile_ms
 from statemachine.model.records import Run, RunState
-from statemachine.queries.read_view import ReadView
+from statemachine.queries.read_view import DueTick, ReadView
 from statemachine.store.tasks import is_task_run
 
-DESTINATIONS_MAX = 200
-OVERDUE_READ_MAX = 1_000
 TASK_WAIT_MAX_S = 300
 TEAM_CAUSES = ("team_quota", "no_matching_node", "target_type_disabled", "slow_target")
 """Obstacles that a team can meet on an idle cluster."""
@@ -33,7 +31,7 @@ EXPLAIN_REMEDY = "Run `horae job list --health late` and `horae job explain JOB`
 
 def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_ms: int) -> Iterator[Finding]:
     """Yield the findings about the jobs of one team, or of all."""
-    for known in unavailable_destinations(view, team, DESTINATIONS_MAX):
+    for known in unavailable_destinations(view, team, DESTINATIONS_READ_MAX):
         waiting = plural(known.waiting, "run waits", "runs wait")
         message = f"The {known.name} is unavailable for team {known.team}, and {waiting}: {known.error}."
         remedy = "Bring the service back, or correct the jobs' address."
@@ -58,7 +56,6 @@ def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_m
         yield error("wrong_next_tick", message, EXPLAIN_REMEDY)
     if cluster.pause is not None:  # Ticks and runs are meant to wait.
         return
-    yield from _overdue_ticks(view, team, now_ms)
     if count := healths["late"]:
         yield warning("jobs_late", f"{plural(count, 'job is', 'jobs are')} late.", EXPLAIN_REMEDY, team=team)
     minutes = view.activity(LAST_HOUR, team, now_ms)[-2:]  # The current one may have no results yet.
@@ -68,20 +65,15 @@ def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_m
         yield warning("started_late", message, OVERLOAD_REMEDY, team=team)
 
 
-def _overdue_ticks(view: ReadView, team: str | None, now_ms: int) -> Iterator[Finding]:
-    """Yield a warning for each team whose ticks are deferred behind its own blocked runs, and an error for others."""
+def check_tick(view: ReadView, obstacles: Obstacles, tick: DueTick) -> Finding | None:
+    """Return a warning if an overdue tick is deferred behind its team's blocked runs, and otherwise an error."""
+    if view.has_parked_runs(tick.job_id) or not view.due_tick(tick.job_id, tick.due_ms):
+        return None  # Catch-up waits for the job's own runs, or the tick has been fired.
     overdue = f"more than {OVERDUE_AFTER_MS // 1000} s overdue"
-    obstacles, blocked = obstacles_in(view), set[str]()
-    for tick in view.due_until(now_ms - OVERDUE_AFTER_MS, OVERDUE_READ_MAX):
-        if tick.team in blocked or view.has_parked_runs(tick.job_id):  # Catch-up waits for the job's own runs.
-            continue
-        if not _is_blocked_by_team(view, obstacles, view.last_tick_run(tick.job_id, tick.due_ms)):
-            yield error("tick_overdue", f"Ticks are {overdue}.", OVERLOAD_REMEDY)
-            return
-        blocked.add(tick.team)
-        if team in (None, tick.team):
-            message = f"Ticks of team {tick.team} are {overdue}, because its earlier runs cannot start."
-            yield warning("tick_overdue", message, EXPLAIN_REMEDY, team=tick.team)
+    if not _is_blocked_by_team(view, obstacles, view.last_tick_run(tick.job_id, tick.due_ms)):
+        return error("tick_overdue", f"Ticks are {overdue}.", OVERLOAD_REMEDY)
+    message = f"Ticks of team {tick.team} are {overdue}, because its earlier runs cannot start."
+    return warning("tick_overdue", message, EXPLAIN_REMEDY, team=tick.team)
 
 
 def _is_blocked_by_team(view: ReadView, obstacles: Obstacles, run: Run | None) -> bool:

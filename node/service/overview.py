@@ -141,16 +141,19 @@ def _outage(known: Destination) -> UnavailableDestinationResponse:
 async def failing_destinations(view: ReadView, team: str | None, now_ms: int) -> list[tuple[Job, NotificationFailure]]:
     """Return a recent failure, and its job, for each of the first few destinations that notifications do not reach."""
     found: dict[tuple[str, str], tuple[Job, NotificationFailure]] = {}
-    async for job_id in in_turns(islice(view.jobs_with_notification_failures(), UNDELIVERED_ROWS_MAX)):
-        if (job := view.job(job_id)) is not None and team in (None, job.team):
-            for failure in failures_of(view, job):
-                # A one-off that deletes itself may send its notification afterwards, and that failure must show.
-                is_dismissed = job.deleted_ms is not None and job.deleted_ms >= failure.at_ms
-                if now_ms - failure.at_ms < UNDELIVERED_AGE_MAX_MS and not is_dismissed:
-                    found.setdefault((job.team, failure.destination), (job, failure))
+    async for job in in_turns(islice(view.jobs_with_notification_failures(), UNDELIVERED_ROWS_MAX)):
+        for failure in recent_failures(view, job, now_ms) if team in (None, job.team) else ():
+            found.setdefault((job.team, failure.destination), (job, failure))
         if len(found) >= OVERVIEW_LISTED_MAX:
             break
     return list(found.values())[:OVERVIEW_LISTED_MAX]
+
+
+def recent_failures(view: ReadView, job: Job, now_ms: int) -> list[NotificationFailure]:
+    """Return the job's failed notifications that still need attention."""
+    # A one-off that deletes itself may send its notification afterwards, and that failure must show.
+    after_ms = max(now_ms - UNDELIVERED_AGE_MAX_MS, job.deleted_ms or 0)
+    return [failure for failure in failures_of(view, job) if failure.at_ms > after_ms]
 
 
 async def _running(view: ReadView, team: str | None, now_ms: int) -> tuple[dict[str, int], bool]:

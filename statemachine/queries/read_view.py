@@ -845,9 +845,10 @@ class ReadView(TableReader):
         """Return the last failure of each destination that the job's notifications do not reach, newest first."""
         return read_failures(self._transaction, self._tables, job_id)
 
-    def jobs_with_notification_failures(self) -> Iterator[str]:
-        """Yield the ids of the jobs that have `notification_failures`, including deleted ones."""
-        return (key.decode() for key, _ in self._transaction.cursor(db=self._tables.notification_failures))
+    def jobs_with_notification_failures(self, from_id: str = "") -> Iterator[Job]:
+        """Yield the jobs that have `notification_failures` in order of id, including deleted ones."""
+        rows = self._transaction.rows(b"", from_id.encode(), db=self._tables.notification_failures)
+        return filter(None, (self.job(key.decode()) for key, _ in rows))
 
     def notifications_pending(self) -> int:
         """Return the number of pending notifications."""

@@ -154,3 +154,21 @@ async def test_a_deleted_job_has_no_failing_destination(idle: LiveNode) -> None:
     assert (await idle.service.overview.get()).failing_destinations
     await idle.service.jobs.delete("A")
     assert not (await idle.service.overview.get()).failing_destinations
+
+
+async def test_failures_of_one_team_hide_no_others(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.service.cluster.diagnosis.SWEEP_ROWS_MAX", 5)
+    receiver = Receiver()
+    receiver.error = "HTTP 404"
+    for job_id in "ABCDEFGHJKMZ":
+        create_dead_runs(idle, job_id, url=f"http://{job_id.lower()}.example", team="quiet" if job_id == "Z" else "t")
+        await run_step(loop_of(idle, receiver))
+
+    async def failing(*teams: str) -> set[str | None]:
+        verdict = await idle.service.diagnosis.get(teams=teams)
+        return {one.team for one in verdict.findings if one.code == "notification_failed"}
+
+    assert [await failing() for _ in range(6)][2:] == [{"t", "quiet"}] * 4
+    assert await failing("quiet") == {"quiet"}
+    await idle.service.jobs.delete("Z")
+    assert await failing() == {"t"}

@@ -92,7 +92,7 @@ def test_a_teams_own_backlog_is_no_error_of_the_cluster(cluster: MemoryCluster) 
     assert cluster.read(lambda view: len(list(view.due_until(cluster.now_ms - OVERDUE_AFTER_MS)))) == JOBS + 2
 
     def codes(team: str | None) -> set[str]:
-        verdict = cluster.wait_for(cluster.serving[0].node.service.diagnosis.get(team=team))
+        verdict = cluster.wait_for(cluster.serving[0].node.service.diagnosis.get(teams=[team] if team else []))
         return {f"{one.severity} {one.team}" for one in verdict.findings if one.code == "tick_overdue"}
 
     assert codes(None) == {"warning busy", "warning red"}

@@ -47,6 +47,6 @@ def test_notification_is_due_after_a_long_step_back_but_not_in_its_backoff(owned
         [first] = view.notifications_due(line.now_ms)
     line.send(c.ReportNotification, at_ms=first.next_ms, number=first.number, error="refused")
     with owned.read_view() as view:
-        assert list(view.jobs_with_notification_failures()) == ["A"]
+        assert [job.job_id for job in view.jobs_with_notification_failures()] == ["A"]
         assert list(view.notifications_due(line.now_ms)) == []
         assert [item.event for item in view.notifications_due(NOW_MS)] == ["dead"]

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, get_args
 
 import msgspec
+import pytest
 from aiohttp.test_utils import TestClient
 
 from horae.server.api_probe import ApiProbe
@@ -148,3 +149,32 @@ async def test_member_does_not_blame_the_others_for_its_own_fault(backend: Backe
     full = msgspec.structs.replace(view.nodes[0], disk_low=True)
     cut_off = msgspec.structs.replace(view.nodes[1], live=None, reachable=False)
     assert brief(check_cluster(replace(view, nodes=[full, cut_off]), {}, {"n1": 0})) == "error disk_full n1"
+
+
+async def test_person_sees_the_findings_of_all_their_teams(backend: Backend) -> None:
+    for team in ("red", "green", "blue"):
+        job = await backend.create_job(team=team, target={"type": "task", "application": "shop", "task": "mail"})
+        backend.fire(job, is_last=True)
+    backend.clock.now_ms += 11_000
+    person = await backend.sign_in({"red": "viewer", "blue": "editor"})
+    async with serve(backend, access=Access(requires_tokens=True)) as secured:
+        for query, teams in (("", {"red", "blue"}), ("?team=red", {"red"})):
+            found = (await (await secured.get(PATH + query, headers=person)).json())["findings"]
+            assert {one["team"] for one in found} - {None} == teams
+
+
+async def test_overdue_ticks_of_one_team_hide_no_others(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.service.cluster.diagnosis.SWEEP_ROWS_MAX", 3)
+    task, jobs = {"type": "task", "application": "shop", "task": "mail"}, {}
+    for number, team in enumerate(["red"] * 7 + ["not-fired", "blue"]):
+        jobs[team] = await backend.create_job(name=f"j{number}", team=team, target=task)
+        if team != "not-fired":
+            backend.fire(jobs[team])
+    backend.clock.now_ms += 30 * 86_400_000
+
+    async def overdue() -> set[str | None]:
+        return {one.team for one in (await backend.service.diagnosis.get()).findings if one.code == "tick_overdue"}
+
+    assert [await overdue() for _ in range(6)][2:] == [{"red", "blue", None}] * 4
+    await backend.service.jobs.delete(jobs["not-fired"])
+    assert await overdue() == {"red", "blue"}
