@@ -23,6 +23,8 @@ PROCESSES_MAX = 2
 MEMORY_BYTES_MAX = 512 * 1024 * 1024
 CPU_S_MAX = 5.0
 """CPU time for one conversion."""
+TIMEOUT_S = 60.0
+"""Time after which a converter is replaced, even if it uses no CPU time."""
 LENGTH_BYTES = 4
 """Size of the length that precedes each msgpack frame."""
 
@@ -85,7 +87,9 @@ class Converters:
                 return Converted(error=f"cannot start the process that converts JSON to protobuf: {error.strerror}")
             on_failure.push_async_callback(process.stop)
             try:
-                converted = await _exchange(process.channel, conversion)
+                converted = await asyncio.wait_for(_exchange(process.channel, conversion), TIMEOUT_S)
+            except TimeoutError:
+                return Converted(error=f"the conversion between JSON and protobuf took more than {TIMEOUT_S:g} s")
             except (OSError, msgspec.DecodeError):
                 limits = f"{MEMORY_BYTES_MAX >> 20} MiB of memory or {CPU_S_MAX:g} s of CPU time"
                 return Converted(error=f"the conversion between JSON and protobuf crashed or exceeded {limits}")

@@ -131,14 +131,14 @@ class DockerClient:
         *,
         timeout_s: float | None = CALL_TIMEOUT_S,
     ) -> Any:
-        """Send a request and return the response's JSON, or None for an empty body."""
+        """Send a request and return the response's JSON, or None if a write has no response body."""
         try:
             async with asyncio.timeout(timeout_s), self._open(method, path, query, body) as response:
                 text = await response.read()
         except TimeoutError:
             raise self._unavailable(f"no response within {timeout_s:g} s") from None
         try:
-            return json.loads(text) if text else None
+            return json.loads(text) if text or method == "GET" else None
         except ValueError:
             raise self._unavailable("its response is not JSON") from None
 

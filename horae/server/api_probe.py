@@ -37,8 +37,10 @@ class ApiProbe:
         if address == own:
             return warning("api_unreachable", f"{failed}, which is its own address.", REMEDY, node)
         try:
-            await self._peers.request("GET", address, "/healthz", unreachable=f"{failed}.")
+            response = await self._peers.request("GET", address, "/healthz", unreachable=f"{failed}.")
         except PeerUnreachable as error:
             detail = getattr(getattr(error.__cause__, "certificate_error", None), "verify_message", None)
             return warning("api_unreachable", f"{failed}: {detail}." if detail else str(error), REMEDY, node)
+        if response.status >= 500:
+            return warning("api_unreachable", f"{failed}: it responds with {response.status}.", REMEDY, node)
         return None

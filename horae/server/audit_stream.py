@@ -46,7 +46,8 @@ PIPE_BACKLOG_BYTES_MAX = 16 * 1024
 """Unread bytes in the node's log above which the stream waits. With one more chunk, a 64 KiB pipe still has room."""
 PIPE_CHUNK_BYTES_MAX = 32 * 1024
 PIPE_POLL_S = 0.005
-STALLED_S = 60.0
+BEHIND_S = 60.0
+"""Lag from which the stream is a finding."""
 
 logger = logging.getLogger(__name__)
 
@@ -196,7 +197,7 @@ class AuditStream:
         """Make a stall or a gap of this stream a finding."""
         message, remedy = f"Node {node} is not writing its audit stream.", "Fix the cause that its log names."
         stalled = warning("audit_stream_stalled", message, remedy, node)
-        conditions.add(lambda: [stalled] if self._monotonic() - self._current_s > STALLED_S else [])
+        conditions.add(lambda: [stalled] if self._monotonic() - self._current_s > BEHIND_S else [])
         remedy = "Take the numbers in its `audit_gap` lines from another node's stream."
         gap = warning("audit_stream_gap", f"The audit stream of {node} has a gap.", remedy, node)
         conditions.add_counter(lambda: self._missed, gap)

@@ -19,6 +19,8 @@ from statemachine.model.history_files import HistoryFile
 PART_BYTES = 1024 * 1024
 SILENCE_S = 5.0
 """Time without data after which a node is given up."""
+DOWNLOAD_BYTES_PER_S_MIN = 32 * 1024
+"""Average rate below which a download moves on to the next node."""
 S3_REQUEST_S = 60
 
 logger = logging.getLogger(__name__)
@@ -136,7 +138,8 @@ class ArchiveStore:
         for node in nodes:
             if node != self._node:
                 try:
-                    return await self._download(file, node)
+                    async with asyncio.timeout(2 * SILENCE_S + file.size_bytes / DOWNLOAD_BYTES_PER_S_MIN):
+                        return await self._download(file, node)
                 except OSError as error:
                     errors.append(f"{node}: {error.strerror or str(error) or 'timed out'}")
         logger.warning("failed to fetch the history file %s: %s", file.path, "; ".join(errors) or "no other node")

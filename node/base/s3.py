@@ -96,6 +96,8 @@ class S3Store:
         self.setting = setting
         self.is_down = False
         """True while the server fails the probes of `watch`. Reads then fail at once."""
+        self.is_upload_failing = False
+        """True while an uploader retries. A full bucket or an expired key passes the probes."""
         self._label = label
         self._options = endpoint, setting, request_s, label
 

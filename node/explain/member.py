@@ -64,9 +64,9 @@ def check_dependencies(status: LogStatus, stores: Iterable[S3Store]) -> Iterator
     if status.dns_error:
         message = f"Node {node} uses a member's last known address, because it {status.dns_error}."
         yield warning("dns_unavailable", message, "Restore DNS before you restart or move a node.", node)
-    if flags := " and ".join(f"--{store.setting}" for store in stores if store.is_down):
+    if flags := " and ".join(f"--{store.setting}" for store in stores if store.is_down or store.is_upload_failing):
         remedy = "Check the server, the network and the credentials. Uploads resume afterwards."
-        yield warning("s3_unavailable", f"Node {node} cannot reach the S3 server of {flags}.", remedy, node)
+        yield warning("s3_unavailable", f"Node {node} cannot use the S3 server of {flags}.", remedy, node)
     if any(writer.is_behind for writer in log_writers()):
         message = f"The standard error of {node} is blocked, so log lines are delayed or dropped."
         yield warning("log_blocked", message, "Check the log collector, or the disk of the log file.", node)

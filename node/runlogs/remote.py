@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from executor.base.fair_queue import FairQueue
-from node.base.s3 import S3Store
+from node.base.s3 import S3Store, StoreError
 from node.runlogs.local import FOLDER_DIGITS, SUFFIX, LogFolder
 from node.runlogs.threads import in_thread
 from node.runlogs.truncated import TruncatedLog, decode_log
@@ -149,9 +149,11 @@ class LogStore:
             await in_thread(self._folder.dequeue_upload, name)
         except OSError as error:
             self._failed += 1
+            self._store.is_upload_failing = isinstance(error, StoreError)
             fields = {"run_id": name.partition(".")[0]}
             logger.warning("failed to upload run log %s, will retry: %s", name, error, extra=fields)
             return False
+        self._store.is_upload_failing = False
         return True
 
 

@@ -190,10 +190,10 @@ class RunLogs:
         for stored in [stored for stored, run_ids in self._receiving.items() if run_id in run_ids]:
             await stored.wait()
         live = self._live.get((run_id, attempt))
-        with contextlib.suppress(FileNotFoundError):
-            if live is not None:
-                return await live.contents()
         try:
+            with contextlib.suppress(FileNotFoundError):
+                if live is not None:
+                    return await live.contents()
             return await in_order(run_id, self._folder.read, run_id, attempt)
         except (CorruptLog, OSError) as error:
             raise self._read_error(run_id, attempt, "the disk", error) from None
@@ -229,8 +229,8 @@ class RunLogs:
                     offset = piece.offset + len(piece.data)
                     yield piece
                 return
-            except FileNotFoundError:
-                pass  # the live files were removed; continue from the stored log
+            except OSError:
+                pass  # `read` continues from the stored log, or reports the disk's error.
         log = await self.read(run_id, attempt)
         for piece in iter_pieces(log, offset) if log is not None else ():
             yield piece
@@ -247,8 +247,11 @@ class RunLogs:
 
         `is_replayed` tells, by run ID and attempt, whether an executor writes the whole output again. It may block.
         """
-        if recovered := await in_thread(self._recover, is_replayed):
-            await self._on_stored([(run_id, attempt, "") for run_id, attempt in recovered])
+        try:
+            if recovered := await in_thread(self._recover, is_replayed):
+                await self._on_stored([(run_id, attempt, "") for run_id, attempt in recovered])
+        except OSError as error:
+            logger.error("failed to read the run log folder: %s", error)
 
     def _recover(self, is_replayed: Callable[[str, int], bool]) -> list[tuple[str, int]]:
         recovered = []
