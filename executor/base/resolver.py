@@ -11,11 +11,12 @@ import logging
 import socket
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from aiohappyeyeballs import AddrInfoType
 from aiohttp.abc import AbstractResolver, ResolveResult
+
+from executor.base.thread_pool import ThreadPool
 
 LOOKUPS_MAX = 1024
 """Maximum concurrent DNS lookups. It exceeds the limit on HTTP attempts, since a lookup can outlive its attempt."""
@@ -31,7 +32,7 @@ _NO_SUCH_NAME = (socket.EAI_NONAME, socket.EAI_NODATA)
 Resolver = Callable[[str, int], Awaitable[Sequence[AddrInfoType]]]
 """Returns the addresses of a host name and port, as `getaddrinfo` does. Raises OSError."""
 
-_THREADS = ThreadPoolExecutor(LOOKUPS_MAX, thread_name_prefix="dns")
+_THREADS = ThreadPool(LOOKUPS_MAX, "dns")
 """Threads are created on demand."""
 
 logger = logging.getLogger(__name__)

@@ -13,12 +13,12 @@ import io
 import os
 import re
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar, TypeVarTuple, cast
 
+from executor.base.thread_pool import ThreadPool
 from node.base.config import ConfigError
 
 CONNECT_S = 3
@@ -36,7 +36,7 @@ _ADDRESS = re.compile(r"s3://(?P<bucket>[a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(?P
 _ENDPOINT = re.compile(r"https?://[^/\s@?#]+/?\Z")
 PROBE_EVERY_S, PROBE_RETRY_S, PROBE_TIMEOUT_S = 10.0, 1.0, 5.0
 THREADS_MAX = 32
-_THREADS = ThreadPoolExecutor(THREADS_MAX, "store")
+_THREADS = ThreadPool(THREADS_MAX, "store")
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar, TypeVarTuple
+
+from executor.base.thread_pool import ThreadPool
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 THREADS = 4
 
-_SHARED = ThreadPoolExecutor(THREADS, "run-logs")
-_ORDERED = [ThreadPoolExecutor(1, "run-log") for _ in range(THREADS)]
+_SHARED = ThreadPool(THREADS, "run-logs")
+_ORDERED = [ThreadPool(1, "run-log") for _ in range(THREADS)]
 
 
 def in_thread(function: Callable[[*Arguments], T], *arguments: *Arguments) -> asyncio.Future[T]:
