@@ -136,7 +136,8 @@ chaos-live: test-tools
 	rm -rf build/next && $(VENV)/bin/python -m scripts.next_build build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --workers 0
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --workers 0 --upgrade-to build/next
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --nemesis kill-worker,pause-worker,partition-worker,kill-gateway,revoke-token
 
 chaos-short: test-tools  ## Inject a few faults into a real cluster (about 2 minutes)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)

@@ -1,8 +1,9 @@
-"""Checkers for a fault that hits a healthy cluster alone, under the steady workload, and lasts."""
+"""Checkers for a fault that hits a healthy cluster alone, under the steady workload."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from itertools import product
 from math import inf
 from typing import NamedTuple
 
@@ -26,15 +27,25 @@ class Expected(NamedTuple):
     codes: tuple[str, ...]
     """Each must name every victim: the members in the second word of the fault's description, joined by `+`."""
     from_s: float = 16.0
+    """A negative time counts from the end, for a fault that takes an unknown time to inject."""
     until_s: float = inf
     """The time after which the product may heal the fault by itself."""
     also: tuple[str, ...] = ()
     """Other causes that are true of a victim, but need not be reported."""
+    of_others: tuple[str, ...] = ()
+    """Causes that may be true of any member."""
     has_majority: bool = True
     """False if the fault leaves no healthy majority, so that ticks may be late."""
 
 
+_INSTANT = Expected((), from_s=0.0, until_s=0.0)
+"""A fault that is over before a finding is due. None may remain."""
+_INSTANT_OUTAGE = _INSTANT._replace(has_majority=False)
+_MEMBERS_HEALTHY = Expected((), from_s=6.0)
+"""A lasting fault for which no member may be blamed."""
 _DOWN = Expected(("member_down",))
+_ONE_LINK = Expected(("peer_unreachable",), from_s=12.0, also=("no_quorum",))  # One may not reach the leader.
+_REBUILT = Expected(("corruption_alarm",), from_s=-3.0)
 _SLOW_DISK = Expected(("member_lagging", "disk_slow"))
 _STARVED = Expected(("member_lagging", "cpu_starved"), from_s=20.0)
 _SLOW_LINK = Expected(("member_lagging", "link_slow"), from_s=20.0)
@@ -42,15 +53,30 @@ EXPECTED = {
     "kill": _DOWN,
     "pause": _DOWN,
     "partition": _DOWN,
+    **dict.fromkeys(("absent-tagged", "isolate", "isolate-leader", "one-way", "reset", "kill-gateway"), _DOWN),
+    "majority-ring": _ONE_LINK,
+    **dict.fromkeys(("ring", "bridge"), _ONE_LINK._replace(codes=())),  # The simulator has no connection errors.
+    "flap": Expected((), from_s=6.0, also=("member_down", "no_quorum", "member_lagging", "link_slow")),
+    "long-outage": Expected(("member_down",), of_others=("no_quorum",), has_majority=False),
+    "slow-disk": Expected(("disk_slow",), from_s=8.0),
+    "slow-disks": Expected(("disk_slow",), from_s=8.0, has_majority=False),
     "slow-member": _SLOW_DISK,
     "hung-disk": _SLOW_DISK,
     "unsteady-disk": _SLOW_DISK,
     "starve-node": _STARVED,
     "starve-raft": _STARVED,
-    "slow-link": _SLOW_LINK,
-    "narrow-link": _SLOW_LINK,
+    "stutter": Expected((), from_s=6.0, also=_STARVED.codes),  # It may keep up with a light load.
+    "lag": _SLOW_LINK,
+    "narrow": _SLOW_LINK,
+    "disk": _DOWN,  # A member exits when a write fails.
+    "corrupt": _REBUILT,
+    "stale-disk": _REBUILT,
     "disk-full": Expected(("disk_full",), from_s=8.0, also=("member_down",)),
     "clock": Expected(("clock_skew",), from_s=10.0),
+    "freeze": Expected(("clock_skew",), from_s=10.0),
+    "strobe": Expected((), from_s=6.0, also=("clock_skew",)),
+    "clock-step": Expected(("clock_jump",), from_s=8.0),
+    "destination-down": Expected(("destination_unavailable",), has_majority=False),
     "no-egress": Expected(("target_unreachable",)),
     "pause-cluster": Expected(("cluster_paused",), from_s=4.0, has_majority=False),
     "wipe": Expected((), from_s=0.0, also=("member_down", "no_quorum")),  # It restarts without peers.
@@ -58,8 +84,17 @@ EXPECTED = {
     "dns-down": Expected(("dns_unavailable",)),
     "freeze-raft": Expected(("member_down",), from_s=11.0, until_s=19.0),
     "s3-down": Expected(("s3_unavailable",), from_s=28.0),
+    **dict.fromkeys(("kill-worker", "pause-worker", "partition-worker", "learner", "worker"), _MEMBERS_HEALTHY),
+    **dict.fromkeys(("members", "readdress", "slow-targets"), _MEMBERS_HEALTHY),
+    **dict.fromkeys(("leave", "restart", "long-restart", "rolling", "upgrade", "defrag", "damage"), _INSTANT),
+    **dict.fromkeys(("transfer", "rotate-secret", "revoke-token", "kill-supervisor"), _INSTANT),
+    **dict.fromkeys(("target", "echo", "old-socket", "reset-storm"), _INSTANT),
+    **dict.fromkeys(("kill-all", "kill-chain", "wipe-chain", "swizzle", "lose-majority", "power-cut"), _INSTANT_OUTAGE),
 }
-CAUSES = {"no_quorum"} | {code for expected in EXPECTED.values() for code in expected.codes}
+"""Every kind of fault of the simulator and of the live harness."""
+OF_CLUSTER = ("cluster_paused", "clock_jump", "destination_unavailable")
+"""The expected findings that name no node."""
+CAUSES = {"no_quorum", "raft_frozen"} | {code for one in EXPECTED.values() if one != _ONE_LINK for code in one.codes}
 """The findings that would mislead an operator under another fault, or for another node. The rest are consequences."""
 LINGERING = ("started_late", "node_stalled", "run_logs_lost", "disk_low")
 """Findings that describe the last minutes, or the harness's small disks."""
@@ -80,13 +115,14 @@ def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
     expected, members = EXPECTED[fault.kind], _members(history)
     victims = members.intersection(fault.description.split()[1].split("+"))
     named: list[str | None] = [*victims] or [None]
-    required = {(code, node) for code in expected.codes for node in named}
-    allowed = required | {(code, node) for code in expected.also for node in named}
-    from_s, until_s = fault.at_s + expected.from_s, min(fault.at_s + expected.until_s, fault.until_s or inf)
+    required = {(code, None if code in OF_CLUSTER else node) for code in expected.codes for node in named}
+    allowed = required | {*product(expected.also, victims), *product(expected.of_others, members)}
+    until_s = min(fault.at_s + expected.until_s, fault.until_s or inf)
+    from_s = expected.from_s + (until_s if expected.from_s < 0 else fault.at_s)
     reports = [report for report in history.health_reports if from_s <= report.at_s < until_s]
     for member in sorted(members - victims or members):
         verdicts = [(report.at_s, set(report.findings[member])) for report in reports if member in report.findings]
-        if not verdicts:
+        if not verdicts and expected.until_s:
             yield f"{member} gave no verdict"
         for at_s, found in verdicts:
             if missing := required - found:

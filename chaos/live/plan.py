@@ -154,6 +154,7 @@ class PlannedFault:
     lasts_s: float
     role: Role
     part: Part
+    """The processes that are hit. With "both", `one-way` cuts the traffic of all peers instead of one."""
     amount: float
     """The offset in seconds for CLOCK_KINDS; the period for `flap` and `transfer`; a sync's delay for `slow-disks`."""
     variant: bool
@@ -188,17 +189,17 @@ def draw_schedule(seed: int, *, duration_s: float, kinds: Sequence[str]) -> list
 
 
 def draw_single_faults(seed: int, kinds: Sequence[str]) -> list[PlannedFault]:
-    """Return one fault of each kind in EXPECTED, which hits one node and lasts until it must have been reported."""
+    """Return one fault of each kind, which lasts until it must have been reported."""
     rng = random.Random(f"live {seed}")
     return [
         PlannedFault(
             number=number,
             at_s=0.0,
             kind=kind,
-            lasts_s=EXPECTED[kind].from_s + OBSERVED_S,
-            role=rng.choice(("leader", "any")),
+            lasts_s=min(abs(EXPECTED[kind].from_s) + OBSERVED_S, EXPECTED[kind].until_s or 1.0),
+            role="all" if kind in ("upgrade", "slow-disks") else rng.choice(("leader", "any")),
             part="both",
-            amount=rng.choice(OFFSETS_S[1:]),
+            amount=rng.choice(CLOCK_KINDS[kind][1:]) if kind in CLOCK_KINDS else PERIODS_S[1],
             variant=kind == "wipe",
         )
         for number, kind in enumerate(kinds)

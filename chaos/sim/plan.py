@@ -44,7 +44,7 @@ SMALL_CHUNKS_DELAY_S = 0.012
 
 
 class SingleFault(NamedTuple):
-    """A kind of fault in single_faults.py, its victim and its duration."""
+    """A kind of fault, its victim and its duration."""
 
     kind: str
     hits_leader: bool = False
@@ -173,11 +173,11 @@ class Plan:
         return replace(plan, faults_from_s=GROUP_FAULTS_FROM_S, fault_every_s=2.0)
 
     def with_single(self, fault: SingleFault) -> Plan:
-        """Return the variant with one lasting fault, in a cluster that has no other problem."""
+        """Return the variant with one fault, in a cluster that has no other problem."""
         plan = replace(self.hostile(), workload="steady", single=fault, slots=256, ahead=50_000, failing=0.0)
-        return replace(
-            plan, has_learner=False, worker_slots=(256,), faults_from_s=6.0, calm_s=CALM_S, log_keep_entries=1_000_000
-        )
+        plan = replace(plan, has_learner=fault.kind == LEARNER_KIND, workers=int(fault.kind == WORKER_KIND))
+        from_s = 12.0 if plan.has_learner else 6.0  # The learner joins late.
+        return replace(plan, worker_slots=(256,), faults_from_s=from_s, calm_s=CALM_S, log_keep_entries=1_000_000)
 
     def _long(self) -> Plan:
         """Return a variant that runs until history is pruned, with a lighter load to offset the cost."""

@@ -46,7 +46,7 @@ async def one_way(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
     [node] = victims_of(cluster, planned, rng)[:1]
     far = [name for name in cluster.nodes if name != node.name]
     rng.shuffle(far)
-    far = far[: rng.choice((1, len(far)))]
+    far = far if planned.part == "both" else far[:1]
     inbound = planned.variant
     at = rng.choice(("source", "target"))
     pairs = [(name, node.name) if inbound else (node.name, name) for name in far]
@@ -61,8 +61,8 @@ async def majority_ring(cluster: LiveCluster, planned: PlannedFault, rng: random
     """Partition the nodes so that each sees a different majority."""
     order = list(cluster.nodes)
     rng.shuffle(order)
-    async with cluster.network.cut(ring_cuts(order)):
-        yield f"{'-'.join(order)} {planned.lasts_s:.1f} s"
+    async with cluster.network.cut(cuts := ring_cuts(order)):
+        yield f"{'+'.join(sorted({cut.source for cut in cuts}))} in {'-'.join(order)} {planned.lasts_s:.1f} s"
 
 
 @asynccontextmanager

@@ -86,6 +86,7 @@ async def corrupt(cluster: LiveCluster, planned: PlannedFault, rng: random.Rando
             os.truncate(data, 0)
         await _wait_rebuilt(cluster, node, target)
     yield f"{node.name} {'truncated' if planned.variant else 'bits flipped'} {rounds} times"
+    await _clear_alarm(cluster, node)
 
 
 @asynccontextmanager
@@ -106,6 +107,11 @@ async def stale_disk(cluster: LiveCluster, planned: PlannedFault, rng: random.Ra
         cluster.replicas[node.name].wait_for_rebuild()
     await _wait_rebuilt(cluster, node, target)
     yield node.name
+    await _clear_alarm(cluster, node)
+
+
+async def _clear_alarm(cluster: LiveCluster, node: LiveNode) -> None:
+    await cluster.admin_request(node.name, "DELETE", f"/v1/cluster/alarms?node={node.name}")
 
 
 async def _wait_rebuilt(cluster: LiveCluster, node: LiveNode, index: int) -> bool:

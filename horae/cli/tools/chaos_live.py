@@ -13,7 +13,6 @@ from pathlib import Path
 import click
 
 from bench.harness.machine import commit_of_build
-from chaos.checkers.single_faults import EXPECTED
 from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.checkers.verdict import check_history, summary_line
 from chaos.live import cpu, slow_syncs
@@ -83,7 +82,7 @@ def _build(context: click.Context, parameter: click.Parameter, folder: Path | No
 @click.option(
     "--one-by-one",
     is_flag=True,
-    help="Inject each lasting fault type once and alone, ignoring --duration, and check the cluster's findings.",
+    help="Inject each fault type once and alone, ignoring --duration, and check the cluster's findings.",
 )
 @click.option(
     "--out",
@@ -117,12 +116,11 @@ def live(
       horae chaos live --nodes 5 --nemesis kill,pause,partition --seed 7
     """
     missing = missing_tools()
+    if one_by_one and hostile:
+        raise click.UsageError("--one-by-one excludes --hostile")
+    if one_by_one and nemesis == DEFAULT_KINDS:
+        nemesis += ("block-log", "s3-down")
     kinds = tuple(kind for kind in nemesis if workers or kind not in WORKER_KINDS)
-    if one_by_one:
-        lasting = tuple(kind for kind in KINDS if kind in EXPECTED)
-        kinds = lasting if nemesis == DEFAULT_KINDS else nemesis
-        if hostile or not set(kinds).issubset(lasting):
-            raise click.UsageError(f"--one-by-one excludes --hostile, and --nemesis may only list {','.join(lasting)}")
     plan = LivePlan(
         seed=secrets.randbelow(SEEDS) if seed is None else seed,
         nodes=int(nodes),

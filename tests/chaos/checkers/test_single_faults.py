@@ -6,10 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.single_faults import findings_clear, findings_name_the_fault, one_fault_delays_no_tick
+from chaos.checkers.single_faults import EXPECTED, findings_clear, findings_name_the_fault, one_fault_delays_no_tick
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Fault, HealthReport, History, TargetCall
 from chaos.history.queries import acknowledged
+from chaos.live.nemeses.injector import NEMESES
+from chaos.sim.faults import KINDS
+from chaos.sim.single_faults import SINGLE_KINDS
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
 from tests.support.chaos.cases import assert_violation, params
@@ -84,3 +87,16 @@ EDGES = [
     Edge("many relapses", "KEEP_UP_S_MAX", findings_clear, lambda s: cleared(s, *range(-900, 0, 100)), 270),
     Edge("old lag", "RELAPSE_S", findings_clear, lambda s: cleared(50, 10 - s), 345),
 ]
+
+
+def test_every_fault_declares_its_findings() -> None:
+    assert EXPECTED.keys() == {*NEMESES, *KINDS, *SINGLE_KINDS}
+    assert {kind for kind in KINDS if EXPECTED[kind].codes} <= SINGLE_KINDS.keys()
+
+
+@pytest.mark.parametrize("kind", EXPECTED)
+def test_no_fault_may_leave_a_finding_or_blame_a_healthy_member(kind: str) -> None:
+    wrong = history(("raft_frozen", "n1"), until_s=100)
+    wrong = replace(wrong, faults=[replace(wrong.faults[0], description=f"{kind} n2")])
+    assert list(findings_clear(wrong))
+    assert list(findings_name_the_fault(wrong)) or not EXPECTED[kind].until_s

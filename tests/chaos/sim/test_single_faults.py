@@ -1,4 +1,4 @@
-"""One lasting fault in a simulated cluster: no tick is more than 15 s late, and the findings name the cause."""
+"""One fault in a simulated cluster: no tick is more than 15 s late, and the findings name the cause."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from chaos.checkers.verdict import find_violations
 from chaos.history.events import History, SessionEnded
 from chaos.sim.cluster import SimulatedCluster
-from chaos.sim.faults import FaultInjector
+from chaos.sim.faults import KINDS, FaultInjector
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.plan import Plan, SingleFault
 from chaos.sim.single_faults import CALLBACK_WAIT_S, SINGLE_KINDS
@@ -22,6 +22,7 @@ pytestmark = pytest.mark.slow
 
 IN_CI = SingleFault("slow-member")
 FAULTS = [SingleFault(kind, hits_leader) for kind in SINGLE_KINDS for hits_leader in (False, True)]
+FAULTS += [SingleFault(kind, lasts_s=10.0) for kind in KINDS if kind not in SINGLE_KINDS]
 
 
 def play(root: Path, fault: SingleFault, seed: int = 0, **changes: Any) -> History:
@@ -45,10 +46,11 @@ def lost_sessions(history: History) -> set[str]:
         for one in FAULTS
     ],
 )
-def test_fault_of_one_member(tmp_path: Path, fault: SingleFault) -> None:
+def test_single_fault(tmp_path: Path, fault: SingleFault) -> None:
     history = play(tmp_path, fault)
     assert find_violations(history) == []
-    assert lost_sessions(history) <= {history.faults[0].node}
+    if fault.kind in SINGLE_KINDS:
+        assert lost_sessions(history) <= {"w1", *history.faults[0].description.split()[1].split("+")}
 
 
 @pytest.mark.long
