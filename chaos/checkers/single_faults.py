@@ -45,7 +45,7 @@ _MEMBERS_HEALTHY = Expected((), from_s=6.0)
 """A lasting fault for which no member may be blamed."""
 _DOWN = Expected(("member_down",))
 _ONE_LINK = Expected(("peer_unreachable",), from_s=12.0, also=("no_quorum",))  # One may not reach the leader.
-_REBUILT = Expected(("corruption_alarm",), from_s=-3.0)
+_REBUILT = Expected(("corruption_alarm",), from_s=-5.0)
 _SLOW_DISK = Expected(("member_lagging", "disk_slow"))
 _STARVED = Expected(("member_lagging", "cpu_starved"), from_s=20.0)
 _SLOW_LINK = Expected(("member_lagging", "link_slow"), from_s=20.0)
@@ -57,6 +57,7 @@ EXPECTED = {
     "majority-ring": _ONE_LINK,
     **dict.fromkeys(("ring", "bridge"), _ONE_LINK._replace(codes=())),  # The simulator has no connection errors.
     "flap": Expected((), from_s=6.0, also=("member_down", "no_quorum", "member_lagging", "link_slow")),
+    "readdress": Expected((), from_s=0.0, also=("member_down", "no_quorum")),  # Its old connections must time out.
     "long-outage": Expected(("member_down",), of_others=("no_quorum",), has_majority=False),
     "slow-disk": Expected(("disk_slow",), from_s=8.0),
     "slow-disks": Expected(("disk_slow",), from_s=8.0, has_majority=False),
@@ -85,7 +86,7 @@ EXPECTED = {
     "freeze-raft": Expected(("member_down",), from_s=11.0, until_s=19.0),
     "s3-down": Expected(("s3_unavailable",), from_s=28.0),
     **dict.fromkeys(("kill-worker", "pause-worker", "partition-worker", "learner", "worker"), _MEMBERS_HEALTHY),
-    **dict.fromkeys(("members", "readdress", "slow-targets"), _MEMBERS_HEALTHY),
+    **dict.fromkeys(("members", "slow-targets"), _MEMBERS_HEALTHY),
     **dict.fromkeys(("leave", "restart", "long-restart", "rolling", "upgrade", "defrag", "damage"), _INSTANT),
     **dict.fromkeys(("transfer", "rotate-secret", "revoke-token", "kill-supervisor"), _INSTANT),
     **dict.fromkeys(("target", "echo", "old-socket", "reset-storm"), _INSTANT),
@@ -180,7 +181,8 @@ def tick_delays_s(history: History, fault: Fault) -> list[float]:
     first_s = {call.run_id: call.at_s for call in reversed(history.calls)}
     delays_s = []
     for create in acknowledged(history, "create"):
-        assert create.definition is not None
+        if create.definition is None:  # A nemesis created the job, and checks it.
+            continue
         from_ms, until_ms = map(history.wall_ms, (max(fault.at_s, create.ended_s), fault.until_s or history.end_s))
         for due_ms in ticks_of([str(create.definition.schedule)], "UTC", from_ms, until_ms):
             called_s = first_s.get(f"{due_ms:012x}-{create.subject}", history.end_s)

@@ -28,8 +28,11 @@ from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
 from node.runner.orphans import Reaper
 from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.fixtures import backend
 from tests.support.node.archive import archive_of, archive_runs, files_of
 from tests.support.raftlog.sample_status import STATUS
+
+__all__ = ["backend"]
 
 LIMIT_S = 0.05
 RUN_ID = f"{1_796_004_000_000:012x}-job"
@@ -98,7 +101,9 @@ async def test_api_of_a_member(address: str, monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize("fault", ["drips body", "truncates", "fails"])
-async def test_history_file_of_a_member(address: str, backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_history_file_of_a_member(
+    address: str, backend: Backend, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     await archive_runs(backend)
     store, [file] = archive_of(backend)._deps.archive, files_of(backend)
     store.folder.path_of(file).unlink()
@@ -106,11 +111,12 @@ async def test_history_file_of_a_member(address: str, backend: Backend, monkeypa
     monkeypatch.setattr("node.archive.store.SILENCE_S", 2 * LIMIT_S)
     with pytest.raises(Unavailable):
         await asyncio.wait_for(store.fetch([file]), 30)
+    assert "n2: " in caplog.text and "no known address" not in caplog.text
 
 
 @faults()
 async def test_docker(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("executor.process.docker.CALL_TIMEOUT_S", LIMIT_S)
+    monkeypatch.setattr(DockerClient._call, "__kwdefaults__", {"timeout_s": LIMIT_S})
     engine = DockerClient(f"\0{address}")
     with pytest.raises((DockerError, DockerUnavailable)):
         await engine.labelled({})  # Any other error would keep the node from starting.
