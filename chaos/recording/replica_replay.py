@@ -102,6 +102,7 @@ def _replayed(shared: SharedLog, disk: LmdbDisk, marks: set[int], until: int) ->
         machine.apply(disk.transaction, index=index, proposal=entry.proposal)
         for _ in range(shared.recoveries.count(index)):
             machine.skip_fencing_tokens(disk.transaction)
+            machine.forget_old_cluster(disk.transaction)
         if index in marks:
             disk.commit()
             with reader.read_view() as view:
