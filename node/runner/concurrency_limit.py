@@ -54,6 +54,8 @@ class ConcurrencyLimit:
         self._refused_teams: set[str] = set()
         self._refusals = self._accepted = 0
         self._resume_s = -inf
+        self._is_down = False
+        """True from the refusal of a single repeatable call until the next answer."""
 
     @property
     def is_small(self) -> bool:
@@ -97,7 +99,7 @@ class ConcurrencyLimit:
             self.cap = max(min(self.cap, in_use) - 1, 0)
             self._accepted, self._grown_s = 0, now_s
             if self.cap < 1:
-                self._resume_s = now_s + PAUSE_S
+                self._resume_s, self._is_down = now_s + PAUSE_S, not is_final
         self.dropped(call)
 
     def failed(self, call: Hashable, now_s: float) -> None:
@@ -159,14 +161,18 @@ class ConcurrencyLimit:
             self.window = min(self.window, position * self._allowed_s() / latency_s + 2)
 
     def _raise_cap(self) -> None:
-        """Add one call for the first PROBE_EVERY answers after a refusal, then ever more, and finally lift the cap."""
-        self._accepted += 1
+        """Add one call for the first PROBE_EVERY answers after a refusal, then ever more, and finally lift the cap.
+
+        After an outage, the cap at first doubles with each round trip, as in TCP's slow start.
+        """
+        self._accepted = PROBE_EVERY**2 // 2 if self._is_down else self._accepted + 1
+        self._is_down = False
         self.cap = max(self.cap, 1) + 2 * self._accepted / PROBE_EVERY**2
         if self._accepted > PROBE_EVERY**2 + self.in_flight:
             self._lift_cap(self.cap)
 
     def _lift_cap(self, window_max: float) -> None:
-        self.window, self.cap = min(self.window, window_max), inf
+        self.window, self.cap, self._is_down = min(self.window, window_max), inf, False
         self._refused_teams.clear()
 
     def end_backlog(self) -> None:

@@ -143,6 +143,14 @@ def test_refusals_that_do_not_depend_on_the_load_slow_down_little() -> None:
     assert max(Network(LARGE, errors=0.05).burst(5000, 0.2).starts_s) < 3
 
 
+@pytest.mark.parametrize(("from_s", "until_s"), [(0, 1), (0.2, 3), (1, 2), (0.5, 30)])
+def test_the_limit_recovers_from_an_outage_in_a_few_round_trips(from_s: float, until_s: float) -> None:
+    network = Network(LARGE)
+    network.after(60 + from_s, lambda: setattr(network, "errors", 1))
+    network.after(60 + until_s, lambda: setattr(network, "errors", 0))
+    assert network.burst(6000, 0.3).end_s < until_s + 14 * 0.3
+
+
 def test_refusals_bind_only_the_refused_team_and_an_outage_is_forgotten() -> None:
     limit = ConcurrencyLimit()
     limit.note_backlog(0, 0)
