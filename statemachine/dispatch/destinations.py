@@ -71,7 +71,7 @@ from statemachine.runs.supersede import supersede
 from statemachine.runs.ticks import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import BY_TIME, IN_ORDER, destination_key, destination_name
-from statemachine.store.keys import TAGS_BYTES, U64
+from statemachine.store.keys import TAGS_BYTES, U64, group_key
 from statemachine.store.usage import count_of
 
 # Failed calls
@@ -205,9 +205,7 @@ def hold_back(ctx: ApplyContext, run: Run) -> bool:
     if known is None:
         return False
     is_failing = _is_bound_to_fail(ctx, known, job, run)
-    # A released run may overtake, or one broken job would stop its whole group for a day.
-    would_overtake = job.group and run.destination_wait is None and ctx.destinations.has_run_before(key, job.group, run)
-    if not (is_failing or would_overtake):
+    if not (is_failing or _would_overtake(ctx, key, job, run)):
         return False
     if run.ready_ms > ctx.now_ms + DESTINATION_PROBE_MS_MIN and is_unused_tick(run):
         reschedule(ctx, run)  # The destination may be back when the tick is due.
@@ -219,6 +217,16 @@ def hold_back(ctx: ApplyContext, run: Run) -> bool:
         record_unavailable(ctx, run, known.error)
     skip_outdated_ticks(ctx, job, waiting)
     return True
+
+
+def _would_overtake(ctx: ApplyContext, key: bytes, job: Job, run: Run) -> bool:
+    # A released run may overtake, or one broken job would stop its whole group for a day.
+    if job.group is None or run.destination_wait is not None:
+        return False
+    # Among parallel calls that get answers, a refused one has had its turn. Otherwise each refusal of a server that
+    # sheds load would send the group's whole queue through that of the destination.
+    is_shedding = key in ctx.destinations.answers and ctx.groups[group_key(run.team, job.group)].max_concurrent != 1
+    return ctx.destinations.has_run_before(key, job.group, run, only_untried=is_shedding)
 
 
 def _is_bound_to_fail(ctx: ApplyContext, known: Destination, job: Job, run: Run) -> bool:

@@ -234,6 +234,9 @@ def promote_freed(ctx: ApplyContext) -> None:
     """Promote the parked runs that are no longer blocked, for each scope in `ctx.freed`."""
     if not ctx.freed:
         return
+    if not ctx.transaction.count(ctx.tables.parked):
+        ctx.freed.clear()
+        return
     for job_id in sorted(ctx.freed & ctx.redefined):
         ctx.freed.update(_node_scopes(ctx, job_id))
     # The ticks of a resumed job return to their scopes first, so that no later run overtakes them.

@@ -68,7 +68,11 @@ def destination_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
     yield "destination_queue", key + BY_TIME + value, value
     yield "destination_queue_by_job", prefix_by_job(run) + run_id, b""
     if wait.group is not None:
-        yield "destination_queue", key + _BY_GROUP + pair_prefix(wait.group) + _position(run), b""
+        yield "destination_queue", _group_prefix(key, wait.group, was_tried=wait.failures > 0) + _position(run), b""
+
+
+def _group_prefix(key: bytes, group: str, *, was_tried: bool) -> bytes:
+    return key + _BY_GROUP + pair_prefix(group) + bytes((was_tried,))
 
 
 def _position(run: Run) -> bytes:
@@ -140,10 +144,13 @@ class Destinations:
         """Return whether a run with this `ticks_prefix` waits."""
         return self._transaction.has_prefix(prefix, db=self._tables.destination_queue_by_job)
 
-    def has_run_before(self, key: bytes, group: str, run: Run) -> bool:
+    def has_run_before(self, key: bytes, group: str, run: Run, *, only_untried: bool) -> bool:
         """Return whether the queue has a run of the group that dispatch would take before `run`."""
-        prefix = key + _BY_GROUP + pair_prefix(group)
-        return any(self._transaction.rows_before(prefix, prefix + _position(run), db=self._tables.destination_queue))
+        for was_tried in (False,) if only_untried else (False, True):
+            prefix = _group_prefix(key, group, was_tried=was_tried)
+            if any(self._transaction.rows_before(prefix, prefix + _position(run), db=self._tables.destination_queue)):
+                return True
+        return False
 
     def queue(self, key: bytes, order: bytes) -> Iterator[tuple[int, str, bytes]]:
         """Yield the (`next_ms`, run id, row key) of a destination's waiting runs."""

@@ -263,6 +263,23 @@ def test_untried_runs_wait_behind_their_group(outage: Outage, status: int | None
     assert [run_id for run_id in outage.recover() if run_id in runs] == runs
 
 
+@pytest.mark.parametrize(("limit", "has_untried", "starts"), [(2, False, True), (1, False, False), (2, True, False)])
+def test_refused_run_holds_up_only_a_lock_while_others_are_answered(
+    outage: Outage, limit: int, has_untried: bool, starts: bool
+) -> None:
+    outage.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=limit))
+    outage.add("A", group="g")
+    outage.fail(503)
+    if has_untried:
+        outage.add(*"BCD", group="g")
+        outage.wait(0)
+        outage.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=9))
+    [answered], [later] = outage.add("X"), outage.add("Y", group="g", ahead_ms=1)
+    outage.now_ms += 1
+    outage.finish(answered)
+    assert (later in outage.claimed(), outage.driver.run(later).waits_for_destination) == (starts, not starts)
+
+
 def test_broken_job_does_not_stop_its_group(outage: Outage) -> None:
     outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
     outage.add("0", group="lock")
