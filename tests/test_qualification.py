@@ -97,6 +97,10 @@ class TestDriver:
         set_recipe("timeout 60 sh -c 'if [ $@ = fuzz ]; then nice >build/pipe; else grep 19 build/pipe; fi'")
         assert run("soak", "fuzz")[0] == 0
 
+    def test_benchmark_ends_before_other_steps_start(self) -> None:
+        set_recipe("echo ended >>build/ran")
+        assert [line.split()[0] for line in run("soak", "fuzz", "bench-random")[1][:2]] == ["bench-random", "ended"]
+
     def test_nightly_run_has_the_full_length_and_keeps_the_record(self) -> None:
         set_recipe("echo $(SOAK_DURATION) >>build/ran")
         assert run("soak")[1][1] == "20m"

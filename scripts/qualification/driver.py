@@ -46,6 +46,8 @@ class Step:
 
     is_live: bool
     """True if it starts real nodes. These steps mostly wait, so the others run beside them at low priority."""
+    runs_alone: bool = False
+    """True if it measures speed. Such steps run before the others."""
     is_seeded: bool = True
     short_form: str = ""
     """The make variable that fits the step into the time limit. A nightly run leaves it out."""
@@ -62,7 +64,7 @@ STEPS = {
     "chaos-live": Step(is_live=True, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
     "power-cut": Step(is_live=True, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
     "soak": Step(is_live=True, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS),
-    "bench-random": Step(is_live=True, unaffected_by=ASSETS + SIMULATORS),
+    "bench-random": Step(is_live=True, runs_alone=True, unaffected_by=ASSETS + SIMULATORS),
     "test-kubernetes": Step(is_live=True, is_seeded=False, unaffected_by=SIMULATORS),
     "test-long-live": Step(is_live=True, short_form="SAMPLE=0.3"),
     "test-newest-python-full": Step(is_live=True, is_seeded=False),
@@ -112,12 +114,14 @@ class Qualification:
         """Run the steps that have not passed on this code. At the time limit, interrupt them and raise TimeoutError."""
         commit = git("rev-parse", "HEAD")
 
-        async def run_in_turn(is_live: bool) -> None:
+        async def run_in_turn(*, is_live: bool, runs_alone: bool = False) -> None:
             for name in names:
-                if STEPS[name].is_live == is_live and self.status(name) != "passed":
+                step = STEPS[name]
+                if (step.is_live, step.runs_alone) == (is_live, runs_alone) and self.status(name) != "passed":
                     await self._run_step(name, commit)
 
         async with asyncio.timeout(None if self._is_nightly else TIME_LIMIT_S), asyncio.TaskGroup() as group:
+            await run_in_turn(is_live=True, runs_alone=True)
             group.create_task(run_in_turn(is_live=True))
             group.create_task(run_in_turn(is_live=False))
 
