@@ -58,6 +58,7 @@ class TickLoop:
         self._deadlines = DeadlineWatch()
         self._events: list[TickerEvent] = []
         self._wakeup = Wakeup()
+        self._is_failing = False
         self._is_batching = False
         """True if the last step fired all the ticks that there were, so that further ones can share a later Fire."""
         self._tasks = Tasks()
@@ -145,45 +146,38 @@ class TickLoop:
             self._tasks.spawn(self._release(release, "" if run is None else run.team))
 
     async def _fire(self, fire: Fire) -> None:
-        codes = None
-        try:
-            reply = await self._commit(fire)
-            if isinstance(reply, FireReply) and len(reply.codes) == len(fire.items):
-                codes = reply.codes
-            else:
-                logger.error("request to fire %d ticks was rejected: %s", len(fire.items), reply.code)
-        except LogError as error:
-            logger.warning("failed to fire %d ticks: %s", len(fire.items), error)
+        codes, reply = None, await self._commit(fire)
+        if isinstance(reply, FireReply) and len(reply.codes) == len(fire.items):
+            codes = reply.codes
+        elif reply is not None:
+            logger.error("request to fire %d ticks was rejected: %s", len(fire.items), reply.code)
         self.on_event(FireResult(fire=fire, codes=codes))
 
     async def _release(self, release: Release, team: str) -> None:
-        resolved = False
-        try:
-            # `clock_off` means that this node's clock is ahead of the cluster clock, or that the cluster clock is
-            # stale. `out_of_order` means that the Release of an earlier tick is still in flight.
-            resolved = (await self._commit(release, team)).code not in ("clock_off", "out_of_order")
-        except LogError as error:
-            logger.warning("failed to release run %s: %s", release.run_id, error, extra={"run_id": release.run_id})
+        reply = await self._commit(release, team)
+        # `clock_off` means that this node's clock is ahead of the cluster clock, or that the cluster clock is stale.
+        # `out_of_order` means that the Release of an earlier tick is still in flight.
+        resolved = reply is not None and reply.code not in ("clock_off", "out_of_order")
         self.on_event(ReleaseResult(run_id=release.run_id, token=release.token, resolved=resolved))
 
     async def _enforce_deadline(self, deadline: Deadline) -> None:
-        try:
-            await self._commit(deadline)
-        except LogError as error:
-            fields = {"run_id": deadline.run_id}
-            logger.warning("failed to enforce the deadline of run %s: %s", deadline.run_id, error, extra=fields)
+        await self._commit(deadline)
         self._deadlines.on_result(self._clock.monotonic(), deadline)
 
     async def _step_backfill(self, step: StepBackfill) -> None:
-        code = None
-        try:
-            code = (await self._commit(step)).code
-        except LogError as error:
-            logger.warning("failed to advance backfill %s: %s", step.backfill_id, error)
-        self._backfills.on_result(self._clock.wall_ms(), step.backfill_id, code)
+        reply = await self._commit(step)
+        self._backfills.on_result(self._clock.wall_ms(), step.backfill_id, None if reply is None else reply.code)
         self._wakeup.wake()
 
-    async def _commit(self, command: Command, team: str = "") -> AnyReply:
+    async def _commit(self, command: Command, team: str = "") -> AnyReply | None:
+        """Return the command's reply, or None if it got none. Thousands can fail together, so only one is logged."""
         # A command that times out in a slow log is still applied, so repeating it would only add load.
         timeout_s = self._config.propose_timeout_s + min(BATCHES_MAX * self._log.load.lag_s, EXTRA_DELAY_MAX_S)
-        return await commit(self._log, command, timeout_s, flow=team)
+        try:
+            reply = await commit(self._log, command, timeout_s, flow=team)
+        except LogError as error:
+            if not self._is_failing:
+                logger.warning("failed to commit %s: %s; retrying all due work", type(command).__name__, error)
+            reply = None
+        self._is_failing = reply is None
+        return reply

@@ -93,6 +93,18 @@ class ScriptedLog:
         return encode_reply(response)
 
 
+def tick_loop(log: ScriptedLog, state: State, clock: ManualClock) -> TickLoop:
+    return TickLoop(
+        config=CONFIG,
+        log=cast(Any, log),
+        reader=cast(Any, OneState(state)),
+        clock=cast(Any, clock),
+        ticker=ticker(),
+        backfills=cast(Any, NoBackfills()),
+        session=lambda: 1,
+    )
+
+
 async def run_step(loop: TickLoop) -> None:
     """Run one step and let its proposals complete."""
     loop.step()
@@ -117,15 +129,7 @@ async def test_release_retry_delay_depends_on_the_result(response: PlainReply | 
     state, clock = OwnedState(), ManualClock()
     state.timers = [TimerDue(BEGIN_MS, 0, "r1", 1)]
     log = ScriptedLog(response, PlainReply())
-    loop = TickLoop(
-        config=CONFIG,
-        log=cast(Any, log),
-        reader=cast(Any, OneState(state)),
-        clock=cast(Any, clock),
-        ticker=ticker(),
-        backfills=cast(Any, NoBackfills()),
-        session=lambda: 1,
-    )
+    loop = tick_loop(log, state, clock)
     await run_step(loop)
     await run_step(loop)  # Processes the response.
     clock.passed_ms = again_ms - 1
@@ -134,3 +138,10 @@ async def test_release_retry_delay_depends_on_the_result(response: PlainReply | 
     clock.passed_ms = again_ms
     await run_step(loop)
     assert log.proposed == ["r1", "r1"]
+
+
+async def test_each_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    state, outage = OwnedState(), [NoQuorum("cut")] * 3
+    state.timers = [TimerDue(BEGIN_MS, 0, f"r{number}", 1) for number in range(7)]
+    await run_step(tick_loop(log := ScriptedLog(*outage, PlainReply(), *outage), state, ManualClock()))
+    assert (len(log.proposed), len(caplog.records)) == (7, 2)
