@@ -110,6 +110,8 @@ READING_FRESH_MS = 2_000
 """Age up to which a skewed clock reading can support a jump of the cluster clock: over one renewal interval."""
 ALONE_SKEW_MAX_MS = 4_000
 """The largest immediate jump of the cluster clock when only one session is live. It exceeds replication delays."""
+EARLY_START_MAX_MS = 4_000
+"""How early a start can seem to another node. Each uses its own clock while that is within 2 s of the cluster time."""
 FIRE_AHEAD_MAX_MS = 90_000
 """Maximum lead of an ordinary tick over the cluster clock when it is fired, including clock skew."""
 BURST_AHEAD_MAX_MS = 630_000

@@ -13,7 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from statemachine.access.tokens import is_worker_token
-from statemachine.model.limits import LOSSES_MAX
+from statemachine.model.limits import EARLY_START_MAX_MS, LOSSES_MAX
 from statemachine.model.records import DISCONNECTED, Attempt, AttemptOutcome, Ending, Run, RunState
 from statemachine.model.targets import CALL_TYPES
 from statemachine.model.transitions import Transition
@@ -66,7 +66,17 @@ def revoke_claim(ctx: ApplyContext, run: Run, *, is_unused: bool = False) -> Non
 
 def may_have_started(ctx: ApplyContext, run: Run) -> bool:
     """Return whether the holder of a run may have begun its attempt."""
-    return run.started_ms is not None or (not run.commit_start and run.release_ms <= ctx.now_ms)
+    if run.started_ms is not None or run.commit_start:
+        return run.started_ms is not None
+    early_ms = run.release_ms - ctx.now_ms
+    # A restarted node loses its claims at once, and its clock may be ahead. Only a lock makes a wrong guess unsafe.
+    return early_ms <= 0 or (
+        early_ms <= EARLY_START_MAX_MS and _is_locked_call(ctx, run) and ctx.holder_of(run) is None
+    )
+
+
+def _is_locked_call(ctx: ApplyContext, run: Run) -> bool:
+    return holds_lock(ctx, run) and kind_of_lane(run.lane) in CALL_TYPES
 
 
 def _must_stop(run: Run) -> bool:
@@ -85,7 +95,7 @@ def lose_attempt(ctx: ApplyContext, run: Run, cause: LossCause) -> None:
     That also applies after an attempt lease, because a node that is cut off hangs up only at the end of it.
     """
     attempt, stop = _lost_attempt(ctx, run, cause), run.stop if _must_stop(run) else None
-    if holds_lock(ctx, run) and kind_of_lane(run.lane) in CALL_TYPES:
+    if _is_locked_call(ctx, run):
         keep_lock(ctx, run, Ending(attempt=attempt), stop=stop)
     else:
         record_loss(ctx, run, attempt)

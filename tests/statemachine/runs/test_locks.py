@@ -15,7 +15,7 @@ from statemachine.model.targets import CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.store.apply_context import ApplyContext
 from tests.support.marks import at_version_5
-from tests.support.statemachine.driver import NOW_MS, Driver, open_session
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, tick
 from tests.support.statemachine.runs import claims, finish, manual, run_now
 
 RUN, NEXT = manual("A", "1"), manual("A", "2")
@@ -161,6 +161,27 @@ def test_a_claim_that_its_node_never_started_keeps_no_lock(
     owned.apply(replace(open_session("n1", 2, slots=8, ahead=0), started_until_ms=started_until_ms))
     assert claims(owned.apply(c.ExpireSession(**SESSION))) == ([] if is_kept else [("n1", RUN)])
     assert not owned.run(RUN).attempts
+
+
+@pytest.mark.parametrize(
+    ("early_ms", "policy", "started_until_ms", "is_kept"),
+    [
+        (1, "replace", None, True),
+        (4000, "skip", None, True),
+        (4001, "skip", None, False),
+        (1, "allow", None, False),
+        (1, "skip", NOW_MS, False),
+    ],
+)
+def test_a_restarted_node_may_have_started_a_call_early(
+    owned: Driver, early_ms: int, policy: str, started_until_ms: int | None, is_kept: bool
+) -> None:
+    owned.put(target=HttpTarget(url="http://a"), overlap_policy=policy, first_due_ms=NOW_MS + early_ms)
+    ((_, run_id),) = claims(owned.apply(fire(tick(NOW_MS + early_ms))))
+    owned.apply(replace(open_session("n1", 2, slots=8, ahead=0), started_until_ms=started_until_ms))
+    owned.apply(c.ExpireSession(**SESSION))
+    check(owned)
+    assert (owned.run(run_id).ending is not None) is is_kept
 
 
 @pytest.mark.parametrize("reports", [[], [LEASED], [DETACH]])
