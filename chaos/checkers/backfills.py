@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 
 from chaos.checkers.retention import MIN_RETENTION_MS
+from chaos.history.allowances import Allowance
 from chaos.history.calendar_oracle import CalendarOracle
 from chaos.history.events import (
     BackfillCancelled,
@@ -23,7 +24,7 @@ from chaos.history.queries import acknowledged, backfill_id_of, latest_state, re
 from chaos.history.tick_oracle import job_ticks
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, SkipReason
 
-ADVANCE_S = 12.0
+ADVANCE_S = Allowance(12.0, "concepts/how-it-works.md#background-work", "backfill advances within 12 s")
 """Time for a backfill to advance after faults heal and its last run finishes."""
 
 

@@ -11,12 +11,15 @@ from chaos.history.allowances import Allowance
 from chaos.history.events import Fault, HealthReport, History, Violation
 from chaos.history.queries import acknowledged
 from chaos.history.tick_oracle import ticks_of
+from chaos.history.windows import has_fault
 
-TICK_DELAY_S_MAX = 15.0
+TICK_DELAY_S_MAX = Allowance(15.0, "concepts/how-it-works.md#slow-disks", "at most 15 s late")
 REMEMBERED_S = Allowance(30.0, "runbooks/diagnose.md#findings", "for up to 30 s after")
 KEEP_UP_S = Allowance(15.0, "concepts/how-it-works.md#slow-disks", "keeping up for 15 s")
 KEEP_UP_S_MAX = Allowance(240.0, "concepts/how-it-works.md#slow-disks", "up to 4 minutes")
 RELAPSE_S = Allowance(300.0, "concepts/how-it-works.md#slow-disks", "within 5 minutes")
+SHOWN_S = Allowance(30.0, "runbooks/diagnose.md#findings", "shows within 30 s")
+LINGERS_S = Allowance(900.0, "runbooks/diagnose.md#findings", "In the last 15 minutes")
 CLEAR_S = REMEMBERED_S + KEEP_UP_S
 """Time from healing until the findings must be gone."""
 
@@ -119,7 +122,7 @@ def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
     required = {(code, None if code in OF_CLUSTER else node) for code in expected.codes for node in named}
     allowed = required | {*product(expected.also, victims), *product(expected.of_others, members)}
     until_s = min(fault.at_s + expected.until_s, fault.until_s or inf)
-    from_s = expected.from_s + (until_s if expected.from_s < 0 else fault.at_s)
+    from_s = min(expected.from_s, SHOWN_S) + (until_s if expected.from_s < 0 else fault.at_s)
     reports = [report for report in history.health_reports if from_s <= report.at_s < until_s]
     for member in sorted(members - victims or members):
         verdicts = [(report.at_s, set(report.findings[member])) for report in reports if member in report.findings]
@@ -142,6 +145,11 @@ def findings_clear(history: History) -> Iterator[Violation]:
             left = {one for report in reports[-1:] for found in report.findings.values() for one in found}
             message = f"not every member was healthy {allowed_s:g} s after {fault.description}: {_listed(left)}"
             yield Violation("diagnosis", message)
+    for report in history.health_reports if faults else ():
+        left = {one for found in report.findings.values() for one in found if one[0] != "disk_low"}
+        since_s = report.at_s - LINGERS_S - CLEAR_S
+        if left and since_s > faults[0].at_s and not has_fault(history, since_s, report.at_s):
+            yield Violation("diagnosis", f"{_listed(left)} remained at {report.at_s:.1f} s, long after any fault")
 
 
 def clear_s(faults: Sequence[Fault]) -> float:

@@ -14,9 +14,10 @@ from math import inf
 from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Revision
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
+from chaos.history.allowances import MEASUREMENT, Allowance
 from node.base.clock import unix_ms
 
-ROUNDING_MS = 5
+ROUNDING_MS = Allowance(5, MEASUREMENT, "by up to 5 ms")
 
 
 @dataclass(frozen=True)

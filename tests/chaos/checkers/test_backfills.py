@@ -42,6 +42,7 @@ from tests.support.chaos.cases import (
     params,
     run_now_op,
 )
+from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, job, run, state, target_call
 
 BACKFILL_ID = "F1"
@@ -450,3 +451,7 @@ def test_redriven_run_is_checked_with_its_requested_policy(policy: str, is_caugh
         truth=[again],
     )
     assert any(waiting_runs_are_not_skipped(history)) == is_caught
+
+
+STUCK = backfilled((10, 12), backfill=backfill_record(state="running", made=2))
+EDGES = [Edge("backfill", "ADVANCE_S", backfills_finish, lambda s: replace(STUCK, healed_s=STUCK.end_s - s), 12)]

@@ -17,6 +17,7 @@ from chaos.checkers.verdict import Checker
 from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Fault, History, Outage, Sample, SessionEnded
 from node.base.clock import rfc3339
 from tests.support.chaos.cases import InvalidCase, params
+from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import EPOCH_MS, GOOD, create, operation, target_call
 
 FLOOD = replace(operation("flood", "hog"), client=HOSTILE_TEAM, invoked_s=7.0)
@@ -77,3 +78,22 @@ def test_only_a_crash_that_the_workload_injected_is_exempt(*, is_by_target: bool
     crash = Outage(node="w1", from_s=19.0, until_s=25.0, kind="down", is_by_target=is_by_target)
     history = harmed(calls=TICKS[:9] + TICKS[10:], outages=[crash])
     assert any(bystander_ticks_are_on_time(history)) is not is_by_target
+
+
+EDGES = [
+    Edge(
+        "bystander",
+        "ON_TIME_S",
+        bystander_requests_succeed,
+        lambda s: harmed(operations=[FLOOD, replace(WRITE, ended_s=20 + s)]),
+        2,
+    ),
+    Edge(
+        "memory under attack",
+        "RSS_BYTES_MAX",
+        attacks_harm_no_node,
+        lambda n: harmed(samples=[replace(BLOATED, rss_bytes=int(n))]),
+        2**29,
+        step=1,
+    ),
+]

@@ -81,7 +81,20 @@ def cleared(after_s: float, *earlier_s: float) -> History:
     return replace(base, faults=faults, health_reports=reports)
 
 
+def with_report(base: History, at_s: float, *found: tuple[str, str]) -> History:
+    return replace(base, health_reports=[*base.health_reports, HealthReport(at_s=at_s, findings={"n1": found})])
+
+
 EDGES = [
+    Edge("finding is due", "SHOWN_S", findings_name_the_fault, lambda s: with_report(history(*RIGHT), 10 + s), 20),
+    Edge(
+        "lingering finding",
+        "LINGERS_S",
+        findings_clear,
+        lambda s: with_report(history(), 40 + s, ("node_stalled", "n2")),
+        945,
+    ),
+    Edge("tick in a single fault", "TICK_DELAY_S_MAX", one_fault_delays_no_tick, lambda s: history(late_s=s), 15),
     Edge("findings clear", "REMEMBERED_S KEEP_UP_S", findings_clear, cleared, 45),
     Edge("relapse", "", findings_clear, lambda s: cleared(s, -50), 60),
     Edge("many relapses", "KEEP_UP_S_MAX", findings_clear, lambda s: cleared(s, *range(-900, 0, 100)), 270),

@@ -12,6 +12,7 @@ import msgspec
 from chaos.fuzz.checks.oracle import check_model
 from chaos.fuzz.checks.policies import check_policies
 from chaos.fuzz.checks.receivers import check_receivers
+from chaos.fuzz.checks.timing import check_timing
 from chaos.fuzz.model import Exchange, Finding, JobModel, Model, Span, Token
 from chaos.fuzz.runner import run_scenario
 from chaos.fuzz.scenario import EPOCH_MS, Json, parse_scenario
@@ -113,7 +114,15 @@ def short_lease(by_s: float) -> Model:
     return model
 
 
+def retried(early_ms: float) -> Model:
+    model, _, _, call = recorded(backoff_base_s=1)
+    model.calls.append(replace(call, at_ms=at(7) - int(early_ms)))
+    call.outcome = OutcomeKind.FAILED
+    return model
+
+
 EDGES = [
+    Edge("early retry", "ROUNDING_MS", only("backoff", check_timing), retried, 5, step=1),
     Edge("kill grace", "", only("not-replaced", check_policies), replaced, 4.5),
     Edge(
         "no kill grace for a success", "", only("not-replaced", check_policies), lambda s: replaced(s, "succeeded"), 1.5
