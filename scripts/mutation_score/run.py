@@ -26,7 +26,7 @@ from scripts.mutation_score.sessions import Test, first_failure, key, record
 
 WORK = Path(__file__).resolve().parents[2] / "build/mutation-score"
 CODE = ("statemachine", "raftlog", "node/scheduling", "node/runner", "executor/http")
-TESTS = (*CODE, "node/runtime")
+TESTS = (*CODE, "node/runtime", "node/service/backups", "node/service/cluster")
 """Folders of tests/. They must not hold a test that fails on any change, such as the cost budget."""
 LAST_RESORTS = {
     "recorded log": "tests/statemachine/machine/test_recorded_log.py",
@@ -81,13 +81,18 @@ def candidates(change: Change, tests: list[Test]) -> list[Test]:
         or [test for test in tests if key(change.path, change.function) in test.covered]
         or [test for test in tests if key(change.path) in test.covered or test.name.startswith(folder)]
     )
-    cases: Counter[str] = Counter()
+    function = frozenset(key(change.path, change.function, line) for line in change.source.splitlines())
+    repeats: Counter[frozenset[int]] = Counter()
 
     def cost(test: Test) -> float:
-        cases[function := test.name.partition("[")[0]] += 1
-        return (test.duration_s + 0.02) * cases[function] ** 0.5 / 3 ** sum(map(test.name.startswith, nearness))
+        return (test.duration_s + 0.02) / 3 ** sum(map(test.name.startswith, nearness))
 
-    return sorted(covering, key=cost)
+    def cost_with_repeats(test: Test) -> float:
+        """Prefer a test that takes a new path through the function."""
+        repeats[path := function & test.covered] += 1
+        return cost(test) * repeats[path]
+
+    return sorted(sorted(covering, key=cost), key=cost_with_repeats)
 
 
 def take(tests: list[Test], limit_s: float) -> list[Test]:
