@@ -395,6 +395,17 @@ async def test_a_slow_handshake_delays_only_its_own_team(http: HttpExecutor, mon
         assert (await slow)[0].kind is SUCCEEDED
 
 
+async def test_teams_take_turns_to_open_connections(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
+    teams, open_connection = [], client.HttpClient._open
+    monkeypatch.setattr(
+        client.HttpClient, "_open", lambda self, pool: teams.append(pool.team) or open_connection(self, pool)
+    )
+    async with contextlib.AsyncExitStack() as stack:
+        calls = [(team, await stack.enter_async_context(serve())) for team in "aaaaab"]
+        await asyncio.gather(*(run_as(team, http, server.call()) for team, server in calls))
+    assert "b" in teams[:3]
+
+
 # TLS
 
 

@@ -175,3 +175,13 @@ def test_invalid_proxy_url_is_not_repeated(url: str) -> None:
 def test_invalid_no_proxy_entry_is_named() -> None:
     with pytest.raises(ValueError, match=r"^no_proxy: 'a.example:80'"):
         parse_proxy("http://p:1", "a.example:80")
+
+
+@pytest.mark.parametrize(("status", "is_refused"), [(199, True), (200, False), (299, False), (300, True)])
+async def test_only_a_2xx_response_opens_a_tunnel(status: int, is_refused: bool) -> None:
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"HTTP/1.1 %d Reason\r\n\r\n" % status)
+
+    async with serving_raw(answer) as url:
+        outcome, _ = await call(through(url), assignment("https://a.example:8443"))
+    assert (f"HTTP {status}" in str(outcome.detail)) == is_refused

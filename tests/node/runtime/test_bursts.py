@@ -278,3 +278,16 @@ def test_the_executor_learns_of_the_first_attempts_of_a_burst(
     run_until(cluster, DUE_S + 1)
     [(calls, _)] = warm_ups[3:]
     assert [url for _, (url, _) in calls] == ["http://target/100"] + ["http://target/200"] * 9
+
+
+def test_every_destination_of_a_burst_is_warmed_up(
+    cluster: MemoryCluster, warm_ups: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Slots, "team_max", lambda *_: 100)
+    monkeypatch.setattr(prefetch, "WARM_UP_CLAIMS_MIN", 1)
+    urls = [f"http://target-{number}/200" for number in range(12)]
+    for url in urls:
+        job = JobRequest(name=f"job-{urls.index(url)}", run_at=RUN_AT, target=HttpTarget(url=url))
+        cluster.call(lambda service, job=job: service.jobs.create(job))
+    run_until(cluster, DUE_S - 3)
+    assert {url for calls, _ in warm_ups for _, (url, _) in calls} == set(urls)

@@ -529,3 +529,26 @@ def test_a_pause_that_began_at_a_wrong_time_excuses_the_ticks_that_it_missed(lin
     line.send(c.ResumeCluster)
     line.tick(runs=(), skips=(skipped(line.due_ms, line.due_ms, 1),))
     assert (line.health(), sent(line)) == ("new", [])
+
+
+@pytest.mark.parametrize(("threshold", "expected"), [(1, ["unhealthy"]), (2, [])])
+def test_a_long_retry_is_notified_only_from_the_threshold(line: Timeline, threshold: int, expected: list[str]) -> None:
+    line.period_ms = DAY_MS
+    line.create(notify=replace(QUICK, threshold=threshold))
+    line.finish(run_id := line.tick(), FAILED)
+    line.send(c.Release, run_id=run_id, token=1)
+    line.start(run_id)
+    line.wait(30)
+    assert sent(line) == expected
+
+
+@pytest.mark.parametrize(("before_s", "after_s", "health"), [(3600, 1, "new"), (1, 3600, "late")])
+def test_an_attempt_is_judged_by_the_timeout_that_it_started_with(
+    line: Timeline, before_s: int, after_s: int, health: str
+) -> None:
+    line.period_ms = DAY_MS
+    line.create(notify=QUICK, timeout_s=before_s, kill_grace_s=1)
+    line.start(line.tick())
+    line.create(notify=QUICK, timeout_s=after_s, kill_grace_s=1, version=2, first_due_ms=line.due_ms)
+    line.wait(30)
+    assert line.health() == health

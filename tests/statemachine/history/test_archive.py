@@ -42,7 +42,7 @@ def archive_all(driver: Driver, now_ms: int = LATER_MS) -> c.ArchiveRuns:
     """Return a command that archives every stored run, after listing its file."""
     change(driver, 0, added=FILE)
     with driver.read_view() as view:
-        runs = sorted((run.job_id, run.run_id, checksum) for run, checksum, _ in view.stored_runs("", 2 * LATER_MS))
+        runs = sorted((run.job_id, run.run_id, checksum) for run, checksum, _ in view.stored_runs("", 2 * DAY_MS))
     return c.ArchiveRuns(now_ms=now_ms, file=FILE, runs=tuple(run[1:] for run in runs))
 
 
@@ -238,3 +238,13 @@ def test_backfill_of_a_deleted_job_is_kept_as_long_as_its_archived_runs(owned: D
         assert job is not None
         kept, expired = (view.find_expired(job, RetentionRule(at_ms, None), LATER_MS).item for at_ms in (0, LATER_MS))
     assert kept is None and expired is not None and expired.backfills == ("b",)
+
+
+def test_ticks_after_a_clock_jump_keep_their_stubs_in_case_it_is_undone(owned: Driver) -> None:
+    dues = [due_ms + DAY_MS for due_ms in DUES]
+    owned.put(first_due_ms=dues[0])
+    owned.apply(c.SetClock(now_ms=NOW_MS), c.SetClock(now_ms=NOW_MS + DAY_MS, synced=("n1",)))
+    succeed(owned, dues, now_ms=NOW_MS + DAY_MS)
+    owned.apply(*(c.SetClock(now_ms=at_ms + DAY_MS) for at_ms in range(NOW_MS, NOW_MS + 120_001, 10_000)))
+    owned.apply(archive_all(owned, NOW_MS + DAY_MS + 120_000))
+    assert (stored(owned), len(owned.table("job_runs"))) == ([], len(dues))

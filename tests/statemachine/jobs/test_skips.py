@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+from msgspec.structs import replace
+
+from statemachine.jobs.skips import is_skip_from
 from statemachine.protocol.commands import FireRun, PauseJob, RenewSession, ResumeJob
 from statemachine.runs.supersede import is_rearmed_by
 from statemachine.store.apply_context import ApplyContext
@@ -93,3 +97,22 @@ def test_a_range_is_never_rearmed(owned: Driver) -> None:
     with owned.machine.begin() as transaction:
         ctx = ApplyContext(transaction, transaction.tables, "n1")
     assert not is_rearmed_by(ctx, owned.run(run_id_of("A", NOW_MS + SECOND)), a_job(version=2))
+
+
+@pytest.mark.parametrize(
+    ("field", "valid", "invalid"),
+    [
+        ("from_ms", 0, -1),
+        ("from_ms", 19, 20),
+        ("until_ms", 20, 21),
+        ("count", 1, 0),
+        ("count", 11, 12),
+        ("recorded", 0, -1),
+        ("recorded", 2, 3),
+        ("offset_ms", 0, -1),
+        ("offset_ms", 10, 11),
+    ],
+)
+def test_limits_of_a_skipped_range(field: str, valid: int, invalid: int) -> None:
+    ranges = [replace(skipped(10, 20, 2), **{field: value}) for value in (valid, invalid)]
+    assert [is_skip_from(ticks, ticks.from_ms, 20) for ticks in ranges] == [True, False]

@@ -106,6 +106,7 @@ def test_a_run_timeout_is_extended_once_after_an_outage(owned: Driver) -> None:
         now_ms, at_ms = NOW_MS + after_ms, owned.run(RUN).end_by_ms or 0
         owned.apply(c.SetClock(now_ms=now_ms, epoch=0), c.Deadline(now_ms=now_ms, run_id=RUN, at_ms=at_ms))
         assert owned.run(RUN).state == state
+        assert state == "dead" or owned.run(RUN).end_by_ms == NOW_MS + 3_630_000
         check(owned)
 
 

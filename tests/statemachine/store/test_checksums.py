@@ -103,7 +103,7 @@ def test_every_access_detects_a_damaged_row(
     filled: Driver, tmp_path: Path, damage: tuple[bytes, bytes], read: Read
 ) -> None:
     edit_file(tmp_path, *damage)
-    with pytest.raises(CorruptState), filled.machine.begin(write=True) as transaction:
+    with pytest.raises(CorruptState, match=r"rotation.*key-"), filled.machine.begin(write=True) as transaction:
         read(transaction, transaction.tables.rotation)
 
 
@@ -117,7 +117,7 @@ def test_every_access_detects_a_damaged_row(
 )
 def test_overwriting_detects_a_damaged_row(filled: Driver, tmp_path: Path, write: Read) -> None:
     edit_file(tmp_path, b"value of 3", b"value of 4")
-    with pytest.raises(CorruptState), filled.machine.begin(write=True) as transaction:
+    with pytest.raises(CorruptState, match=r"rotation.*key-3"), filled.machine.begin(write=True) as transaction:
         write(transaction, transaction.tables.rotation)
 
 
@@ -130,10 +130,11 @@ def test_overwriting_detects_a_damaged_row(filled: Driver, tmp_path: Path, write
         moves("last", "prev", "prev"),
     ],
 )
-def test_intact_rows_in_the_wrong_order_are_detected(filled: Driver, tmp_path: Path, read: Read) -> None:
+@pytest.mark.parametrize("copied", [0, 1], ids=["earlier key", "repeated key"])
+def test_intact_rows_in_the_wrong_order_are_detected(filled: Driver, tmp_path: Path, read: Read, copied: int) -> None:
     with raw_table(filled, "rotation") as cursor:
         rows = [key + stored for key, stored in cursor]
-    edit_file(tmp_path, rows[2], rows[0])
+    edit_file(tmp_path, rows[2], rows[copied])
     with pytest.raises(CorruptState, match="order"), filled.machine.begin() as transaction:
         read(transaction, transaction.tables.rotation)
 

@@ -242,3 +242,10 @@ def test_limits_hold_and_no_run_is_lost_in_a_random_history(shop: Shop, seed: in
         step()
         shop.check()
     assert {shop.driver.run(run_id).state for run_id in set(one.runs) - one.cancelled} == {"succeeded"}
+
+
+@pytest.mark.parametrize(("own", "expected"), [(None, b"1"), (b"2", b"2")])
+def test_a_manual_run_gets_its_own_arguments_or_else_the_jobs(shop: Shop, own: bytes | None, expected: bytes) -> None:
+    shop.put(args=b"1")
+    shop.send(c.RunNow, job_id="A", nonce="x", args=own)
+    assert [run.args for run in shop.poll().runs] == [expected]

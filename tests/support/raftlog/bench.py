@@ -35,7 +35,8 @@ def must_raise(expected: type[BaseException]) -> Iterator[None]:
     """Like pytest.raises, but fail with an AssertionError, which `Guard.verdict` can expect."""
     try:
         yield
-    except expected:
+    except expected as error:
+        assert all(error.args), "the error must say what is wrong"
         return
     raise AssertionError(f"no {expected.__name__}")
 

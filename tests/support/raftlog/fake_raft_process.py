@@ -49,7 +49,7 @@ class FakeRaftProcess(asyncio.Protocol):
         self._parser.feed(data)
         while (content := self._parser.next_frame()) is not None:
             message = unpack(content)
-            if message[0] != protocol.HELLO:
+            if list(message) != [protocol.HELLO, protocol.VERSION]:
                 self.received.put_nowait(message)
             elif self._responds_to_hello:
                 self.send(protocol.HELLO, self._version, INCARNATION, to_builtins(STATUS))
