@@ -81,6 +81,14 @@ def test_startup_wait_outlasts_a_candidacy() -> None:
     assert RaftConfig().election_max_s <= WAIT_S
 
 
+def test_only_member_does_not_wait_for_peers_after_a_restart(tmp_path: Path) -> None:
+    with closing(Bench(tmp_path, 1, startup_wait_s=3600)) as alone:
+        alone.elect("n1")
+        restart(alone, "n1")
+        alone.run(2 * alone.config.election_max_s)
+        assert has_leader(alone)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("evidence", ["a write", "a restart", "a write, and n3 restarts", "a write, and n2 restarts"])
 def test_rolled_back_node_elects_no_leader_that_lacks_a_committed_entry(
