@@ -132,9 +132,10 @@ def unplaceable(view: ReadView) -> int:
 
 
 def unavailable_destinations(view: ReadView, team: str | None, limit: int) -> list[Destination]:
-    """Return the destinations with the most waiting runs, of one team or of all."""
-    awaited = (one for one in islice(view.destinations(team), DESTINATIONS_READ_MAX) if one.waiting)
-    return nlargest(limit, awaited, key=lambda one: one.waiting)
+    """Return the destinations with the most waiting runs, of one team or of all. Teams share the rows read."""
+    teams = list(islice(view.teams_with_destinations(), DESTINATIONS_READ_MAX)) if team is None else [team]
+    read = (one for name in teams for one in islice(view.destinations(name), DESTINATIONS_READ_MAX // len(teams)))
+    return nlargest(limit, (one for one in read if one.waiting), key=lambda one: one.waiting)
 
 
 def _node_queue(view: ReadView, run: Run) -> Wait | None:

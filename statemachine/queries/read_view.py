@@ -685,6 +685,10 @@ class ReadView(TableReader):
         prefix = b"" if team is None else team_prefix(bounded_team(team))
         return (decode_destination(value) for _, value in self._transaction.rows(prefix, db=self._tables.destinations))
 
+    def teams_with_destinations(self) -> Iterator[str]:
+        """Yield the teams that have `destinations`."""
+        return (key[:-1].decode() for key, _ in self._transaction.cursor(db=self._tables.destination_counts))
+
     def unreachable(self, team: str, now_ms: int) -> list[Unreachable]:
         """Return the team's targets that a live node cannot reach although another can, latest failure first."""
         entries = self._transaction.load(team.encode(), self._tables.unreachable, decode_unreachable) or ()

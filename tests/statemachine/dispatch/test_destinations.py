@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from chaos.fuzz import invariants
+from node.policy import pending_reasons
 from statemachine.dead.causes import cause_of
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import Notify
@@ -307,6 +308,16 @@ def test_run_that_leaves_its_group_no_longer_holds_it_up(outage: Outage) -> None
     outage.edit(target=API)
     outage.fail()
     assert outage.add("B", group="lock") == outage.claimed()
+
+
+def test_the_destinations_of_one_team_hide_no_other_team(outage: Outage, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pending_reasons, "DESTINATIONS_READ_MAX", 4)
+    for number, team in enumerate("aaaaaz"):
+        outage.add(f"J{number}", team=team, target=HttpTarget(url=f"http://h{number}"))
+    outage.fail()
+    with outage.driver.read_view() as view:
+        found = [pending_reasons.unavailable_destinations(view, team, 9) for team in (None, "a", "b")]
+    assert ["".join(one.team for one in listed) for listed in found] == ["aaz", "aaaa", ""]
 
 
 def test_spellings_of_a_host_are_one_destination(outage: Outage) -> None:
