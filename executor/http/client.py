@@ -27,8 +27,6 @@ from executor.http.urls import Endpoint
 
 IDLE_S = 4.0
 """Time for which an idle connection is reused. Apache, Node.js and Uvicorn close theirs after 5 s."""
-SPARE_S = 12.0
-"""Further time for the many TLS connections of a burst. Replacing them after each lull took a quarter of its time."""
 AGE_MAX_S = 45.0
 """Time after which no connection is reused. With the DNS cache, calls follow a name that moves within a minute."""
 UNACCEPTED_MIN, UNACCEPTED_MAX = 4, 32
@@ -119,12 +117,6 @@ class _Pool:
     warm_until_s: float = -inf
     """The period in which the pool grows to `warm_size` without requests."""
 
-    def may_keep(self, connection: Connection, now_s: float) -> bool:
-        """Return whether a connection that has been idle for IDLE_S is kept for repeatable requests."""
-        server, until_s = self.server, min(connection.expires_s + SPARE_S, connection.retires_s)
-        is_large = server.size >= UNACCEPTED_MAX and server.stalled_s < connection.expires_s
-        return self.endpoint.is_tls and is_large and now_s < until_s
-
     def needs_connection(self, now_s: float) -> bool:
         is_warming = self.warm_from_s <= now_s < self.warm_until_s and now_s > self.server.no_warm_up_until_s
         return len(self.opening) < max(len(self.waiting), self.warm_size - self.size if is_warming else 0)
@@ -160,9 +152,8 @@ class HttpClient:
         pool = request.pool = self._pools.get(key) or self._add_pool(*key)
         request.connection = None
         while pool.idle and (request.is_repeatable or _may_reuse(request, pool)):
-            connection, now_s = pool.idle.pop(), self.loop.time()
-            is_usable = now_s < connection.expires_s or (request.is_repeatable and pool.may_keep(connection, now_s))
-            if not (connection.is_open and is_usable):
+            connection = pool.idle.pop()
+            if not connection.is_open or self.loop.time() >= connection.expires_s:
                 self._discard(pool, connection)
                 continue
             if not self._assign(request, connection):
@@ -437,7 +428,7 @@ class HttpClient:
         """Close the idle connections that expire by `by_s`."""
         idle, pool.idle = pool.idle, []
         for connection in idle:
-            if connection.is_open and (by_s < connection.expires_s or pool.may_keep(connection, by_s)):
+            if connection.is_open and by_s < connection.expires_s:
                 pool.idle.append(connection)
                 continue
             if not connection.is_open and connection.expires_s > by_s + IDLE_S:

@@ -465,26 +465,6 @@ async def test_a_flood_of_session_tickets_is_decrypted_within_the_cpu_budget(
     assert len(server.writers) == 1
 
 
-@pytest.mark.parametrize("obstacle", [None, "plain", "small", "unrepeatable", "spare time", "age", "stall"])
-async def test_the_connections_of_a_burst_outlast_a_lull(
-    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, obstacle: str | None
-) -> None:
-    monkeypatch.setattr(client, "UNACCEPTED_MAX", 2 if obstacle == "small" else 1)
-    monkeypatch.setattr(client, "SPARE_S", 0 if obstacle == "spare time" else 600)
-    monkeypatch.setattr(client, "STALL_S", 60)
-    async with serve(None if obstacle == "plain" else self_signed()) as server:
-        await run(http, server.call())
-        [pool], now_s = http.client._pools.values(), asyncio.get_running_loop().time()
-        pool.idle[0].expires_s = now_s
-        if obstacle == "age":
-            pool.idle[0].retires_s = now_s
-        if obstacle == "stall":
-            pool.server.stalled_s = now_s
-        http.client._close_idle(pool, now_s)
-        assert (await run(http, server.call(may_redeliver=obstacle != "unrepeatable"))).kind is SUCCEEDED
-    assert len(server.writers) == (2 if obstacle else 1)
-
-
 # Warm-up
 
 
