@@ -15,7 +15,7 @@ from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, 
 from statemachine.model.transitions import Transition
 from statemachine.runs import supersede_v5
 from statemachine.runs.cutoffs import cutoff_reason
-from statemachine.runs.deadlines import start_by_ms
+from statemachine.runs.deadlines import end_by_ms, start_by_ms
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import (
@@ -136,6 +136,8 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
     if run.destination_wait is not None and is_moved:
         fields["destination_wait"] = replace(run.destination_wait, released_ms=ctx.now_ms)
     run = replace(run, job_version=job.version, priority=job.priority, **fields)
+    if run.destination_wait is not None:  # Its next claim, which would set the limit, may be hours away.
+        run = replace(run, end_by_ms=end_by_ms(ctx, job, run))
     return replace(run, **waiting_fields(ctx, run))
 
 

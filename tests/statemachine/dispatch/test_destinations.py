@@ -320,6 +320,16 @@ def test_the_destinations_of_one_team_hide_no_other_team(outage: Outage, monkeyp
     assert ["".join(one.team for one in listed) for listed in found] == ["aaz", "aaaa", ""]
 
 
+@pytest.mark.parametrize(("before_s", "after_s"), [(None, 5), (600, 5), (5, 600), (5, None)])
+def test_an_edited_run_timeout_limits_the_wait(outage: Outage, before_s: int | None, after_s: int | None) -> None:
+    [run_id] = outage.add("A", run_timeout_s=before_s)
+    outage.fail(503, retry_after_ms=900_000)
+    outage.wait(2)
+    outage.edit(target=API, run_timeout_s=after_s)
+    run = outage.driver.run(run_id)
+    assert run.waits_for_destination and run.end_by_ms == (after_s and outage.now_ms + after_s * 1000)
+
+
 def test_spellings_of_a_host_are_one_destination(outage: Outage) -> None:
     urls = ["https://h", "HTTPS://H:443/a", "https://u:p@h.:0443", "https://h.:", "http://h:80"]
     urls += ["https://h:80", "http://[::1]", "http://[::1]:80"]
