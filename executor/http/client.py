@@ -156,6 +156,9 @@ class HttpClient:
             if not connection.is_open or self.loop.time() >= connection.expires_s:
                 self._discard(pool, connection)
                 continue
+            if not request.is_repeatable and self.loop.time() >= connection.unused_since_s + IDLE_S:
+                self._discard(pool, connection)  # A firewall may have dropped it since the warm-up.
+                break
             if not self._assign(request, connection):
                 pool.idle.append(connection)
             return
@@ -223,7 +226,7 @@ class HttpClient:
     def _assign(self, request: Request, connection: Connection) -> bool:
         if (data := request.encode()) is None:
             return False
-        request.connection = connection
+        request.connection, connection.unused_since_s = connection, inf
         # The requests of one event loop iteration are written back to back. That is cheaper for both sides, which
         # otherwise wake each other for every request.
         if not self._unsent:
@@ -358,6 +361,7 @@ class HttpClient:
             if not pool.endpoint.is_tls:
                 server.unaccepted[connection] = now_s
             return
+        connection.unused_since_s = now_s
         self._release(pool, connection, max(now_s, pool.warm_until_s if pool.warm_from_s <= now_s else 0))
         if not connection.is_open:
             pool.warm_size = 0

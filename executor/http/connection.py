@@ -122,6 +122,8 @@ class Connection(asyncio.Protocol):
         self.is_open = False
         self.expires_s = 0.0
         """The event loop time after which a pooled connection is not reused."""
+        self.unused_since_s = float("inf")
+        """The event loop time at which it was opened, until its first request."""
         self.retires_s = float("inf")
         """The latest `expires_s`."""
         self._is_pooled = False
