@@ -62,6 +62,8 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The attempt's W3C Trace Context header, if tracing is enabled."""
     may_redeliver: bool = True
     """True if the outcome `lost` makes the run start again. Other attempts avoid used connections."""
+    tolerates_loss: bool = True
+    """False if a call that gets no answer would end its run or keep a lock. It then avoids long idle connections."""
     lease_s: float = 30.0
     """A DurableExecutor's attempt is dead this long after the latest time given to `renew`."""
     kill_grace_s: float = 10.0

@@ -40,13 +40,15 @@ OPEN_EACH_S = 0.04
 class Request:
     """A request and its place in the client. A subclass implements the three callbacks, which must not raise."""
 
-    __slots__ = ("connection", "endpoint", "is_repeatable", "pool", "response", "team")
+    __slots__ = ("connection", "endpoint", "is_repeatable", "pool", "response", "team", "tolerates_loss")
 
     team: str
     endpoint: Endpoint
     response: Response
     is_repeatable: bool
     """False if the request should have a new connection, because a used one may turn out to be stale."""
+    tolerates_loss: bool
+    """False if it must not have a connection that was opened more than IDLE_S ahead."""
     pool: _Pool | None
     """Set by the client while it has the request."""
     connection: Connection | None
@@ -156,7 +158,7 @@ class HttpClient:
             if not connection.is_open or self.loop.time() >= connection.expires_s:
                 self._discard(pool, connection)
                 continue
-            if not request.is_repeatable and self.loop.time() >= connection.unused_since_s + IDLE_S:
+            if not request.tolerates_loss and self.loop.time() >= connection.unused_since_s + IDLE_S:
                 self._discard(pool, connection)  # A firewall may have dropped it since the warm-up.
                 break
             if not self._assign(request, connection):
@@ -463,7 +465,7 @@ class _AwaitedRequest(Request):
 
     def __init__(self, endpoint: Endpoint, data: bytes, response: Response, done: asyncio.Future[None]) -> None:
         self.team, self.endpoint, self.response, self.is_repeatable = CURRENT_TEAM.get(), endpoint, response, False
-        self._data, self.done = data, done
+        self._data, self.done, self.tolerates_loss = data, done, False
 
     def encode(self) -> bytes:
         return self._data

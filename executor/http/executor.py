@@ -156,6 +156,7 @@ class _Attempt(Request):
         self, executor: HttpExecutor, team: str, assignment: Assignment, output: OutputSink, observer: CallObserver
     ) -> None:
         self.team, self.is_repeatable, self.pool = team, assignment.may_redeliver, None
+        self.tolerates_loss = assignment.tolerates_loss
         self.response = Response(output, None, assignment.run_id)
         self._executor, self._assignment, self._output = executor, assignment, output
         self._observer: CallObserver | None = observer

@@ -203,11 +203,11 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
             remedy = "Wait for the team's runs to finish, or have an admin raise the limit."
             return remedy, [f"horae team set {job.team} --max-concurrent {max(2 * wait.used, wait.used + 1)}"]
         case "destination_unavailable":
-            remedy = "Bring the service back, or correct the job's address. Runs wait for up to a day."
+            remedy = "Bring the service back, or correct the job's address. Runs wait until their deadline, or a day."
             return f"{remedy} If the service limits its rate, put the jobs in a group with max_per_s.", []
         case "no_task_worker":
             remedy = "Start a worker that has this task, in the same team and HORAE_ENVIRONMENT."
-            return f"{remedy} If one is running, check the task's name. Runs wait for up to a day.", []
+            return f"{remedy} If one is running, check the task's name. Runs wait until their deadline, or a day.", []
         case "task_workers_busy":
             return "Check that the application's workers are running. Add workers, or raise their concurrency.", [
                 running

@@ -157,6 +157,7 @@ class ClaimedAttempt:
     def prepare(self) -> Assignment:
         """Build and keep the part of the assignment that is known before the start."""
         job = self.definition.job
+        has_retry = self.claim.attempt < self.claim.attempts_max and not self.claim.commit_start
         self._template = Assignment(
             run_id=self.claim.run_id,
             job_id=self.claim.job_id,
@@ -169,6 +170,7 @@ class ClaimedAttempt:
             started_ms=0,
             completion_token=self.completion_token,
             may_redeliver=not self.claim.commit_start,
+            tolerates_loss=has_retry and not self.is_call_under_lock,
             lease_s=job.lease_s * (1 - self.drift_fraction),
             kill_grace_s=job.kill_grace_s,
             prepared=self.definition.prepared if self.args is job.args else None,

@@ -482,21 +482,20 @@ async def test_a_burst_uses_the_connections_opened_for_it(http: HttpExecutor, mo
 
 
 @pytest.mark.parametrize(
-    ("idle_s", "may_redeliver", "connections"),
+    ("idle_s", "tolerant", "connections"),
     [(61, [False], 2), (0, [False], 1), (61, [True], 1), (61, [True, False], 1)],
 )
-async def test_an_unrepeatable_call_avoids_a_connection_opened_long_ago(
-    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, idle_s: int, may_redeliver: list[bool], connections: int
+async def test_only_a_call_that_tolerates_loss_takes_a_connection_opened_long_ago(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, idle_s: int, tolerant: list[bool], connections: int
 ) -> None:
     monkeypatch.setattr(client, "STALL_S", 60)
-    monkeypatch.setattr(client, "UNACCEPTED_MAX", 1)
     async with serve(self_signed()) as server:
         warm_up(http, server, 1)
         [pool] = http.client._pools.values()
         await until(lambda: bool(pool.idle) and not pool.server.unaccepted)
         pool.idle[0].unused_since_s -= idle_s
-        for value in may_redeliver:
-            assert (await run(http, server.call(may_redeliver=value))).kind is SUCCEEDED
+        for value in tolerant:
+            assert (await run(http, server.call(tolerates_loss=value))).kind is SUCCEEDED
     assert len(server.writers) == connections
 
 

@@ -203,3 +203,19 @@ def test_a_stale_connection_uses_no_retry(
     run = runs(cluster, job_id)[0]
     assert (run.state, run.retries, [attempt.outcome for attempt in run.attempts]) == ("succeeded", 0, outcomes)
     assert all(str(attempt.detail).startswith("stale_connection: ") for attempt in run.attempts[:-1])
+
+
+@pytest.mark.parametrize(
+    "fields", [{}, {"max_retries": 0}, {"overlap_policy": "skip"}, {"max_concurrent": 2}, {"delivery": "at_most_once"}]
+)
+def test_only_a_run_with_a_retry_and_no_lock_risks_an_old_connection(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any]
+) -> None:
+    async def every_old_connection_is_dead(_: Target, assignment: Any, output: Any) -> Outcome:
+        return Outcome(kind=OutcomeKind.TIMED_OUT if assignment.tolerates_loss else OutcomeKind.SUCCEEDED)
+
+    monkeypatch.setattr(Target, "run", every_old_connection_is_dead)
+    job_id = create(cluster, **{"max_retries": 1, "backoff_base_s": 1, **fields})
+    cluster.run(6)
+    run = runs(cluster, job_id)[0]
+    assert (run.state, run.retries) == ("succeeded", 0 if fields else 1)
