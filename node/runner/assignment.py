@@ -133,6 +133,12 @@ class ClaimedAttempt:
         is_limited = concurrency_limit(job, job.overlap_policy) is not None or (turn is not None and turn.is_awaited)
         return is_limited and self.kind in CALL_TYPES
 
+    @property
+    def tolerates_loss(self) -> bool:
+        """Whether a call that gets no answer only uses up a retry."""
+        claim = self.claim
+        return claim.attempt < claim.attempts_max and not (claim.commit_start or self.is_call_under_lock)
+
     def tick_gap_ms(self) -> int:
         """Return the time from this run's tick to the job's next, or TIME_MS_MAX if it has none. Cached."""
         if self._tick_gap_ms is None:
@@ -157,7 +163,6 @@ class ClaimedAttempt:
     def prepare(self) -> Assignment:
         """Build and keep the part of the assignment that is known before the start."""
         job = self.definition.job
-        has_retry = self.claim.attempt < self.claim.attempts_max and not self.claim.commit_start
         self._template = Assignment(
             run_id=self.claim.run_id,
             job_id=self.claim.job_id,
@@ -170,7 +175,7 @@ class ClaimedAttempt:
             started_ms=0,
             completion_token=self.completion_token,
             may_redeliver=not self.claim.commit_start,
-            tolerates_loss=has_retry and not self.is_call_under_lock,
+            tolerates_loss=self.tolerates_loss,
             lease_s=job.lease_s * (1 - self.drift_fraction),
             kill_grace_s=job.kill_grace_s,
             prepared=self.definition.prepared if self.args is job.args else None,

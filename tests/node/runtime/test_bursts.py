@@ -280,6 +280,18 @@ def test_the_executor_learns_of_the_first_attempts_of_a_burst(
     assert [url for _, (url, _) in calls] == ["http://target/100"] + ["http://target/200"] * 9
 
 
+def test_attempts_that_tolerate_no_loss_get_their_connections_last(
+    cluster: MemoryCluster, warm_ups: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Slots, "team_max", lambda *_: 100)
+    monkeypatch.setattr(prefetch, "WARM_UP_CLAIMS_MIN", 1)
+    create(cluster, 30)
+    last = JobRequest(name="last", run_at=RUN_AT, max_retries=0, target=HttpTarget(url="http://target/100"))
+    cluster.call(lambda service: service.jobs.create(last))
+    run_until(cluster, DUE_S)
+    assert [round(in_s, 1) for calls, in_s in warm_ups for _, (url, _) in calls if url.endswith("100")] == [3]
+
+
 def test_every_destination_of_a_burst_is_warmed_up(
     cluster: MemoryCluster, warm_ups: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
