@@ -815,6 +815,8 @@ class Destination(Record, frozen=True, kw_only=True):
     wake_ms: int = 0
     """The time of its row in `destination_timers`."""
     updated_ms: int = 0
+    recovered_ms: int = 0
+    """The last time that it answered after an outage. Earlier failures to connect were not their nodes' fault."""
 
 
 class AuditEntry(Record, frozen=True, kw_only=True):

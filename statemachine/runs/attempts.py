@@ -132,10 +132,10 @@ def finish(ctx: ApplyContext, command: Finish, refusal: str | None = None, *, is
     finished_ms = clamp_time(ctx, run, command.finished_ms)
     if run.lane[1] & KIND_MASK:  # skip noop targets, which take no time
         _score_target(ctx, run, command.outcome, finished_ms - started_ms)
-        if (run.attempts or ctx.reachability.has_any) and _has_response(command):
-            _note_reached(ctx, run, started_ms)
         if ctx.destinations.has_any and _has_response(command) and not isinstance(command, FinishUnavailable):
             _note_answer(ctx, run, started_ms if command.outcome is AttemptOutcome.SUCCEEDED else None)
+        if (run.attempts or ctx.reachability.has_any) and _has_response(command):
+            _note_reached(ctx, run, started_ms)
     attempt, at_ms = attempt_of(run, command, started_ms, finished_ms), retry_at_ms(ctx, command)
     if not is_confirmed and holds_lock(ctx, run):
         ending = Ending(attempt=attempt, retry_at_ms=at_ms, refusal=refusal)
@@ -172,7 +172,10 @@ def _note_answer(ctx: ApplyContext, run: Run, success_ms: int | None) -> None:
 
 def _note_reached(ctx: ApplyContext, run: Run, started_ms: int) -> None:
     if (job := current_job(ctx, run)) is not None:
-        ctx.reachability.note_reached(job, run, started_ms, ctx.now_ms)
+        failures = run.unreachable_attempts
+        if failures and (known := ctx.destinations.get(destination_key(run.team, destination_name(job)))):
+            failures = [attempt for attempt in failures if (attempt.started_ms or 0) > known.recovered_ms]
+        ctx.reachability.note_reached(job, str(run.node), failures, started_ms, ctx.now_ms)
 
 
 def current_job(ctx: ApplyContext, run: Run) -> Job | None:
@@ -327,8 +330,8 @@ def detach(ctx: ApplyContext, command: Detach) -> Reply:
     if run.stop is not None:
         stop_detached(ctx, replace(run, **fields), lease)
     else:
-        _note_reached(ctx, run, started_ms)
         _note_answer(ctx, run, started_ms)
+        _note_reached(ctx, run, started_ms)
         change(ctx, run, Transition.DETACH, lease=lease, session=None, ahead=False, **fields)
     return OK
 

@@ -11,6 +11,7 @@ from statemachine.model.limits import (
     DESTINATION_IDLE_MS,
     DESTINATION_PROBE_MS_MIN,
     MISDATED_AFTER_MS,
+    REROUTES_MAX,
     UNREACHABLE_TEXT_MAX,
 )
 from statemachine.model.records import Destination, Job, Run, RunKind
@@ -125,6 +126,7 @@ class Destinations:
         if (known := self.get(key)) is None:
             return
         had_failed = run.destination_wait is not None and run.destination_wait.failures > 0
+        was_down = run.node in known.nodes or len(known.nodes) > REROUTES_MAX
         self.answers[key] = self.answers.get(key, 0) + 1
         self.changed[key] = replace(
             known,
@@ -133,6 +135,7 @@ class Destinations:
             probe_ms=min(known.probe_ms, now_ms + DESTINATION_PROBE_MS_MIN),
             success_ms=max(known.success_ms, success_ms or 0),
             progress_ms=now_ms if had_failed else known.progress_ms,
+            recovered_ms=now_ms if was_down else known.recovered_ms,
         )
 
     def note_job_change(self, job_id: str) -> None:
@@ -177,4 +180,13 @@ def _without_future_times(known: Destination, now_ms: int) -> Destination:
     """Forget what was recorded before the cluster clock was set back."""
     if known.updated_ms <= now_ms + MISDATED_AFTER_MS:
         return known
-    return replace(known, failures=(), since_ms=now_ms, failed_ms=now_ms, probe_ms=now_ms, success_ms=0, progress_ms=0)
+    return replace(
+        known,
+        failures=(),
+        since_ms=now_ms,
+        failed_ms=now_ms,
+        probe_ms=now_ms,
+        success_ms=0,
+        progress_ms=0,
+        recovered_ms=0,
+    )

@@ -27,7 +27,7 @@ from statemachine.model.limits import (
     UNREACHABLE_TEXT_MAX,
     URL_LENGTH_MAX,
 )
-from statemachine.model.records import Job, Run, TargetScore, Unreachable
+from statemachine.model.records import Attempt, Job, TargetScore, Unreachable
 from statemachine.model.workers import WorkerPool
 from statemachine.protocol.codec import decode_depth, decode_target_score, decode_unreachable, encode
 from statemachine.store.checksums import Transaction
@@ -258,9 +258,8 @@ class Reachability:
         targets = self._targets(job.team, now_ms)
         return targets.get(target_name(job), {}) if targets else {}
 
-    def note_reached(self, job: Job, run: Run, started_ms: int, now_ms: int) -> None:
-        """Note that the run's node has reached the target, unlike the nodes from which the run was rerouted."""
-        node, failures = str(run.node), run.unreachable_attempts
+    def note_reached(self, job: Job, node: str, failures: list[Attempt], started_ms: int, now_ms: int) -> None:
+        """Note that a node has reached the target, unlike the nodes of the same run's `failures`."""
         if not failures and node not in self.of(job, now_ms):
             return
         name = target_name(job)

@@ -136,6 +136,28 @@ def test_target_that_is_down_keeps_its_retries_and_leaves_no_trace(driver: Drive
     assert driver.table("unreachable") == {}
 
 
+@pytest.mark.parametrize(("size", "call_ms"), [(3, 0), (3, 7000), (7, 0)])
+def test_no_node_is_blamed_for_an_outage_of_the_destination(driver: Driver, size: int, call_ms: int) -> None:
+    cluster = Cluster(driver, size)
+
+    def fail(run_id: str, **fields: Any) -> None:
+        cluster.report(run_id, c.FinishUnavailable, FAILED, is_unsent=True, **fields)
+
+    cluster.put()
+    connecting, waiting = cluster.trigger(), cluster.trigger()
+    while driver.run(waiting).state == "claimed":
+        fail(waiting)
+    cluster.advance(3000)
+    assert cluster.play(waiting, ()).state == "succeeded"
+    fail(connecting, started_ms=NOW_MS)  # Its connection times out after the outage.
+    cluster.advance(call_ms)
+    assert (cluster.play(connecting, ()).state, cluster.reported()) == ("succeeded", [])
+
+    cluster.advance(1000)
+    fail(later := cluster.trigger())
+    assert (cluster.play(later, ()).state, cluster.reported()) == ("succeeded", [("n1", "host a")])
+
+
 def test_pinned_job_and_node_runs_stay_on_their_node(cluster: Cluster) -> None:
     cluster.put(run_on={"host": "n1"})
     assert cluster.nodes_tried({"n1"}) == ["n1"]
