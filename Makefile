@@ -131,6 +131,8 @@ chaos-sim: $(DEV)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 2 --leases --faults leave
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 6 --names
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --groups
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 6 --backlogs
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 4 --backlogs --faults destination-down,no-egress
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --faults kill-chain
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --faults worker
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 4 --leases --faults worker

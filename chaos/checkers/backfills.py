@@ -22,7 +22,7 @@ from chaos.history.events import (
 )
 from chaos.history.queries import acknowledged, backfill_id_of, latest_state, redriven_runs
 from chaos.history.tick_oracle import job_ticks
-from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind
 
 ADVANCE_S = Allowance(12.0, "concepts/how-it-works.md#background-work", "backfill advances within 12 s")
 """Time for a backfill to advance after faults heal and its last run finishes."""
@@ -237,33 +237,6 @@ def overrides_match_requests(history: History) -> Iterator[Violation]:
         if is_own and run.overlap_policy != operation.overlap_policy and run.run_id not in redriven:
             message = f"run {run.run_id} has overlap policy {run.overlap_policy}, requested {operation.overlap_policy}"
             yield Violation("durability", message)
-
-
-def waiting_runs_are_not_skipped(history: History) -> Iterator[Violation]:
-    """Check that a run whose overlap policy is overridden to `allow` or `queue_all` is not skipped for an overlap.
-
-    The exception is a run that is replaced by another run with the `replace` policy.
-    """
-    latest = latest_state(history)
-    jobs, runs = latest.jobs, latest.runs
-    requested = {op.subject: op.overlap_policy for op in history.operations if op.kind in ("run_now", "backfill")}
-    before = {run_id: requested.get(backfill_id_of(run_id) or run_id) for run_id in redriven_runs(history)}
-    replacing = {run.run_id for run in runs.values() if _policy_of(run, jobs, before) == "replace"}
-    for run in runs.values():
-        label, _, cause = (run.reason or "").partition(": ")
-        if run.state is not RunState.SKIPPED or label != SkipReason.OVERLAP or cause in replacing:
-            continue
-        if run.overlap_policy in ("allow", "queue_all"):
-            yield Violation(
-                "concurrency-limits", f"run {run.run_id} with {run.overlap_policy} was skipped: {run.reason}"
-            )
-
-
-def _policy_of(run: Run, jobs: Mapping[str, Job], before_redrive: Mapping[str, str | None]) -> str | None:
-    """Return the run's overlap policy, as it was before any redrive."""
-    job = jobs.get(run.job_id)
-    own = before_redrive.get(run.run_id, run.overlap_policy)
-    return own or (None if job is None else job.overlap_policy)
 
 
 def _own_args(state: FinalState, run: Run) -> str | None:

@@ -9,7 +9,6 @@ from itertools import pairwise
 from chaos.history.allowances import MAINTENANCE_S, MEASUREMENT, Allowance
 from chaos.history.events import (
     PROCESS_NAMES,
-    Completed,
     FinalState,
     History,
     Operation,
@@ -18,17 +17,11 @@ from chaos.history.events import (
     SessionOpened,
     Violation,
 )
-from chaos.history.queries import accepted_claims, latest_state, pulled_claims, redriven_runs
+from chaos.history.queries import latest_state
 from chaos.history.windows import outlasts, was_down
 from chaos.workload.hostile import STALL_TIMEOUT_S
 from chaos.workload.requests import REQUEST_TIMEOUT_S, RETRIES_MAX, RETRY_DELAY_S
-from statemachine.model.records import FINAL_STATES, Run
 
-SETTLED_S = 35.0
-"""Time for a run to finish after its release or after healing.
-
-Covers three 4 s attempts, two backoffs of up to 2.2 s, a session TTL, an election and a margin.
-"""
 WRITES = ("create", "delete", "run_now")
 LAG_MAX = Allowance(50, MEASUREMENT, "50 entries")
 """Maximum difference between the nodes' final log indexes. Jobs keep firing while the states are read."""
@@ -36,10 +29,6 @@ LEADER_S = Allowance(5.0, "concepts/chaos.md#checks", "a leader within 5 s")
 """Time after healing for all nodes to agree on a leader."""
 CAUGHT_UP_S = Allowance(30.0, "concepts/chaos.md#checks", "catch up within 30 s")
 """Time after healing for every node to catch up."""
-DRAINED_S = 30.0
-"""Time after healing to start all runs that were released before it."""
-DEAD_WORKER_S = 30.0 + LEADER_S
-"""Time after healing for which a dead worker may keep its task: the documented lease after an outage."""
 DRAIN_EXIT_S = Allowance(15.0, "runbooks/restart.md#restart-or-drain-a-node", "--shutdown-timeout")
 """Upper bound on the time that a draining node takes to exit."""
 LEADER_CHANGES_MAX = Allowance(1, MEASUREMENT, "one election")
@@ -63,50 +52,6 @@ def no_errors(history: History) -> Iterator[Violation]:
     """Check that there were no uncaught errors, diverging replicas or terms with two leaders."""
     for message in history.errors:
         yield Violation("no-errors", message)
-
-
-def no_stuck_runs(history: History) -> Iterator[Violation]:
-    """Check that every run finishes, unless it waits for an active run of its job or for its resume.
-
-    Redriven runs back off for longer, so `redriven_runs_finish` checks them.
-    """
-    redriven = redriven_runs(history)
-    for state in history.states:
-        active = {run.job_id for run in state.runs.values() if run.exclusive and run.state not in FINAL_STATES}
-        for run in state.runs.values():
-            if run.state in FINAL_STATES or run.run_id in redriven or (run.parked and run.job_id in active):
-                continue
-            if run.waits_for_resume and (job := state.jobs[run.job_id]).paused_ms and not job.deleted_ms:
-                continue
-            stuck_s = history.healthy_s_since(run.release_ms)
-            if stuck_s > SETTLED_S + _lock_kept_s(state, run) + _dead_worker_s(history, run):
-                message = f"{state.node}: run {run.run_id} is stuck in {run.state.value} for {stuck_s:.0f} s"
-                yield Violation("at-least-once", message)
-
-
-def _lock_kept_s(state: FinalState, run: Run) -> float:
-    """Return the time for which the run had to keep a lock: one lease for each call that got no answer."""
-    job = state.jobs.get(run.job_id)
-    if job is None or job.target_type != "http" or not (run.exclusive or job.group):
-        return 0
-    return job.lease_s * (sum(one.outcome in ("timed_out", "lost") for one in run.attempts) + (run.ending is not None))
-
-
-def _dead_worker_s(history: History, run: Run) -> float:
-    """Return for how long after healing an attempt of the run's task was leased to a worker that never reported."""
-    state = latest_state(history)
-    if (job := state.jobs.get(run.job_id)) is None or job.target_type != "task":
-        return 0
-    reported, healed_ms = accepted_claims(history, Completed), history.wall_ms(history.healed_s)
-    of_task = {job_id for job_id, other in state.jobs.items() if other.target == job.target}
-    ends_ms = (
-        attempt.finished_ms or 0
-        for key, claim in pulled_claims(history).items()
-        if key not in reported and claim.run_id in state.runs and claim.job_id in of_task
-        for attempt in state.runs[claim.run_id].attempts
-        if attempt.attempt == claim.attempt
-    )
-    return min((max([healed_ms, *ends_ms]) - healed_ms) / 1000, DEAD_WORKER_S)
 
 
 def acknowledged_writes_are_durable(history: History) -> Iterator[Violation]:
@@ -154,25 +99,6 @@ def replicas_catch_up(history: History) -> Iterator[Violation]:
     if caught_up_s is None or caught_up_s - history.healed_s > CAUGHT_UP_S:
         message = f"replicas not caught up {CAUGHT_UP_S:g} s after healing at {history.healed_s:.3f} (at {caught_up_s})"
         yield Violation("recovery", message)
-
-
-def backlog_drains(history: History) -> Iterator[Violation]:
-    """Check that every run released before the faults were healed starts within 30 s after healing."""
-    first_s: dict[str, float] = {}
-    for call in history.calls:
-        first_s[call.run_id] = min(call.at_s, first_s.get(call.run_id, call.at_s))
-    # Use the most advanced node's record, because a run that waited for another run gets a new release time.
-    states = sorted(history.states, key=lambda state: state.applied_index)
-    runs = {run.run_id: run for state in states for run in state.runs.values()}
-    for run_id, started_s in first_s.items():
-        run = runs.get(run_id)
-        if run is None or run.release_ms >= history.wall_ms(history.healed_s):
-            continue
-        if started_s - history.healed_s > DRAINED_S + _dead_worker_s(history, run):
-            message = (
-                f"run {run_id} was released before healing at {history.healed_s:.3f}, but started at {started_s:.3f}"
-            )
-            yield Violation("recovery", message)
 
 
 def leader_is_stable(history: History) -> Iterator[Violation]:

@@ -38,9 +38,8 @@ from chaos.history.queries import (
     redriven_runs,
 )
 from chaos.history.windows import is_preempted_start, outlasts
-from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import Job, Run, RunKind, RunState
 
-REASONS = frozenset(reason.value for reason in SkipReason)
 HELD = (RunState.CLAIMED, RunState.RUNNING)
 _LEASED = -1
 """Replaces the session of a claim that has an attempt lease."""
@@ -168,27 +167,6 @@ def exclusive_jobs(history: History) -> set[str]:
     }
 
 
-def skips_have_reasons(history: History) -> Iterator[Violation]:
-    """Check that every skip has a known reason, and that an overlap skip names another run of the same job."""
-    for state in history.states:
-        for run in state.runs.values():
-            problem = _skip_problem(run, state.runs) if run.state is RunState.SKIPPED else None
-            if problem is not None:
-                yield Violation("concurrency-limits", f"{state.node}: run {run.run_id} {problem}")
-
-
-def _skip_problem(run: Run, runs: Mapping[str, Run]) -> str | None:
-    reason, _, detail = (run.reason or "").partition(": ")
-    if reason not in REASONS:
-        return f"has unknown skip reason {run.reason!r}"
-    if reason != SkipReason.OVERLAP.value:
-        return None
-    other = runs.get(detail)
-    if other is None or other.job_id != run.job_id or other.run_id == run.run_id:
-        return f"was skipped for an overlap, but {detail!r} is not another run of its job"
-    return None
-
-
 def sessions_stay_within_capacity(history: History) -> Iterator[Violation]:
     """Check that no session holds more claims than its capacity."""
     capacity: dict[tuple[str, int], int] = {}
@@ -290,17 +268,6 @@ def quota_usage_matches_claims(history: History) -> Iterator[Violation]:
                 yield Violation("concurrency-limits", message)
 
 
-def catch_up_drops_no_ticks(history: History) -> Iterator[Violation]:
-    """Check that a `catch_up` job without a misfire window never skips a tick as a misfire."""
-    for state in history.states:
-        jobs = _catching_up(state.jobs)
-        for run in state.runs.values():
-            reason = (run.reason or "").partition(":")[0]
-            if run.job_id in jobs and run.state is RunState.SKIPPED and reason == SkipReason.MISFIRE:
-                message = f"{state.node}: catch_up job {run.job_id} skipped tick {run.due_ms} ({run.reason})"
-                yield Violation("no-silent-skips", message)
-
-
 def catch_up_runs_in_order(history: History) -> Iterator[Violation]:
     """Check that catch-up runs execute one at a time, before any later tick.
 
@@ -356,18 +323,6 @@ def _catching_up(jobs: Mapping[str, Job]) -> set[str]:
         for job in jobs.values()
         if job.misfire_policy == "catch_up" and job.misfire_window_s is None and job.version == 1
     }
-
-
-def runs_match_node_tags(history: History) -> Iterator[Violation]:
-    """Check that a run with `run_on` tags is dispatched to and executed by matching nodes only."""
-    wanted = {run.run_id: run.run_on for state in history.states for run in state.runs.values() if run.run_on}
-    dispatched = [(entry.run_id, entry.node, "dispatched to") for entry in history.truth if isinstance(entry, Claimed)]
-    called = [(call.run_id, call.node, "executed by") for call in history.calls]
-    for run_id, node, verb in (*dispatched, *called):
-        tags = history.tags.get(node, {})
-        lacking = [name for name, value in wanted.get(run_id, {}).items() if tags.get(name) != value]
-        if lacking:
-            yield Violation("placement", f"run {run_id} was {verb} {node}, which lacks tags {lacking}")
 
 
 def workers_only_execute(history: History) -> Iterator[Violation]:

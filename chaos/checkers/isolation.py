@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from http import HTTPStatus
 
-from chaos.checkers.timing import RECOVERED_S
 from chaos.history.allowances import MEASUREMENT, Allowance
+from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import (
     BYSTANDER_GROUP,
     BYSTANDER_TEAM,

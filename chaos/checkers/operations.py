@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
-from chaos.checkers.convergence import SETTLED_S
 from chaos.checkers.retention import may_have_expired
 from chaos.history.allowances import MAINTENANCE_S, OBSERVATION_LAG_S
 from chaos.history.events import (
@@ -32,7 +31,7 @@ from chaos.history.queries import (
     with_pulls_as_calls,
 )
 from chaos.history.windows import is_preempted_start, outlasts
-from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
+from statemachine.model.records import Run, RunKind, RunState
 
 CHANGES = ("pause", "resume", "update")
 
@@ -227,38 +226,6 @@ def no_unrequested_redrives(history: History) -> Iterator[Violation]:
                 f"run {run_id} was redriven {count} times, but requested {requested[run_id] + requested[job_id]} times"
             )
             yield Violation("at-least-once", message)
-
-
-def _backoff_ms_max(job: Job, run: Run) -> int:
-    """Return the longest valid backoff before the next attempt. Backoff keeps growing after a redrive."""
-    backoff_s = min(job.backoff_base_s * job.backoff_multiplier ** (len(run.attempts) - 1), job.backoff_max_s)
-    return round(1000 * backoff_s * (1 + job.backoff_jitter))
-
-
-def _progress_s(history: History, job: Job, run: Run) -> float:
-    """Return the time of the run's last progress or scheduled retry, on the test clock."""
-    ended_ms = max((attempt.finished_ms or 0 for attempt in run.attempts), default=0)
-    progress_ms = max(run.release_ms, run.claimed_ms or 0, run.finished_ms or 0, ended_ms)
-    if run.retry_at_ms is not None:
-        progress_ms = max(progress_ms, min(run.retry_at_ms, progress_ms + _backoff_ms_max(job, run)))
-    return (progress_ms - history.wall_ms(0.0)) / 1000
-
-
-def redriven_runs_finish(history: History) -> Iterator[Violation]:
-    """Check that every redriven run finishes, unless it waits for an active run of its job."""
-    redriven = {entry.run_id: entry.at_s for entry in history.truth if isinstance(entry, Redriven)}
-    for state in history.states:
-        active = {run.job_id for run in state.runs.values() if run.exclusive and run.state not in FINAL_STATES}
-        for run_id, at_s in redriven.items():
-            run = state.runs.get(run_id)
-            if run is None or run.state in FINAL_STATES or (run.parked and run.job_id in active):
-                continue
-            stuck_s = history.end_s - max(at_s, history.healed_s, _progress_s(history, state.jobs[run.job_id], run))
-            if stuck_s > SETTLED_S:
-                message = (
-                    f"{state.node}: run {run_id} is stuck in {run.state.value} for {stuck_s:.0f} s after a redrive"
-                )
-                yield Violation("at-least-once", message)
 
 
 def _redriven(history: History, operation: Operation) -> Iterator[Redriven]:

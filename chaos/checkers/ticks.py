@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -27,7 +26,6 @@ from chaos.history.events import (
     Fired,
     History,
     JobAutoChanged,
-    Operation,
     Started,
     Violation,
     Withdrawn,
@@ -35,7 +33,6 @@ from chaos.history.events import (
 from chaos.history.queries import (
     accepted_claims,
     acknowledged,
-    backfill_id_of,
     first_deliveries,
     is_recorded,
     latest_state,
@@ -60,10 +57,6 @@ CALENDAR_LAG_S = Allowance(20.0, "concepts/policies.md#exclude-days-with-a-calen
 _DEFAULTED = ("tz", "misfire_policy", "interval_mode")
 """Fields that the server chooses when the request omits them."""
 
-_tick_fields = attrgetter(
-    "schedule", "run_at", "tz", "jitter_s", "starts_at", "ends_at", "exclude_calendars", "max_runs"
-)
-"""Only an update of these may withdraw a tick."""
 
 SUPERSEDED = "superseded"
 """Skip reason of a run that an update or a deletion withdrew."""
@@ -305,37 +298,6 @@ def _differences(job: Job, definition: JobRequest) -> list[str]:
         for name, value in expected.items()
         if getattr(job, name, value) != value and not (value is None and name in _DEFAULTED)
     ]
-
-
-def dropped_runs_have_a_cause(history: History) -> Iterator[Violation]:
-    """Check that a run is skipped or cancelled only for a reason that a definition or request allows."""
-    requested = requested_definitions(history)
-    operations = [op for op in history.operations if op.result != "fail" and op.observed is None]
-    for run in latest_state(history).runs.values():
-        if run.state not in (RunState.SKIPPED, RunState.CANCELLED) or run.job_id not in requested:
-            continue
-        subjects = (run.job_id, run.run_id, backfill_id_of(run.run_id) or run.run_id)
-        relevant = [op for op in operations if op.subject in subjects or op.job_id == run.job_id]
-        if not _has_cause(run, requested[run.job_id], relevant):
-            message = f"run {run.run_id} is {run.state.value} ({run.reason}), which no definition or request allows"
-            yield Violation("no-silent-skips", message)
-
-
-def _has_cause(run: Run, definitions: Sequence[JobRequest], operations: Sequence[Operation]) -> bool:
-    kinds = {op.kind for op in operations}
-    policies = {op.overlap_policy for op in operations} | {definition.overlap_policy for definition in definitions}
-    if run.state is RunState.CANCELLED:
-        return bool(kinds & {"cancel", "cancel_backfill", "delete"}) or "replace" in policies
-    paused = "pause" in kinds or any(definition.pause_on_failure for definition in definitions)
-    causes = {
-        "misfire": True,  # see no_early_misfires and catch_up_drops_no_ticks
-        "overlap": bool(policies - {None, "allow"}) or any(definition.max_concurrent for definition in definitions),
-        "deadline": any(definition.start_deadline_s for definition in definitions),
-        "calendar": any(definition.exclude_calendars for definition in definitions),
-        "paused": paused,
-        "superseded": "delete" in kinds or len({repr(_tick_fields(definition)) for definition in definitions}) > 1,
-    }
-    return causes.get((run.reason or "").partition(":")[0], False)
 
 
 def schedule_limits_hold(history: History) -> Iterator[Violation]:

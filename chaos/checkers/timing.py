@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from math import inf
 
 from chaos.history.allowances import MAINTENANCE_S, Allowance
+from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import (
     Claimed,
     Defined,
@@ -30,7 +31,6 @@ from chaos.history.queries import (
     latest_state,
     redriven_runs,
 )
-from chaos.history.slots import SlotUsage
 from chaos.history.windows import clock_lag_s, clock_lead_s
 from statemachine.model.records import FINAL_STATES, RunKind, SkipReason
 
@@ -38,9 +38,6 @@ _MISSED = "concepts/policies.md#missed-ticks"
 OUTAGE_EDGES_S = Allowance(6.0, _MISSED, "first and last seconds of an outage")
 SLOW_COMMIT_MAX_S = Allowance(18.0, _MISSED, "more so with slow disks")
 """The most that slow disks add to the timeout of a proposal."""
-RECOVERED_S = 10.0
-"""Time after healing for the backlog to clear."""
-DELAY_P99_MAX_S = 2.0
 
 
 def no_early_misfires(history: History) -> Iterator[Violation]:
@@ -162,26 +159,6 @@ class StartDelayByPhase:
     """From RECOVERED_S after healing."""
 
 
-def start_delay_is_bounded(history: History) -> Iterator[Violation]:
-    """Check that 99% of the runs released after recovery start within 2 s.
-
-    Time during which no matching node has a free slot does not count. The backlog of an outage can fill a small node
-    for longer than the recovery, and has its own limit.
-    """
-    usage, runs = SlotUsage(history), latest_state(history).runs
-    delays = []
-    for run_id, release_s, late_s in _first_starts(history):
-        if release_s >= history.healed_s + RECOVERED_S:
-            run = runs.get(run_id) if late_s > DELAY_P99_MAX_S else None
-            waited_s = 0.0 if run is None else usage.exhausted_s(run_id, run.run_on, release_s, release_s + late_s)
-            delays.append(late_s - waited_s)
-    delay = _distribution(delays)
-    if delay.p99_s > DELAY_P99_MAX_S:
-        yield Violation(
-            "start-delay", f"p99 delay of {delay.count} starts is {delay.p99_s:.3f} s (max {delay.max_s:.3f} s)"
-        )
-
-
 def start_delay_by_phase(history: History) -> StartDelayByPhase:
     first_fault_s = min((fault.at_s for fault in history.faults), default=history.healed_s)
     return StartDelayByPhase(
@@ -205,17 +182,12 @@ def _distribution(delays_s: Iterable[float]) -> StartDelay:
 
 def start_delays(history: History) -> Iterator[tuple[float, float]]:
     """Yield (release time, start delay) in seconds for each first delivery, except of tasks and hostile jobs."""
-    return ((release_s, late_s) for _, release_s, late_s in _first_starts(history))
-
-
-def _first_starts(history: History) -> Iterator[tuple[str, float, float]]:
     claims = claims_of(history)
     hostile = set(latest_state(history).hostile_jobs)
     for call in first_deliveries(history):
         claim = claims.get((call.run_id, call.token))
         if claim is not None and not claim.is_pulled and call.job_id not in hostile:
-            release_s = (claim.release_ms - history.epoch_ms) / 1000
-            yield call.run_id, release_s, (history.wall_ms(call.at_s) - claim.release_ms) / 1000
+            yield (claim.release_ms - history.epoch_ms) / 1000, (history.wall_ms(call.at_s) - claim.release_ms) / 1000
 
 
 def _quantile(delays: Sequence[float], fraction: float) -> float:

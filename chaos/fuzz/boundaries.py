@@ -129,6 +129,8 @@ def _concurrency_groups(draw: Draw) -> Iterator[Step]:
         yield Step(9, "POST", f"/v1/groups/{name}:pause")
         yield Step(10, "PUT", f"/v1/groups/{name}", limits)
         yield Step(18, "POST", f"/v1/groups/{name}:resume")
+    yield Step(START_S, "PUT", "/v1/groups/pool", {"max_concurrent": 4})
+    yield _job("pooled", **_every(1, 8, 12), group="pool", args={"takes_s": 4.5})
     # The group offers all of these runs while no node can take them, so only the check of each claim limits them.
     yield Step(START_S, "PUT", "/v1/groups/stranded", {"max_concurrent": 1})
     yield _job("stranded", **_every(1, 8, 10), group="stranded", run_on={"host": "w3"}, args={"takes_s": 1.5})

@@ -15,7 +15,7 @@ from chaos.history.allowances import OBSERVATION_LAG_S
 from node.interface.responses import VerificationResponse
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import Backfill, Job, Run
+from statemachine.model.records import Backfill, Job, Run, RunState
 
 HOSTILE_TEAM, BYSTANDER_TEAM = "hostile", "bystander"
 """The teams of the hostile-tenant workload, and the names of their clients."""
@@ -118,7 +118,7 @@ class Operation:
     """The HTTP status of a rejection."""
     detail: str = ""
     value: str | None = None
-    """put, rename, get: the job's args, which tell the puts of one name apart."""
+    """put, rename, get: the job's args, which tell the puts of one name apart. resume: its `since`."""
     created: bool = False
     """put, remind: True if the response said that the job is new."""
     original_job_id: str | None = None
@@ -201,6 +201,7 @@ class QuotaSet:
     index: int
     team: str
     max_concurrent: int | None
+    at_s: float = 0.0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -216,6 +217,17 @@ class Fired:
     """Time at which the first replica applied it."""
     version: int = 1
     """Version of the job definition that fired."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class RunChanged:
+    """The state in which an entry left a run that it created or changed."""
+
+    index: int
+    at_s: float
+    run_id: str
+    state: RunState
+    reason: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -428,7 +440,7 @@ class BucketsAssigned:
 Truth = (
     Defined | JobAutoChanged | CalendarSet | QuotaSet | Fired | Claimed | Started | Finished | Withdrawn
     | Detached | Completed | Released | Redriven | Pruned | Archived | FileListed | BackfillStepped | BackfillCancelled
-    | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned | TokenChanged
+    | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned | TokenChanged | RunChanged
 )  # fmt: skip
 """An event in the applied Raft log."""
 
@@ -468,6 +480,8 @@ class TargetCallEnd:
     outcome: str
     refuses_retry: bool = False
     """True if the target failed with status 410 or `Horae-Retry: never`."""
+    is_unavailable: bool = False
+    """True if the target failed with status 503."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -660,6 +674,8 @@ class History:
     """Names of the worker nodes."""
     tags: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """Tags by node name."""
+    task_slots: int = 0
+    """The number of tasks that all task workers together can run at once."""
     caught_up_s: float | None = None
     """Time at which every node had applied all entries from before healing, or None if that never happened."""
     indexes_before_stop: Sequence[int] = field(default=())
@@ -671,6 +687,8 @@ class History:
     preemptive_pauses: bool = False
     """True if a node can be suspended between a check and the next step, as a real process can."""
     metadata: Metadata | None = None
+    commit_s: float = 0.0
+    """The time that a slow commit takes on the test's network and machine, without any fault."""
     clock_errors: Sequence[ClockError] = field(default=())
 
     @property

@@ -101,7 +101,7 @@ def requested_definitions(history: History, *, current: bool = False) -> dict[st
     return definitions
 
 
-def requested_retries(definition: JobRequest) -> int:
+def requested_retries(definition: JobRequest | Job) -> int:
     """Return `max_retries`, or its documented default."""
     if definition.max_retries is not None:
         return definition.max_retries

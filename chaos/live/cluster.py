@@ -67,7 +67,7 @@ NODE_FLAGS = (
     *("--raft-log-mib", str(RAFT_LOG_MIB), "--archive-after-s", "30", "--archive-wait-s", "2"),
 )
 WORKER_FLAGS = ("--insecure", "--slots", str(WORKER_SLOTS), "--shutdown-timeout", "5")
-TASK_WORKER_ARGUMENTS = ("worker", f"{application.__name__}:load", "--concurrency", "2", "--grace", "1")
+TASK_WORKER_ARGUMENTS = ("worker", f"{application.__name__}:load", "--concurrency", str(WORKER_SLOTS), "--grace", "1")
 
 
 class LiveCluster:

@@ -31,7 +31,7 @@ from chaos.history.notifications import parse_notifications
 from chaos.live import sink
 from chaos.live.attacks import hostile_workload
 from chaos.live.client import HttpScheduler, LiveClient
-from chaos.live.cluster import READY_S, LiveCluster
+from chaos.live.cluster import READY_S, WORKER_SLOTS, LiveCluster
 from chaos.live.http import ErrorResponse, NodeHttp
 from chaos.live.nemeses.injector import Nemeses
 from chaos.live.plan import LivePlan, draw_schedule, draw_single_faults
@@ -58,6 +58,8 @@ of a job that forbids overlap.
 """
 CLIENT_STOP_S = 40.0
 """Time allowed for a client's last request, including retries."""
+SLOW_COMMIT_S = 1.0
+"""All processes share one machine, which may be busy."""
 POLL_EVERY_S = 0.2
 HISTORY_NAME = "history.jsonl"
 
@@ -308,6 +310,8 @@ class LiveRun:
             samples=cluster.samples,
             workers=tuple(cluster.workers),
             tags={name: PINNED_TAGS if name == cluster.pinned_node else {} for name in cluster.processes},
+            task_slots=WORKER_SLOTS * len(cluster.task_workers),
+            commit_s=SLOW_COMMIT_S,
             caught_up_s=self._caught_up_s,
             indexes_before_stop=self._indexes_before_stop,
             verification=self._verification,

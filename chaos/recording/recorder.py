@@ -31,6 +31,7 @@ from chaos.history.events import (
     QuotaSet,
     Redriven,
     Released,
+    RunChanged,
     SessionEnded,
     SessionOpened,
     Started,
@@ -230,7 +231,7 @@ def _of_command(
             _fired(index, at_s, item) for item, code in zip(command.items, reply.codes, strict=False) if code == "ok"
         ]
     if isinstance(command, c.PutTeam) and reply.code == "ok":
-        return [QuotaSet(index=index, team=command.team.team, max_concurrent=command.team.max_concurrent)]
+        return [QuotaSet(index=index, at_s=at_s, team=command.team.team, max_concurrent=command.team.max_concurrent)]
     if isinstance(command, c.PutJob) and reply.code == "ok":
         return [_defined(index, command.job)]
     if isinstance(command, c.CreateJobs) and isinstance(reply, c.CreateJobsReply):
@@ -380,6 +381,11 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
                     release_ms=claim.release_ms,
                     job_version=claim.job_version,
                 )
+            ]
+        case ev.RunsChanged(changes=changes):
+            return [
+                RunChanged(index=index, at_s=at_s, run_id=one.run_id, state=one.state, reason=one.reason)
+                for one in changes
             ]
         case ev.SessionEnded(node=node, incarnation=incarnation):
             return [SessionEnded(index=index, at_s=at_s, node=node, incarnation=incarnation)]

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from xml.etree.ElementTree import Element
 
-from chaos.checkers.timing import DELAY_P99_MAX_S, start_delays
+from chaos.checkers.progress import IDLE_S
+from chaos.checkers.timing import start_delays
 from chaos.history.events import PROCESS_NAMES, History, Sample
 from chaos.report.elements import element
 from chaos.report.scale import Scale, clock, duration, size, time_ticks
@@ -35,7 +36,7 @@ def delay_histogram(history: History) -> Element:
             y=y.at(count),
             width=round(x.at(number + 1) - x.at(number) - 2, 1),
             height=round(y.at(0) - y.at(count), 1),
-            class_="bar late" if number >= len(BOUNDS_S) or BOUNDS_S[number] > DELAY_P99_MAX_S else "bar",
+            class_="bar late" if number >= len(BOUNDS_S) or BOUNDS_S[number] > IDLE_S else "bar",
         )
         for number, count in enumerate(counts)
     ]

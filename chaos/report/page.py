@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from xml.etree.ElementTree import Element
 
 from chaos.checkers.convergence import leader_changes
-from chaos.checkers.timing import DELAY_P99_MAX_S, StartDelay, start_delay_by_phase
+from chaos.checkers.progress import IDLE_S
+from chaos.checkers.timing import StartDelay, start_delay_by_phase
 from chaos.checkers.verdict import CheckVerdict, GuaranteeVerdict, Status, check_history, has_passed, summary_line
 from chaos.history.events import History, Metadata
 from chaos.report.charts import delay_histogram, resource_charts
@@ -132,7 +133,7 @@ def _check_lines(check: CheckVerdict) -> Iterator[Element]:
 def _timeline(history: History) -> Iterator[Element]:
     nodes = nodes_of(history)
     named = [("fault", "fault"), ("down", "down"), ("paused", "paused"), ("healed", "faults healed")]
-    named += [("point", "run start"), ("late", f"start delayed over {duration(DELAY_P99_MAX_S)}")]
+    named += [("point", "run start"), ("late", f"start delayed over {duration(IDLE_S)}")]
     keys = [(node_class(nodes, node), f"{node} is leader") for node in nodes] + named
     yield element("div", *(element("span", element("i", class_=kind), text) for kind, text in keys), class_="legend")
     yield element("div", Timeline(history).svg(), class_="scroll", tabindex="0")

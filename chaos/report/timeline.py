@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from xml.etree.ElementTree import Element
 
-from chaos.checkers.timing import DELAY_P99_MAX_S, start_delays
+from chaos.checkers.progress import IDLE_S
+from chaos.checkers.timing import start_delays
 from chaos.history.events import PROCESS_NAMES, Fault, History, Outage
 from chaos.report.elements import element
 from chaos.report.scale import LogScale, Scale, clock, duration, time_ticks
@@ -88,12 +89,12 @@ class Timeline:
             self._rule(y.at(tick_s), "grid")
             self._drawn.append(element("text", duration(tick_s), x=LEFT - 8, y=y.at(tick_s) + 4, class_="end"))
         self._drawn.append(element("text", "start delay", x=4, y=top - 12, class_="strong"))
-        self._rule(y.at(DELAY_P99_MAX_S), "limit")
+        self._rule(y.at(IDLE_S), "limit")
         for late in (False, True):
             coordinates = [
                 (self._x.at(release_s), y.at(delay_s))
                 for release_s, delay_s in start_delays(self._history)
-                if (delay_s > DELAY_P99_MAX_S) == late
+                if (delay_s > IDLE_S) == late
             ]
             self._drawn.append(points(coordinates, "points late" if late else "points"))
         self._y = top + DELAY_HEIGHT + GAP

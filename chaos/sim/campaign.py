@@ -9,8 +9,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from chaos.checkers.timing import RECOVERED_S, StartDelay, start_delay
+from chaos.checkers.timing import StartDelay, start_delay
 from chaos.checkers.verdict import find_violations
+from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import History, Metadata, Violation
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.faults import KINDS
@@ -49,6 +50,8 @@ class Campaign:
     """Use the workload of chaos/workload/names.py."""
     groups: bool = False
     """See `Plan.groups`."""
+    backlogs: bool = False
+    """See `Plan.backlogs`."""
 
     @property
     def numbers(self) -> tuple[int, ...]:
@@ -66,7 +69,9 @@ class Campaign:
         chosen = "" if self.faults == FAULT_KINDS else f" --faults {','.join(self.faults)}"
         only = "" if self.only is None else f" --only {','.join(map(str, self.numbers)) or 'none'}"
         flags = "".join(
-            f" --{flag}" for flag in ("brief", "hostile", "leases", "names", "groups") if getattr(self, flag)
+            f" --{flag}"
+            for flag in ("brief", "hostile", "leases", "names", "groups", "backlogs")
+            if getattr(self, flag)
         )
         return f"{flags}{chosen}{only}"
 
@@ -102,6 +107,7 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
     plan = plan.hostile() if campaign.hostile else plan
     plan = plan.leases() if campaign.leases else plan
     plan = plan.groups() if campaign.groups else plan
+    plan = plan.backlogs() if campaign.backlogs else plan
     plan = replace(plan, workload="names", calm_s=CALM_S) if campaign.names else plan
     root = Path(tempfile.mkdtemp(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None))
     cluster = SimulatedCluster(seed, plan.brief() if campaign.brief else plan, root)

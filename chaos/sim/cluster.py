@@ -13,7 +13,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from chaos.checkers.single_faults import is_clear
-from chaos.checkers.timing import RECOVERED_S
+from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
 from chaos.recording.archived import with_archived_args
 from chaos.recording.clocks import ClockLog
@@ -24,10 +24,11 @@ from chaos.sim.environment.world import World
 from chaos.sim.faults import LEARNER, FaultInjector
 from chaos.sim.hosts.host import Host
 from chaos.sim.hosts.node import SimulatedNode
-from chaos.sim.hosts.task_worker import SimulatedTaskWorker
+from chaos.sim.hosts.task_worker import CAPACITY, SimulatedTaskWorker
 from chaos.sim.hosts.worker import SimulatedWorker
 from chaos.sim.plan import HEAL_S, Plan
 from chaos.sim.single_faults import inject_single
+from chaos.workload.backlogs import BacklogWorkload
 from chaos.workload.completions import finish_attempt
 from chaos.workload.groups import GROUPS, GroupOperator
 from chaos.workload.hostile import HostileWorkload
@@ -58,6 +59,8 @@ LEARNER_JOIN_S = (0.5, 8.0)
 SETTLED_POLL_S = 0.1
 BUSY_LOOP_CALLBACKS = 20_000
 """Number of callbacks within LEADER_POLL_S above which a process is in a busy loop. About 100 is normal."""
+COMMIT_DELAYS = 10
+"""Mean network delays in a slow commit. It has four hops, and each message waits for those before it."""
 ZONES = ("a", "b")
 GPU_TAGS = {"gpu": "yes"}
 """The tags of the learner and the workers. The first member has them too, unless a learner is sure to stay."""
@@ -88,7 +91,7 @@ class SimulatedCluster:
             for number in range(1, plan.workers + 1)
         }
         """The stateless workers. Unlike `nodes`, they have no state and no API."""
-        self.clients: list[Client | HostileWorkload | NameClient | GroupOperator] = []
+        self.clients: list[Client | HostileWorkload | NameClient | GroupOperator | BacklogWorkload] = []
         self.targets: list[Requests] = []
         """Targets that accepted an attempt for asynchronous completion."""
         self.observer = Observer(tuple(self.nodes), self.call_node, self.loop.time)
@@ -125,6 +128,7 @@ class SimulatedCluster:
             "leases": self._lease_workload,
             "names": self._name_workload,
             "groups": self._group_workload,
+            "backlogs": self._backlog_workload,
             "steady": self._steady_workload,
         }
         for work in (*workloads[self.plan.workload](), self.observer.run()):
@@ -197,9 +201,17 @@ class SimulatedCluster:
     def _task_workload(self) -> list[Coroutine[None, None, None]]:
         user, holder = (self._client(len(self.clients) + number) for number in range(2))
         self.clients += [user, holder]
+        return [use_tasks(user, self.world.rng("tasks")), hold_lock(holder), *self._task_workers()]
+
+    def _task_workers(self) -> list[Coroutine[None, None, None]]:
         workers = [SimulatedTaskWorker(name, self.world, self.call_node) for name in TASK_WORKERS]
         self.faults.task_workers += workers
-        return [use_tasks(user, self.world.rng("tasks")), hold_lock(holder), *(worker.run() for worker in workers)]
+        return [worker.run() for worker in workers]
+
+    def _backlog_workload(self) -> list[Coroutine[None, None, None]]:
+        requests = Requests("c0", tuple(self.nodes), self.call_node, self.loop.time, self.world.rng("backlogs"))
+        self.clients.append(workload := BacklogWorkload(requests, self.plan.epoch_ms))
+        return [workload.work(), *self._task_workers()]
 
     def _lease_workload(self) -> list[Coroutine[None, None, None]]:
         clients = [self._client(number) for number in range(LONG_JOBS + EDITOR_CLIENTS)]
@@ -396,6 +408,8 @@ class SimulatedCluster:
             votes=self.world.network.votes,
             workers=(*self.learners, *self.workers),
             tags={node.name: node.tags for node in self._hosts()},
+            task_slots=CAPACITY * len(self.faults.task_workers),
+            commit_s=COMMIT_DELAYS * self.plan.delay_s + self.plan.delay_tail_s,
             caught_up_s=self._caught_up_s,
             verification=self._verify(),
         )

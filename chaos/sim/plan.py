@@ -6,7 +6,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
-from chaos.checkers.timing import RECOVERED_S
+from chaos.history.conditions import RECOVERED_S
 
 HEAL_S = 45.0
 """Maximum time from healing to the end. It exceeds the time that all attempts of a run can take."""
@@ -30,7 +30,7 @@ PRUNING_JOBS = 3
 ARCHIVING_RATE = 0.15
 """Fraction of seeds whose faults start only when the first runs are old enough for the archive."""
 FAULTS_FROM_S, ARCHIVING_FAULTS_FROM_S = 3.0, 33.0
-GROUP_FAULTS_FROM_S = 15.0
+GROUP_FAULTS_FROM_S, BACKLOG_FAULTS_FROM_S = 15.0, 25.0
 EPOCHS_MS = (
     1_774_745_970_000,  # 2026-03-29 00:59:30 UTC, before the clocks of Europe go forward
     1_792_889_970_000,  # 2026-10-25 00:59:30 UTC, before they go back
@@ -91,7 +91,7 @@ class Plan:
     """Number of stateless workers."""
     worker_slots: tuple[int, ...] = (1, 2, 8)
     """The slots that a worker may have. They are few, because members get only the runs that no worker has room for."""
-    workload: Literal["ordinary", "hostile", "leases", "names", "groups", "steady"] = "ordinary"
+    workload: Literal["ordinary", "hostile", "leases", "names", "groups", "backlogs", "steady"] = "ordinary"
     single: SingleFault | None = None
     """The only fault, in place of the random ones."""
     only: frozenset[int] | None = None
@@ -171,6 +171,11 @@ class Plan:
         """Return the concurrency group variant. It starts without faults, so that any delay is a group's."""
         plan = replace(self.hostile(), workload="groups", slots=256, calm_s=CALM_S)
         return replace(plan, faults_from_s=GROUP_FAULTS_FROM_S, fault_every_s=2.0)
+
+    def backlogs(self) -> Plan:
+        """Return the backlog variant. Its faults are brief and start when the queues are long."""
+        plan = replace(self.hostile(), workload="backlogs", calm_s=CALM_S)
+        return replace(plan, faults_from_s=BACKLOG_FAULTS_FROM_S, fault_every_s=0.5)
 
     def with_single(self, fault: SingleFault) -> Plan:
         """Return the variant with one fault, in a cluster that has no other problem."""

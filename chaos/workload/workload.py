@@ -158,7 +158,7 @@ class Client:
         if self._jobs:
             job_id, key, since = self._dice.choice(self._jobs), self._requests.key(), self._dice.choice(SINCE)
             call = lambda scheduler: scheduler.jobs.resume(job_id, since=since, idempotency_key=key)  # noqa: E731
-            await self._requests.repeat("resume", call, subject=job_id)
+            await self._requests.repeat("resume", call, subject=job_id, value=since)
 
     async def update(self) -> None:
         """Update one of the client's jobs without moving its ticks."""

@@ -26,6 +26,8 @@ WORKER_LEASES = replace(LEASES, seeds=4, faults=("worker",))
 WORKERS = replace(ORDINARY, seeds=8, faults=("worker",))
 NAMES = replace(ORDINARY, seeds=6, names=True)
 GROUPS = replace(ORDINARY, seeds=8, groups=True)
+BACKLOGS = replace(ORDINARY, seeds=6, backlogs=True)
+TARGET_OUTAGES = replace(BACKLOGS, seeds=4, faults=("destination-down", "no-egress"))
 KILL_CHAINS = replace(ORDINARY, seeds=8, faults=("kill-chain",))
 
 
@@ -96,6 +98,86 @@ MUTANTS: dict[str, Mutant] = {
     # Start delay
     "claim-events-ignored": Mutant(  # The claims then start at the next reconciliation.
         "node.runner.timers:ReleaseTimers._handle", "event.index > self._reconciled_index", "False"
+    ),
+    # Progress, order and place
+    "group-at-quarter-rate": Mutant("statemachine.model.groups:Group.interval_us", "1_000_000", "4_000_000", BACKLOGS),
+    "group-at-quarter-concurrency": Mutant(
+        "node.service.groups:_spec",
+        "limits.max_concurrent",
+        "limits.max_concurrent and max(limits.max_concurrent // 4, 1)",
+        BACKLOGS,
+    ),
+    "edit-discards-backlog": Mutant(
+        "statemachine.runs.supersede:supersede",
+        "if job is None or",
+        "if job is None or run.due_ms < job.updated_ms or",
+        BACKLOGS,
+    ),
+    "one-off-dies-in-target-outage": Mutant(
+        "statemachine.dispatch.destinations:finish_unavailable",
+        "or is_ending or",
+        "or is_ending or job.run_at_ms or",
+        TARGET_OUTAGES,
+    ),
+    "group-ignores-priority": Mutant(
+        "statemachine.dispatch.groups:_due_heads", "max(head.class_ - (", "max(-(", BACKLOGS
+    ),
+    "dispatch-ignores-priority": Mutant(
+        "statemachine.dispatch.dispatcher:_Dispatcher._head", "(stage, class_,", "(stage, 0,", BACKLOGS
+    ),
+    "new-ticks-overtake-catch-up": Mutant(
+        "statemachine.runs.overlap:apply_overlap_policy",
+        "if is_next and _may_start(run, limit, blockers):",
+        "if (limit is None and not run.catch_up) or (is_next and _may_start(run, limit, blockers)):",
+        BACKLOGS,
+    ),
+    "edit-keeps-old-run-on": Mutant(
+        "statemachine.runs.supersede:_with_definition",
+        "replace(run, **waiting_fields(ctx, run))",
+        "run if before.run_on != job.run_on else replace(run, **waiting_fields(ctx, run))",
+        BACKLOGS,
+    ),
+    "destination-never-probed": Mutant(
+        "statemachine.dispatch.destinations:release_runs",
+        "count += DESTINATION_PROBES << 2 * known.clean_rounds",
+        "count = 0",
+        TARGET_OUTAGES,
+    ),
+    "parked-runs-never-woken": Mutant(
+        "statemachine.runs.lifecycle:deactivate", "ctx.freed.add(overlap_scope(run))", "pass", BACKLOGS
+    ),
+    "task-polls-never-woken": Mutant(
+        "node.service.tasks.waiting:WaitingPolls._watch",
+        "async with asyncio.timeout(sleep_s):\n                    await state.changed.wait()",
+        "await asyncio.Event().wait()",
+        BACKLOGS,
+    ),
+    # Progress and causes, written after the checkers
+    "quota-one-too-low": Mutant(
+        "statemachine.dispatch.dispatcher:_Team.is_full",
+        "held >= self.quota or",
+        "held >= max(self.quota - 1, 1) or",
+        BACKLOGS,
+    ),
+    "group-rate-a-quarter-too-low": Mutant(
+        "statemachine.model.groups:Group.interval_us", "1_000_000", "1_333_000", BACKLOGS
+    ),
+    "job-limit-one-too-low": Mutant("statemachine.runs.overlap:_may_start", "< limit", "< max(limit - 1, 1)", BACKLOGS),
+    "edit-keeps-old-priority": Mutant(
+        "statemachine.runs.supersede:_with_definition", "priority=job.priority, ", "", BACKLOGS
+    ),
+    "queue-all-holds-three": Mutant("statemachine.runs.overlap:is_backlog_full", "PARKED_MAX - 1", "2", BACKLOGS),
+    "failure-keeps-lock": Mutant(
+        "statemachine.runs.attempts:finish",
+        "if not is_confirmed and",
+        "if command.outcome is not AttemptOutcome.SUCCEEDED and",
+        BACKLOGS,
+    ),
+    "newest-parked-run-goes-first": Mutant(
+        "statemachine.runs.overlap:_promote",
+        "next(parked_ids(ctx, scope), None)",
+        "max(parked_ids(ctx, scope), default=None)",
+        BACKLOGS,
     ),
     # Fencing and leases
     "fencing-check-removed": Mutant("statemachine.runs.attempts:held_run", "run.token != command.token or ", ""),

@@ -17,7 +17,8 @@ from tests.support.chaos.edges import Edge
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = ("chaos/checkers/*.py", "chaos/history/*.py", "chaos/fuzz/checks/*.py", "chaos/fuzz/model.py")
 TOLERATE_NOTHING = {
-    *("DAY_MS", "MINUTE_MS", "NAME_TAKEN", "NOT_FOUND", "_LEASED", "KEEP_DAYS_DEFAULT"),  # units, codes and defaults
+    *("DAY_MS", "MINUTE_MS", "STEPS_PER_S"),  # units
+    *("NAME_TAKEN", "NOT_FOUND", "_LEASED", "KEEP_DAYS_DEFAULT"),  # codes and defaults
     *("CONFIGURATIONS_MAX", "CHANGE_MINUTES_MAX", "TICK_GAP_MAX_MS"),  # bounds of a search
     *("REFUSED", "LOST", "KEYS", "POLLS_MAX", "PREVIEW_TICKS", "WARM_UP_S"),  # parameters of a workload
 }
@@ -47,6 +48,10 @@ EDGES: list[Edge] = [
     if "\nEDGES" in path.read_text()
     for edge in module_of(path).EDGES
 ]
+
+
+def test_every_tolerance_is_an_allowance() -> None:
+    assert {name for name, value in CONSTANTS if not isinstance(value, Allowance)} - TOLERATE_NOTHING == set()
 
 
 def test_every_allowance_cites_a_promise() -> None:

@@ -11,10 +11,11 @@ from dataclasses import dataclass
 from itertools import pairwise, permutations
 from math import inf
 
-from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Revision
-from chaos.fuzz.scenario import Json, second
+from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Revision, Span
+from chaos.fuzz.scenario import EPOCH_MS, Json, second
 from chaos.fuzz.target import Call
-from chaos.history.allowances import MEASUREMENT, Allowance
+from chaos.history.allowances import JITTER_S, MEASUREMENT, Allowance
+from chaos.history.periods import ALWAYS, NEVER, Periods, at_least, during, union
 from node.base.clock import unix_ms
 
 ROUNDING_MS = Allowance(5, MEASUREMENT, "by up to 5 ms")
@@ -89,6 +90,55 @@ def _check_start(model: Model, run: _Run) -> Iterator[Finding]:
     limit_ms = min(inf if may_wait else PROMPT_MS, 1000 * (revision["start_deadline_s"] or inf) + PROMPT_MS)
     if run.start_ms > release_ms + limit_ms:
         yield Finding("late-start", f"started at {second(run.start_ms)}")
+    elif may_wait and (idle_s := _idle(model, run, release_ms).seconds) > 2 * PROMPT_MS / 1000:
+        yield Finding("late-start", f"started at {second(run.start_ms)}, after {idle_s} s in which its limits had room")
+
+
+def _idle(model: Model, run: _Run, release_ms: int) -> Periods:
+    """Return when a tick waited although its job, team and group had room, judging by the calls of other runs."""
+    job, revision = run.job, run.under("group", "run_on")
+    team = [other for other in model.jobs.values() if other.team == job.team]
+    if revision is None or not revision.nodes or job.ever("max_runs") or model.has_fault(0, run.start_ms):
+        return NEVER
+    if any(model.may_fail_unsent(other) or model.refusals(other) or other.quarantines for other in team):
+        return NEVER  # The runs of a destination wait behind each other.
+    idle = _during(release_ms, run.start_ms)
+    for other in job.runs.values() if job.has_overlap_limit else ():
+        if (
+            other is not run.record
+            and other["finished_at"]
+            and unix_ms(other["finished_at"]) <= run.start_ms + PROMPT_MS
+        ):
+            idle -= _during(0, unix_ms(other["finished_at"]))
+    for settings in model.values(f"/v1/teams/{job.team}", release_ms - PROMPT_MS, run.start_ms):
+        if quota := settings.get("max_concurrent"):  # Claims ahead of time may use half.
+            idle -= at_least(quota - quota // 2, _attempts(model, team))
+    attempts = list(_attempts(model, [other for other in team if revision["group"] in other.ever("group")]))
+    changes = model.groups().get((job.team, revision["group"]), [])
+    for (since, settings), (until, _) in pairwise([*changes, (Span(inf, inf), {})]):
+        closed = ALWAYS if settings.get("paused") else NEVER
+        if limit := settings.get("max_concurrent"):
+            closed |= at_least(limit, attempts)
+        if rate := settings.get("max_per_s"):
+            closed |= union(during(one.first_s, one.first_s + 1 / rate) for one in attempts)
+        idle -= closed & _during(since.first_ms, until.last_ms)
+    return idle
+
+
+def _attempts(model: Model, jobs: list[JobModel]) -> Iterator[Periods]:
+    """Yield the period of each call of these jobs. One without a result may keep its place until its run ends."""
+    records = {job.job_id: job.runs for job in jobs}
+    for call in model.calls:
+        if (runs := records.get(call.assignment.job_id)) is not None:
+            until_ms = call.at_ms + call.duration_ms
+            if call.outcome not in ("succeeded", "failed"):
+                finished_at = runs.get(call.assignment.run_id, {}).get("finished_at")
+                until_ms = unix_ms(finished_at) if finished_at else inf
+            yield _during(call.at_ms, until_ms + 1000 * JITTER_S)
+
+
+def _during(first_ms: float, last_ms: float) -> Periods:
+    return during((first_ms - EPOCH_MS) / 1000, (last_ms - EPOCH_MS) / 1000)
 
 
 def _check_retries(model: Model, run: _Run) -> Iterator[Finding]:

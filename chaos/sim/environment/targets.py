@@ -8,6 +8,7 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from http import HTTPStatus
 
 from chaos.history.events import Notification, TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notifications
@@ -63,7 +64,7 @@ class RecordingTarget:
             )
         )
 
-    def ended(self, node: str, assignment: Assignment, result: str, *, refuses_retry: bool = False) -> None:
+    def ended(self, node: str, assignment: Assignment, result: str, response: Outcome | None = None) -> None:
         self.ends.append(
             TargetCallEnd(
                 at_s=self._now(),
@@ -71,7 +72,8 @@ class RecordingTarget:
                 run_id=assignment.run_id,
                 token=assignment.fence_token,
                 outcome=result,
-                refuses_retry=refuses_retry,
+                refuses_retry=response in (GONE, NEVER),
+                is_unavailable=response is not None and response.status == HTTPStatus.SERVICE_UNAVAILABLE,
             )
         )
 
@@ -147,12 +149,11 @@ class ScriptedHttp:
             kind = OutcomeKind.FAILED if delay_s < assignment.timeout_s else OutcomeKind.TIMED_OUT
             return Outcome(kind=kind, detail="cannot connect to the target", is_unsent=True)
         self._recorder.called(self._node, assignment)
-        result, refuses_retry = "killed", False
+        outcome = None
         try:
             outcome = await self._act(assignment, output)
-            result, refuses_retry = outcome.kind.value, outcome in (GONE, NEVER)
         finally:
-            self._recorder.ended(self._node, assignment, result, refuses_retry=refuses_retry)
+            self._recorder.ended(self._node, assignment, "killed" if outcome is None else outcome.kind.value, outcome)
         await self._maybe_crash(BEFORE_REPORT)
         return outcome
 

@@ -13,8 +13,9 @@ from pathlib import Path
 import click
 
 from bench.harness.machine import commit_of_build
-from chaos.checkers.timing import RECOVERED_S, start_delay
+from chaos.checkers.timing import start_delay
 from chaos.checkers.verdict import check_history, summary_line
+from chaos.history.conditions import RECOVERED_S
 from chaos.live import cpu, slow_syncs
 from chaos.live.clock import libfaketime
 from chaos.live.network import CommandFailed, missing_tools

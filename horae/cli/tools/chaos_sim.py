@@ -78,6 +78,7 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
 @click.option("--leases", is_flag=True, help="Test lease expiry, using long-running attempts and frequent job changes.")
 @click.option("--names", is_flag=True, help="Test concurrent writes to jobs that are addressed by name.")
 @click.option("--groups", is_flag=True, help="Test concurrency groups, using overloaded groups whose limits change.")
+@click.option("--backlogs", is_flag=True, help="Test progress, using a queue of runs behind each kind of limit.")
 @click.option(
     "--faults",
     callback=partial(parse_kinds, "fault", FAULT_KINDS),
@@ -132,8 +133,10 @@ def sim(
         raise click.UsageError("--report and --history require a single seed")
     commit = commit_of_build() if keep else ""
     campaign = Campaign(first_seed=seed, seeds=seeds, nodes=int(nodes), commit=commit, keep_history=keep, **options)
-    if campaign.hostile + campaign.leases + campaign.names + campaign.groups > 1:
-        raise click.UsageError("--hostile, --leases, --names and --groups are different workloads; choose one")
+    if campaign.hostile + campaign.leases + campaign.names + campaign.groups + campaign.backlogs > 1:
+        raise click.UsageError(
+            "--hostile, --leases, --names, --groups and --backlogs are different workloads; choose one"
+        )
     if not verbose:
         _silence_nodes(click.get_current_context())
     workers = 1 if verbose else min(jobs or os.cpu_count() or 1, seeds)

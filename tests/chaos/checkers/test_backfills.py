@@ -18,7 +18,6 @@ from chaos.checkers.backfills import (
     overrides_match_requests,
     targets_receive_args,
     targets_receive_due_time,
-    waiting_runs_are_not_skipped,
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import (
@@ -279,20 +278,6 @@ INVALID: list[InvalidCase] = [
         ),
         "has args",
     ),
-    (
-        "run with allow skipped",
-        waiting_runs_are_not_skipped,
-        manual_history(None, manual_run(RunState.SKIPPED, reason=f"overlap: 6-{JOB}"), run(6)),
-        "with allow was skipped",
-    ),
-    (
-        "run with queue_all skipped",
-        waiting_runs_are_not_skipped,
-        manual_history(
-            None, manual_run(RunState.SKIPPED, overlap_policy="queue_all", reason=f"overlap: 6-{JOB}"), run(6)
-        ),
-        "with queue_all was skipped",
-    ),
 ]
 VALID: list[ValidCase] = [
     ("all ticks", backfills_cover_their_range, backfilled(backfill=backfill_record())),
@@ -403,20 +388,6 @@ VALID: list[ValidCase] = [
         overrides_match_requests,
         manual_history(None, BACKFILL_RUN, operation=run_now_op(kind="backfill", subject="F1", overlap_policy=None)),
     ),
-    (
-        "run with skip is skipped",
-        waiting_runs_are_not_skipped,
-        manual_history(None, manual_run(RunState.SKIPPED, overlap_policy="skip", reason=f"overlap: 6-{JOB}"), run(6)),
-    ),
-    (
-        "replaced run",
-        waiting_runs_are_not_skipped,
-        manual_history(
-            None,
-            manual_run(RunState.SKIPPED, overlap_policy="queue_all", reason=f"overlap: 6-{JOB}"),
-            run(6, overlap_policy="replace"),
-        ),
-    ),
 ]
 
 
@@ -436,21 +407,6 @@ def test_only_retention_excuses_a_missing_cancelled_backfill(deleted: bool, end_
     history = pruned_backfill() if deleted else backfilled()
     history = replace(history, operations=[*history.operations, replace(CANCEL, backfill_range=None)], end_s=end_s)
     assert [violation.guarantee for violation in cancelled_backfills_stop(history)] == ["effective-changes"] * lost
-
-
-@pytest.mark.parametrize(("policy", "is_caught"), [("replace", False), ("skip", True)])
-def test_redriven_run_is_checked_with_its_requested_policy(policy: str, is_caught: bool) -> None:
-    """Seed 500."""
-    skipped = run(6, RunState.SKIPPED, overlap_policy="queue_all", reason=f"overlap: {MANUAL_RUN_ID}")
-    again = Redriven(index=40, at_s=40.0, run_id=MANUAL_RUN_ID)
-    history = manual_history(
-        None,
-        manual_run(overlap_policy="queue_all"),
-        skipped,
-        operation=run_now_op(overlap_policy=policy),
-        truth=[again],
-    )
-    assert any(waiting_runs_are_not_skipped(history)) == is_caught
 
 
 STUCK = backfilled((10, 12), backfill=backfill_record(state="running", made=2))

@@ -11,7 +11,6 @@ from chaos.checkers.convergence import comparable_samples, no_resource_leaks
 from chaos.checkers.dispatch import (
     dead_nodes_hold_no_claims,
     revoked_tokens_get_nothing,
-    runs_match_node_tags,
     workers_only_execute,
 )
 from chaos.checkers.leases import ended_sessions_kill_attempts, ended_sessions_start_nothing
@@ -37,10 +36,6 @@ from tests.support.chaos.histories import (
 TAGS = {"n1": {"zone": "a"}, "n2": {"zone": "b"}, "w1": {"zone": "a", "gpu": "yes"}}
 TAGGED = run(2, run_on={"zone": "a"})
 LEASE = Lease(until_ms=EPOCH_MS + 99_000, ends_ms=EPOCH_MS + 99_000, heartbeat_ms=5000, backoff_ms=1000)
-
-
-def tagged(*truth: Any, calls: Any = ()) -> History:
-    return replace(GOOD, truth=list(truth), calls=list(calls), states=[state([TAGGED])], tags=TAGS)
 
 
 def with_worker(*truth: Any, votes: Any = ()) -> History:
@@ -103,9 +98,6 @@ def running_at_the_end(ended_s: float | None, *outages: Outage) -> History:
 
 
 INVALID: list[InvalidCase] = [
-    ("dispatched to another zone", runs_match_node_tags, tagged(claimed(2, node="n2")), "dispatched to n2"),
-    ("executed in another zone", runs_match_node_tags, tagged(calls=[target_call(2, node="n2")]), "executed by n2"),
-    ("node without tags", runs_match_node_tags, tagged(claimed(2, node="n9")), "['zone']"),
     ("worker owns buckets", workers_only_execute, with_worker(assigned("w1")), "341 buckets"),
     ("claim after revocation", revoked_tokens_get_nothing, with_worker(OPENED, REVOKED, LATER_CLAIM), "got run"),
     ("session after revocation", revoked_tokens_get_nothing, with_worker(REVOKED, replace(OPENED, index=3)), "opened"),
@@ -150,8 +142,6 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
-    ("matching zone", runs_match_node_tags, tagged(claimed(2, node="n1"), claimed(2, 2, node="w1"))),
-    ("run without tags", runs_match_node_tags, tagged(claimed(4, node="n2"))),
     ("members own buckets and vote", workers_only_execute, with_worker(assigned("n1"), votes=[vote("n2")])),
     (
         "worker returns with a new token",

@@ -10,13 +10,11 @@ import pytest
 
 from chaos.checkers.dispatch import (
     calls_do_not_overlap,
-    catch_up_drops_no_ticks,
     catch_up_runs_in_order,
     exclusive_runs_do_not_overlap,
     jobs_stay_within_max_concurrent,
     quota_usage_matches_claims,
     sessions_stay_within_capacity,
-    skips_have_reasons,
     teams_stay_within_quota,
 )
 from chaos.checkers.verdict import Checker
@@ -44,10 +42,8 @@ from tests.support.chaos.histories import (
     finished,
     job,
     run,
-    skip,
     state,
     target_call_end,
-    with_runs,
     with_truth,
 )
 
@@ -106,12 +102,7 @@ def exclusive(*truth: Any) -> History:
     return replace(GOOD, truth=truth, states=[state([], jobs={JOB: job(overlap_policy="skip")})])
 
 
-def skipped(reason: str | None) -> History:
-    return with_runs(run(2), run(4, RunState.SKIPPED, reason=reason))
-
-
 INVALID: list[InvalidCase] = [
-    ("catch-up ticks dropped", catch_up_drops_no_ticks, caught_up(runs=[skip(count=41)]), "(misfire)"),
     ("two catch-up runs at once", catch_up_runs_in_order, caught_up(2, 4, 2.5, 4.5), "during catch-up run"),
     ("catch-up runs out of order", catch_up_runs_in_order, caught_up(4, 4.5, 2, 2.5), "earlier catch-up run 2-job1"),
     ("newer tick first", catch_up_runs_in_order, caught_up(2, 2.5, 6, 6.5, 4, 4.5), "earlier catch-up run 4-job1"),
@@ -205,11 +196,6 @@ INVALID: list[InvalidCase] = [
         exclusive(claimed(4), claimed(2), TAKEN_BACK),
         "while 4-job1",
     ),
-    ("skip without a reason", skips_have_reasons, skipped(None), "reason None"),
-    ("skip with an unknown reason", skips_have_reasons, skipped("a whim"), "'a whim'"),
-    ("overlap names no run", skips_have_reasons, skipped("overlap"), "but ''"),
-    ("overlap names an unknown run", skips_have_reasons, skipped("overlap: 9-job1"), "'9-job1'"),
-    ("overlap names itself", skips_have_reasons, skipped(f"overlap: 4-{JOB}"), "'4-job1'"),
     (
         "session above its capacity",
         sessions_stay_within_capacity,
@@ -234,13 +220,6 @@ VALID: list[ValidCase] = [
         catch_up_runs_in_order,
         caught_up(4, 4.5, 2, 2.5, more=[Redriven(index=1, at_s=1.0, run_id=MISSED[0].run_id)]),
     ),
-    ("no ticks dropped", catch_up_drops_no_ticks, caught_up()),
-    (
-        "ticks outside the misfire window",
-        catch_up_drops_no_ticks,
-        caught_up(runs=[skip(count=41)], misfire_window_s=9.0),
-    ),
-    ("other misfire policy", catch_up_drops_no_ticks, caught_up(runs=[skip(count=41)], misfire_policy="skip")),
     (
         "run after an asynchronous completion",
         exclusive_runs_do_not_overlap,
@@ -282,8 +261,6 @@ VALID: list[ValidCase] = [
         exclusive_runs_do_not_overlap,
         exclusive(claimed(2), finished(2), claimed(4), finished(2, 1, "fenced"), finished(4)),
     ),
-    ("overlap names the other run", skips_have_reasons, skipped(f"overlap: 2-{JOB}")),
-    ("misfire", skips_have_reasons, skipped("misfire")),
     (
         "capacity reused",
         sessions_stay_within_capacity,

@@ -8,44 +8,34 @@ import pytest
 
 from chaos.checkers.convergence import (
     acknowledged_writes_are_durable,
-    backlog_drains,
     every_call_ends,
     every_request_ends,
     every_session_ends,
     leader_is_elected,
     leader_is_stable,
     no_errors,
-    no_stuck_runs,
     replicas_agree,
     replicas_catch_up,
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, LeaderObserved, Outage, SessionOpened
-from statemachine.model.records import RunState
 from tests.support.chaos.cases import (
-    FIRST_CLAIM,
-    LATE_FAILURE,
-    REDRIVE,
     InvalidCase,
     ValidCase,
     assert_violation,
     params,
-    redriven,
 )
 from tests.support.chaos.histories import (
     DELETED_JOB,
-    EPOCH_MS,
     GOOD,
     JOB,
     RUNS,
     job,
     operation,
-    run,
     state,
     target_call,
     target_call_end,
     with_calls,
-    with_runs,
     with_truth,
 )
 
@@ -62,15 +52,9 @@ def down(from_s: float, until_s: float) -> Outage:
 
 OPEN = with_calls(target_call(80, at_s=80.0))
 TWO_SESSIONS = [SessionOpened(index=70, at_s=70.0, node="n1", incarnation=number) for number in (2, 3)]
-HELD_BACK = replace(
-    GOOD,
-    calls=[target_call(8, at_s=85.0)],
-    states=[state([run(8, release_ms=EPOCH_MS + 84_000)]), state([run(8)], "n2", applied_index=89)],
-)
 
 INVALID: list[InvalidCase] = [
     ("uncaught error", no_errors, replace(GOOD, errors=["n1: KeyError"]), "KeyError"),
-    ("stuck run", no_stuck_runs, with_runs(*RUNS, run(7, RunState.CLAIMED)), "stuck in claimed"),
     ("job lost", acknowledged_writes_are_durable, replace(GOOD, states=[state(RUNS, jobs={})]), "is lost"),
     (
         "delete lost",
@@ -91,7 +75,6 @@ INVALID: list[InvalidCase] = [
     ("leader elected too late", leader_is_elected, replace(GOOD, leader_agreed_s=58.0), "58"),
     ("never caught up", replicas_catch_up, replace(GOOD, caught_up_s=None), "None"),
     ("caught up too late", replicas_catch_up, replace(GOOD, caught_up_s=81.0), "81"),
-    ("backlog starts too late", backlog_drains, replace(GOOD, calls=[target_call(8, at_s=85.0)]), "started at 85"),
     ("unstable leader", leader_is_stable, led((1, "n1"), (60, "n2"), (61, None), (62, "n3")), "2 times"),
     (
         "request never ends",
@@ -114,11 +97,7 @@ VALID: list[ValidCase] = [
         replicas_agree,
         replace(GOOD, states=[state(RUNS), state(RUNS, applied_index=10)], indexes_before_stop=[8, 9]),
     ),
-    ("recently released run", no_stuck_runs, with_runs(run(90, RunState.CLAIMED))),
     ("immediate leader", leader_is_elected, replace(GOOD, leader_agreed_s=50.0)),
-    ("late retry of a timely start", backlog_drains, with_calls(target_call(8, 2, at_s=85.0))),
-    ("released after healing", backlog_drains, with_calls(target_call(70, at_s=85.0))),
-    ("new release time on the latest replica", backlog_drains, HELD_BACK),
     ("leader changes before healing", leader_is_stable, led((1, "n1"), (20, "n2"), (30, None), (40, "n3"), (45, "n1"))),
     (
         "draining leaders",
@@ -151,10 +130,3 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
-
-
-def test_redriven_run_in_a_long_backoff_is_not_stuck() -> None:
-    """Seed 735."""
-    retrying = run(4, RunState.RETRYING, attempts=(LATE_FAILURE,), retry_at_ms=EPOCH_MS + 106_000)
-    assert any(no_stuck_runs(redriven(FIRST_CLAIM, final=retrying)))
-    assert not any(no_stuck_runs(redriven(FIRST_CLAIM, REDRIVE, final=retrying)))

@@ -14,6 +14,8 @@ from chaos.history.events import (
     History,
 )
 from chaos.history.file import read_history, write_history
+from chaos.history.lifetimes import lifetimes_of
+from chaos.history.queries import latest_state
 from chaos.sim.campaign import Campaign, run_seed
 from node.base.clock import SystemClock
 from statemachine.model.records import FINAL_STATES, RunState
@@ -57,6 +59,7 @@ def test_simulated_history_passes_and_exercises_the_guarantees(recorded: History
         "retention",
         "no-leaks",
     }
+    assert {life.run.run_id for life in lifetimes_of(recorded)} == latest_state(recorded).runs.keys()
     assert all(run.state in FINAL_STATES or run.waits_for_resume for run in runs_of(recorded, *RunState))
 
 

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.convergence import no_stuck_runs
 from chaos.checkers.operations import (
     cancelled_runs_stop,
     cancels_are_durable,
@@ -17,15 +16,13 @@ from chaos.checkers.operations import (
     paused_cluster_starts_nothing,
     paused_jobs_start_no_ticks,
     redriven_runs_are_dispatched,
-    redriven_runs_finish,
     redrives_are_durable,
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Completed, History, Operation, Outage, Released, Truth
-from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
+from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
-    LATE_FAILURE,
     REDRIVE,
     SECOND_CLAIM,
     InvalidCase,
@@ -39,12 +36,10 @@ from tests.support.chaos.cases import (
 )
 from tests.support.chaos.histories import (
     DELETED_JOB,
-    EPOCH_MS,
     GOOD,
     JOB,
     claimed,
     finished,
-    job,
     operation,
     run,
     state,
@@ -231,13 +226,6 @@ INVALID: list[InvalidCase] = [
         redriven(FIRST_CLAIM, REDRIVE, SECOND_CLAIM, replace(REDRIVE, index=50)),
         "redriven 2 times",
     ),
-    ("stuck after a redrive", redriven_runs_finish, redriven(FIRST_CLAIM, REDRIVE, final=QUEUED), "stuck in queued"),
-    (
-        "retry scheduled a year ahead",
-        redriven_runs_finish,
-        redriven(FIRST_CLAIM, REDRIVE, final=run(4, RunState.RETRYING, retry_at_ms=EPOCH_MS + 365 * 24 * 3_600_000)),
-        "stuck in retrying",
-    ),
     (
         "started after deletion",
         deleted_jobs_start_nothing,
@@ -321,16 +309,6 @@ VALID: list[ValidCase] = [
         no_unrequested_redrives,
         redriven(REDRIVE, operations=[redrive_op("redrive_dead", result="info")]),
     ),
-    ("redriven run finished", redriven_runs_finish, redriven(FIRST_CLAIM, REDRIVE, SECOND_CLAIM)),
-    (
-        "redriven run backs off",
-        redriven_runs_finish,
-        redriven(
-            FIRST_CLAIM,
-            REDRIVE,
-            final=run(4, RunState.RETRYING, attempts=(LATE_FAILURE,), retry_at_ms=EPOCH_MS + 94_000),
-        ),
-    ),
     ("retry of a deleted job", deleted_jobs_start_nothing, with_calls(target_call(8, 2, job_id=DELETED_JOB))),
 ]
 
@@ -352,20 +330,3 @@ def test_first_delivery_counts_whatever_its_attempt_number(kind: str, checker: C
     change = replace(operation(kind, JOB), ended_s=9.5, effective=True)
     assert any(checker(replace(dead_run_history("unstarted called"), operations=[change])))
     assert not any(checker(replace(dead_run_history("failed called"), operations=[change])))
-
-
-@pytest.mark.parametrize(("failures", "stuck"), [(2, True), (7, False)])
-def test_allowed_backoff_grows_with_the_attempt_count(failures: int, stuck: bool) -> None:
-    failed = Attempt(attempt=1, node="n1", outcome=AttemptOutcome.FAILED, finished_ms=EPOCH_MS + 41_000)
-    retrying = run(4, RunState.RETRYING, attempts=(failed,) * failures, retry_at_ms=EPOCH_MS + 105_000)
-    states = [state([retrying], jobs={JOB: job(backoff_base_s=1.0)})]
-    assert any(redriven_runs_finish(replace(redriven(FIRST_CLAIM, REDRIVE), states=states))) == stuck
-
-
-@pytest.mark.parametrize(("head", "stuck"), [(RunState.RETRYING, False), (RunState.DEAD, True)])
-def test_queue_is_not_stuck_while_its_head_is_active(head: RunState, stuck: bool) -> None:
-    """Live, seed 11: redriven runs of 25 s each, one after another, and a tick every 5 s behind them."""
-    queue = [run(due_s, RunState.QUEUED, parked=True) for due_s in (4, 6)]
-    first = run(2, head, exclusive=True, release_ms=EPOCH_MS + 90_000)
-    history = replace(redriven(FIRST_CLAIM, REDRIVE), states=[state([first, *queue])])
-    assert any(no_stuck_runs(history)) == any(redriven_runs_finish(history)) == stuck

@@ -12,7 +12,6 @@ import pytest
 from chaos.checkers.ticks import (
     calendars_are_durable,
     calendars_are_obeyed,
-    dropped_runs_have_a_cause,
     every_tick_is_recorded,
     one_run_per_tick,
     stored_jobs_match_requests,
@@ -38,7 +37,6 @@ from tests.support.chaos.histories import (
     GOOD,
     JOB,
     RUNS,
-    create,
     job,
     run,
     skip,
@@ -77,10 +75,6 @@ def put_calendar(version: int) -> Operation:
 
 
 EXCLUDED, ALLOWED = calendar(1.0, DAY), calendar(1.0, DAY + 1)
-
-
-def skipped_with(reason: str, **requested: Any) -> History:
-    return replace(GOOD, operations=[create(**requested)], states=[state([run(8, RunState.SKIPPED, reason=reason)])])
 
 
 DEFINED = Defined(index=1, job_id=JOB, version=1, first_ms=at_ms(2), misfire_grace_s=60.0)
@@ -156,9 +150,6 @@ INVALID: list[InvalidCase] = [
     ),
     ("other retries", stored_jobs_match_requests, dead_run_history("", max_retries=0), "durability"),
     ("other schedule", stored_jobs_match_requests, dead_run_history("", schedule="@every 3s"), "durability"),
-    ("overlap is allowed", dropped_runs_have_a_cause, skipped_with("overlap: 2"), "no-silent-skips"),
-    ("no deadline", dropped_runs_have_a_cause, skipped_with("deadline"), "no-silent-skips"),
-    ("never paused", dropped_runs_have_a_cause, skipped_with("paused"), "no-silent-skips"),
     (
         "stopped before max_runs",
         every_tick_is_recorded,
@@ -197,9 +188,6 @@ VALID: list[ValidCase] = [
     ),
     ("ticks just before the end", every_tick_is_recorded, replace(GOOD, states=[state([*RUNS[:-1]])], end_s=19.0)),
     ("job matches its request", stored_jobs_match_requests, dead_run_history("")),
-    ("skip for overlap", dropped_runs_have_a_cause, skipped_with("overlap: 2", overlap_policy="skip")),
-    ("skip for a deadline", dropped_runs_have_a_cause, skipped_with("deadline", start_deadline_s=1)),
-    ("skip for an auto-pause", dropped_runs_have_a_cause, skipped_with("paused", pause_on_failure=1)),
     (
         "no tick after max_runs",
         every_tick_is_recorded,

@@ -15,7 +15,6 @@ from chaos.checkers.timing import (
     no_starts_after_deadline,
     start_delay,
     start_delay_by_phase,
-    start_delay_is_bounded,
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Claimed, ClockError, Defined, Fault, Fired, History, SessionEnded, SessionOpened
@@ -102,12 +101,6 @@ INVALID: list[InvalidCase] = [
         "6.1 s early",
     ),
     (
-        "late start",
-        start_delay_is_bounded,
-        replace(with_truth(claimed(70)), calls=[target_call(70, at_s=72.5)]),
-        "of 1 starts",
-    ),
-    (
         "queued past the start deadline",
         deadlines_are_enforced,
         ending_with(run(4, RunState.QUEUED, start_by_ms=SOON_MS)),
@@ -176,56 +169,6 @@ def test_start_delay_is_grouped_by_release_time() -> None:
     parts = start_delay_by_phase(history)
     assert (parts.overall.count, parts.in_faults.count, parts.recovered.count) == (5, 2, 1)
     assert parts.recovered.max_s == 0.5
-
-
-@pytest.mark.parametrize(
-    ("others", "freed_s", "run_on", "is_valid"),
-    [
-        pytest.param(6, 73.0, {"zone": "a"}, True, id="the only matching node is full"),
-        pytest.param(5, 73.0, {"zone": "a"}, False, id="it has a free slot"),
-        pytest.param(6, 71.5, {"zone": "a"}, False, id="a slot is freed in time"),
-        pytest.param(6, 73.0, {}, False, id="another node is idle"),
-    ],
-)
-def test_start_delay_excludes_the_wait_for_a_slot(
-    others: int, freed_s: float, run_on: dict[str, str], *, is_valid: bool
-) -> None:
-    """A run is released at 70 s and starts at 74 s on n1, which has 8 slots, two of them reserved."""
-    sessions = [SessionOpened(index=1, at_s=1.0, node=node, incarnation=1, slots=8) for node in ("n1", "n2")]
-    backlog = [claimed(due_s) for due_s in range(10, 10 + others)]
-    history = replace(
-        GOOD,
-        truth=[*sessions, *backlog, claimed(70), replace(finished(10), at_s=freed_s)],
-        calls=[target_call(70, at_s=74.0)],
-        states=[state([run(70, run_on=run_on)])],
-        tags={"n1": {"zone": "a"}, "n2": {"zone": "b"}},
-    )
-    assert (list(start_delay_is_bounded(history)) == []) is is_valid
-
-
-@pytest.mark.parametrize(
-    ("reports", "team", "is_valid"),
-    [
-        pytest.param([("n2", True)], "t", True, id="the idle node cannot reach the target"),
-        pytest.param([("n2", True), ("n2", False)], "t", False, id="it has reached the target again"),
-        pytest.param([("n2", True)], "other", False, id="it failed for another team"),
-        pytest.param([("n1", True), ("n2", True)], "t", False, id="no node can reach the target"),
-    ],
-)
-def test_start_delay_excludes_the_wait_for_a_node_that_reaches_the_target(
-    reports: list[tuple[str, bool]], team: str, *, is_valid: bool
-) -> None:
-    """A run is released at 70 s and starts at 74 s on n1, which was full. n2 is idle."""
-    truth: list[Any] = [SessionOpened(index=1, at_s=1.0, node=node, incarnation=1, slots=8) for node in ("n1", "n2")]
-    for due_s, (node, is_unsent) in enumerate(reports, start=2):
-        truth += [claimed(due_s, node=node, job_id="B"), replace(finished(due_s), at_s=due_s, is_unsent=is_unsent)]
-    history = replace(
-        GOOD,
-        truth=[*truth, *map(claimed, range(10, 16)), claimed(70)],
-        calls=[target_call(70, at_s=74.0)],
-        states=[state([run(70)], jobs={JOB: job(), "B": job("B", team=team)})],
-    )
-    assert (list(start_delay_is_bounded(history)) == []) is is_valid
 
 
 def early(by_s: float, *errors: ClockError, **changes: Any) -> History:

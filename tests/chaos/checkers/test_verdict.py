@@ -35,7 +35,7 @@ def test_valid_history_passes() -> None:
     verdicts = check_history(GOOD)
     assert has_passed(verdicts)
     assert status(GOOD, "one-run-per-tick") == "valid"
-    assert summary_line(verdicts).startswith("passed: 13 valid, 10 not exercised (")
+    assert summary_line(verdicts).startswith("passed: 12 valid, 11 not exercised (")
 
 
 def test_empty_history_exercises_no_guarantee() -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from chaos.checkers.verdict import find_violations
+from chaos.history import events
 from chaos.history.events import History, SessionEnded
 from chaos.history.queries import leased_claims
 from chaos.sim.cluster import SimulatedCluster
@@ -36,6 +37,7 @@ def play(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
         cluster = SimulatedCluster(seed, replace(plan, slots=64, ahead=64, clock_offset_s=0.0), tmp_path)
 
         def inject() -> None:
+            cluster.faults.injected.append(events.Fault(at_s=at_s, description=fault.__name__))
             fault(cluster, next(node for node in cluster.nodes.values() if node.is_leader))
 
         def start(faults: FaultInjector, done: Callable[[], None]) -> None:

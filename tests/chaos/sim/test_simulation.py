@@ -12,7 +12,8 @@ from unittest import mock
 import pytest
 
 from chaos.checkers.convergence import TARGET_OPERATIONS
-from chaos.checkers.timing import RECOVERED_S, start_delay
+from chaos.checkers.timing import start_delay
+from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import History
 from chaos.recording import replica_state
 from chaos.sim.campaign import FAULT_KINDS, Campaign, SeedVerdict, run_seed

@@ -24,7 +24,7 @@ from chaos.history.events import (
     Started,
     Truth,
 )
-from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, RunState
+from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.histories import (
     EPOCH_MS,
     GOOD,
@@ -188,7 +188,6 @@ def redriven(
 
 
 FIRST_CLAIM, SECOND_CLAIM = claimed(4, index=4), claimed(4, 2, index=41, at_s=41.0)
-LATE_FAILURE = Attempt(attempt=2, node="n1", outcome=AttemptOutcome.FAILED, finished_ms=EPOCH_MS + 90_000)
 
 
 def paused(from_s: float, until_s: float, **changes: Any) -> Outage:

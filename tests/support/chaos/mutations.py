@@ -13,8 +13,8 @@ import msgspec
 from chaos.checkers.convergence import REQUEST_S_MAX
 from chaos.checkers.dispatch import exclusive_jobs
 from chaos.checkers.ticks import counted_runs
-from chaos.checkers.timing import RECOVERED_S
 from chaos.history.allowances import MAINTENANCE_S
+from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import (
     CalendarSet,
     Claimed,
@@ -442,13 +442,13 @@ MUTATIONS: list[tuple[Mutation, str]] = [
     (lower_a_token, "fencing"),
     (accept_a_result_twice, "fencing"),
     (call_with_a_stale_token, "fencing"),
-    (leave_a_run_stuck, "at-least-once"),
+    (leave_a_run_stuck, "start-delay"),
     (mark_a_run_dead_too_early, "at-least-once"),
     (turn_a_success_into_a_failure, "at-least-once"),
     (lose_a_job, "durability"),
     (diverge_a_replica, "replica-agreement"),
     (overlap_two_runs, "concurrency-limits"),
-    (skip_without_a_reason, "concurrency-limits"),
+    (skip_without_a_reason, "no-silent-skips"),
     (delete_before_its_runs, "effective-changes"),
     (delete_before_its_reads, "linearizable-reads"),
     (start_after_the_session_ends, "lease-safety"),

@@ -1,0 +1,191 @@
+"""The checker for runs that end without success.
+
+The reason that Horae records only selects the rule. The evidence must come from the faults, the clients' requests and
+the target. The rules are those of docs/concepts/policies.md and docs/concepts/delivery.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from math import inf
+
+from chaos.checkers.obstacles import Obstacles
+from chaos.checkers.progress import IDLE_S, lag_s
+from chaos.history.allowances import JITTER_S, OBSERVATION_LAG_S, Allowance
+from chaos.history.events import Finished, History, Started, Violation
+from chaos.history.lifetimes import Attempt, Lifetime
+from chaos.history.periods import NEVER, during
+from chaos.history.queries import backfill_id_of, is_recorded, requested_retries
+from chaos.history.windows import CLOCK_ERROR_MAX_S
+from statemachine.model.records import RunState
+
+_UNAVAILABLE = "concepts/delivery.md#when-a-destination-is-unavailable"
+LOSSES_MAX = Allowance(10, "concepts/delivery.md#at-least-once", "loses ten nodes")
+REFUSALS_MAX = Allowance(3, _UNAVAILABLE, "refused three more times")
+
+
+def unsuccessful_runs_have_a_cause(history: History) -> Iterator[Violation]:
+    """Check that a run is skipped, cancelled or dead only for a cause that the test contained at that time."""
+    obstacles = Obstacles(history)
+    for life in obstacles.lifetimes:
+        # A live test stops its nodes after `end_s`, which loses their attempts.
+        if life.end is not None and life.end_s <= history.end_s and life.end.state is not RunState.SUCCEEDED:
+            state, reason = life.end.state, life.end.reason or ""
+            if not _Ending(obstacles, life, reason).has_cause(state):
+                message = f"run {life.run.run_id} of {life.job.name} was {state.value} ({reason}) at {life.end_s:.1f} s"
+                guarantee = "at-least-once" if state is RunState.DEAD else "no-silent-skips"
+                yield Violation(guarantee, f"{message}, but nothing in the test justifies that")
+
+
+class _Ending:
+    """The evidence about the end of one run."""
+
+    def __init__(self, obstacles: Obstacles, life: Lifetime, reason: str) -> None:
+        self._obstacles, self._conditions, self._history = obstacles, obstacles.conditions, obstacles.history
+        self._life, self._job = life, life.job
+        self._reason, _, self._detail = reason.partition(": ")
+        self._is_disturbed = bool(
+            during(min(life.due_s, life.created_s) - OBSERVATION_LAG_S, life.end_s) & self._conditions.disturbed
+        )
+        self._error_s = CLOCK_ERROR_MAX_S if self._is_disturbed else lag_s(self._history, life.due_s) + JITTER_S
+        self._period = during(min(life.due_s, life.end_s) - self._error_s, life.end_s + self._error_s)
+        self._definitions = self._conditions.definitions(life.job.job_id, self._period)
+        self._others = [one for one in obstacles.by_job[life.job.job_id] if one.run is not life.run]
+
+    def has_cause(self, state: RunState) -> bool:
+        job = self._job
+        if state is RunState.CANCELLED:
+            return self._was_requested("cancel", "cancel_backfill", "delete") or self._was_replaced()
+        if state is RunState.DEAD:
+            return self._may_die()
+        causes: dict[str, Callable[[], bool]] = {
+            "calendar": lambda: bool(job.exclude_calendars),  # `calendars_are_obeyed` checks the day.
+            "deadline": lambda: self._has_lasted(job.start_deadline_s),
+            "misfire": self._was_missed,
+            "overlap": lambda: self._has_overlapped() or self._was_replaced(),
+            "paused": self._was_paused,
+            "superseded": lambda: self._was_requested("delete"),  # No workload's edit moves a tick.
+        }
+        return self._reason in causes and causes[self._reason]()
+
+    def _was_requested(self, *kinds: str) -> bool:
+        run_id = self._life.run.run_id
+        subjects = filter(None, (self._job.job_id, run_id, backfill_id_of(run_id)))
+        return any(
+            op.invoked_s <= self._life.end_s for one in subjects for op in self._conditions.requests(one, *kinds)
+        )
+
+    def _has_lasted(self, limit_s: float | None) -> bool:
+        return self._life.end_s - self._requested_s(self._life) + self._error_s >= (limit_s or inf)
+
+    def _requested_s(self, life: Lifetime) -> float:
+        """Return when the run became due. A command is dated when it is sent, and a fault can delay its commit."""
+        if life.is_tick:
+            return life.due_s
+        return min(
+            [life.due_s - IDLE_S, *(op.invoked_s for op in self._conditions.requests(life.run.run_id, "run_now"))]
+        )
+
+    def _was_replaced(self) -> bool:
+        return any(one.overlap_policy == "replace" and one.run.run_id == self._detail for one in self._rivals())
+
+    def _has_overlapped(self) -> bool:
+        life, rivals = self._life, self._rivals()
+        queued = {"skip": 0, "queue_one": 1}.get(
+            life.overlap_policy, inf
+        )  # No workload fills the queue of `queue_all`.
+        is_named = any(one.run.run_id == self._detail for one in rivals)
+        return is_named and len(rivals) >= (life.concurrency_limit or inf) + queued
+
+    def _rivals(self) -> list[Lifetime]:
+        """Return the job's other runs that were unfinished while this one was due."""
+        from_s, until_s = min(self._life.due_s, self._life.end_s) - self._error_s, self._life.end_s + self._error_s
+        return [one for one in self._others if one.due_s <= until_s and from_s <= one.end_s]
+
+    def _was_paused(self) -> bool:
+        """A pause withdraws the ticks that are not due yet. Due ticks are dropped only by a resume from now."""
+        life, requests = self._life, self._conditions.requests(self._job.job_id, "pause", "resume")
+        sent = [op for op in requests if op.invoked_s <= life.end_s]
+        is_dropped = any(op.value == "now" and self._conditions.done_s(op) + self._error_s >= life.due_s for op in sent)
+        due_s = life.due_s + self._job.jitter_s + self._error_s
+        paused = self._conditions.paused(self._job.job_id) & during(
+            min(life.created_s, life.due_s) - self._error_s, due_s
+        )
+        return life.is_tick and any(op.kind == "pause" for op in sent) and (is_dropped or bool(paused))
+
+    def _was_missed(self) -> bool:
+        life, job, conditions = self._life, self._job, self._conditions
+        if not life.is_tick or (job.misfire_policy == "catch_up" and not self._has_lasted(job.misfire_window_s)):
+            return False
+        due_s = life.due_s + ((life.run.until_ms or life.run.due_ms) - life.run.due_ms) / 1000
+        has_successor = any(one.is_tick and due_s < one.due_s <= life.end_s + self._error_s for one in self._others)
+        if job.misfire_policy == "run_once" and not (has_successor or self._has_lasted(job.misfire_window_s)):
+            return False
+        absent = (
+            conditions.disturbed
+            | self._obstacles.not_scheduled(life)
+            | self._obstacles.on_all_nodes(job.job_id, lambda _: NEVER)
+        )
+        waited, grace_s = during(due_s, life.end_s), min(one.misfire_grace_s for one in self._definitions)
+        if has_successor and self._obstacles.unavailable(life) & self._period:
+            return job.overlap_policy == "skip" or waited.seconds + self._error_s >= grace_s
+        return bool(absent & self._period) and (absent & waited).seconds + self._error_s >= grace_s
+
+    def _may_die(self) -> bool:
+        job, attempts = self._job, self._life.attempts
+        if self._reason == "run_timeout":
+            return self._has_lasted(job.run_timeout_s)
+        if self._reason == "unavailable":
+            limit_s = min(job.start_deadline_s or inf, job.run_timeout_s or inf)  # No test lasts a day.
+            return self._has_lasted(limit_s) and bool(self._obstacles.unavailable(self._life) & self._period)
+        if not attempts or not is_recorded(self._history, job):
+            return bool(attempts)
+        if self._reason == "lost":
+            losses = sum(map(self._may_be_lost, attempts))
+            is_last = job.delivery == "at_most_once" and self._has_committed_start(attempts[-1])
+            return self._may_be_lost(attempts[-1]) and (is_last or losses >= LOSSES_MAX)
+        refusals = sum(bool(one.call_end and one.call_end.is_unavailable) for one in attempts)
+        failures = sum(map(self._has_failed, attempts))
+        if job.delivery == "at_most_once" or self._was_requested("delete"):
+            failures += refusals
+        elif refusals > REFUSALS_MAX and self._has_served_others():
+            failures += refusals - int(REFUSALS_MAX)
+        return failures > min(map(requested_retries, self._definitions)) or self._refused_retry(attempts[-1])
+
+    def _has_served_others(self) -> bool:
+        alike = (one for one in self._obstacles.lifetimes if one.job.target_type == self._job.target_type)
+        ends = filter(None, (attempt.call_end for life in alike for attempt in life.attempts))
+        return any(end.outcome == "succeeded" and end.at_s in self._period for end in ends)
+
+    def _may_be_lost(self, attempt: Attempt) -> bool:
+        is_broken = attempt.call_end is not None and attempt.call_end.outcome == "lost"
+        return is_broken or bool(
+            during(attempt.claim.at_s - OBSERVATION_LAG_S, attempt.freed_s) & self._conditions.disturbed
+        )
+
+    def _has_committed_start(self, attempt: Attempt) -> bool:
+        key = attempt.claim.run_id, attempt.claim.token
+        return any(isinstance(entry, Started) and (entry.run_id, entry.token) == key for entry in self._history.truth)
+
+    def _refused_retry(self, attempt: Attempt) -> bool:
+        completions = self._conditions.requests(attempt.claim.run_id, "complete")
+        is_refused = any(op.refuses_retry and op.token == attempt.claim.token for op in completions)
+        return is_refused or bool(attempt.call_end and attempt.call_end.refuses_retry)
+
+    def _has_failed(self, attempt: Attempt) -> bool:
+        """Return whether the attempt counts against `max_retries`. attempts.py checks asynchronous results."""
+        call, end, report = attempt.call, attempt.call_end, attempt.report
+        if report is None or getattr(report, "outcome", None) == "lost":
+            return False
+        if isinstance(report, Finished) and report.outcome == "timed_out" and self._was_suspended(attempt):
+            return True
+        if call is None or not isinstance(report, Finished):
+            return call is not None
+        if end is None or end.outcome == "succeeded" or end.is_unavailable:
+            return False
+        return end.outcome != "killed" or end.at_s - call.at_s >= self._job.timeout_s - OBSERVATION_LAG_S
+
+    def _was_suspended(self, attempt: Attempt) -> bool:
+        """A real process that is suspended can time out although its target responded in time."""
+        held = during(attempt.claim.at_s, attempt.reported_s)
+        return self._history.preemptive_pauses and bool(held - self._conditions.present(attempt.claim.node))

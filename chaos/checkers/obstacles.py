@@ -1,0 +1,193 @@
+"""The documented reasons for which a due run may wait, and the periods in which each applied.
+
+Limits come from the clients' requests. The log tells which runs used them up, and progress.py holds those runs to the
+same rules, so a run that keeps a place for too long is reported itself.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from functools import cache
+from itertools import zip_longest
+from math import inf
+
+from chaos.checkers.groups import CLAIM_AHEAD_S
+from chaos.history.allowances import JITTER_S, Allowance
+from chaos.history.application import TASK_LIMITS
+from chaos.history.conditions import Conditions
+from chaos.history.events import History, QuotaSet
+from chaos.history.lifetimes import Attempt, Lifetime, attempts_of, lifetimes_of
+from chaos.history.periods import NEVER, Periods, at_least, during, union
+from chaos.history.queries import latest_state
+from statemachine.model.records import Job
+from statemachine.model.targets import TaskTarget
+
+_CONCURRENCY, _SLOW = "reference/http-targets.md#concurrency", "concepts/fairness.md#slow-targets"
+PROBE_S = Allowance(15.0, "concepts/delivery.md#when-a-destination-is-unavailable", "at least every 15 seconds")
+CALLS_INITIAL = Allowance(10, _CONCURRENCY, "starts with 10")
+THROTTLED_S = Allowance(16.0, _CONCURRENCY, "until responses slow down")
+"""A node measures a destination again after this time."""
+SLOW_TIMEOUTS = Allowance(3, _SLOW, "three consecutive timeouts")
+SLOW_SUCCESSES = Allowance(12, _SLOW, "recovers after several successes")
+SLOW_SHARE = Allowance(0.25, _SLOW, "a quarter of the cluster's slots")
+
+
+class Obstacles:
+    """The lifetimes of a history, and what stood in the way of each."""
+
+    def __init__(self, history: History) -> None:
+        self.history = history
+        self.conditions = Conditions(history)
+        self.lifetimes = lifetimes_of(history)
+        self.by_job: defaultdict[str, list[Lifetime]] = defaultdict(list)
+        for life in self.lifetimes:
+            self.by_job[life.job.job_id].append(life)
+        self._attempts = list(attempts_of(history).values())
+        self._jobs = latest_state(history).jobs
+        self._poll_s = JITTER_S + 2 * history.commit_s
+        """Time for a task worker to take a place that has become free. A node gets it in the same commit."""
+        self._cached: Callable[..., Periods] = cache(lambda method, *arguments: method(*arguments))
+
+    def of_job(self, life: Lifetime) -> Periods:
+        """Return when the run could not compete with the runs of other jobs."""
+        found = self.conditions.disturbed | self._overlap(life) | self.unavailable(life)
+        if life.is_tick:
+            found |= during(life.due_s, life.due_s + life.job.jitter_s) | self.not_scheduled(life)
+        return found
+
+    def not_scheduled(self, tick: Lifetime) -> Periods:
+        """Return when the job was paused or did not exist yet, or a tick that never ran held the rest of `max_runs`."""
+        job = tick.job
+        found = self._cached(self.conditions.paused, job.job_id)
+        found |= union(during(0.0, create.ended_s) for create in self.conditions.requests(job.job_id, "create"))
+        if job.max_runs is not None:
+            unused = (one for one in self.by_job[job.job_id] if one.has_ended_uncalled and one.end_s < tick.created_s)
+            found |= union(one.unfinished for one in unused)
+        return found
+
+    def of_limits(self, life: Lifetime) -> Periods:
+        """Return when a limit that the run shares with other jobs was used up. A claim has passed all but the slots."""
+        job = life.job
+        found = self._cached(self._quota, job.team)
+        if job.group is not None:
+            found |= self._cached(self._group, job.group)
+        if isinstance(job.target, TaskTarget):
+            found |= self._cached(self._task, job.target.task)
+        elif job.target.destination() is not None:
+            found |= self._cached(self._slow, job.team, job.target.destination())
+        found -= union(during(attempt.start_s, attempt.freed_s) for attempt in life.attempts)
+        for one in life.attempts if job.target_type == "http" else ():
+            claimed = during(one.start_s, one.call.at_s if one.call else one.freed_s)
+            found |= claimed & self._cached(self._throttled, one.claim.node, job.target.destination())
+        return found if isinstance(job.target, TaskTarget) else found | self._no_slot(life)
+
+    def _overlap(self, life: Lifetime) -> Periods:
+        """Only the runs that start or end first count, or two waiting runs could excuse each other."""
+        earlier = [one for one in self.by_job[life.job.job_id] if one.end_s > life.due_s and _is_before(one, life)]
+        found = union(one.unfinished for one in earlier if one.run.catch_up or life.run.catch_up)
+        if life.concurrency_limit is not None:
+            found |= at_least(life.concurrency_limit, (one.unfinished for one in earlier))
+        return found
+
+    def unavailable(self, life: Lifetime) -> Periods:
+        """Return when the run, or one of its group, may have waited for its destination or for the next probe."""
+        if life.job.target_type != "http":
+            return NEVER
+        jobs = [job for job in self._jobs.values() if job.group == life.job.group] if life.job.group else [life.job]
+        return union(self._cached(self._unavailable, job.job_id) for job in jobs)
+
+    def _unavailable(self, job_id: str) -> Periods:
+        longer_s = self._jobs[job_id].timeout_s + PROBE_S  # A probe may be connecting when the fault ends.
+        cut = {node: self.conditions.without_egress(node, longer_s) for node in self.conditions.first_sessions}
+        return self.on_all_nodes(job_id, cut.__getitem__) & union(cut.values())
+
+    def _no_slot(self, life: Lifetime) -> Periods:
+        def unusable(node: str) -> Periods:
+            avoided = self._cached(self.conditions.avoided, node) if life.job.target_type == "http" else NEVER
+            return self._cached(self._full, node) | avoided
+
+        return self.on_all_nodes(life.job.job_id, unusable)
+
+    def on_all_nodes(self, job_id: str, unusable: Callable[[str], Periods]) -> Periods:
+        """Return when every node that matches the job was absent or `unusable`."""
+        conditions, found = self.conditions, NEVER
+        for job, when in conditions.versions(job_id):
+            usable = (self._cached(conditions.present, node) - unusable(node) for node in conditions.nodes_for(job))
+            found |= when - union(usable)
+        return found
+
+    def _full(self, node: str) -> Periods:
+        if (slots := self.conditions.first_sessions[node].slots) is None:
+            return NEVER
+        headroom = min(max(slots // 8, 4), slots // 3)  # "Headroom" in docs/concepts/fairness.md
+        used = (one for one in self._attempts if one.claim.node == node and (one.call or one.report))
+        return at_least(slots - headroom, (during(one.start_s, one.reported_s) for one in used))
+
+    def _throttled(self, node: str, destination: str) -> Periods:
+        """Return when the node had many calls in flight to the destination, or one after slow or refused calls."""
+        attempts = self._attempts_of(lambda job: job.target.destination() == destination)
+        calls = [
+            (one.call.at_s, one.call_end) for one in attempts if one.call and one.call_end and one.call.node == node
+        ]
+        in_flight = [during(at_s, end.at_s) for at_s, end in calls]
+        usual_s = 1.5 * min((one.seconds for one in in_flight), default=0.0) + JITTER_S
+        signs = (end for at_s, end in calls if end.is_unavailable or end.at_s - at_s > usual_s)
+        is_wary = union(during(end.at_s, end.at_s + THROTTLED_S) for end in signs)
+        return at_least(CALLS_INITIAL, in_flight) | (is_wary & union(in_flight))
+
+    def _quota(self, team: str) -> Periods:
+        quotas = [entry for entry in self.history.truth if isinstance(entry, QuotaSet) and entry.team == team]
+        held = [during(one.claim.at_s, one.freed_s) for one in self._attempts_of(lambda job: job.team == team)]
+        return union(
+            during(quota.at_s, after.at_s if after else inf) & at_least(quota.max_concurrent, held)
+            for quota, after in zip_longest(quotas, quotas[1:])
+            if quota.max_concurrent is not None
+        )
+
+    def _group(self, name: str) -> Periods:
+        attempts, found = list(self._attempts_of(lambda job: job.group == name)), NEVER
+        for op, when in self.conditions.in_force(self.conditions.requests(name, "put_group")):
+            assert op.settings is not None
+            if op.settings.paused:
+                found |= when
+            if limit := op.settings.max_concurrent:
+                found |= when & at_least(limit, (during(one.claim.at_s, one.freed_s) for one in attempts))
+            if rate := op.settings.max_per_s:
+                paced = during(when.first_s, when.first_s + when.seconds + CLAIM_AHEAD_S)
+                found |= paced & union(during(one.start_s, one.start_s + 1 / rate) for one in attempts)
+        return found
+
+    def _task(self, task: str) -> Periods:
+        pulled = [one for one in self._attempts if one.claim.is_pulled]
+        working = (
+            during(one.start_s, one.call_end.at_s + self._poll_s if one.call_end else one.freed_s) for one in pulled
+        )
+        found = at_least(self.history.task_slots, working)
+        if limit := TASK_LIMITS[task]:
+            attempts = self._attempts_of(lambda job: isinstance(job.target, TaskTarget) and job.target.task == task)
+            found |= at_least(limit, (during(one.claim.at_s, one.freed_s + self._poll_s) for one in attempts))
+        return found
+
+    def _slow(self, team: str, destination: str) -> Periods:
+        attempts = list(self._attempts_of(lambda job: (job.team, job.target.destination()) == (team, destination)))
+        slow, timeouts, successes = NEVER, 0, 0
+        for reported_s, outcome in sorted((one.reported_s, one.call_end.outcome) for one in attempts if one.call_end):
+            if outcome in ("timed_out", "killed"):
+                timeouts, successes = timeouts + 1, 0
+            elif outcome == "succeeded" and (successes := successes + 1) >= SLOW_SUCCESSES:
+                timeouts = 0
+            slow = slow | during(reported_s) if timeouts >= SLOW_TIMEOUTS else slow - during(reported_s)
+        members = (one for one in self.conditions.first_sessions.values() if one.node not in self.history.workers)
+        share = sum(session.slots or 0 for session in members) * SLOW_SHARE
+        return slow & at_least(share, (during(one.claim.at_s, one.reported_s) for one in attempts))
+
+    def _attempts_of(self, matches: Callable[[Job], bool]) -> Iterator[Attempt]:
+        job_ids = {job_id for job_id, job in self._jobs.items() if matches(job)}
+        return (attempt for attempt in self._attempts if attempt.claim.job_id in job_ids)
+
+
+def _is_before(one: Lifetime, other: Lifetime) -> bool:
+    if not other.attempts and any(attempt.claim.at_s < other.end_s for attempt in one.attempts):
+        return True
+    return (one.start_s, one.due_s, one.run.run_id) < (other.start_s, other.due_s, other.run.run_id)

@@ -1,0 +1,168 @@
+"""Checkers for progress: due work reaches its target whenever it can, in the promised order and on the right node."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import pairwise
+
+from chaos.checkers.convergence import LEADER_S
+from chaos.checkers.obstacles import Obstacles
+from chaos.history.allowances import OBSERVATION_LAG_S, Allowance
+from chaos.history.conditions import RECOVERED_S, Conditions
+from chaos.history.events import Detached, History, Violation
+from chaos.history.lifetimes import Attempt, Lifetime
+from chaos.history.periods import NEVER, Periods, during
+from chaos.history.queries import claims_of, is_recorded, latest_state
+from chaos.history.windows import clock_spread_s
+
+IDLE_S = Allowance(2.0, "concepts/chaos.md#checks", "loses at most 2 s")
+STEP_COMMITS = Allowance(3, "concepts/chaos.md#checks", "and three commits")
+LATE_SHARE = Allowance(0.01, "concepts/chaos.md#checks", "99% start within 2 s")
+OUTAGE_LEASE_S = Allowance(30.0, "reference/http-targets.md#asynchronous-completion", "30 s beyond an outage")
+AGED_S = Allowance(300.0, "concepts/fairness.md#dispatch-order", "After five minutes of waiting")
+
+
+def due_runs_make_progress(history: History) -> Iterator[Violation]:
+    """Check that a due run loses at most 2 s and three commits before or after a call, unless something is in its way.
+
+    Every other moment until its end needs a reason: its own attempt, lease or backoff, or one of obstacles.py. After
+    recovery, 99% of the runs on nodes must make do with the 2 s for their first call.
+    """
+    obstacles, are_late = Obstacles(history), []
+    for life in obstacles.lifetimes:
+        idle = life.unfinished & during(0.0, history.end_s)
+        if idle.seconds > IDLE_S:
+            idle -= _busy(obstacles, life) | obstacles.of_job(life) | obstacles.of_limits(life)
+        steps_s = [at_s for one in life.attempts if one.call for at_s in (one.call.at_s, one.freed_s)]
+        losses = [idle & during(*step_s) for step_s in pairwise([life.due_s, *steps_s, life.end_s])]
+        for lost in losses:
+            if lost.seconds > IDLE_S and lost.seconds > IDLE_S + lag_s(history, lost.first_s):
+                message = f"waited for {lost.seconds:.1f} s from {lost.first_s:.1f} s on, with nothing in its way"
+                yield Violation("start-delay", f"run {life.run.run_id} of {life.job.name} {message}")
+        if steps_s and life.job.target_type != "task" and life.due_s >= history.healed_s + RECOVERED_S:
+            are_late.append(losses[0].seconds > IDLE_S)
+    if sum(are_late) > LATE_SHARE * len(are_late):
+        yield Violation("start-delay", f"{sum(are_late)} of {len(are_late)} runs started late after recovery")
+
+
+def lag_s(history: History, at_s: float) -> float:
+    """Return the time that the test's own clocks, network and observations may add to a step of a run."""
+    return clock_spread_s(history, at_s, at_s) + STEP_COMMITS * history.commit_s + history.observation_lag_s
+
+
+def _busy(obstacles: Obstacles, life: Lifetime) -> Periods:
+    """Return when the run had an attempt in progress or was backing off. The backoff keeps growing after a redrive."""
+    job, busy, retries = life.job, NEVER, 0
+    for cycle in (one for one in obstacles.by_job[job.job_id] if one.run is life.run):
+        for attempt in cycle.attempts:
+            busy |= _in_progress(obstacles, cycle, attempt) & during(0.0, attempt.freed_s)
+            if attempt.is_retried:
+                backoff_s = min(job.backoff_base_s * job.backoff_multiplier**retries, job.backoff_max_s)
+                busy |= during(attempt.freed_s, attempt.freed_s + backoff_s * (1 + job.backoff_jitter))
+                retries += 1
+        retries += cycle.end is not None and cycle.end.state == "dead"
+    return busy
+
+
+def _in_progress(obstacles: Obstacles, life: Lifetime, attempt: Attempt) -> Periods:
+    """Return for how long an attempt may last, given what its target did. See "Locks" in docs/concepts/delivery.md."""
+    job, conditions, end = life.job, obstacles.conditions, attempt.call_end
+    start_s = attempt.start_s if attempt.call is None else attempt.call.at_s
+    if attempt.call is None and is_recorded(obstacles.history, job):
+        connect_s = job.timeout_s
+        found = during(start_s, start_s + connect_s) & conditions.without_egress(attempt.claim.node, connect_s)
+    else:
+        until_s, is_confirmed = start_s + job.timeout_s, False
+        if isinstance(attempt.report, Detached):
+            for op in conditions.requests(life.run.run_id, "complete"):
+                if op.token == attempt.claim.token and op.result == "ok" and op.ended_s < until_s:
+                    until_s, is_confirmed = op.ended_s, True
+        elif end is not None:
+            until_s = min(end.at_s, until_s + job.kill_grace_s)
+            is_confirmed = end.outcome in ("succeeded", "failed")
+        has_lock = job.group or any(one.concurrency_limit for one in obstacles.by_job[job.job_id])
+        found = during(start_s, until_s + (job.lease_s if has_lock and not is_confirmed else 0.0))
+    for from_s, until_s in conditions.faults_s:  # A fault may have kept the result from the cluster.
+        if attempt.claim.at_s < until_s and from_s < attempt.freed_s:
+            found |= during(from_s, until_s + max(LEADER_S + OUTAGE_LEASE_S, 2 * job.lease_s))
+    return found
+
+
+def runs_start_in_order(history: History) -> Iterator[Violation]:
+    """Check that no run overtakes one that waits for the same limits and has a higher priority, or was due earlier.
+
+    The ticks of a job that queues them or is catching up must also reach their target in order.
+    """
+    obstacles = Obstacles(history)
+    queues = defaultdict(list)
+    for life in obstacles.lifetimes:
+        if is_recorded(history, job := life.job):
+            queues[
+                job.team, job.group, job.target_type, job.target.destination(), getattr(job.target, "task", "")
+            ].append(life)
+    for queue in queues.values():
+        for life in queue:
+            if (other := next(_overtakers(obstacles, life, queue), None)) is not None:
+                message = f"run {other.run.run_id} started at {other.start_s:.1f} s, ahead of {life.run.run_id}"
+                yield Violation("start-delay", message)
+
+
+def _overtakers(obstacles: Obstacles, life: Lifetime, queue: list[Lifetime]) -> Iterator[Lifetime]:
+    history = obstacles.history
+    if min(life.start_s, history.end_s) - life.due_s <= IDLE_S:
+        return
+    first_claim_s = next((one.claim.at_s for one in life.attempts if one.freed_s > life.due_s), life.end_s)
+    in_line = during(max(life.due_s, life.created_s), first_claim_s) - obstacles.of_job(life)
+    for other in queue:
+        first = next((attempt for attempt in other.attempts if attempt.call), None)
+        if first is None or not life.due_s < other.start_s < min(life.start_s, history.end_s):
+            continue
+        if first.claim.at_s in obstacles.conditions.disturbed:
+            continue
+        is_early = first.start_s > first.claim.at_s and other.job.group is None  # Such a claim needs no free slot.
+        if other.job is life.job and _is_serial(obstacles, life) and other.is_tick and other.due_s > life.due_s:
+            yield other
+        elif first.claim.at_s in in_line and not is_early:
+            slack_s = IDLE_S + lag_s(history, first.claim.at_s)
+            before = during(first.claim.at_s - slack_s, first.claim.at_s)
+            if not before - in_line and _goes_first(obstacles, life, other, before, slack_s):
+                yield other
+
+
+def _is_serial(obstacles: Obstacles, life: Lifetime) -> bool:
+    """Return whether the later ticks of the job must wait for this run."""
+    if not life.is_tick or life.has_ended_uncalled:
+        return False
+    if life.concurrency_limit == 1 and life.overlap_policy == "queue_all":
+        return True
+    conditions = obstacles.conditions
+    grace_s = max(one.misfire_grace_s for one in conditions.definitions(life.job.job_id, life.unfinished))
+    paused = (during(life.due_s, life.created_s) & conditions.paused(life.job.job_id)) - conditions.disturbed
+    return life.job.misfire_policy == "catch_up" and (life.run.catch_up or paused.seconds > grace_s + IDLE_S)
+
+
+def _goes_first(obstacles: Obstacles, life: Lifetime, other: Lifetime, period: Periods, slack_s: float) -> bool:
+    """Return whether `life` ranks before `other`, whichever definitions their jobs had in the period."""
+    has_place = life.concurrency_limit is None and life.job.misfire_policy != "catch_up"  # Parking moves the release.
+    is_older = has_place and max(life.due_s + life.job.jitter_s, life.created_s) + slack_s < other.due_s
+    raised = other.start_s - other.due_s >= AGED_S
+    return all(
+        mine.run_on.items() <= theirs.run_on.items() and int(mine.priority) + is_older > int(theirs.priority) + raised
+        for mine in obstacles.conditions.definitions(life.job.job_id, period)
+        for theirs in obstacles.conditions.definitions(other.job.job_id, period)
+    )
+
+
+def runs_start_on_matching_nodes(history: History) -> Iterator[Violation]:
+    """Check that a run is dispatched to and executed by nodes with the tags that its job's client requested."""
+    conditions, jobs = Conditions(history), latest_state(history).jobs
+    callers = {(call.run_id, call.token): call.node for call in history.calls}
+    for key, claim in claims_of(history).items():
+        if claim.job_id not in jobs:
+            continue
+        period = during(claim.at_s - OBSERVATION_LAG_S, claim.at_s + OBSERVATION_LAG_S)
+        wanted = [job.run_on for job in conditions.definitions(claim.job_id, period)]
+        for node in sorted({claim.node, callers.get(key, claim.node)}):
+            if not any(tags.items() <= history.tags.get(node, {}).items() for tags in wanted):
+                yield Violation("placement", f"run {claim.run_id} went to {node}, which lacks the tags {wanted[-1]}")

@@ -1,0 +1,162 @@
+"""Tests of the checkers for progress, order and place. Each reason to wait is tested at the moment when it ends."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from chaos.checkers.progress import due_runs_make_progress, runs_start_in_order, runs_start_on_matching_nodes
+from chaos.checkers.verdict import Checker
+from chaos.history.events import History, QuotaSet, Redriven
+from statemachine.model.targets import TaskTarget
+from tests.support.chaos.cases import InvalidCase, assert_violation, params
+from tests.support.chaos.edges import Edge
+from tests.support.chaos.timelines import Timeline
+
+N1, N2 = {"host": "n1"}, {"host": "n2"}
+
+
+def behind(count: int, **fields: Any) -> Timeline:
+    """Return a timeline in which `count` runs execute on n1 from 10 s to 20 s, and another is due at 10 s."""
+    timeline = Timeline(**fields)
+    for _ in range(count):
+        timeline.due(10).runs(10, 10)
+    return timeline.due(10)
+
+
+def due(**fields: Any) -> Timeline:
+    return behind(0, **fields)
+
+
+def task(name: str) -> TaskTarget:
+    return TaskTarget(application="chaos", task=name)
+
+
+def failed(outcome: str = "failed", **fields: Any) -> Timeline:
+    return due(backoff_base_s=4.0, backoff_jitter=0.25, **fields).claim(10).call(10, 11, outcome)
+
+
+def slow_target(timeouts: int = 3, successes: int = 11, held: int = 4) -> Timeline:
+    timeline = Timeline(slots=8)
+    for _ in range(timeouts):
+        timeline.due(5).claim(5).call(5, 6, "timed_out").becomes("dead", 6)
+    for at_s, takes_s in [(7, 0)] * successes + [(10, 10)] * held:
+        timeline.due(at_s).runs(at_s, takes_s)
+    return timeline.due(10)
+
+
+def starts_by(name: str, limit_s: float, build: Callable[[], Timeline], allowances: str = "") -> Edge:
+    return Edge(name, allowances, due_runs_make_progress, lambda s: build().runs(s).history(), limit_s, 0.02)
+
+
+def calls_by(name: str, limit_s: float, build: Callable[[], Timeline], allowances: str = "") -> Edge:
+    def history(at_s: float) -> History:
+        return build().claim(10).call(at_s, at_s).becomes("succeeded", at_s).history()
+
+    return Edge(name, allowances, due_runs_make_progress, history, limit_s, 0.02)
+
+
+def ends_by(name: str, limit_s: float, build: Callable[[], Timeline], allowances: str = "") -> Edge:
+    return Edge(name, allowances, due_runs_make_progress, lambda s: build().becomes("dead", s).history(), limit_s, 0.02)
+
+
+def overtaken(due_s: float, start_s: float, priority: int = 5, **fields: Any) -> History:
+    """Return a history in which a run that is due at 310 s waits until 400 s, while that of another job starts."""
+    return Timeline(**fields).due(310).runs(400).job("b", priority=priority).due(due_s).runs(start_s).history()
+
+
+def recovered(late: float) -> History:
+    """Return a history with slow commits and 100 runs after recovery, of which some start 2.1 s late."""
+    timeline = Timeline()
+    for number in range(1, 101):
+        timeline.due(420).runs(422.1 if number <= late else 420)
+    return replace(timeline.history(), commit_s=1.0)
+
+
+EDGES = [
+    Edge("late starts after recovery", "LATE_SHARE", due_runs_make_progress, recovered, 2),
+    Edge(
+        "slow commits",
+        "STEP_COMMITS",
+        due_runs_make_progress,
+        lambda s: replace(due().runs(s).history(), commit_s=1.0),
+        15,
+    ),
+    starts_by("nothing in the way", 12, due, "IDLE_S"),
+    starts_by("jitter", 15, lambda: due(jitter_s=3.0)),
+    starts_by("fault", 32, lambda: due().fault("partition", 9, 20), "RECOVERED_S"),
+    starts_by("pause", 22, lambda: due().request("pause", 9).request("resume", 20)),
+    starts_by("overlap", 22, lambda: behind(1, overlap_policy="queue_all")),
+    starts_by("job below its limit", 12, lambda: behind(1, max_concurrent=2)),
+    starts_by("catch-up", 22, lambda: Timeline().due(9, catch_up=True).runs(10, 10).due(10)),
+    starts_by("full group", 22, lambda: behind(4, group="g").group(max_concurrent=4)),
+    starts_by("group with room", 12, lambda: behind(3, group="g").group(max_concurrent=4)),
+    starts_by("group's rate", 16, lambda: behind(1, group="g").group(max_per_s=0.25)),
+    starts_by("paused group", 22, lambda: due(group="g").group(paused=True).group(20)),
+    starts_by("full quota", 22, lambda: behind(2).log(QuotaSet, 0, team="t", max_concurrent=2)),
+    starts_by("quota with room", 12, lambda: behind(1).log(QuotaSet, 0, team="t", max_concurrent=2)),
+    starts_by("full node", 22, lambda: behind(6, slots=8, run_on=N1)),
+    starts_by("free slot", 12, lambda: behind(5, slots=8, run_on=N1)),
+    starts_by("idle second node", 12, lambda: behind(6, slots=8)),
+    starts_by("second node is avoided", 22, lambda: behind(6, slots=8).fault("no-egress n2", 0, 9)),
+    starts_by("no matching node", 22, lambda: due(run_on={"host": "n9"}).edit(20)),
+    starts_by("task's limit", 22.3, lambda: behind(1, target=task("slow"))),
+    starts_by("busy task workers", 22.3, lambda: behind(2, target=task("hang"))),
+    starts_by("idle task worker", 12, lambda: behind(1, target=task("hang"))),
+    starts_by("destination down", 41, lambda: due(timeout_s=4.0).fault("destination-down", 9, 20), "PROBE_S"),
+    starts_by("one node without egress", 12, lambda: due().fault("no-egress n2", 9, 20)),
+    starts_by("slow target", 22, slow_target),
+    starts_by("too few timeouts", 12, lambda: slow_target(timeouts=2), "SLOW_TIMEOUTS"),
+    starts_by("slow target has recovered", 12, lambda: slow_target(successes=12), "SLOW_SUCCESSES"),
+    starts_by("slow target below its share", 12, lambda: slow_target(held=3), "SLOW_SHARE"),
+    starts_by("backoff", 18, lambda: failed().becomes("retrying", 11)),
+    starts_by("redrive", 32, lambda: failed().becomes("dead", 11).log(Redriven, 30, run_id="a0")),
+    calls_by("claim in a full group", 12, lambda: due(group="g").group(max_concurrent=1)),
+    calls_by("ten calls in flight", 22, lambda: behind(10)),
+    calls_by("nine calls in flight", 12, lambda: behind(9), "CALLS_INITIAL"),
+    calls_by(
+        "slow response",
+        25,
+        lambda: Timeline().due(5).runs(5).due(5).runs(5, 2).due(9).runs(9, 20).due(10),
+        "THROTTLED_S",
+    ),
+    ends_by("result", 13, lambda: failed(overlap_policy="skip")),
+    ends_by("timeout without a lock", 13, lambda: failed("timed_out")),
+    ends_by("timeout under a lock", 23, lambda: failed("timed_out", overlap_policy="skip")),
+    ends_by("lease after a fault", 57, lambda: failed("lost").fault("kill-all", 10.5, 20), "OUTAGE_LEASE_S"),
+    Edge("priority", "", runs_start_in_order, lambda s: overtaken(300, s, priority=4), 312, 0.02),
+    Edge("due time", "", runs_start_in_order, lambda s: overtaken(s, 320), 312),
+    Edge("aged priority", "AGED_S", runs_start_in_order, lambda s: overtaken(s, 320, priority=4), 20),
+    Edge("edited run_on", "", runs_start_on_matching_nodes, lambda s: due().edit(9, run_on=N2).runs(s).history(), 10),
+]
+INVALID: list[InvalidCase] = [
+    ("never started", due_runs_make_progress, due().history(), "waited for 490.0 s"),
+    ("claim never used", due_runs_make_progress, due().claim(10).history(), "start-delay"),
+    ("two runs wait for each other", due_runs_make_progress, due(overlap_policy="queue_all").due(10).history(), "a0"),
+    (
+        "queue out of order",
+        runs_start_in_order,
+        due(overlap_policy="queue_all").runs(21).due(11).runs(20).history(),
+        "ahead of a0",
+    ),
+    (
+        "catch-up overtaken",
+        runs_start_in_order,
+        Timeline(misfire_policy="catch_up").due(10, catch_up=True).runs(21).due(11).runs(20).history(),
+        "ahead of a0",
+    ),
+    ("wrong node", runs_start_on_matching_nodes, due(run_on=N2).runs(10).history(), "placement"),
+]
+
+
+@pytest.mark.parametrize(("checker", "history", "expected"), params(INVALID))
+def test_invalid_history_is_caught(checker: Checker, history: History, expected: str) -> None:
+    assert_violation(checker, history, expected)
+
+
+@pytest.mark.parametrize("fields", [{"priority": 6}, {"run_on": N1}, {"group": "g"}, {"team": "other"}], ids=str)
+def test_a_run_may_overtake_with_a_higher_priority_or_other_limits(fields: dict[str, Any]) -> None:
+    assert list(runs_start_in_order(overtaken(315, 320, **fields))) == []
