@@ -12,8 +12,8 @@ from bench.harness.receiver import DELIVERY_ERRORS
 from bench.many_workers import LEASES_LOST
 from bench.overload import ELECTIONS, EXPIRED, UNACCOUNTED
 from bench.report import NOT_MEASURED, format_value
-from bench.results import Result, Results, load_results
-from scripts.peers.run import PEER_SUFFIX
+from bench.results import BARE, Result, Results, load_results
+from scripts.peers.run import HORAE, PEER_SUFFIX
 
 ROOT = Path(__file__).parents[2]
 PART = re.compile(r"(<!-- Generated from bench/results.json: (\w+)\. -->\n).*?(<!-- End of the generated)", re.DOTALL)
@@ -41,9 +41,8 @@ COMPARISONS = {
     "tasks": "{tasks per s} per second",
 }
 OVERLOAD = {
-    "overload": "{runs per s} runs per second, and the last minute delivers {last minute / best minute} of the best "
-    "one. {ticks skipped} ticks are recorded as skipped. Another team's p99 is {other team: start delay p99 (s)} s. "
-    "The backlog is gone {recovery (s)} s after the load ends"
+    "overload": "{runs per s} runs per second; {ticks skipped} ticks are recorded as skipped. Another team's p99 is "
+    "{other team: start delay p99 (s)} s. The backlog is gone {recovery (s)} s after the load ends"
 }
 RESOURCES = {
     "sustained": "A run takes {CPU per run, leader: Raft (µs)} µs of CPU time in the leader's Raft process, and "
@@ -65,20 +64,23 @@ def fill_page(page: str, results: Results) -> str:
 
 
 def _table(templates: Mapping[str, str], results: Results) -> Iterator[str]:
-    yield "| Workload | Result | Build |\n|---|---|---|"
+    yield "| Workload | Result | Baseline | Build |\n|---|---|---|---|"
     for name, template in templates.items():
         if result := results.get(name):
-            yield f"| `{name}`: {result.description} | {_figures(template, result)} | {_build(result)} |"
+            yield _row(name, [_figures(template, result)], [result])
+        else:
+            yield f"| `{name}`: {HORAE[name].description} | {NOT_MEASURED} | | |"
 
 
 def _comparison(results: Results) -> Iterator[str]:
-    yield "| Workload | Horae | Peer | Build |\n|---|---|---|---|"
+    yield "| Workload | Horae | Peer | Baselines | Build |\n|---|---|---|---|---|"
     for name, template in COMPARISONS.items():
         if ours := results.get(name):
-            peer, theirs = results.get(name + PEER_SUFFIX), f"{NOT_MEASURED} with this build"
+            peer, text = results.get(name + PEER_SUFFIX), _figures(template, ours)
             if peer and _conditions(peer) == _conditions(ours):
-                theirs = f"{_figures(template, peer)} ({peer.description})"
-            yield f"| `{name}`: {ours.description} | {_figures(template, ours)} | {theirs} | {_build(ours)} |"
+                yield _row(name, [text, f"{_figures(template, peer)} ({peer.description})"], [ours, peer])
+            else:
+                yield _row(name, [text, f"{NOT_MEASURED} with this build"], [ours])
 
 
 def _conditions(result: Result) -> object:
@@ -91,8 +93,10 @@ def _figures(template: str, result: Result) -> str:
     return "; ".join([text, *faults, *(["**did not finish**"] if result.error else [])])
 
 
-def _build(result: Result) -> str:
-    return "{horae}, `{commit}`, Python {python}".format_map(result.machine)
+def _row(name: str, cells: list[str], sources: list[Result]) -> str:
+    baselines = " and ".join(f"{result.median(BARE):,.0f}" for result in sources if result.median(BARE))
+    build = "{horae}, `{commit}`, Python {python}".format_map(sources[0].machine)
+    return f"| `{name}`: {sources[0].description} | {' | '.join(cells)} | {baselines} | {build} |"
 
 
 TABLES: dict[str, Callable[[Results], Iterator[str]]] = {

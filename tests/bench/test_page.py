@@ -8,11 +8,12 @@ from msgspec.structs import replace
 from bench.catalog import BENCHMARKS
 from bench.harness.receiver import MISSING
 from bench.harness.stats import DELAY_P99
-from bench.results import Result, Results
+from bench.results import BARE, Result, Results
 from scripts.generate.performance_page import COMPARISONS, OVERLOAD, RESOURCES, WORKLOADS, fill_page
 
 BUILD = {"horae": "0.5.0", "commit": "abc", "python": "3.11"}
-RESULT = Result(description="d", parameters={"jobs": 5}, machine=BUILD, date="", figures={DELAY_P99: [3], MISSING: [0]})
+FIGURES = {DELAY_P99: [3], MISSING: [0], BARE: [4_000]}
+RESULT = Result(description="d", parameters={"jobs": 5}, machine=BUILD, date="", figures=FIGURES)
 
 
 def table(name: str, results: Results) -> str:
@@ -25,8 +26,8 @@ def table(name: str, results: Results) -> str:
 def test_each_row_names_its_own_build() -> None:
     newer = replace(RESULT, machine={"horae": "0.6.0", "commit": "def", "python": "3.14"})
     text = table("workloads", {"realistic": RESULT, "sustained": newer})
-    assert "| `realistic`: d | p99 3 s | 0.5.0, `abc`, Python 3.11 |" in text
-    assert "| `sustained`: d | p99 3 s | 0.6.0, `def`, Python 3.14 |" in text
+    assert "| `realistic`: d | p99 3 s | 4,000 | 0.5.0, `abc`, Python 3.11 |" in text
+    assert "| `sustained`: d | p99 3 s | 4,000 | 0.6.0, `def`, Python 3.14 |" in text
 
 
 def test_a_fault_in_any_round_is_shown() -> None:
