@@ -66,7 +66,7 @@ async def test_limit_grows_with_answers_and_shrinks_only_for_overload() -> None:
             counts = await calls_per_round(executor, [code] * 4)
             assert counts[0] == 1 and WINDOW_INITIAL <= counts[-1] < 64, (code, counts)
         for code in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE):
-            counts = await calls_per_round(executor, [code] * 4 + [OK] * 18)
+            counts = await calls_per_round(executor, [code] * 4 + [OK] * 4)
             assert counts[1] == WINDOW_INITIAL and counts[3] == 1 < counts[-1], (code, counts)
     finally:
         await executor.close()
