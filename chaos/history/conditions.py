@@ -1,4 +1,4 @@
-"""What a test did to the cluster, and when: its faults, and the settings that its clients requested."""
+"""The timeline of a test: its faults, and the settings that its clients requested."""
 
 from __future__ import annotations
 

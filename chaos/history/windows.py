@@ -1,4 +1,4 @@
-"""What a fault can excuse: on which node, for how long, and by how much. Times are on the test clock."""
+"""Fault windows: the node, period and size of the error that a fault excuses. Times are on the test clock."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ FILE_COST_S = 0.05
 
 
 class Result(msgspec.Struct):
-    """What detected a change: "tests", one of LAST_RESORTS or "nothing". `untried` tests did not fit in the time."""
+    """The detector of a change: "tests", one of LAST_RESORTS or "nothing". `untried` tests did not fit in the time."""
 
     detected_by: str
     test: str = ""
