@@ -37,6 +37,10 @@ class ConcurrencyLimit:
         """Calls that have their place, but wait for a committed start or a connection. The caller counts them."""
         self._unanswered: OrderedDict[Hashable, tuple[float, int]] = OrderedDict()
         """The calls in the window, oldest first, with the time of sending and their position at that time."""
+        self._overtaken: dict[Hashable, float] = {}
+        """The calls that have left the window, and about the time by which each had left the destination's queue."""
+        self._slow_s = 0.0
+        """The duration of a slow path: the last such call that took far too long even from that time on."""
         self._base_s = inf
         """The latency without a queue."""
         self._latency_s = inf
@@ -89,6 +93,7 @@ class ConcurrencyLimit:
         """End a call that says nothing about the destination's load."""
         self.in_flight -= 1
         self._unanswered.pop(call, None)
+        self._overtaken.pop(call, None)
 
     def refused(self, call: Hashable, team: str, now_s: float, *, is_final: bool = False) -> None:
         """End a call that timed out or met an overload. One that `is_final` loses its work, so it suffices alone."""
@@ -117,18 +122,19 @@ class ConcurrencyLimit:
             self._raise_cap()
         unanswered = self._unanswered
         if call not in unanswered:
+            if (work_s := now_s - self._overtaken.pop(call, now_s)) > LATENCY_FACTOR * self._allowed_s():
+                self._slow_s = work_s
             return
-        while True:
-            oldest, (sent_s, position) = unanswered.popitem(last=False)
-            if oldest is call:
-                break
+        sent_s, position = unanswered[call]
         latency_s = now_s - sent_s
+        while (oldest := unanswered.popitem(last=False))[0] is not call:
+            self._overtaken[oldest[0]] = oldest[1][0] + latency_s
         if latency_s < self._base_s:
             self._base_s = latency_s
         if self._probes:
             if position == 1:
                 self._on_probe(latency_s)
-        elif latency_s > (allowed_s := self._allowed_s()):
+        elif latency_s > (allowed_s := self._allowed_s(latency_s)):
             self._on_late(position, latency_s, now_s - max(sent_s, self._answered_s))
         else:
             self._late = 0
@@ -139,15 +145,17 @@ class ConcurrencyLimit:
                 self.window += 1
         self._answered_s, self._latency_s = now_s, latency_s
 
-    def _allowed_s(self) -> float:
-        return LATENCY_FACTOR * self._base_s + QUEUE_DELAY_S
+    def _allowed_s(self, latency_s: float = 0) -> float:
+        """Return the longest timely latency. One near that of a known slow call is compared with that call's."""
+        slow_s = self._slow_s if LATENCY_FACTOR * latency_s > self._slow_s else 0
+        return LATENCY_FACTOR * max(slow_s, self._base_s) + QUEUE_DELAY_S
 
     def _on_probe(self, latency_s: float) -> None:
         """Take the faster of two probes. The rise is limited, because both may have waited for other nodes' calls."""
         self._probes -= 1
         if not self._probes:
             self._base_s = min(latency_s, self._latency_s, 2 * self._allowed_s())
-            self._late, self._needs_probe = 0, False
+            self._late, self._needs_probe, self._slow_s = 0, False, 0.0
 
     def _on_late(self, position: int, latency_s: float, silence_s: float) -> None:
         """Shrink the window to what the destination answers in time, unless the calls themselves have become slower."""
@@ -155,7 +163,8 @@ class ConcurrencyLimit:
         if is_sudden and not (self._is_saturated or self._late):  # A queue forms gradually.
             self._base_s = latency_s
             return
-        self._late += 1
+        # A few calls that did not even fill the window are more likely slow than a load.
+        self._late = 0 if self._backlog_s is None and position <= WINDOW_INITIAL else self._late + 1
         if self._late >= LATE_IN_A_ROW and position > 1:
             self._is_saturated = self._needs_probe = True
             self.window = min(self.window, position * self._allowed_s() / latency_s + 2)

@@ -52,10 +52,29 @@ class Network:
         self.left = Counter(self.limits[number % len(self.limits)] for number in range(calls))
         for number, limit in enumerate(self.limits):
             self.after(number * self.skew_s, lambda limit=limit: self.poll(limit))
+        return self.run()
+
+    def run(self) -> Result:
         while self.events:
             self.now_s, _, action = heapq.heappop(self.events)
             action()
         return self.result
+
+    def longest_delay_s(self, schedules: list[tuple[int, int, float]]) -> float:
+        """Run two minutes of schedules, given as (jobs, period in seconds, seconds per call), on the first node."""
+
+        def add() -> None:
+            self.left[limit] += 1
+            if self.left[limit] == 1:
+                self.after(0, lambda: self.poll(limit))
+
+        calls = [(at_s, work_s) for jobs, every_s, work_s in schedules for at_s in [*range(0, 120, every_s)] * jobs]
+        calls.sort(key=lambda call: (call[0], self.rng.random()))
+        self.due_s, self.calls, self.result, self.left, limit = 0.0, len(calls), Result(), Counter(), self.limits[0]
+        self.work = lambda *_: calls[len(self.result.starts_s)][1]
+        for at_s, _ in calls:
+            self.after(at_s, add)
+        return max(start_s - at_s for start_s, (at_s, _) in zip(self.run().starts_s, calls, strict=True))
 
     def poll(self, limit: ConcurrencyLimit) -> None:
         self.send(limit)
@@ -112,6 +131,21 @@ SLOW_WORK: dict[str, Work | float] = {
 def test_slow_is_not_mistaken_for_overloaded(name: str) -> None:
     network = Network(LARGE)
     assert [max(network.burst(1000, SLOW_WORK[name]).starts_s) < 1.6 for _ in range(2)] == [True, True]
+
+
+@pytest.mark.parametrize(
+    "schedules",
+    [
+        [(1, 1, 4.4), (1, 5, 3.6), (1, 20, 0.02)],
+        [(1, 2, 0.13), (4, 2, 1.06), (1, 2, 2.3), (3, 1, 1.3)],
+        [(5, 1, 2.2), (1, 3, 0.13), (170, 60, 0.22)],
+        [(80, 20, 0.74), (3, 1, 2.8)],
+        [(19, 5, 1.15), (3, 1, 0.9), (1, 15, 0.35), (1, 20, 0.09)],
+        [(12, 60, 0.34), (4, 1, 3.1), (5, 60, 0.25)],
+    ],
+)
+def test_recurring_calls_to_fast_and_slow_paths_start_on_time(schedules: list[tuple[int, int, float]]) -> None:
+    assert Network(LARGE).longest_delay_s(schedules) < 2
 
 
 def test_the_limit_grows_quickly_and_is_remembered() -> None:
