@@ -36,7 +36,7 @@ UNPACED_READ_BYTES_MIN = 512
 UNPACED_TLS_BYTES_MAX = 4096
 """Bytes of each response that are decrypted outside the CPU budget, including the session tickets before it."""
 STALE_WITHIN_S = 5.0
-"""A connection that breaks later than this after the request was not stale: the target failed during its work."""
+"""A connection that breaks later than this after a request is stale only if the request was not acknowledged."""
 SWITCHING_PROTOCOLS = 101
 HTTP2_ONLY = "the server speaks only HTTP/2, and Horae needs HTTP/1.1; enable that, or use a grpc target for gRPC"
 _HTTP2_FRAME = re.compile(rb"\0..[\x04\x07]\0{5}", re.DOTALL)
@@ -52,7 +52,7 @@ class ConnectFailed(RequestFailed):
 
 
 class StaleConnection(RequestFailed):
-    """A pooled connection was closed before any byte of a response. The target probably never read the request."""
+    """A connection was closed before any byte of a response. The target probably never read the request."""
 
 
 class NotReceived(RequestFailed):
@@ -130,6 +130,8 @@ class Connection(asyncio.Protocol):
         self._sent_bytes = 0
         self._is_broken = False
         """True if the connection ended with an error, such as a reset."""
+        self._is_acknowledged = True
+        """False if it ended before the server's kernel took any of the request, as when a listen queue overflows."""
         self._sent_s = 0.0
         self._transport: asyncio.Transport
         self._headers: dict[bytes, bytes] = {}
@@ -230,17 +232,17 @@ class Connection(asyncio.Protocol):
 
     def _inspect_close(self, connected: socket.socket) -> None:
         """Find out from the kernel how the server closed the connection during a request."""
-        import fcntl  # The CLI imports this module on any system.
-        import termios
-
         error = connected.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         self._is_broken |= error == errno.ECONNRESET  # uvloop can report a reset after data as an ordinary end.
+        self._is_acknowledged = _unacknowledged(connected) < self._sent_bytes
         if self._is_pooled and not (self._is_broken or self._framing_bytes or self._response.status):
             # The server's last segment acknowledges all that it had received by then.
-            unacknowledged = int.from_bytes(fcntl.ioctl(connected.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
-            self._response.is_requested = unacknowledged < self._sent_bytes
+            self._response.is_requested = self._is_acknowledged
 
     def connection_lost(self, exc: Exception | None) -> None:
+        if self._done is not None and self.is_open:
+            with suppress(OSError, ValueError):
+                self._is_acknowledged = _unacknowledged(self._transport.get_extra_info("socket")) < self._sent_bytes
         self._is_broken |= exc is not None
         self.is_open, self._is_lost = False, True
         if not self._stream.pending:  # otherwise the response may already be complete
@@ -264,7 +266,8 @@ class Connection(asyncio.Protocol):
         if not self._response.is_requested and not self._response.status:
             self._finish(NotReceived(self._describe_close()))
         elif not self._response.status:
-            is_stale = self._is_pooled and not self._framing_bytes and time.monotonic() - self._sent_s < STALE_WITHIN_S
+            is_early = time.monotonic() - self._sent_s < STALE_WITHIN_S
+            is_stale = not self._framing_bytes and (self._is_pooled if is_early else not self._is_acknowledged)
             self._finish((StaleConnection if is_stale else RequestFailed)(self._describe_close()))
         elif self._response.ends_with_connection() and not self._is_broken:
             self._finish()
@@ -451,6 +454,14 @@ class ProxyConnection(Connection):
         if self._masked is not None and error is None:
             self._masked.close()
         super()._finish(error)
+
+
+def _unacknowledged(connected: socket.socket) -> int:
+    """Return the number of sent bytes that the peer has not acknowledged."""
+    import fcntl  # The CLI imports this module on any system.
+    import termios
+
+    return int.from_bytes(fcntl.ioctl(connected.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
 
 
 def _unconnected_stream() -> PacedStream:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import ctypes
 import socket
 import ssl
 import struct
@@ -11,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
+import uvloop
 from msgspec.structs import replace
 
 from executor.base import resolver
@@ -129,6 +131,36 @@ async def test_a_connection_that_breaks_late_fails_the_attempt(
     monkeypatch.setattr(connection, "STALE_WITHIN_S", 0)
     async with serve(replies=[OK]) as server:
         assert [(await run(http, server.call())).kind for _ in range(2)] == [SUCCEEDED, FAILED]
+
+
+@pytest.mark.parametrize("run_loop", [asyncio.run, uvloop.run])
+@pytest.mark.parametrize(("has_arrived", "kind"), [(False, LOST), (True, FAILED)])
+def test_a_late_reset_uses_no_retry_if_the_request_never_arrived(
+    monkeypatch: pytest.MonkeyPatch, run_loop: Callable[..., OutcomeKind], has_arrived: bool, kind: OutcomeKind
+) -> None:
+    """A server whose listen queue is full ignores the segments of a connection that looks open to the client."""
+
+    def write_and_reset(opened: connection.Connection, request: bytes) -> None:
+        peer = listener.accept()[0]
+        if not has_arrived:
+            attach_filter, drop_all = 26, ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+            peer.setsockopt(socket.SOL_SOCKET, attach_filter, struct.pack("HP", 1, ctypes.addressof(drop_all)))
+        peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        write(opened, request)
+        asyncio.get_running_loop().call_later(0.1, peer.close)
+
+    async def call() -> OutcomeKind:
+        http = HttpExecutor()
+        try:
+            return (await run(http, Server(url=f"http://127.0.0.1:{listener.getsockname()[1]}").call())).kind
+        finally:
+            await http.close()
+
+    write = connection.Connection._write
+    monkeypatch.setattr(connection.Connection, "_write", write_and_reset)
+    monkeypatch.setattr(connection, "STALE_WITHIN_S", 0)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        assert run_loop(call()) is kind
 
 
 async def test_an_idle_connection_does_not_block_a_server_with_one_thread(http: HttpExecutor) -> None:
