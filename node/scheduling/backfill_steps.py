@@ -13,6 +13,7 @@ from executor.base.fair_queue import FairQueue
 from node.base.isolation import contain
 from node.policy.misfire import next_allowed
 from node.policy.plans import Plan, PlanCache
+from node.scheduling.ticker import BACKLOG_MS, ERROR_DELAY_MS
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX, BACKFILL_SLICE_MAX
 from statemachine.model.records import Backfill
 from statemachine.protocol.commands import StepBackfill
@@ -25,10 +26,6 @@ STEPS_IN_FLIGHT_MAX = 16
 """Maximum backfill steps in flight, so that they do not crowd out the ticker's commands."""
 POLL_BUDGET_S = 0.02
 """Computation time after which the remaining backfills wait for the next poll."""
-BACKLOG_MS = 1_000
-"""Delay after a step was rejected or got no response."""
-ERROR_DELAY_MS = 60_000
-"""Delay after computing a backfill's ticks raised an error."""
 
 
 class BackfillSteps:
