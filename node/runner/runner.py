@@ -277,7 +277,10 @@ class Runner:
         self._withdraw(due.returned, None)
         self._take(due.start)
         for attempt in self.attempts.remove_late():
-            self.missed(attempt.claim)
+            if attempt.arrived_due or attempt.start_by_ms == attempt.claim.start_by_ms:
+                self.missed(attempt.claim)
+            else:  # It has spent its group's whole start window here, so an earlier claim would not have helped.
+                self._withdraw([attempt.claim], None)
         starts = self.attempts.step(self._log.load.lag_s)
         self._note_burst(now_s, starts)
         if starts < STARTS_PER_STEP:

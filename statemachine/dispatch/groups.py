@@ -107,10 +107,13 @@ def _due_heads(ctx: ApplyContext, key: bytes) -> Iterator[QueueHead]:
 def _offer(ctx: ApplyContext, group: Group, run: Run, start_ms: int) -> None:
     assert run.turn is not None
     fields = waiting_fields(ctx, run)
-    wait = group_wait(replace(group, paused=run.release_ms < group.resumed_ms), ctx.now_ms)
-    if wait is not None and start_ms - max(run.release_ms, run.created_ms) >= LATE_THRESHOLD_MS:
+    is_late = start_ms - max(run.release_ms, run.created_ms) >= LATE_THRESHOLD_MS
+    if is_late and (wait := group_wait(replace(group, paused=run.release_ms < group.resumed_ms), ctx.now_ms)):
         fields["waits"] = with_wait(run, wait)
-    move_times(ctx, run, replace(run, release_ms=start_ms, turn=replace(run.turn, is_waiting=False), **fields))
+    turn = replace(run.turn, is_waiting=False)
+    if turn.misses > GROUP_MISSES_MAX and run.release_ms < group.punctual_ms <= ctx.now_ms:
+        turn = replace(turn, misses=0)  # Otherwise a queue of such runs would start only two a second.
+    move_times(ctx, run, replace(run, release_ms=start_ms, turn=turn, **fields))
 
 
 def _current_run(ctx: ApplyContext, run_id: str, table: Any, row: bytes) -> Run | None:

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import msgspec
 
+from statemachine.model.cluster_version import since
 from statemachine.model.fields import doc
 from statemachine.model.limits import GROUP_BACKOFF_STEP_MS, GROUP_NAME_LENGTH_MAX, GROUP_WINDOW_MS
 
@@ -54,17 +55,25 @@ class Group(GroupSpec, frozen=True, kw_only=True, omit_defaults=True):
     backoff: int = 0
     backoff_ms: int = 0
     """The backoff level, and when a missed start window last raised it."""
+    backoff_without_lead: Annotated[int, since(6)] = 0
+    """The levels that are due to claims that reached their node in time. Earlier offers would not have helped them."""
+    punctual_ms: Annotated[int, since(6)] = 0
+    """When a run last turned out not to need its longer window. The misses before that are forgotten."""
     wake_ms: int | None = None
     """The time of its row in `group_timers`: when the next run can leave its queue."""
 
     def backoff_at(self, now_ms: int) -> int:
-        """Return the current backoff level. At level n, offers are n start windows further ahead, and 2^n ms apart."""
+        """Return the current backoff level. At level n, offers are 2^n ms apart."""
         level = self.backoff - abs(now_ms - self.backoff_ms) // GROUP_BACKOFF_STEP_MS
         return 0 if self.max_per_s is None else max(level, 0)
 
+    def lead_at(self, now_ms: int) -> int:
+        """Return by how many start windows the backoff makes offers earlier. Their claims hold places meanwhile."""
+        return max(self.backoff_at(now_ms) - self.backoff_without_lead, 0)
+
     def first_start_ms(self, now_ms: int) -> int:
         """Return the earliest start time that a claim made now is expected to meet."""
-        return now_ms + self.backoff_at(now_ms) * GROUP_WINDOW_MS
+        return now_ms + self.lead_at(now_ms) * GROUP_WINDOW_MS
 
     @property
     def is_open(self) -> bool:

@@ -622,7 +622,10 @@ class FinishUnconfirmed(Finish, frozen=True, kw_only=True, tag="finish_unconfirm
 
 
 class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
-    """Return an unstarted claim. The run is queued again if `reason` is None, and otherwise skipped."""
+    """Return an unstarted claim. The run is queued again if `reason` is None, and otherwise skipped.
+
+    A claim that came too late for its group's start window has the reason `deadline`, but is queued again too.
+    """
 
     run_id: RunId
     token: Count

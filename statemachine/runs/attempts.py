@@ -57,7 +57,7 @@ from statemachine.protocol.commands import (
     Withdraw,
 )
 from statemachine.runs import supersede_v5
-from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, stop_detached
+from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, stop_detached, succeeded_before_stop
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.early_release import release_next_tick
 from statemachine.runs.groups import return_start_time
@@ -205,10 +205,10 @@ def end_attempt(
     """Append a finished attempt, then end the run or schedule a retry. `refusal` says how the target refused one."""
     fields["attempts"] = with_attempt(run, attempt)
     fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
-    if run.stop is not None:
+    if run.stop is not None and not succeeded_before_stop(ctx, run, attempt):
         end_stopped(ctx, run, **fields)
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:
-        change(ctx, run, _SUCCEED, **fields)
+        change(ctx, run, _SUCCEED, stop=None, **fields)
     elif attempt.outcome is AttemptOutcome.CANCELLED:
         change(ctx, run, Transition.CANCEL, reason=attempt.outcome.value, **fields)
     elif refusal is not None:
@@ -231,7 +231,7 @@ def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:
     if isinstance(run, Reply):
         return run
     run = replace(run, started_ms=None)  # the attempt never began, even if its start was committed
-    run = return_start_time(ctx, run, command.now_ms)
+    run = return_start_time(ctx, run, command)
     if run.stop is not None:
         end_stopped(ctx, run, finished_ms=ctx.now_ms)
     elif command.reason is None or _may_still_run(ctx, run, command):

@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from statemachine.model.health import REPLACED
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Ending, Lease, Run, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import CancelRun, PlainReply, Reply
@@ -20,7 +21,7 @@ from statemachine.runs.lifecycle import change, claim_key, is_held, with_attempt
 from statemachine.runs.locks import holds_lock, keep_lock
 from statemachine.runs.node_runs import update_parent
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import U64
+from statemachine.store.keys import U64, parse_run_id
 
 CANCELLED = "cancelled"
 RUN_TIMEOUT = "run_timeout"
@@ -71,6 +72,16 @@ def stop_detached(ctx: ApplyContext, run: Run, lease: Lease) -> None:
         keep_lock(ctx, run, ending, lease)
     else:
         end_stopped(ctx, run, attempts=with_attempt(run, ending.attempt), finished_ms=ctx.now_ms)
+
+
+def succeeded_before_stop(ctx: ApplyContext, run: Run, attempt: Attempt) -> bool:
+    """Return whether the run was replaced or timed out only because the report of its success was delayed."""
+    if ctx.version < 6:
+        return False
+    code, _, run_id = str(run.stop).partition(": ")
+    successor = parse_run_id(run_id) if code == REPLACED else None
+    stop_ms = successor.due_ms if successor else run.end_by_ms if code == RUN_TIMEOUT else None
+    return attempt.outcome is AttemptOutcome.SUCCEEDED and (attempt.finished_ms or 0) < (stop_ms or 0)
 
 
 def end_stopped(ctx: ApplyContext, run: Run, **fields: Any) -> Run:

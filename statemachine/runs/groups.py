@@ -6,8 +6,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from statemachine.model.limits import GROUP_BACKOFF_MAX, GROUP_MISSES_MAX, GROUP_WAITING_MAX
+from statemachine.model.limits import GROUP_BACKOFF_MAX, GROUP_MISSES_MAX, GROUP_WAITING_MAX, GROUP_WINDOW_MS
 from statemachine.model.records import GroupTurn, Job, Run, RunState
+from statemachine.protocol.commands import Withdraw
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, archive_key, group_key, is_backfill_id
 
@@ -15,6 +16,8 @@ from statemachine.store.keys import U64, archive_key, group_key, is_backfill_id
 def with_turn(ctx: ApplyContext, run: Run) -> Run:
     """Return a run with the `turn` for the state that it enters. A queued run joins its job's current group."""
     turn = run.turn
+    if turn is not None and turn.misses > GROUP_MISSES_MAX:
+        _note_start(ctx, run)
     if run.state is RunState.CLAIMED or run.state is RunState.RUNNING:
         return run
     job = ctx.job(run.job_id) if run.state is RunState.QUEUED and not (run.parked or run.fan_out) else None
@@ -62,7 +65,7 @@ def index_turn(ctx: ApplyContext, run: Run, change: int) -> None:
         ctx.groups.update(key, running=ctx.groups[key].running + change)
 
 
-def return_start_time(ctx: ApplyContext, run: Run, withdrawn_ms: int) -> Run:
+def return_start_time(ctx: ApplyContext, run: Run, command: Withdraw) -> Run:
     """Let the group reuse the start time of a withdrawn claim if it was the last. Back off if it was missed."""
     turn = run.turn
     if turn is None or turn.until_ms is None:
@@ -70,8 +73,19 @@ def return_start_time(ctx: ApplyContext, run: Run, withdrawn_ms: int) -> Run:
     key = group_key(run.team, turn.group)
     if (group := ctx.groups[key]).claimed_token == run.token:
         ctx.groups.update(key, claimed_us=group.previous_us, offered_us=0)
-    if withdrawn_ms < turn.until_ms:
+    if command.now_ms < turn.until_ms:
         return run
     if not (run.claimed_ms or 0) < group.backoff_ms <= ctx.now_ms:  # An older claim says nothing about this level.
-        ctx.groups.update(key, backoff=min(group.backoff_at(ctx.now_ms) + 1, GROUP_BACKOFF_MAX), backoff_ms=ctx.now_ms)
+        level = min(group.backoff_at(ctx.now_ms) + 1, GROUP_BACKOFF_MAX)
+        lead = min(group.lead_at(ctx.now_ms) + (ctx.version < 6 or command.reason is not None), level)
+        ctx.groups.update(key, backoff=level, backoff_without_lead=level - lead, backoff_ms=ctx.now_ms)
     return replace(run, turn=replace(turn, misses=turn.misses + 1))
+
+
+def _note_start(ctx: ApplyContext, run: Run) -> None:
+    """Note if a run of a group did not need its longer window: whatever made the runs miss theirs has passed."""
+    assert run.turn is not None
+    if ctx.version < 6:
+        return
+    if run.started_ms is not None and run.started_ms < run.release_ms + GROUP_WINDOW_MS:
+        ctx.groups.update(group_key(run.team, run.turn.group), punctual_ms=run.started_ms)

@@ -19,9 +19,11 @@ from executor.http.egress import EgressRules
 from executor.registry import is_unavailable
 from node.runner.concurrency_limit import WINDOW_INITIAL
 from node.runner.reporter import Reporter
+from statemachine.model.groups import GroupSpec
 from statemachine.model.records import Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_run, encode_command
+from statemachine.protocol.commands import PutGroup
 from tests.support.node.memory_cluster import EPOCH_MS
 from tests.support.statemachine.driver import put_job, set_version
 
@@ -39,6 +41,7 @@ class Site:
     def __init__(self, root: Path) -> None:
         self.cluster = MemoryCluster(root, lambda _: {"http": self}, epoch_ms=EPOCH_MS)
         self.answer: Callable[[Assignment], Outcome] = lambda _: OK
+        self.workers = asyncio.Semaphore(10_000)
         self.calls: Counter[str] = Counter()
         self.delivered: list[tuple[float, str]] = []
 
@@ -46,7 +49,8 @@ class Site:
         self.calls[assignment.job_id] += 1
         if (outcome := self.answer(assignment)) is OK:
             self.delivered.append((self.cluster.now_s, assignment.job_id))
-            await asyncio.sleep(0.2)
+            async with self.workers:
+                await asyncio.sleep(0.2)
         return outcome
 
     async def close(self) -> None:
@@ -121,6 +125,19 @@ def test_lone_job_without_retries_outlasts_an_outage_behind_a_proxy(site: Site) 
     site.create(1)
     site.cluster.run(40)
     assert len(site.delivered) == 1 and site.calls.total() < 20
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("max_concurrent", [None, pytest.param(60, marks=pytest.mark.long)])
+def test_a_group_whose_rate_exceeds_its_targets_keeps_the_target_busy(site: Site, max_concurrent: int | None) -> None:
+    site.workers = asyncio.Semaphore(2)
+    site.cluster.run(3)
+    spec = GroupSpec(max_per_s=50, max_concurrent=max_concurrent)
+    put = PutGroup(now_ms=site.cluster.now_ms, team="t", name="g", spec=spec)
+    site.cluster.apply(site.cluster.serving[0], encode_command(put))
+    site.create(300, group="g")
+    site.cluster.run(2 + 1.5 * 30)
+    assert len(site.delivered) == 300
 
 
 def test_spellings_of_a_host_share_one_limit(site: Site) -> None:

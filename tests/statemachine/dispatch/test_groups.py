@@ -118,10 +118,38 @@ def test_a_run_that_keeps_missing_gets_longer_windows_that_the_next_run_waits_fo
     assert group(driver).next_offer_us // 1000 == claim.turn.until_ms - GROUP_WINDOW_MS + 100_000
 
 
-def test_missed_windows_slow_a_group_down_for_a_while(driver: Driver) -> None:
+def miss(claim: RunClaimed, reason: str | None = None) -> c.Withdraw:
+    return c.Withdraw(now_ms=claim.turn.until_ms, run_id=claim.run_id, token=claim.token, reason=reason)
+
+
+@pytest.mark.parametrize(("late_ms", "is_forgotten"), [(GROUP_WINDOW_MS - 1, True), (GROUP_WINDOW_MS, False)])
+def test_misses_are_forgotten_once_a_longer_window_was_not_needed(
+    driver: Driver, late_ms: int, is_forgotten: bool
+) -> None:
+    driver.apply(put(max_per_s=1000, max_concurrent=1))
+    [claim] = submit(driver, "A", 2)
+    for _ in range(6):
+        [claim] = claimed(driver.apply(miss(claim)))
+    times = dict.fromkeys(("now_ms", "started_ms", "finished_ms"), claim.release_ms + late_ms)
+    [other] = claimed(driver.apply(replace(finish(claim.run_id, token=claim.token), **times)))
+    assert other.turn.until_ms - other.release_ms == (500 if is_forgotten else 1000)
+
+
+@at_version_5
+def test_version_5_offers_earlier_after_any_miss(driver: Driver) -> None:
+    driver.apply(put(max_per_s=0.01))
+    [claim] = submit(driver, "A")
+    for _ in range(3):
+        [claim] = claimed(driver.apply(miss(claim)))
+    assert group(driver).lead_at(claim.release_ms) == 3
+
+
+@pytest.mark.parametrize(("reason", "first_ms"), [("deadline", 1500), (None, 1000)])
+def test_missed_windows_slow_a_group_down_for_a_while(driver: Driver, reason: str | None, first_ms: int) -> None:
+    """Only a claim that reached its node late makes the next ones earlier."""
     driver.apply(put(max_per_s=1000))
-    missed = [c.Withdraw(now_ms=NOW_MS + 1000, run_id=one.run_id, token=one.token) for one in submit(driver, "A", 300)]
-    assert [claim.release_ms - NOW_MS for claim in claimed(driver.apply(*missed))[:2]] == [1500, 1502]
+    missed = [replace(miss(one, reason), now_ms=NOW_MS + 1000) for one in submit(driver, "A", 300)]
+    assert [claim.release_ms - NOW_MS for claim in claimed(driver.apply(*missed))[:2]] == [first_ms, first_ms + 2]
     assert [claim.release_ms - NOW_MS for claim in wake(driver, 11_000)[:2]] == [11_000, 11_001]
 
 
@@ -327,8 +355,8 @@ def test_claims_are_never_further_ahead_than_documented(driver: Driver) -> None:
     for _ in range(8):
         last = driver.run(claims[-1].run_id)
         ahead_ms.append(last.release_ms - now_ms)
-        now_ms = last.release_ms + GROUP_WINDOW_MS
-        claims = claimed(driver.apply(c.Withdraw(now_ms=now_ms, run_id=last.run_id, token=last.token)))
+        now_ms = last.turn.until_ms
+        claims = claimed(driver.apply(miss(claims[-1], "deadline")))
     assert ahead_ms[0] <= 1500 < max(ahead_ms) <= 4000
 
 

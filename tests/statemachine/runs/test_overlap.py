@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from hypothesis import given
+from msgspec.structs import replace
 
 from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.records import FINAL_STATES, AttemptOutcome, Run, RunKind, RunState
@@ -99,6 +100,28 @@ def test_losing_a_replaced_run_promotes_its_replacement(owned: Driver) -> None:
         f"replaced: {manual('b')}",
     )
     assert states(owned, manual("b")) == [("queued", False)]
+
+
+@pytest.mark.parametrize(("cause", "stopped"), [("replace", "cancelled"), ("timeout", "dead"), ("cancel", "cancelled")])
+@pytest.mark.parametrize("outcome", [AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED])
+@pytest.mark.parametrize("took_ms", [SECOND - 1, SECOND])
+def test_a_success_that_is_only_reported_late_counts(
+    owned: Driver, cause: str, stopped: str, outcome: AttemptOutcome, took_ms: int
+) -> None:
+    run_id, stop_ms = manual("a"), NOW_MS + SECOND
+    stops = {
+        "replace": replace(run_now("b"), now_ms=stop_ms),
+        "timeout": c.Deadline(now_ms=stop_ms, run_id=run_id, at_ms=stop_ms),
+        "cancel": c.CancelRun(now_ms=stop_ms, run_id=run_id),
+    }
+    owned.put("A", overlap_policy="replace", run_timeout_s=1)
+    owned.apply(run_now("a"))
+    owned.apply(stops[cause])
+    assert owned.table("stops")
+    owned.apply(replace(finish(run_id, outcome), now_ms=stop_ms, finished_ms=NOW_MS + took_ms))
+    counts = cause != "cancel" and outcome is AttemptOutcome.SUCCEEDED and took_ms < SECOND
+    assert owned.run(run_id).state == ("succeeded" if counts else stopped)
+    assert owned.run(run_id).stop is None and not owned.table("stops")
 
 
 def test_a_cancel_overrides_a_replacement(owned: Driver) -> None:

@@ -989,6 +989,11 @@ class Model:
         return (self.now_ms if self.is_clock_skewed(command.now_ms) else command.now_ms) + delay_ms
 
     def after_attempt(self, run: Run, outcome: AttemptOutcome, retry_at_ms: int) -> None:
+        stop_ms = run.end_by_ms if run.stop == "run_timeout" else None
+        if run.stop is not None and run.stop.startswith("replaced: "):
+            stop_ms = int(run.stop.split()[1].partition("-")[0], 16)
+        if stop_ms and outcome is AttemptOutcome.SUCCEEDED and (run.attempts[-1].finished_ms or 0) < stop_ms:
+            run = self.set(run, stop=None)
         if run.stop is not None:
             self.end_stopped(run)
         elif outcome is AttemptOutcome.SUCCEEDED:
