@@ -40,7 +40,7 @@ class ConcurrencyLimit:
         self._overtaken: dict[Hashable, float] = {}
         """The calls that have left the window, and about the time by which each had left the destination's queue."""
         self._slow_s = 0.0
-        """The duration of a slow path: the last such call that took far too long even from that time on."""
+        """The duration of a slow path: the last such call that took too long even from that time on."""
         self._base_s = inf
         """The latency without a queue."""
         self._latency_s = inf
@@ -122,7 +122,7 @@ class ConcurrencyLimit:
             self._raise_cap()
         unanswered = self._unanswered
         if call not in unanswered:
-            if (work_s := now_s - self._overtaken.pop(call, now_s)) > LATENCY_FACTOR * self._allowed_s():
+            if (work_s := now_s - self._overtaken.pop(call, now_s)) > self._allowed_s():
                 self._slow_s = work_s
             return
         sent_s, position = unanswered[call]
@@ -159,7 +159,7 @@ class ConcurrencyLimit:
 
     def _on_late(self, position: int, latency_s: float, silence_s: float) -> None:
         """Shrink the window to what the destination answers in time, unless the calls themselves have become slower."""
-        is_sudden = silence_s > 3 * self._latency_s and (position == 1 or self.window > 2 * WINDOW_INITIAL)
+        is_sudden = position == 1 or (silence_s > 3 * self._latency_s and self.window > 2 * WINDOW_INITIAL)
         if is_sudden and not (self._is_saturated or self._late):  # A queue forms gradually.
             self._base_s = latency_s
             return
