@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from chaos.history.allowances import MAINTENANCE_S
 from chaos.history.events import Claimed, Completed, Detached, FinalState, Finished, History, Operation, Violation
-from chaos.history.queries import accepted_claims, acknowledged, claims_of, is_recorded, latest_state, redriven_runs
+from chaos.history.queries import Redrives, accepted_claims, acknowledged, claims_of, is_recorded, latest_state
 from chaos.history.windows import clock_lead_s, is_preempted_start
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 
@@ -118,21 +118,22 @@ def successes_match_target(history: History) -> Iterator[Violation]:
 def attempts_are_sequential(history: History) -> Iterator[Violation]:
     """Check that attempt numbers start at 1 and have no gaps, and that only the last attempt succeeded.
 
-    A redriven run may have an earlier success: one that arrives after the run timeout leaves the run dead.
+    So may the last attempt before a redrive: a success that arrives after the run timeout leaves the run dead.
     """
-    redriven = redriven_runs(history)
+    redrives = Redrives(history)
     for state in history.states:
         for run in state.runs.values():
-            problem = _attempts_problem(run, is_redriven=run.run_id in redriven)
+            problem = _attempts_problem(run, redrives.deaths(run))
             if problem is not None:
                 yield Violation("at-least-once", f"{state.node}: run {run.run_id} {problem}")
 
 
-def _attempts_problem(run: Run, *, is_redriven: bool) -> str | None:
+def _attempts_problem(run: Run, deaths: list[Run]) -> str | None:
     numbers = [attempt.attempt for attempt in run.attempts]
     if numbers != list(range(1, len(numbers) + 1)):
         return f"has attempts {numbers}"
-    if not is_redriven and any(attempt.outcome is AttemptOutcome.SUCCEEDED for attempt in run.attempts[:-1]):
+    too_late = {len(dead.attempts) for dead in deaths}
+    if any(one.outcome is AttemptOutcome.SUCCEEDED and one.attempt not in too_late for one in run.attempts[:-1]):
         return "was retried after a success"
     if run.state is RunState.SUCCEEDED and run.attempts[-1:] and run.attempts[-1].outcome != AttemptOutcome.SUCCEEDED:
         return "succeeded, but its last attempt did not"

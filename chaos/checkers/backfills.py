@@ -20,7 +20,7 @@ from chaos.history.events import (
     Redriven,
     Violation,
 )
-from chaos.history.queries import acknowledged, backfill_id_of, latest_state, redriven_runs
+from chaos.history.queries import Redrives, acknowledged, backfill_id_of, latest_state
 from chaos.history.tick_oracle import job_ticks
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind
 
@@ -65,7 +65,7 @@ def _run_violations(
 def backfills_finish(history: History) -> Iterator[Violation]:
     """Check that a backfill completes when all its runs finish, and that only a client or a job deletion cancels it."""
     requested = {op.subject for op in history.operations if op.kind in ("cancel_backfill", "delete")}
-    redriven = redriven_runs(history)
+    redrives = Redrives(history)
     for state in history.states:
         runs = _runs_by_backfill(state)
         for backfill in state.backfills.values():
@@ -79,8 +79,7 @@ def backfills_finish(history: History) -> Iterator[Violation]:
                 )
                 yield Violation("at-least-once", message)
             for run in own_runs:
-                open_ = backfill.state == "completed" and run.state not in FINAL_STATES
-                if open_ and run.run_id not in redriven:
+                if backfill.state == "completed" and redrives.original(run).state not in FINAL_STATES:
                     yield Violation("at-least-once", f"{where} is completed, but its run {run.run_id} is {run.state}")
 
 
@@ -220,11 +219,11 @@ def targets_receive_due_time(history: History) -> Iterator[Violation]:
 def overrides_match_requests(history: History) -> Iterator[Violation]:
     """Check that manual and backfill runs have the requested args and overlap policy.
 
-    A redrive resets the overlap policy.
+    The overlap policy applies until the first redrive.
     """
     latest = latest_state(history)
     runs = latest.runs
-    redriven = redriven_runs(history)
+    redrives = Redrives(history)
     requested = {op.subject: op for op in history.operations if op.result == "ok"}
     for run in runs.values():
         operation = requested.get(backfill_id_of(run.run_id) or run.run_id)
@@ -234,8 +233,8 @@ def overrides_match_requests(history: History) -> Iterator[Violation]:
         if args != operation.args:
             yield Violation("durability", f"run {run.run_id} has args {args}, but the request had {operation.args}")
         is_own = operation.kind == "run_now" or operation.overlap_policy is not None
-        if is_own and run.overlap_policy != operation.overlap_policy and run.run_id not in redriven:
-            message = f"run {run.run_id} has overlap policy {run.overlap_policy}, requested {operation.overlap_policy}"
+        if is_own and (policy := redrives.original(run).overlap_policy) != operation.overlap_policy:
+            message = f"run {run.run_id} has overlap policy {policy}, requested {operation.overlap_policy}"
             yield Violation("durability", message)
 
 

@@ -30,12 +30,11 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.history.queries import (
-    backfill_id_of,
+    Redrives,
     claims_of,
     jobs_with_constant,
     latest_state,
     pulled_claims,
-    redriven_runs,
 )
 from chaos.history.windows import is_preempted_start, outlasts
 from statemachine.model.records import Job, Run, RunKind, RunState
@@ -62,8 +61,8 @@ def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
         active: list[Span] = []
         for span in sorted(spans):
             active = [other for other in active if other.last > span.first]
-            before = [item for item in active if item.run_id not in allowed or item.release_ms < span.release_ms]
-            if before and span.run_id not in allowed:
+            before = [item for item in active if item.claim not in allowed or item.release_ms < span.release_ms]
+            if before and span.claim not in allowed:
                 message = f"job {job_id}: run {span.run_id} was dispatched while {before[0].run_id} was active"
                 yield Violation("concurrency-limits", message)
             active.append(span)
@@ -93,13 +92,8 @@ def calls_do_not_overlap(history: History) -> Iterator[Violation]:
 
 def exclusive_calls(history: History) -> list[TargetCall]:
     """Return the calls that may not overlap another of their job, in order of time."""
-    exclusive = {
-        job.job_id
-        for job in jobs_with_constant(history, "overlap_policy", "max_concurrent")
-        if job.overlap_policy != "allow" and job.max_concurrent in (None, 1)
-    }
-    allowed = _allowed(history)
-    calls = (call for call in history.calls if call.job_id in exclusive and call.run_id not in allowed)
+    exclusive, allowed = exclusive_jobs(history), _allowed(history)
+    calls = (call for call in history.calls if call.job_id in exclusive and (call.run_id, call.token) not in allowed)
     return sorted(calls, key=lambda call: call.at_s)
 
 
@@ -114,6 +108,11 @@ class Span(NamedTuple):
     run_id: str
     job_id: str
     release_ms: int
+    token: int
+
+    @property
+    def claim(self) -> tuple[str, int]:
+        return self.run_id, self.token
 
 
 def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
@@ -128,7 +127,7 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
     for position, entry in enumerate(history.truth):
         match entry:
             case Claimed(run_id=run_id, job_id=job_id) if job_id in job_ids:
-                span = spans.get(run_id, Span(position, position, run_id, job_id, entry.release_ms))
+                span = spans.get(run_id, Span(position, position, run_id, job_id, entry.release_ms, entry.token))
                 spans[run_id] = span._replace(last=position)
             case Finished(code="ok", run_id=run_id) | Withdrawn(code="ok", run_id=run_id) if run_id in spans:
                 spans[run_id] = spans[run_id]._replace(last=position)
@@ -142,28 +141,22 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
     yield from spans.values()
 
 
-def _allowed(history: History) -> set[str]:
-    """Return the IDs of the runs that may overlap others by request.
-
-    A redrive resets a run's policy, so the request decides for a redriven run, if its response arrived.
-    """
-    runs = (run for state in history.states for run in state.runs.values())
-    requested = {op.subject: op.overlap_policy for op in history.operations if op.kind in ("run_now", "backfill")}
-    redriven = {one for one in redriven_runs(history) if requested.get(backfill_id_of(one) or one, "allow") == "allow"}
+def _allowed(history: History) -> set[tuple[str, int]]:
+    """Return the run ID and token of the claims that may overlap others by request. A redrive ends that."""
+    runs, redrives = latest_state(history).runs, Redrives(history)
     return {
-        run.run_id
-        for run in runs
-        if run.overlap_policy == "allow" or (run.run_id in redriven and run.kind is not RunKind.SCHEDULED)
+        (run_id, token)
+        for run_id, token in claims_of(history)
+        if run_id in runs and redrives.of_claim(runs[run_id], token).overlap_policy == "allow"
     }
 
 
 def exclusive_jobs(history: History) -> set[str]:
-    """Return the IDs of the jobs that allow only one run at a time and were never changed."""
+    """Return the IDs of the jobs that allow only one run at a time."""
     return {
         job.job_id
-        for state in history.states
-        for job in state.jobs.values()
-        if job.overlap_policy != "allow" and job.max_concurrent in (None, 1) and job.version == 1
+        for job in jobs_with_constant(history, "overlap_policy", "max_concurrent")
+        if job.overlap_policy != "allow" and job.max_concurrent in (None, 1)
     }
 
 
@@ -271,19 +264,21 @@ def quota_usage_matches_claims(history: History) -> Iterator[Violation]:
 def catch_up_runs_in_order(history: History) -> Iterator[Violation]:
     """Check that catch-up runs execute one at a time, before any later tick.
 
-    Redriven runs, and runs with their own `allow` policy, are exempt.
+    Runs with their own `allow` policy are exempt.
     """
-    latest = latest_state(history)
-    redriven = redriven_runs(history)
-    by_job: defaultdict[str, list[Span]] = defaultdict(list)
-    for span in spans_of(history, _catching_up(latest.jobs)):
-        run = latest.runs.get(span.run_id)
-        if run is not None and run.overlap_policy != "allow" and span.run_id not in redriven:
-            by_job[span.job_id].append(_since_missed(history, span, run, latest.jobs[run.job_id]))
-    for spans in by_job.values():
-        for missed in spans:
-            if latest.runs[missed.run_id].catch_up:
-                yield from _order_violations(missed, spans, latest.runs)
+    latest, redrives = latest_state(history), Redrives(history)
+    jobs = jobs_with_constant(history, "misfire_policy", "misfire_window_s")
+    job_ids = {job.job_id for job in jobs if job.misfire_policy == "catch_up" and job.misfire_window_s is None}
+    by_job: defaultdict[str, dict[Span, Run]] = defaultdict(dict)
+    for span in spans_of(history, job_ids):
+        if span.run_id in latest.runs:
+            run = redrives.of_claim(latest.runs[span.run_id], span.token)
+            if run.overlap_policy != "allow":
+                by_job[span.job_id][_since_missed(history, span, run, latest.jobs[run.job_id])] = run
+    for runs in by_job.values():
+        for missed, run in runs.items():
+            if run.catch_up:
+                yield from _order_violations(missed, runs)
 
 
 def _since_missed(history: History, span: Span, run: Run, job: Job) -> Span:
@@ -299,10 +294,9 @@ def _since_missed(history: History, span: Span, run: Run, job: Job) -> Span:
     return span._replace(first=first)
 
 
-def _order_violations(missed: Span, spans: list[Span], runs: Mapping[str, Run]) -> Iterator[Violation]:
-    due_ms = runs[missed.run_id].due_ms
-    for other in spans:
-        run = runs[other.run_id]
+def _order_violations(missed: Span, runs: Mapping[Span, Run]) -> Iterator[Violation]:
+    due_ms = runs[missed].due_ms
+    for other, run in runs.items():
         if other is missed:
             continue
         if missed.first <= other.first < missed.last:
@@ -314,15 +308,6 @@ def _order_violations(missed: Span, spans: list[Span], runs: Mapping[str, Run]) 
         elif run.kind is RunKind.SCHEDULED and run.due_ms > due_ms and other.first < missed.first:
             message = f"run {other.run_id} was dispatched before the earlier catch-up run {missed.run_id}"
             yield Violation("concurrency-limits", message)
-
-
-def _catching_up(jobs: Mapping[str, Job]) -> set[str]:
-    """Return the IDs of the `catch_up` jobs that have no misfire window and were never changed."""
-    return {
-        job.job_id
-        for job in jobs.values()
-        if job.misfire_policy == "catch_up" and job.misfire_window_s is None and job.version == 1
-    }
 
 
 def workers_only_execute(history: History) -> Iterator[Violation]:

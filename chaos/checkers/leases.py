@@ -16,7 +16,7 @@ from chaos.history.events import (
     TargetCall,
     Violation,
 )
-from chaos.history.queries import claims_of, latest_state, leased_claims, redriven_runs
+from chaos.history.queries import Redrives, claims_of, latest_state, leased_claims
 from chaos.history.windows import is_preempted_start, outlasts
 from statemachine.model.records import RunState
 
@@ -100,12 +100,13 @@ def _given_up(history: History) -> dict[tuple[str, int], float]:
 
 def commands_survive(history: History) -> Iterator[Violation]:
     """Check that a restart or a lost session never kills a command: only a stop request or its lease does."""
-    runs, redriven = latest_state(history).runs, redriven_runs(history)
+    runs, redrives = latest_state(history).runs, Redrives(history)
     supervised = {(call.run_id, call.token) for call in history.calls if call.supervised}
     for end in history.call_ends:
         run = runs.get(end.run_id)
         if end.outcome != "killed" or (end.run_id, end.token) not in supervised or run is None:
             continue
+        run = redrives.of_claim(run, end.token)
         is_stopped = run.stop is not None or run.state is RunState.CANCELLED or run.reason == RUN_TIMEOUT
-        if not (is_stopped or end.run_id in redriven):
+        if not is_stopped:
             yield Violation("at-least-once", f"{end.node} killed the command of {end.run_id} at {end.at_s:.3f}")

@@ -8,7 +8,7 @@ from itertools import groupby, pairwise
 from chaos.checkers.stops import slow_report_s
 from chaos.history.allowances import MAINTENANCE_S, PROMPT_S, Allowance
 from chaos.history.events import FinalState, Finished, History, Notification, Violation
-from chaos.history.queries import claims_of, latest_state, redriven_runs, runs_of
+from chaos.history.queries import Redrives, claims_of, latest_state, runs_of
 from chaos.history.windows import clock_lag_s
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Job, Run, RunKind, RunState, SkipReason
@@ -21,19 +21,19 @@ OPENERS = ("dead", "failed", "unhealthy")
 FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
 NOTIFIED_SKIPS = (SkipReason.OVERLAP.value, SkipReason.MISFIRE.value, SkipReason.DEADLINE.value)
 EventKey = tuple[str, str, int | None]
-"""Event, run ID and, for a failed attempt, its number."""
+"""Event, run ID and, for a failed attempt or a dead run, the attempt's number."""
 
 
 def every_notification_arrives(history: History) -> Iterator[Violation]:
     """Check that every subscribed dead run, failed attempt, late start and skip reaches the receiver."""
     sent = {_key(notification) for notification in history.notifications if notification.accepted}
-    redriven = redriven_runs(history)
+    redrives = Redrives(history)
     for state in history.states:
         for job, notify in _subscribed(state):
             for run in runs_of(state, job.job_id):
-                if run.run_id in redriven or _follows_health(notify):
+                if _follows_health(notify):
                     continue
-                for event, run_id, attempt in _expected(history, job, notify, run):
+                for event, run_id, attempt in _expected(history, job, notify, [*redrives.deaths(run), run]):
                     if (event, run_id, attempt) not in sent:
                         number = "" if attempt is None else f", attempt {attempt}"
                         message = f"{state.node}: missing {event} notification for run {run_id}{number}"
@@ -51,7 +51,8 @@ def _events(notify: Notify) -> set[str]:
 
 
 def _key(notification: Notification) -> EventKey:
-    return (notification.event, notification.run_id, notification.attempt if notification.event == "failed" else None)
+    attempt = notification.attempt if notification.event in ("failed", "dead") else None
+    return notification.event, notification.run_id, attempt
 
 
 def _subscribed(state: FinalState) -> Iterator[tuple[Job, Notify]]:
@@ -62,27 +63,31 @@ def _subscribed(state: FinalState) -> Iterator[tuple[Job, Notify]]:
             yield job, notify
 
 
-def _expected(history: History, job: Job, notify: Notify, run: Run) -> Iterator[EventKey]:
-    if job.deleted_ms is None and _is_overdue(notify, run) and _is_long_ago(history, run.finished_ms or 0):
-        yield "overdue", run.run_id, None
-    for event, attempt, at_ms in _events_of(notify, run):
-        if event in notify.on and _is_long_ago(history, at_ms):
-            yield (event, run.run_id, attempt)
+def _expected(history: History, job: Job, notify: Notify, records: list[Run]) -> Iterator[EventKey]:
+    """Yield the events of a run, given its record before each redrive and at the end."""
+    first, earlier = records[0], 0
+    if job.deleted_ms is None and _is_overdue(notify, first) and _is_long_ago(history, first.finished_ms or 0):
+        yield "overdue", first.run_id, None
+    for run in records:
+        for event, attempt, at_ms in _events_of(notify, run, earlier):
+            if event in notify.on and _is_long_ago(history, at_ms):
+                yield (event, run.run_id, attempt)
+        earlier = len(run.attempts)
 
 
-def _events_of(notify: Notify, run: Run) -> Iterator[tuple[str, int | None, int]]:
-    """Yield (event, attempt, time in Unix ms) for each event of the run."""
+def _events_of(notify: Notify, run: Run, earlier: int) -> Iterator[tuple[str, int | None, int]]:
+    """Yield (event, attempt, time in Unix ms) for each event of the run after its `earlier` attempts."""
     ended_ms = run.created_ms if run.finished_ms is None else run.finished_ms
     if run.state is RunState.DEAD:
-        yield ("dead", None, ended_ms) if "dead" in notify.on else ("failed", run.attempt, ended_ms)
+        yield "dead" if "dead" in notify.on else "failed", run.attempt, ended_ms
     if run.state is RunState.SKIPPED and (run.reason or "").partition(":")[0] in NOTIFIED_SKIPS:
         yield "skipped", None, ended_ms
     retried = run.attempts[:-1] if run.state in FINAL_STATES else run.attempts
-    for attempt in retried:
+    for attempt in retried[earlier:]:
         # The probes of an unavailable destination are not each notified.
         if attempt.outcome in FAILURES and attempt.status != 503 and attempt.finished_ms is not None:
             yield "failed", attempt.attempt, attempt.finished_ms
-    for attempt in run.attempts:
+    for attempt in run.attempts[earlier:]:
         if _is_late(notify, run, attempt):
             yield "late", None, max(ended_ms, attempt.finished_ms or 0)
 
@@ -215,7 +220,7 @@ def no_spurious_notifications(history: History) -> Iterator[Violation]:
     """Check that every notification reports a real, subscribed event, and that duplicates are identical."""
     latest = latest_state(history)
     first: dict[str, Notification] = {}
-    redriven = redriven_runs(history)
+    redrives = Redrives(history)
     for notification in history.notifications:
         before = first.setdefault(notification.message_id, notification)
         if (before.number, _key(before)) != (notification.number, _key(notification)):
@@ -224,9 +229,10 @@ def no_spurious_notifications(history: History) -> Iterator[Violation]:
                 f"message {notification.message_id} changed from {_key(before)} to {_key(notification)}",
             )
         job, run = latest.jobs.get(notification.job_id), latest.runs.get(notification.run_id)
-        if job is None or run is None or run.run_id in redriven:
+        if job is None or run is None:
             continue
-        problem = _problem(notification, job.notify, run)
+        problems = [_problem(notification, job.notify, record) for record in (*redrives.deaths(run), run)]
+        problem = problems[-1] if all(problems) else None
         if notification.reason == "unavailable" and not _had_outage(history, job, notification.at_s):
             problem = "its destination had not been unavailable"
         if problem is not None:

@@ -100,8 +100,8 @@ OF_CLUSTER = ("cluster_paused", "clock_jump", "destination_unavailable")
 """The expected findings that name no node."""
 CAUSES = {"no_quorum", "raft_frozen"} | {code for one in EXPECTED.values() if one != _ONE_LINK for code in one.codes}
 """The findings that would mislead an operator under another fault, or for another node. The rest are consequences."""
-LINGERING = ("started_late", "node_stalled", "run_logs_lost", "disk_low")
-"""Findings that describe the last minutes, or the harness's small disks."""
+LINGERING = ("started_late", "node_stalled", "run_logs_lost")
+"""Findings that describe the last minutes."""
 
 
 def single_faults(history: History) -> list[Fault]:
@@ -141,12 +141,12 @@ def findings_clear(history: History) -> Iterator[Violation]:
     for count, fault in enumerate(faults, 1):
         healed_s, allowed_s = fault.until_s or inf, clear_s(faults[:count])
         reports = [report for report in history.health_reports if healed_s <= report.at_s <= healed_s + allowed_s]
-        if not any(is_clear(report, members) for report in reports):
+        if not any(is_clear(report, members, history.small_disks) for report in reports):
             left = {one for report in reports[-1:] for found in report.findings.values() for one in found}
             message = f"not every member was healthy {allowed_s:g} s after {fault.description}: {_listed(left)}"
             yield Violation("diagnosis", message)
     for report in history.health_reports if faults else ():
-        left = {one for found in report.findings.values() for one in found if one[0] != "disk_low"}
+        left = _problems(report, history.small_disks)
         since_s = report.at_s - LINGERS_S - CLEAR_S
         if left and since_s > faults[0].at_s and not has_fault(history, since_s, report.at_s):
             yield Violation("diagnosis", f"{_listed(left)} remained at {report.at_s:.1f} s, long after any fault")
@@ -162,9 +162,14 @@ def clear_s(faults: Sequence[Fault]) -> float:
     return REMEMBERED_S + keep_up_s
 
 
-def is_clear(report: HealthReport, members: Collection[str]) -> bool:
-    codes = {code for found in report.findings.values() for code, _ in found}
+def is_clear(report: HealthReport, members: Collection[str], small_disks: Collection[str] = ()) -> bool:
+    codes = {code for code, _ in _problems(report, small_disks)}
     return len(report.findings) == len(members) and codes.issubset(LINGERING)
+
+
+def _problems(report: HealthReport, small_disks: Collection[str]) -> set[tuple[str, str | None]]:
+    """Return the findings of all members, except that a small disk of the harness has little space."""
+    return {one for found in report.findings.values() for one in found} - {("disk_low", node) for node in small_disks}
 
 
 def _members(history: History) -> set[str]:

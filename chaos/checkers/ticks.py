@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from math import inf
 from typing import Any
 
 import msgspec
 
 from chaos.history.allowances import MAINTENANCE_S, Allowance
 from chaos.history.calendar_oracle import CalendarOracle
+from chaos.history.conditions import Conditions
 from chaos.history.events import (
     CalendarSet,
     Claimed,
@@ -41,7 +43,7 @@ from chaos.history.queries import (
     runs_of,
 )
 from chaos.history.tick_oracle import job_ticks
-from chaos.history.windows import FOLLOWED_S, clock_lag_s
+from chaos.history.windows import CLOCK_ERROR_MAX_S, FOLLOWED_S, clock_lag_s
 from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState, SkipReason
@@ -429,11 +431,14 @@ def failing_jobs_auto_pause(history: History) -> Iterator[Violation]:
     for entry in history.truth:
         if isinstance(entry, JobAutoChanged) and entry.version is not None:
             yield from _pause_violations(history, entry)
+    conditions = Conditions(history)
     for state in history.states:
         for job in state.jobs.values():
-            if job.pause_on_failure is None or job.version != 1 or job.deleted_ms is not None:
+            if job.pause_on_failure is None or job.paused_ms is not None or job.deleted_ms is not None:
                 continue
-            dead = _long_dead(history, state, job)
+            resumed_s = max(map(conditions.done_s, conditions.requests(job.job_id, "resume")), default=-inf)
+            since_ms = history.epoch_ms + 1000 * (resumed_s + CLOCK_ERROR_MAX_S)  # A resume restarts the count.
+            dead = [end_ms for end_ms in _long_dead(history, state, job) if end_ms > since_ms]
             if len(dead) >= job.pause_on_failure:
                 message = f"{state.node}: job {job.job_id} has {len(dead)} dead runs and no success, but is not paused"
                 yield Violation("effective-changes", message)

@@ -18,18 +18,19 @@ from chaos.history.events import (
     Finished,
     Fired,
     History,
+    Redriven,
     SessionEnded,
     SessionOpened,
     Violation,
 )
 from chaos.history.queries import (
+    Redrives,
     accepted_claims,
     claims_of,
     first_deliveries,
     first_tries,
     jobs_with_constant,
     latest_state,
-    redriven_runs,
 )
 from chaos.history.windows import clock_lag_s, clock_lead_s
 from statemachine.model.records import FINAL_STATES, RunKind, SkipReason
@@ -68,7 +69,8 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
     absences: dict[str, tuple[float, float]] = {}
     incarnations: dict[str, int] = {}
     fired_s: dict[tuple[str, int], float] = {}
-    claimed, redriven = set[str](), redriven_runs(history)
+    claimed, redriven = set[str](), set[str]()
+    redrives = Redrives(history)
     delivered = {(call.run_id, call.token) for call in history.calls} | accepted_claims(history, Finished)
     started: defaultdict[tuple[str, float], set[str]] = defaultdict(set)
     for entry in history.truth:
@@ -81,6 +83,8 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
                 incarnations[entry.node] = entry.incarnation
             case Fired(at_s=float(at_s)):
                 fired_s |= {(entry.job_id, due_ms): at_s for due_ms in entry.runs_ms}
+            case Redriven():  # A redrive is never missed.
+                redriven.add(entry.run_id)
             case Claimed() if entry.job_id in jobs and entry.run_id not in redriven:
                 job, run = jobs[entry.job_id], state.runs.get(entry.run_id)
                 if run is None or run.kind is not RunKind.SCHEDULED:
@@ -101,7 +105,7 @@ def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
                 if (
                     late_s <= OUTAGE_EDGES_S
                     or may_have_begun
-                    or run.catch_up
+                    or redrives.original(run).catch_up
                     or (run.run_id, entry.token) not in delivered
                 ):
                     continue

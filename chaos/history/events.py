@@ -339,11 +339,12 @@ class Released:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Redriven:
-    """Redrive of a dead run."""
+    """Redrive of a dead run. `dead` is the record that it replaced."""
 
     index: int
     at_s: float
     run_id: str
+    dead: Run | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -690,6 +691,8 @@ class History:
     commit_s: float = 0.0
     """The time that a slow commit takes on the test's network and machine, without any fault."""
     clock_errors: Sequence[ClockError] = field(default=())
+    small_disks: Sequence[str] = field(default=())
+    """The nodes to which the harness gave a disk of under 1 GiB."""
 
     @property
     def observation_lag_s(self) -> float:

@@ -30,9 +30,26 @@ def latest_state(history: History) -> FinalState:
     return max(history.states, key=lambda state: state.applied_index, default=_EMPTY)
 
 
-def redriven_runs(history: History) -> set[str]:
-    """Return the IDs of the redriven runs. Their final records do not show their state before the redrive."""
-    return {entry.run_id for entry in history.truth if isinstance(entry, Redriven)}
+class Redrives:
+    """The records that redrives replaced. With them, a checker can judge each life of a run by its own record."""
+
+    def __init__(self, history: History) -> None:
+        self._deaths: dict[str, list[Run]] = {}
+        for entry in history.truth:
+            if isinstance(entry, Redriven) and entry.dead is not None:
+                self._deaths.setdefault(entry.run_id, []).append(entry.dead)
+
+    def deaths(self, run: Run) -> list[Run]:
+        """Return the run's record before each of its redrives, oldest first."""
+        return self._deaths.get(run.run_id, [])
+
+    def original(self, run: Run) -> Run:
+        """Return the record before the first redrive, or `run` if there was none."""
+        return self.of_claim(run, 0)
+
+    def of_claim(self, run: Run, token: int) -> Run:
+        """Return the last record of the life in which the run was claimed with `token`."""
+        return next((dead for dead in self.deaths(run) if token <= dead.token), run)
 
 
 def claims_of(history: History) -> dict[tuple[str, int], Claimed]:

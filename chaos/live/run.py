@@ -304,6 +304,7 @@ class LiveRun:
             + ([] if calls else ["no target was called, so the run checked nothing"]),
             outages=sorted(outages, key=lambda outage: outage.from_s),
             clock_errors=cluster.clocks.errors,
+            small_disks=tuple(cluster.disks),
             leaders=cluster.leaders,
             notifications=[item for line in lines if line.notified for item in self._notifications(line.notified)],
             health_reports=self._health_reports,

@@ -12,6 +12,8 @@ from dataclasses import replace
 from hashlib import blake2b
 from typing import Any
 
+from msgspec import structs
+
 from chaos.history.events import (
     Adopted,
     BackfillCancelled,
@@ -42,7 +44,7 @@ from chaos.history.events import (
 from chaos.recording.archived import ArchiveRecorder, tagged_commands, view_of
 from raftlog.base.interface import Applied, Event, Proposal
 from statemachine.machine import Machine
-from statemachine.model.records import Job, Run
+from statemachine.model.records import Job, Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_command, decode_event, decode_reply
@@ -110,6 +112,7 @@ class TruthLog:
         self._digests: dict[int, bytes] = {}
         self._proposal_ids: set[tuple[str, int, int]] = set()
         self._pulled: set[tuple[str, int, str, int]] = set()
+        self._before_redrive: dict[str, Run | None] = {}
 
     @property
     def last_index(self) -> int:
@@ -118,6 +121,14 @@ class TruthLog:
     def record_failure(self, failure: ApplyFailure) -> None:
         text = f"{failure.operation} raised {failure.error!r} at index {failure.log_index} (job {failure.job_id})"
         self.failures.setdefault(failure.log_index, text)
+
+    def before_apply(self, machine: Machine, transaction: Any, proposal: Proposal | None) -> None:
+        """Save the records that the proposal may delete or replace."""
+        self.pruned_records.save(machine, transaction, proposal)
+        self.archive.before_apply(machine, transaction, proposal)
+        for content in proposal.commands if proposal else ():
+            if b"redrive" in content and isinstance(command := _unwrap(content)[0], c.Redrive):
+                self._before_redrive[command.run_id] = view_of(machine, transaction).run(command.run_id)
 
     def applied(self, node: str, index: int, proposal: Proposal | None, applied: Applied, run_of: RunOf) -> None:
         """Record the first apply of an index, or compare a later one with it."""
@@ -144,6 +155,8 @@ class TruthLog:
                 self.reports.append(content)
             if isinstance(command, c.PollTasks) and isinstance(polled := decode_reply(reply), c.PollReply):
                 self.truth.extend(self._of_poll(index, command, polled, run_of))
+            if isinstance(command, c.Redrive) and decode_reply(reply).code == "ok":
+                self.truth.append(self._of_redrive(index, command.run_id, run_of))
             commanded |= _jobs_changed_by(command)
             self.truth.extend(_of_command(index, self._now(), command, decode_reply(reply), token_id))
         for event in applied.events:
@@ -153,6 +166,12 @@ class TruthLog:
                     self.on_claimed(entry)
         self.truth.extend(self.pruned_records.events(index, self._now(), applied))
         self.truth.extend(self.archive.events(index, self._now(), proposal, applied))
+
+    def _of_redrive(self, index: int, run_id: str, run_of: RunOf) -> Redriven:
+        dead, after = self._before_redrive[run_id], run_of(run_id)
+        if dead and after and dead.state is not RunState.DEAD:  # An earlier command of the same entry ended it.
+            dead = structs.replace(dead, state=RunState.DEAD, attempts=after.attempts, finished_ms=after.release_ms)
+        return Redriven(index=index, at_s=self._now(), run_id=run_id, dead=dead)
 
     def _of_poll(self, index: int, command: c.PollTasks, reply: c.PollReply, run_of: RunOf) -> Iterator[Truth]:
         for result, log in zip(command.results, reply.logs, strict=True):
@@ -193,8 +212,7 @@ class RecordingMachine(Machine):
 
     def apply(self, transaction: Any, *, index: int, proposal: Any) -> Any:
         """Apply an entry. raftlog and statemachine each have their own Proposal and Applied, with the same fields."""
-        self._log.pruned_records.save(self, transaction, proposal)
-        self._log.archive.before_apply(self, transaction, proposal)
+        self._log.before_apply(self, transaction, proposal)
         applied: Any = super().apply(transaction, index=index, proposal=proposal)
         self._log.archive.after_apply(self, transaction)
         self._charge()
@@ -283,7 +301,7 @@ def _of_command(
 
 
 def _of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
-    """Return the events for a backfill, release, redrive, calendar or token command; none if it was rejected."""
+    """Return the events for a backfill, release, calendar or token command; none if it was rejected."""
     if reply.code != "ok":
         return ()
     match command:
@@ -300,8 +318,6 @@ def _of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -
             return [TokenChanged(index=index, token_id=token.token_id, exists=True)]
         case c.RevokeToken(token_id=token_id):
             return [TokenChanged(index=index, token_id=token_id, exists=False)]
-        case c.Redrive():
-            return [Redriven(index=index, at_s=at_s, run_id=command.run_id)]
         case c.PutCalendar(calendar=calendar):
             assert isinstance(reply, c.CalendarReply) and reply.version is not None
             return [

@@ -106,7 +106,7 @@ class Nemeses:
     async def _wait_clear(self, reports: Sequence[HealthReport], timeout_s: float) -> None:
         cluster, from_s = self._cluster, self._cluster.now()
         while cluster.now() < from_s + timeout_s:
-            if reports and reports[-1].at_s >= from_s and is_clear(reports[-1], cluster.nodes):
+            if reports and reports[-1].at_s >= from_s and is_clear(reports[-1], cluster.nodes, cluster.disks):
                 return
             await asyncio.sleep(RETRY_S)
 

@@ -27,7 +27,6 @@ from statemachine.model.targets import HttpTarget
 from tests.support.chaos.cases import (
     ASYNC_RUN_ID,
     FIRST_CLAIM,
-    REDRIVE,
     InvalidCase,
     ValidCase,
     assert_violation,
@@ -35,6 +34,7 @@ from tests.support.chaos.cases import (
     detached,
     params,
     paused,
+    redrive_of,
     redriven,
 )
 from tests.support.chaos.histories import (
@@ -116,6 +116,12 @@ def held_by(*holders: str) -> History:
 
 
 INVALID: list[InvalidCase] = [
+    (
+        "retried after the success of a redrive",
+        attempts_are_sequential,
+        redriven(redrive_of(run(4)), final=RETRIED_SUCCESS),
+        "after a success",
+    ),
     ("two holders of a lease", leases_have_one_holder, held_by("p", "q"), "fencing"),
     ("token not increased", tokens_increase, with_truth(claimed(8, 1)), "token 1 issued after 1"),
     ("stale result accepted", tokens_increase, with_truth(claimed(8, 2), finished(8, 1)), "stale token 1"),
@@ -321,7 +327,11 @@ VALID: list[ValidCase] = [
         successes_match_target,
         responded("accepted", complete_op(result="info")),
     ),
-    ("late success redriven", attempts_are_sequential, redriven(FIRST_CLAIM, REDRIVE, final=RETRIED_SUCCESS)),
+    (
+        "late success redriven",
+        attempts_are_sequential,
+        redriven(redrive_of(run(4, attempts=(SUCCESS,))), final=RETRIED_SUCCESS),
+    ),
     ("unrecorded target type", successes_match_target, replace(GOOD, call_ends=[], recorded_targets=("http",))),
     (
         "success after failures",

@@ -32,13 +32,13 @@ from chaos.history.events import (
 )
 from statemachine.model.records import Backfill, RunKind, RunState
 from tests.support.chaos.cases import (
-    MANUAL_RUN_ID,
     InvalidCase,
     ValidCase,
     assert_violation,
     manual_history,
     manual_run,
     params,
+    redrive_of,
     run_now_op,
 )
 from tests.support.chaos.edges import Edge
@@ -128,6 +128,12 @@ def with_due_time(due_at: str | None) -> History:
 BACKFILL_RUN = manual_run(run_id=f"4-{JOB}-bF1", kind=RunKind.BACKFILL, overlap_policy="queue_all")
 
 INVALID: list[InvalidCase] = [
+    (
+        "wrong policy before a redrive",
+        overrides_match_requests,
+        manual_history(None, manual_run(), truth=[redrive_of(manual_run(overlap_policy="skip"))]),
+        "policy skip",
+    ),
     (
         "missing tick",
         backfills_cover_their_range,
@@ -322,7 +328,7 @@ VALID: list[ValidCase] = [
         backfilled(
             backfill=backfill_record(),
             runs=[backfill_run(10, RunState.QUEUED)],
-            truth=[Redriven(index=70, at_s=70.0, run_id=backfill_run(10).run_id)],
+            truth=[redrive_of(backfill_run(10))],
         ),
     ),
     ("acknowledged request", backfills_match_requests, backfilled(backfill=backfill_record())),
@@ -379,9 +385,7 @@ VALID: list[ValidCase] = [
     (
         "policy reset by a redrive",
         overrides_match_requests,
-        manual_history(
-            None, manual_run(overlap_policy="queue_all"), truth=[Redriven(index=9, at_s=9.0, run_id=MANUAL_RUN_ID)]
-        ),
+        manual_history(None, manual_run(overlap_policy="queue_all"), truth=[redrive_of(manual_run())]),
     ),
     (
         "backfill with the default policy",

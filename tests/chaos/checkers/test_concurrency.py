@@ -18,7 +18,7 @@ from chaos.checkers.dispatch import (
     teams_stay_within_quota,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Claimed, History, QuotaSet, Redriven, Released, SessionEnded, Withdrawn
+from chaos.history.events import Claimed, History, QuotaSet, Released, SessionEnded, Withdrawn
 from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
@@ -33,6 +33,7 @@ from tests.support.chaos.cases import (
     manual_history,
     manual_run,
     params,
+    redrive_of,
     redriven,
 )
 from tests.support.chaos.histories import (
@@ -102,7 +103,22 @@ def exclusive(*truth: Any) -> History:
     return replace(GOOD, truth=truth, states=[state([], jobs={JOB: job(overlap_policy="skip")})])
 
 
+def allowed_until(token: int) -> History:
+    """Return a history in which a manual run overlaps with token 1. It had `allow` until a redrive after `token`."""
+    truth = [redrive_of(manual_run(token=token)), *OVERLAPPING]
+    return manual_history(None, manual_run(overlap_policy="queue_all"), run(6), truth=truth)
+
+
 INVALID: list[InvalidCase] = [
+    (
+        "out of order before a redrive",
+        catch_up_runs_in_order,
+        caught_up(4, 4.5, 2, 2.5, runs=[run(2), MISSED[1]], more=[redrive_of(MISSED[0])]),
+        "earlier catch-up",
+    ),
+    ("out of order after a resume", catch_up_runs_in_order, caught_up(4, 4.5, 2, 2.5, version=3), "earlier catch-up"),
+    ("two claims after a resume", exclusive_runs_do_not_overlap, replace(RESUMED, truth=OVERLAPPING), "while"),
+    ("overlap after a redrive", exclusive_runs_do_not_overlap, allowed_until(token=0), "while"),
     ("two catch-up runs at once", catch_up_runs_in_order, caught_up(2, 4, 2.5, 4.5), "during catch-up run"),
     ("catch-up runs out of order", catch_up_runs_in_order, caught_up(4, 4.5, 2, 2.5), "earlier catch-up run 2-job1"),
     ("newer tick first", catch_up_runs_in_order, caught_up(2, 2.5, 6, 6.5, 4, 4.5), "earlier catch-up run 4-job1"),
@@ -204,6 +220,7 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("requested overlap before a redrive", exclusive_runs_do_not_overlap, allowed_until(token=1)),
     ("catch-up in order", catch_up_runs_in_order, caught_up(2, 2.5, 4, 4.5, 6, 6.5)),
     (
         "newer ticks overlap each other",
@@ -218,7 +235,7 @@ VALID: list[ValidCase] = [
     (
         "redriven catch-up run",
         catch_up_runs_in_order,
-        caught_up(4, 4.5, 2, 2.5, more=[Redriven(index=1, at_s=1.0, run_id=MISSED[0].run_id)]),
+        caught_up(4, 4.5, 2, 2.5, runs=[run(2), MISSED[1]], more=[redrive_of(run(2, catch_up=True, token=0))]),
     ),
     (
         "run after an asynchronous completion",

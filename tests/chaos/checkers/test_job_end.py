@@ -31,6 +31,7 @@ from tests.support.chaos.histories import JOB, claimed, finished, operation, run
 
 DELETE: dict[str, Any] = {"after_completion": "delete"}
 DELETED: dict[str, Any] = {**DELETE, "deleted_ms": at_ms(9)}
+RESUMED: dict[str, Any] = {"pause_on_failure": 2, "version": 3, "operations": [operation("resume", JOB)]}
 DEAD = [run(due_s, RunState.DEAD) for due_s in (2, 4)]
 AUTO_DELETED = JobAutoChanged(index=8, at_s=8.0, job_id=JOB, version=None)
 
@@ -40,6 +41,12 @@ def completed_at(index: int) -> Completed:
 
 
 INVALID: list[InvalidCase] = [
+    (
+        "not paused again after a resume",
+        failing_jobs_auto_pause,
+        job_history(run(14, RunState.DEAD), run(16, RunState.DEAD), **RESUMED),
+        "is not paused",
+    ),
     ("never executed", max_runs_counts_executions, dead_run_history("unstarted", max_runs=1), "no-silent-skips"),
     (
         "retry counted as a tick",
@@ -120,6 +127,7 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("one death after a resume", failing_jobs_auto_pause, job_history(*DEAD, run(14, RunState.DEAD), **RESUMED)),
     ("retries count once", max_runs_counts_executions, dead_run_history("failed failed", max_runs=1)),
     ("committed start counts", max_runs_counts_executions, dead_run_history("committed", max_runs=1)),
     ("exactly max_runs", schedule_limits_hold, job_history(*THREE_RUNS, max_runs=3)),
@@ -172,7 +180,7 @@ VALID: list[ValidCase] = [
     (
         "paused at the threshold",
         failing_jobs_auto_pause,
-        job_history(*DEAD, pause_on_failure=2, version=2, truth=[claimed(2), claimed(4), AUTO_PAUSED]),
+        job_history(*DEAD, pause_on_failure=2, paused_ms=at_ms(8), truth=[claimed(2), claimed(4), AUTO_PAUSED]),
     ),
 ]
 

@@ -16,7 +16,7 @@ from chaos.checkers.leases import (
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Finished, History, LeaseExpired, Outage, SessionEnded, Started
 from statemachine.model.records import RunState
-from tests.support.chaos.cases import InvalidCase, assert_violation, params, paused
+from tests.support.chaos.cases import InvalidCase, assert_violation, params, paused, redrive_of
 from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import GOOD, claimed, run, state, target_call, target_call_end
 
@@ -92,3 +92,13 @@ EDGES = [
     Edge("start on resuming", "RESUME_START_S", ended_sessions_start_nothing, lambda s: preempted(2, 10 + s), 0.5),
     Edge("due in a suspension", "EARLY_S", ended_sessions_start_nothing, lambda s: preempted(2 - s, 10), 0.1),
 ]
+
+
+@pytest.mark.parametrize(
+    ("reason", "token", "is_valid"), [("run_timeout", 1, True), ("run_timeout", 0, False), (None, 1, False)]
+)
+def test_redrive_excuses_only_the_kill_that_a_run_timeout_caused(
+    reason: str | None, token: int, is_valid: bool
+) -> None:
+    killed = history(redrive_of(run(2, reason=reason, token=token)), until_s=8.0, supervised=True)
+    assert any(commands_survive(killed)) != is_valid

@@ -15,10 +15,10 @@ from chaos.checkers.notifications import (
     recoveries_are_notified,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import HealthReport, History, Notification, Redriven
+from chaos.history.events import HealthReport, History, Notification
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
+from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params, redrive_of
 from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, finished, job, operation, run, state
 
@@ -73,7 +73,8 @@ JUST_NOW = ended(RunState.DEAD, attempt(1, FAILED, due_s=85), due_s=85)
 ONLY_DEAD = Notify(url=URL, on=("dead",))
 ONLY_FAILED = Notify(url=URL, on=("failed",))
 WITH_THRESHOLD = Notify(url=URL, on=("dead", "recovered"), threshold=2)
-REDRIVEN = replace(history(DEAD), truth=[Redriven(index=9, at_s=9.0, run_id=DEAD.run_id)])
+REDRIVEN = replace(history(RETRIED, sent=(notification("dead"),)), truth=[redrive_of(DEAD)])
+DEAD_TWICE = replace(REDRIVEN, states=history(ended(RunState.DEAD, attempt(1, FAILED), attempt(2, FAILED))).states)
 NOT_REDRIVEN = replace(history(DEAD), operations=[replace(operation("read_run", DEAD.run_id), kind="redrive")])
 
 DEFAULT = Notify(url=URL, late_s=2.0)
@@ -99,6 +100,14 @@ def late_at(*times_s: int, slow_commit_s: float = 0.0) -> History:
 
 
 INVALID: list[InvalidCase] = [
+    ("silent death before a redrive", every_notification_arrives, replace(REDRIVEN, notifications=()), "missing dead"),
+    ("silent death after a redrive", every_notification_arrives, DEAD_TWICE, "attempt 2"),
+    (
+        "false recovery of a redriven run",
+        no_spurious_notifications,
+        replace(DEAD_TWICE, notifications=[notification("recovered")]),
+        "the run is dead",
+    ),
     ("stop not notified", alerts_follow_health, watched("late"), "no notification was sent"),
     ("brief stop not notified", alerts_follow_health, late_at(34, 36), "no notification was sent"),
     ("stop on slow disks", alerts_follow_health, late_at(*range(34, 44), slow_commit_s=0.4), "no notification"),
@@ -223,6 +232,7 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("death before a redrive", no_spurious_notifications, REDRIVEN),
     ("stop notified", alerts_follow_health, watched("late", STOPPED, STOPPED)),
     ("stop ends before slow disks commit a check", alerts_follow_health, late_at(34, 36, slow_commit_s=0.4)),
     ("stop ends with an outage", alerts_follow_health, late_at(28, 32)),

@@ -113,3 +113,9 @@ def test_no_fault_may_leave_a_finding_or_blame_a_healthy_member(kind: str) -> No
     wrong = replace(wrong, faults=[replace(wrong.faults[0], description=f"{kind} n2")])
     assert list(findings_clear(wrong))
     assert list(findings_name_the_fault(wrong)) or not EXPECTED[kind].until_s
+
+
+def test_only_a_small_disk_may_stay_low() -> None:
+    low = history(("disk_low", "n2"), until_s=100)
+    assert not any(findings_clear(replace(low, small_disks=["n2"])))
+    assert any(findings_clear(replace(low, small_disks=["n1"])))

@@ -19,7 +19,16 @@ from chaos.checkers.timing import (
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Claimed, ClockError, Defined, Fault, Fired, History, SessionEnded, SessionOpened
 from statemachine.model.records import Run, RunState
-from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params, partition, paused, wrong_clock
+from tests.support.chaos.cases import (
+    InvalidCase,
+    ValidCase,
+    assert_violation,
+    params,
+    partition,
+    paused,
+    redrive_of,
+    wrong_clock,
+)
 from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import (
     EPOCH_MS,
@@ -216,3 +225,9 @@ EDGES = [
         24,
     ),
 ]
+
+
+def test_missed_tick_may_start_only_after_its_redrive() -> None:
+    late, redrive = after_absence(4), redrive_of(run(4))
+    assert not any(missed_ticks_follow_policy(replace(late, truth=[redrive, *late.truth])))
+    assert any(missed_ticks_follow_policy(replace(late, truth=[*late.truth, redrive])))

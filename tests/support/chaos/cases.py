@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec import structs
 
 from chaos.checkers.verdict import GUARANTEES, Checker
 from chaos.history.events import (
@@ -171,6 +172,11 @@ def manual_history(
 
 REDRIVEN_RUN = run(4, RunState.SUCCEEDED, token=2, attempt=2)
 REDRIVE = Redriven(index=40, at_s=40.0, run_id=REDRIVEN_RUN.run_id)
+
+
+def redrive_of(record: Run) -> Redriven:
+    """Return the redrive of a run that died with the other fields of `record`."""
+    return replace(REDRIVE, run_id=record.run_id, dead=structs.replace(record, state=RunState.DEAD))
 
 
 def redrive_op(kind: Any = "redrive", **changes: Any) -> Operation:
