@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from chaos.history.allowances import MAINTENANCE_S, MEASUREMENT, Allowance
+from chaos.history.allowances import MAINTENANCE_S, MEASUREMENT, PROMPT_S, Allowance
 from chaos.history.events import (
     PROCESS_NAMES,
     FinalState,
@@ -156,11 +156,13 @@ def every_session_ends(history: History) -> Iterator[Violation]:
 
 
 def every_call_ends(history: History) -> Iterator[Violation]:
-    """Check that no live node leaves a target call open."""
+    """Check that no live node leaves a target call open beyond its timeout."""
     ended = {(end.run_id, end.token, end.node) for end in history.call_ends}
-    hostile = set(latest_state(history).hostile_jobs)
+    state = latest_state(history)
+    limits_s = {job.job_id: job.timeout_s + PROMPT_S for job in state.jobs.values()}
+    limits_s |= dict.fromkeys(state.hostile_jobs, STALL_TIMEOUT_S + CALL_S_MAX)
     for call in history.calls:
-        limit_s = CALL_S_MAX + (STALL_TIMEOUT_S if call.job_id in hostile else 0.0)
+        limit_s = max(limits_s.get(call.job_id, 0.0), CALL_S_MAX)
         open_s = history.end_s - call.at_s
         key = (call.run_id, call.token, call.node)
         if key not in ended and outlasts(history, call, history.end_s, call.at_s + limit_s):

@@ -23,6 +23,7 @@ from tests.support.chaos.cases import (
     InvalidCase,
     ValidCase,
     assert_violation,
+    job_history,
     params,
 )
 from tests.support.chaos.histories import (
@@ -50,7 +51,7 @@ def down(from_s: float, until_s: float) -> Outage:
     return Outage(node="n1", from_s=from_s, until_s=until_s, kind="down")
 
 
-OPEN = with_calls(target_call(80, at_s=80.0))
+OPEN = replace(with_calls(target_call(80, at_s=80.0)), states=job_history(timeout_s=3.0).states)
 TWO_SESSIONS = [SessionOpened(index=70, at_s=70.0, node="n1", incarnation=number) for number in (2, 3)]
 
 INVALID: list[InvalidCase] = [

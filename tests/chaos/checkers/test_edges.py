@@ -10,7 +10,7 @@ from typing import Any
 from chaos.checkers import convergence, delivery, dispatch, reads, ticks
 from chaos.history.events import CalendarSet, Fired, History, LeaderObserved, Observation, Sample
 from statemachine.model.records import RunState
-from tests.support.chaos.cases import at_ms, change_op, dead_run_history, partition, paused
+from tests.support.chaos.cases import at_ms, change_op, dead_run_history, job_history, partition, paused
 from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, RUNS, job, run, state, with_runs
 
@@ -24,6 +24,10 @@ def leaking(**usage: Any) -> History:
 def elections(count: float, **changes: Any) -> History:
     leaders = [LeaderObserved(at_s=51 + n, node=f"n{n + 1}", term=n) for n in range(int(count) + 1)]
     return replace(GOOD, leaders=leaders, **changes)
+
+
+def open_call(open_s: float, timeout_s: float) -> History:
+    return replace(GOOD, call_ends=[], end_s=2.1 + open_s, states=job_history(timeout_s=timeout_s).states)
 
 
 def dead_node(for_s: float) -> History:
@@ -77,7 +81,8 @@ EDGES = [
         lambda s: replace(GOOD, operations=[change_op("read", 0, s)]),
         35.0,
     ),
-    Edge("call", "CALL_S_MAX", convergence.every_call_ends, lambda s: replace(GOOD, call_ends=[], end_s=2.1 + s), 10.1),
+    Edge("call", "CALL_S_MAX", convergence.every_call_ends, lambda s: open_call(s, timeout_s=3.0), 10.1),
+    Edge("long call", "", convergence.every_call_ends, lambda s: open_call(s, timeout_s=15.0), 16.6),
     Edge("session of a dead node", "", convergence.every_session_ends, dead_node, 15),
     Edge("claims of a dead node", "REASSIGN_S", dispatch.dead_nodes_hold_no_claims, dead_node, 13),
     Edge("descriptors", "EXTRA_DESCRIPTORS_MAX", convergence.no_resource_leaks, lambda n: leaking(descriptors=n), 24),
