@@ -68,11 +68,9 @@ def may_have_started(ctx: ApplyContext, run: Run) -> bool:
     """Return whether the holder of a run may have begun its attempt."""
     if run.started_ms is not None or run.commit_start:
         return run.started_ms is not None
-    early_ms = run.release_ms - ctx.now_ms
-    # A restarted node loses its claims at once, and its clock may be ahead. Only a lock makes a wrong guess unsafe.
-    return early_ms <= 0 or (
-        early_ms <= EARLY_START_MAX_MS and _is_locked_call(ctx, run) and ctx.holder_of(run) is None
-    )
+    # The holder's clock may be ahead, or the cluster's may have been set back. Only a lock makes a wrong guess unsafe.
+    holder_ms = max(ctx.now_ms, run.claimed_ms or 0) + EARLY_START_MAX_MS
+    return run.release_ms <= ctx.now_ms or (run.release_ms <= holder_ms and _is_locked_call(ctx, run))
 
 
 def _is_locked_call(ctx: ApplyContext, run: Run) -> bool:

@@ -185,6 +185,26 @@ def test_a_restarted_node_may_have_started_a_call_early(
     assert (owned.run(run_id).ending is not None) is is_kept
 
 
+@pytest.mark.parametrize("commands", [[], [STALL], [CANCEL]], ids=["expired", "quarantined", "cancelled"])
+@pytest.mark.parametrize(("early_ms", "is_kept"), [(1, True), (4000, True), (4001, False)])
+def test_a_silent_node_may_have_started_a_call_early(
+    owned: Driver, commands: list[Any], early_ms: int, is_kept: bool
+) -> None:
+    owned.put(target=HttpTarget(url="http://a"), overlap_policy="skip", first_due_ms=NOW_MS + early_ms)
+    ((_, run_id),) = claims(owned.apply(fire(tick(NOW_MS + early_ms))))
+    owned.apply(*(replace(command, run_id=run_id) for command in commands), c.ExpireSession(**SESSION))
+    assert (owned.run(run_id).ending is not None) is is_kept
+
+
+@pytest.mark.parametrize("back_ms", [2_000, 600_000])
+def test_a_lost_call_keeps_its_group_slot_after_the_clock_is_set_back(owned: Driver, back_ms: int) -> None:
+    begin(owned)
+    owned.apply(c.SetClock(now_ms=NOW_MS - back_ms, step_ms=-back_ms))
+    owned.apply(c.ExpireSession(**SESSION | {"now_ms": NOW_MS - back_ms}))
+    check(owned)
+    assert owned.run(RUN).ending is not None
+
+
 @pytest.mark.parametrize("reports", [[], [LEASED], [DETACH]])
 def test_an_attempt_counts_in_the_group_that_its_job_joins(owned: Driver, reports: list[c.Command]) -> None:
     begin(owned, group=None)

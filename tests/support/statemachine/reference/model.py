@@ -1072,9 +1072,9 @@ class Model:
     def revoke_claim(self, run: Run, cause: str | None = None) -> None:
         if run.stop == "run_timeout" and run.state is RunState.CLAIMED and not run.has_started:
             run = self.set(run, stop=None)
-        is_replaced = self.sessions[run.node or ""].incarnation != run.session
-        early_ms = 4 * SECOND if is_replaced and self.holds_lock(run) and self.need_of(run).kind == "http" else 0
-        if cause is None and run.started_ms is None and (run.commit_start or run.release_ms > self.now_ms + early_ms):
+        is_locked = self.holds_lock(run) and self.need_of(run).kind == "http"
+        holder_ms = max(self.now_ms, run.claimed_ms or 0) + 4 * SECOND if is_locked else self.now_ms
+        if cause is None and run.started_ms is None and (run.commit_start or run.release_ms > holder_ms):
             if run.stop is not None:
                 self.end_stopped(run, finished_ms=self.now_ms)
             else:
