@@ -141,6 +141,9 @@ def check_destinations(driver: Driver, runs: dict[str, Run]) -> None:
     assert {row for run in waiting for row in destination_rows(run)} == {
         (name, *row) for name in ("destination_queue", "destination_queue_by_job") for row in driver.table(name).items()
     }
+    owners = [team_prefix(run.team) for run in waiting]
+    owners += [group_key(run.team, wait.group) for run in waiting if (wait := run.destination_wait) and wait.group]
+    assert driver.table("destination_queue_counts") == {key: U64.pack(count) for key, count in Counter(owners).items()}
     timers = {key for key in driver.table("destination_timers") if U64.unpack_from(key)[0]}
     assert timers == {U64.pack(one.wake_ms) + key for key, one in known.items()}
     teams = {key[:-1].decode(): U64.unpack(value)[0] for key, value in driver.table("destination_counts").items()}

@@ -73,7 +73,8 @@ class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
     has_more_running: Annotated[bool, doc("True if there were too many runs to count them all.")]
     running_runs: Annotated[list[RunResponse], doc("Up to 10 of the counted runs, longest running first.")]
     queued: Annotated[
-        Count | None, doc("Due runs that wait for a node. Null for a team while the cluster has more than 5,000.")
+        Count | None,
+        doc("Due runs that wait for a node or a destination. Null for a team while over 5,000 wait for a node."),
     ]
     dead: Annotated[Count, doc("Runs in the dead list.")]
     step_s: Annotated[Count, doc("Length of an interval: 60 for the last hour, 900 for the last 24 hours.")]

@@ -14,7 +14,8 @@ from node.interface.explanations import Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.misfire import next_allowed
 from node.policy.plans import excluded_days_of, spec_of
-from statemachine.model.records import Job, Run
+from statemachine.model.limits import LAST_TICKS_MAX
+from statemachine.model.records import FINAL_STATES, Job, Run
 from statemachine.queries.read_view import ReadView
 
 LATE_MS = 5_000
@@ -52,6 +53,12 @@ class Evidence:
         """The next tick that is to run. It is in the past if it is overdue."""
         tick_ms = None if self.job.deleted_ms is not None else self.view.upcoming_ms(self.job)
         return None if tick_ms is None else next_allowed(self.schedule, self.excluded, tick_ms - 1)
+
+    @cached_property
+    def has_work_left(self) -> bool:
+        """Whether a tick is still to come or a recent run is unfinished, so that a manual run could repeat its work."""
+        recent = self.view.runs_of_job(self.job.job_id, limit=LAST_TICKS_MAX).items
+        return any(run.state not in FINAL_STATES for run in recent) or not self.view.is_finished(self.job)
 
     @property
     def jitter_ms(self) -> int:

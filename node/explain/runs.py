@@ -172,7 +172,7 @@ def _why_skipped(evidence: Evidence, run: Run, tick_ms: int) -> list[Finding]:
         found = [_start_deadline(evidence, run), *why_late(evidence, run, max(skipped_ms, run.due_ms + LATE_MS))]
     else:
         found = [_superseded(evidence, run)]
-    if evidence.job.deleted_ms is not None or tick_ms > evidence.now_ms or found[0].commands:
+    if tick_ms > evidence.now_ms or found[0].commands:
         return found
     return [_with_rerun(evidence, found[0], tick_ms), *found[1:]]
 
@@ -181,6 +181,9 @@ _PAUSE_UNKNOWN = "The job or the cluster was paused. The details of that pause a
 
 
 def _with_rerun(evidence: Evidence, finding: Finding, tick_ms: int) -> Finding:
+    job = evidence.job
+    if job.deleted_ms is not None or (job.run_at_ms is not None and evidence.has_work_left):
+        return finding
     remedy = f"{finding.remedy or ''} If the work is still needed, run it now.".strip()
     return replace(finding, remedy=remedy, commands=[evidence.rerun_command(tick_ms)])
 

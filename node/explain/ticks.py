@@ -148,6 +148,8 @@ def _ended(evidence: Evidence) -> Finding:
     job = evidence.job
     if job.ends_at_ms is None:
         message = "The job runs only once." if job.run_at_ms is not None else "The schedule has no further tick."
+        if evidence.has_work_left:
+            return Finding(code="schedule_ended", severity="info", message=message)
         remedy, command = "To run it again, start it by hand.", evidence.command("run")
     else:
         message = f"The schedule has no tick after its ends_at, {instant(job.ends_at_ms)}."

@@ -116,7 +116,7 @@ class GroupResponse(ResponseBody, frozen=True, kw_only=True):
     max_per_s: Annotated[float | None, doc("Maximum attempts started per second, or null for no limit.")]
     paused: Annotated[bool, doc("True if the group starts no attempts.")]
     running: Annotated[Count, doc("Attempts in progress. With `max_per_s`, also those of the next second.")]
-    waiting: Annotated[Count, doc("Runs that are due and wait for their turn.")]
+    waiting: Annotated[Count, doc("Runs that are due and wait for their turn or their destination.")]
     version: Version
 
 
@@ -141,7 +141,7 @@ class IntervalResponse(ResponseBody, frozen=True, kw_only=True):
     cancelled: Annotated[Count | None, doc("Runs that were cancelled.")] = None
     start_delay_p50_ms: Annotated[Count | None, doc("Median start delay, to within 7%. Null if no run started.")] = None
     start_delay_p99_ms: Annotated[Count | None, doc("99th percentile of the start delay.")] = None
-    queued_max: Annotated[Count | None, doc("Highest value of `queued`, which is sampled every 15 seconds.")] = None
+    queued_max: Annotated[Count | None, doc("Most runs that waited for a node, sampled every 15 seconds.")] = None
 
 
 class NodeKeysResponse(ResponseBody, frozen=True, kw_only=True):

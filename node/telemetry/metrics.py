@@ -306,7 +306,7 @@ def _runs(view: ReadView, counters: Counters, now_ms: int) -> Iterable[Metric]:
         ("horae_slow_targets", "Targets throttled because they time out often.", len(view.slow_targets())),
         ("horae_due_not_queued", "Past-due ticks that have no run yet.", len(due_ms)),
         ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", overdue),
-        ("horae_runs_outstanding", "Runs that are queued, claimed or running.", view.outstanding_runs()),
+        ("horae_runs_outstanding", "Runs that are queued for a node, claimed or running.", view.outstanding_runs()),
         ("horae_rollup_backlog", "Run results not yet in job statistics and notifications.", view.rollup_backlog()),
         ("horae_cluster_paused", "1 if the whole cluster is paused.", view.scheduling().pause is not None),
         (
@@ -408,7 +408,7 @@ def _group_gauges(view: ReadView, now_ms: int) -> Iterable[GaugeMetricFamily]:
     groups = list(islice(view.groups(), GROUPS_SHOWN_MAX))
     for name, text in (
         ("running", "Claimed or running attempts per concurrency group."),
-        ("waiting", "Runs that wait for their concurrency group."),
+        ("waiting", "A concurrency group's runs that wait for their turn or their destination."),
         ("paused", "1 if the concurrency group is paused."),
     ):
         family = GaugeMetricFamily(f"horae_group_{name}", text, labels=["team", "group"])

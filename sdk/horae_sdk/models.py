@@ -941,7 +941,7 @@ class GroupResponse(TypedDict):
     running: int
     """Attempts in progress. With `max_per_s`, also those of the next second."""
     waiting: int
-    """Runs that are due and wait for their turn."""
+    """Runs that are due and wait for their turn or their destination."""
     version: int
     """Version, incremented by every change. It is also the `ETag`."""
 
@@ -1087,7 +1087,7 @@ class IntervalResponse(TypedDict):
     start_delay_p99_ms: int | None
     """99th percentile of the start delay."""
     queued_max: int | None
-    """Highest value of `queued`, which is sampled every 15 seconds."""
+    """Most runs that waited for a node, sampled every 15 seconds."""
 
 
 class JobDeletionResponse(TypedDict):
@@ -1303,7 +1303,8 @@ class JobResponse(TypedDict):
     group: str | None
     """Concurrency group of the job's team. All jobs in a group share its limits."""
     start_deadline_s: float | None
-    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    """Skip a run that has not started this many seconds after its due time plus jitter. A run that is waiting for
+    an unavailable destination ends `dead` instead."""
     run_timeout_s: float | None
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
     is reassigned before it has started."""
@@ -1456,7 +1457,8 @@ class JobChangedResponse(TypedDict):
     group: str | None
     """Concurrency group of the job's team. All jobs in a group share its limits."""
     start_deadline_s: float | None
-    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    """Skip a run that has not started this many seconds after its due time plus jitter. A run that is waiting for
+    an unavailable destination ends `dead` instead."""
     run_timeout_s: float | None
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
     is reassigned before it has started."""
@@ -1670,7 +1672,8 @@ class JobRequest(TypedDict):
     group: NotRequired[str | None]
     """Concurrency group of the job's team. All jobs in a group share its limits."""
     start_deadline_s: NotRequired[timedelta | float | str | None]
-    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    """Skip a run that has not started this many seconds after its due time plus jitter. A run that is waiting for
+    an unavailable destination ends `dead` instead."""
     run_timeout_s: NotRequired[timedelta | float | str | None]
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
     is reassigned before it has started."""
@@ -1779,7 +1782,8 @@ class JobRequestPatch(TypedDict):
     group: NotRequired[str | None | None]
     """Concurrency group of the job's team. All jobs in a group share its limits."""
     start_deadline_s: NotRequired[timedelta | float | str | None | None]
-    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    """Skip a run that has not started this many seconds after its due time plus jitter. A run that is waiting for
+    an unavailable destination ends `dead` instead."""
     run_timeout_s: NotRequired[timedelta | float | str | None | None]
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
     is reassigned before it has started."""
@@ -2054,7 +2058,7 @@ class OverviewResponse(TypedDict):
     running_runs: list[RunResponse]
     """Up to 10 of the counted runs, longest running first."""
     queued: int | None
-    """Due runs that wait for a node. Null for a team while the cluster has more than 5,000."""
+    """Due runs that wait for a node or a destination. Null for a team while over 5,000 wait for a node."""
     dead: int
     """Runs in the dead list."""
     step_s: int
@@ -2842,7 +2846,8 @@ class TaskOptions(TypedDict):
     group: NotRequired[str | None]
     """Concurrency group of the job's team. All jobs in a group share its limits."""
     start_deadline_s: NotRequired[timedelta | float | str | None]
-    """Skip a run that has not started this many seconds after its due time plus jitter."""
+    """Skip a run that has not started this many seconds after its due time plus jitter. A run that is waiting for
+    an unavailable destination ends `dead` instead."""
     run_timeout_s: NotRequired[timedelta | float | str | None]
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
     is reassigned before it has started."""

@@ -279,7 +279,8 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     start_deadline_s: Annotated[
         float | None,
         doc(
-            "Skip a run that has not started this many seconds after its due time plus jitter.",
+            "Skip a run that has not started this many seconds after its due time plus jitter. A run that is "
+            "waiting for an unavailable destination ends `dead` instead.",
             "Start deadline (s)",
             ge=0.001,
             le=30 * DAY_S,

@@ -164,7 +164,7 @@ from statemachine.store.schedule_cursor import (
 )
 from statemachine.store.sessions import decode_worker, read_pools, read_worker
 from statemachine.store.tables import TableReader, read_applied_index
-from statemachine.store.usage import TeamUse, read_use
+from statemachine.store.usage import TeamUse, count_of, read_use
 from statemachine.store.version_history import read_version
 
 T = TypeVar("T")
@@ -365,8 +365,9 @@ class ReadView(TableReader):
             yield decode_group(value)
 
     def due_in_group(self, group: Group, now_ms: int) -> int:
-        """Count the runs that wait for a group, without the ticks that were fired ahead of their time."""
-        return count_due(self._transaction, self._tables, group, max(now_ms, self.clock_ms() or 0))
+        """Count a group's runs that wait for it or for a destination, without the ticks that were fired ahead."""
+        held_back = self._transaction.number(group_key(group.team, group.name), self._tables.destination_queue_counts)
+        return held_back + count_due(self._transaction, self._tables, group, max(now_ms, self.clock_ms() or 0))
 
     def next_group_timer_ms(self) -> int | None:
         """Return when a group next needs a dispatch, or None if none does."""
@@ -598,9 +599,12 @@ class ReadView(TableReader):
         return read_depth(self._transaction, self._tables)
 
     def queued_runs(self, team: str | None, now_ms: int) -> int | None:
-        """Count the due runs that wait for a slot. None if the queue is too long to count those of one team."""
+        """Count the due runs that wait for a slot or a destination. None if there are too many to count one team's."""
         total, teams = count_queued(self._transaction, self._tables, now_ms)
-        return total if team is None else None if teams is None else teams[team]
+        if team is None:
+            return total + self._transaction.count(self._tables.destination_queue_by_job)
+        held_back = count_of(self._transaction, self._tables.destination_queue_counts, bounded_team(team))
+        return None if teams is None else teams[team] + held_back
 
     # Sessions and buckets
 

@@ -115,7 +115,11 @@ class Destinations:
         assert run.destination_wait is not None
         key = destination_key(run.team, run.destination_wait.name)
         self.update(key, waiting=self[key].waiting + change)
-        for table, row, value in destination_rows(run) if run.waits_for_destination else ():
+        if not run.waits_for_destination:
+            return
+        for group in dict.fromkeys((None, run.destination_wait.group)):
+            add_to_count(self._transaction, self._tables.destination_queue_counts, run.team, change, group)
+        for table, row, value in destination_rows(run):
             if change > 0:
                 self._transaction.put(row, value, db=getattr(self._tables, table))
             else:

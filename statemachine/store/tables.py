@@ -94,6 +94,7 @@ class Tables:
     destination_counts: Any  # team \0 → number of its rows in destinations
     destination_queue: Any  # key of destinations, order, position → next_ms, run_id: waiting runs, in three orders
     destination_queue_by_job: Any  # job_id \0 job version, digest of node, run_id → nothing: the same runs
+    destination_queue_counts: Any  # team \0, or key of groups → number of those runs
     destination_timers: Any  # at_ms, key of destinations → nothing; or 0, job_id of a changed job
     team_use: Any  # team → TeamUse
     backfills: Any  # backfill_id → Backfill

@@ -13,7 +13,7 @@ import msgspec
 from statemachine.model.records import ClaimCounts, Run
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
-from statemachine.store.keys import KIND_MASK, LANE_SLOW, U64, team_prefix
+from statemachine.store.keys import KIND_MASK, LANE_SLOW, U64, group_key, team_prefix
 from statemachine.store.tables import TURN_KEY, Tables
 
 _NO_CLAIMS = (0,) * (KIND_MASK + 1)
@@ -127,10 +127,12 @@ def count_of(transaction: Transaction, counts: Any, team: str | None) -> int:
     return transaction.number(team_prefix(team or ""), counts)
 
 
-def add_to_count(transaction: Transaction, counts: Any, team: str | None, change: int) -> None:
-    """Change a team's entry in the table `counts`; zero is not stored."""
-    key = team_prefix(team or "")
-    if count := count_of(transaction, counts, team) + change:
+def add_to_count(
+    transaction: Transaction, counts: Any, team: str | None, change: int, group: str | None = None
+) -> None:
+    """Change the entry of a team, or of one of its groups, in the table `counts`; zero is not stored."""
+    key = team_prefix(team or "") if group is None else group_key(team or "", group)
+    if count := transaction.number(key, counts) + change:
         transaction.put(key, U64.pack(count), db=counts)
     else:
         transaction.delete(key, db=counts)

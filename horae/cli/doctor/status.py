@@ -73,8 +73,7 @@ def _describe(view: Json, period: str) -> str:
             "Queued",
             "unknown: the cluster's queue is too long to count by team"
             if view["queued"] is None
-            else f"{view['queued']:,}"
-            + ", besides those that wait for a destination" * bool(view.get("unavailable_destinations")),
+            else f"{view['queued']:,}",
         ),
         ("Dead runs", _dead(view["dead"])),
         (f"Last {period}", _results(view)),

@@ -106,7 +106,7 @@ function tilesOf(overview, forecast, team) {
     tile("Failing", number(jobs.failing), `of ${count(jobs.total, "job")}`, jobsUrl("failing"), jobs.failing ? "bad" : null),
     tile("Late", number(jobs.late), jobs.late === 1 ? "job" : "jobs", jobsUrl("late"), jobs.late ? "warn" : null),
     tile("Running", runningCount(overview), "now", runsUrl("running")),
-    tile("Queued", queued === null ? "–" : number(queued), queued === null ? "too many to count" : "for a node", runsUrl("queued")),
+    tile("Queued", queued === null ? "–" : number(queued), queued === null ? "too many to count" : "now", runsUrl("queued")),
     peak
       ? tile("Peak next 1 h", peakSize(forecast, peak), `at ${clockTime(peak.at)}`, minuteUrl(peak.at, team))
       : tile("Peak next 1 h", "–", forecast ? "no starts" : "not known yet", pageUrl("/ui/upcoming", { team })),

@@ -23,9 +23,10 @@ from statemachine.model.groups import GroupSpec
 from statemachine.model.records import Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_run, encode_command
-from statemachine.protocol.commands import PutGroup
+from statemachine.protocol.commands import CancelRun, PutGroup
 from tests.support.node.memory_cluster import EPOCH_MS
 from tests.support.statemachine.driver import put_job, set_version
+from tests.support.statemachine.runs import run_now
 
 OK = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
 DOWN = Outcome.failure("cannot connect to api.test:80: Connection refused", is_unsent=True)
@@ -118,6 +119,25 @@ def test_verification_does_not_count_refused_calls_as_done(site: Site, failure: 
     page, _ = site.cluster.wait_for(site.cluster.serving[0].node.service.verification.page())
     assert (page.due, page.results.succeeded, page.results.dead, page.results.waiting) == (40, 0, 10, 30)
     assert page.pending == {"destination_unavailable": 30}
+
+
+def suggests_a_run(site: Site, **question: Any) -> bool:
+    found, _ = site.cluster.wait_for(site.cluster.serving[0].node.service.explanations.explain("a0", **question))
+    return any(command.startswith("horae job run") for finding in found.findings for command in finding.commands)
+
+
+@pytest.mark.parametrize("failure", [DOWN, refusal(500)], ids=["waiting", "retrying"])
+def test_explain_suggests_no_second_run_of_an_unfinished_one_off(site: Site, failure: Outcome) -> None:
+    site.answer = lambda _: failure
+    site.create(1, max_retries=9)
+    site.cluster.run(3)
+    assert not suggests_a_run(site)
+    (run,), node, now_ms = site.runs(), site.cluster.serving[0], site.cluster.now_ms
+    site.cluster.apply(node, encode_command(CancelRun(now_ms=now_ms, run_id=run.run_id)))
+    site.cluster.run(1)
+    assert suggests_a_run(site) and suggests_a_run(site, at_ms=run.due_ms)
+    site.cluster.apply(node, encode_command(run_now("a0", "1", now_ms=now_ms)))
+    assert not suggests_a_run(site) and not suggests_a_run(site, at_ms=run.due_ms)
 
 
 def test_lone_job_without_retries_outlasts_an_outage_behind_a_proxy(site: Site) -> None:

@@ -310,6 +310,25 @@ def test_run_that_leaves_its_group_no_longer_holds_it_up(outage: Outage) -> None
     assert outage.add("B", group="lock") == outage.claimed()
 
 
+def test_waiting_runs_count_for_their_group_and_team(outage: Outage) -> None:
+    def counts() -> list[int | None]:
+        with outage.driver.read_view() as view:
+            queued = [view.queued_runs(team, outage.now_ms) for team in (None, "t", "u", "x" * 600)]
+            return [*queued, *(view.due_in_group(group, outage.now_ms) for group in view.groups())]
+
+    outage.driver.apply(*(c.PutGroup(now_ms=NOW_MS, team=team, name="g", spec=GroupSpec()) for team in "tu"))
+    first, *_ = outage.add("A", "B", "C", group="g")
+    outage.add("D")
+    outage.add("E", team="u")
+    outage.fail()
+    assert counts() == [5, 4, 1, 0, 3, 0]
+    outage.driver.apply(c.CancelRun(now_ms=NOW_MS, run_id=first))
+    outage.edit("B")
+    assert counts() == [3, 2, 1, 0, 1, 0]
+    outage.recover()
+    assert counts() == [0] * 6
+
+
 def test_the_destinations_of_one_team_hide_no_other_team(outage: Outage, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pending_reasons, "DESTINATIONS_READ_MAX", 4)
     for number, team in enumerate("aaaaaz"):
