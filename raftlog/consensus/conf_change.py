@@ -89,7 +89,7 @@ class ConfChanges(Snapshots):
     def peer_connected(self, peer: str) -> None:
         self.snapshots_out.connected(peer)
         if peer not in self._progress:
-            self._learner_connected(peer)
+            self._add_learner(peer)
         self.connected.add(peer)
         self._progress[peer].connected()
         self._maybe_send_members(peer)
@@ -101,7 +101,7 @@ class ConfChanges(Snapshots):
         if peer in self.learners:
             self._learner_disconnected(peer)
 
-    def _learner_connected(self, peer: str) -> None:
+    def _add_learner(self, peer: str) -> None:
         self.learners.add(peer)
         self._progress[peer] = Progress(rejection_floor=self._append_seq)
         self.next_index[peer], self.match_index[peer] = self._journal.last_index + 1, 0
@@ -177,11 +177,10 @@ class ConfChanges(Snapshots):
 
     def _promote(self, peer: str) -> None:
         """Turn a learner into a voter, keeping its replication progress if it has any."""
+        if peer not in self._progress:
+            self._add_learner(peer)
         self._peers.append(peer)
         self.learners.discard(peer)
-        self._progress.setdefault(peer, Progress(rejection_floor=self._append_seq))
-        self.next_index.setdefault(peer, self._journal.last_index + 1)
-        self.match_index.setdefault(peer, 0)
         self.last_response_at.setdefault(peer, self._clock())
 
     def _demote(self, peer: str) -> None:

@@ -88,7 +88,7 @@ def test_learner_restarts_under_the_same_id(bench: Bench) -> None:
 
 def test_learner_does_not_count_toward_a_quorum(bench: Bench, guard: Any) -> None:
     """Two of three members are down, so the entry is on only one member's disk."""
-    guard.remove(Core, "_learner_connected", _as_a_member)
+    guard.remove(Core, "_add_learner", _as_a_member)
     with_learner(bench, "w2")
     commit_index = bench.nodes["n1"].status.commit_index
     bench.crash("n2")
@@ -105,13 +105,13 @@ def test_learner_does_not_count_toward_a_quorum(bench: Bench, guard: Any) -> Non
 
 
 def _as_a_member(core: Core, peer: str) -> None:
-    _learner_connected(core, peer)
+    _add_learner(core, peer)
     core.last_response_at[peer] = core._clock()
     core._peers.append(peer)
     core._set_other_voters(core._peers)
 
 
-_learner_connected = Core._learner_connected
+_add_learner = Core._add_learner
 
 
 def test_learner_never_campaigns(bench: Bench, guard: Any) -> None:
