@@ -185,3 +185,11 @@ async def test_only_a_2xx_response_opens_a_tunnel(status: int, is_refused: bool)
     async with serving_raw(answer) as url:
         outcome, _ = await call(through(url), assignment("https://a.example:8443"))
     assert (f"HTTP {status}" in str(outcome.detail)) == is_refused
+
+
+@pytest.mark.parametrize(("port", "sent"), [("", ""), (":80", ""), (":8080", ":8080"), (":443", ":443")])
+async def test_forwarded_url_omits_only_the_default_port(port: str, sent: str) -> None:
+    proxy = Recorder()
+    async with serving(proxy.record) as url:
+        await call(through(url, resolves_names=True), assignment(f"http://api.example{port}/a"), NO_DNS)
+    assert proxy.requests[0][0].raw_path == f"http://api.example{sent}/a"

@@ -207,6 +207,15 @@ def test_a_single_refusal_counts_only_if_it_loses_work(is_final: bool) -> None:
     assert (limit.cap < WINDOW_INITIAL) is is_final
 
 
+@pytest.mark.parametrize(("in_flight", "room"), [(0, 1), (1, 0), (2, WINDOW_INITIAL - 2)])
+def test_the_first_call_of_a_backlog_is_measured_only_if_it_is_alone(in_flight: int, room: int) -> None:
+    limit = ConcurrencyLimit()
+    for call in range(in_flight):
+        limit.sent(call, 0)
+    limit.note_backlog(0, 0)
+    assert limit.room("t", 0) == room
+
+
 def test_a_large_window_does_not_delay_the_reaction_to_refusals() -> None:
     limit = ConcurrencyLimit()
     limit.window = 3000

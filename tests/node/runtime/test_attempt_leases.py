@@ -20,12 +20,16 @@ from node.interface.errors import Conflict
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run
 from statemachine.model.targets import CommandTarget, HttpTarget, KubernetesTarget
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import encode_command
 from tests.support.marks import long_cases
 from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target
 
 pytestmark = pytest.mark.slow
 
 HOLDER = "n3"
+POD = {"restartPolicy": "Never", "containers": [{"name": "main"}]}
+KUBERNETES = KubernetesTarget(namespace="shop", job_template={"spec": {"template": {"spec": POD}}})
 
 
 class NeverFails(random.Random):
@@ -50,10 +54,14 @@ class IgnoresSigterm(ScriptedCommands):
 class EndlessJobs:
     """A RemoteExecutor whose attempts never end."""
 
+    def __init__(self) -> None:
+        self.assignments: list[Assignment] = []
+
     def new_handle(self, target: Mapping[str, Any], job_name: str) -> str:
         return f"{target['namespace']}/{job_name}"
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        self.assignments.append(assignment)
         return await asyncio.Future[Outcome]()
 
     def release(self, run_id: str, handle: str) -> None:
@@ -73,12 +81,13 @@ class Cluster(MemoryCluster):
             name: Supervisor(name, self.loop, lambda: 1000.0 + self.now_s, self.commands, NeverFails())
             for name in NAMES
         }
+        self.jobs = EndlessJobs()
         self.executors = self._executors
         self.command_executor = ScriptedCommands
 
     def _executors(self, node: str) -> dict[str, Executor]:
         commands = self.command_executor(self.supervisors[node])
-        return {"http": Target(node, self), "command": commands, "kubernetes": EndlessJobs()}
+        return {"http": Target(node, self), "command": commands, "kubernetes": self.jobs}
 
     def begin(self, kind: str, takes_s: float, *, after_s: float = 2.0, **fields: Any) -> Run:
         """Start a run, let it run for `after_s`, and return it."""
@@ -324,12 +333,42 @@ def test_purge_releases_the_runs_of_a_removed_node(cluster: Cluster, monkeypatch
 
 
 def test_purge_leaves_kubernetes_jobs_for_a_takeover(cluster: Cluster) -> None:
-    pod = {"restartPolicy": "Never", "containers": [{"name": "main"}]}
-    target = KubernetesTarget(namespace="shop", job_template={"spec": {"template": {"spec": pod}}})
-    run = cluster.begin("kubernetes", 3600, target=target)
+    run = cluster.begin("kubernetes", 3600, target=KUBERNETES)
     cluster.crash(HOLDER, 1000)
     cluster.run(8)
     leader = cluster.nodes["n1"].node
     assert leader is not None
     assert cluster.wait_for(leader.service.cluster.purge(HOLDER)) == 0
     assert (cluster.latest(run).state, cluster.outcomes(run)) == ("running", [])
+
+
+@pytest.mark.parametrize("case", ["plain", "at_most_once", "paused", "cancelled", "definition_gone"])
+def test_takeover_creates_a_missing_job_only_if_that_is_safe(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, case: str
+) -> None:
+    delivery = case if case == "at_most_once" else "at_least_once"
+    run = cluster.begin("kubernetes", 3600, target=KUBERNETES, delivery=delivery)
+    monkeypatch.setattr("statemachine.jobs.versions.JOB_VERSIONS_KEPT_MAX", 0)
+    monkeypatch.setattr("statemachine.jobs.versions._within_limits", lambda _: set())
+    commands = {
+        "paused": c.PauseCluster(now_ms=cluster.now_ms),
+        "cancelled": c.CancelRun(now_ms=cluster.now_ms, run_id=run.run_id),
+        "definition_gone": c.PauseJob(now_ms=cluster.now_ms, job_id=run.job_id),
+    }
+    cluster.crash(HOLDER, 1)
+    if case in commands:
+        cluster.apply(cluster.serving[0], encode_command(commands[case]))
+    cluster.run(5)
+    first, second = (one.remote for one in cluster.jobs.assignments)
+    assert first is not None and second is not None
+    assert (second.handle, second.is_takeover, second.stop.is_set()) == (first.handle, True, case == "cancelled")
+    assert case == "cancelled" or second.may_create is (case == "plain")
+
+
+@pytest.mark.parametrize("deadline_s", [1.05, 1.2, 1.35])
+def test_a_deadline_between_two_renewals_is_enforced_within_a_step(cluster: Cluster, deadline_s: float) -> None:
+    cluster.begin("http", 3600)
+    due_s = cluster.now_s + deadline_s
+    cluster.drain(HOLDER, deadline_s=deadline_s)
+    cluster.run(2)
+    assert due_s <= cluster.attempts[0].ended_s <= due_s + 0.11

@@ -144,3 +144,14 @@ def test_events_are_delivered_with_their_index_on_every_node(bench: Bench) -> No
     bench.settle()
     expected = [AppliedEvents(3, "n3", [b"event:n3", b"event:n3"]), AppliedEvents(3, "*", [b"event:"])]
     assert bench.events == dict.fromkeys(bench.members, expected)
+
+
+def test_status_reports_the_log_and_the_members(bench: Bench) -> None:
+    bench.elect("n1")
+    for node in bench.nodes.values():
+        status = node.status
+        assert (status.first_index, status.leader, sorted(status.members)) == (1, "n1", ["n1", "n2", "n3"])
+        assert (status.quorum, status.joined, status.is_receiving_snapshot) == (True, True, False)
+        assert (status.snapshots_sent, status.snapshots_received, status.proposals_pending) == (0, 0, 0)
+        assert (status.timeout_scale, status.waiting_reason, status.damaged_peers) == (1, "", {})
+        assert status.log_bytes > 0 and status.last_index > 0

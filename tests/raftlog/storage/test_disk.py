@@ -3,11 +3,12 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from raftlog.storage.disk import LmdbDisk, map_bytes_for
+from raftlog.storage.disk import READERS_MAX, LmdbDisk, map_bytes_for
 
 MAP_BYTES = 16 * 1024 * 1024
 
@@ -97,3 +98,10 @@ resource.setrlimit(resource.RLIMIT_AS, (2**31, 2**31))
 print(LmdbDisk(pathlib.Path({str(tmp_path)!r})).environment.info()["map_size"])
 """
     assert 2**29 < int(subprocess.check_output([sys.executable, "-c", script])) < 2**30
+
+
+def test_the_database_is_opened_with_its_limits_and_durable_commits(tmp_path: Path) -> None:
+    with closing(LmdbDisk(tmp_path, map_bytes=MAP_BYTES)) as disk:
+        options = disk.environment.flags() | disk.environment.info()
+    expected = {"sync": True, "metasync": True, "writemap": False, "max_readers": READERS_MAX, "map_size": MAP_BYTES}
+    assert options.items() >= expected.items()

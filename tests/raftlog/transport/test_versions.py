@@ -30,3 +30,9 @@ def test_both_sides_name_the_node_to_upgrade(old: Versions, new: Versions) -> No
 def test_other_messages_are_rejected(message: Any) -> None:
     with pytest.raises(WireError):
         check_versions((1, 1, 1), "n2", message)
+
+
+@pytest.mark.parametrize(("own_state", "peer_state", "shown"), [(2, 0, "2"), (2, 3, "3"), (0, 0, "not set")])
+def test_the_error_gives_both_ranges_and_the_cluster_version(own_state: int, peer_state: int, shown: str) -> None:
+    with pytest.raises(WireError, match=f"1 to 2.* n2 .*3 to 4.* {shown};"):
+        check_versions((1, 2, own_state), "n2", [3, 4, peer_state])

@@ -161,3 +161,21 @@ def test_expiry_leaves_no_rows_behind(old: Driver, small: None) -> None:
 def test_entries_of_version_4_survive_a_flood_after_the_upgrade(old: Driver, small: None) -> None:
     send(old, *[NOTE] * 100)
     assert numbers(old)[:2] == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("flood", "command"),
+    [
+        ("single creates", put_job("victim", version=2)),
+        ("edits that change nothing", put_job("new")),
+        ("rejected creates", put_job("new")),
+        ("single creates", put_job("new", name="job A")),
+    ],
+)
+def test_creates_edits_and_rejections_do_not_displace_each_other(
+    driver: Driver, small: None, flood: str, command: c.PutJob
+) -> None:
+    send(driver, put_job("A"), put_job("victim"), *(one for n in range(DAILY) for one in FLOODS[flood](n)), command)
+    entry = entries(driver)[-1]
+    send(driver, *(one for n in range(DAILY, 2 * DAILY) for one in FLOODS[flood](n)))
+    assert entry in entries(driver)

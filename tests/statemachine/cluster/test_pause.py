@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from statemachine.model.records import ClusterPause, RunKind, RunState, Scheduling
 from statemachine.protocol.commands import PauseCluster, ResumeCluster, RunNow, Withdraw
 from statemachine.protocol.events import ClusterPaused
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
+from tests.support.statemachine.timeline import Timeline
 
 DUE_MS = NOW_MS + 1000
 TICK = run_id_of("A", DUE_MS)
@@ -74,3 +77,14 @@ def test_restored_state_is_paused_as_of_its_clock(owned: Driver) -> None:
         owned.machine.pause_restored(transaction, "restored")
     assert scheduling(owned).pause == ClusterPause(since_ms=NOW_MS, reason="restored", restored=True)
     assert scheduling(owned).is_restored
+
+
+@pytest.mark.parametrize("policy", ["allow", "skip", "queue_one", "replace"])
+def test_ticks_of_a_short_pause_catch_up_in_order_unless_they_may_overlap(owned: Driver, policy: str) -> None:
+    (line := Timeline(owned)).create(misfire_policy="catch_up", overlap_policy=policy)
+    line.period_ms = 1000
+    line.send(PauseCluster)
+    line.wait(4)
+    line.send(ResumeCluster)
+    runs = list(map(owned.run, [line.tick() for _ in range(3)]))
+    assert [run.state for run in runs] == ["claimed", *2 * ["claimed" if policy == "allow" else "queued"]]

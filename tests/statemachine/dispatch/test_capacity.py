@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
+from statemachine.dispatch.capacity import spare_fraction
 from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState
 from statemachine.model.targets import HttpTarget, NoopTarget
 from statemachine.protocol.commands import DeleteJob, Release, RenewSession, Withdraw
@@ -153,3 +155,26 @@ def test_waiting_runs_are_counted_per_need(driver: Driver) -> None:
     with driver.read_view() as view:
         [(need, run)] = view.needs_waiting()
         assert (run.job_id, view.need_depth(need, 5), view.unmatched_depth(5)) == ("A", 5, 3)
+
+
+@pytest.mark.parametrize(
+    ("slots", "kind_slots", "expected"),
+    [
+        (6, {}, 1 / 6),
+        (6, {"command": 1}, 1 / 6),
+        (6, {"http": 60}, 1 / 6),
+        (60, {"http": 6}, 2 / 6),
+        (60, {"http": 1}, -1),
+    ],
+)
+def test_spare_capacity_follows_the_tighter_limit(
+    driver: Driver, slots: int, kind_slots: dict[str, int], expected: float
+) -> None:
+    """The node has a due call, a call claimed ahead and a run of another kind. Two of six slots are reserved."""
+    open_node(driver, slots=slots, kind_slots=kind_slots)
+    driver.own_all()
+    driver.put("A", target=HTTP)
+    driver.put("B")
+    assert len(claims(driver.apply(run_now("A", "a"), run_now("B", "a"), fire(tick(NOW_MS + SECOND))))) == 3
+    with driver.machine.begin(write=True) as state:
+        assert spare_fraction(ApplyContext(state, state.tables, "n1").nodes["n1"], "http") == expected

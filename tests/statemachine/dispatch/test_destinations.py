@@ -444,6 +444,15 @@ def test_alert_is_sent_when_the_retries_would_have_run_out(outage: Outage, event
     assert [event for event, _ in outage.events()] == ["unhealthy", "recovered"]
 
 
+def test_outage_of_a_job_that_is_already_failing_is_notified(outage: Outage) -> None:
+    [run_id] = outage.add("A", max_retries=1, notify=Notify(url="http://alerts.test/", on=("dead",)))
+    outage.finish(run_id, AttemptOutcome.FAILED)
+    outage.wait(2)
+    outage.send(c.Release, run_id=run_id, token=1)
+    outage.stay_down(14)
+    assert outage.events() == [("unhealthy", REFUSED)]
+
+
 def test_orphaned_rows_are_removed(outage: Outage) -> None:
     first, second = outage.add("A", "B")
     outage.fail()

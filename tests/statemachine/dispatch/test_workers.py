@@ -229,3 +229,16 @@ def test_slot_claimed_ahead_on_a_worker_without_headroom_is_kept_if_members_have
     assert nodes(cluster.apply(fire(tick(NOW_MS + 1000, job_id="B")))) == ["w1"]
     open_node(cluster, "n2", slots=member_slots)
     assert nodes(start_runs(cluster, 2)) == expected
+
+
+@pytest.mark.parametrize("is_first_due", [True, False])
+@pytest.mark.parametrize(("team", "expected"), [("t", ["w1"]), ("u", [])])
+def test_a_team_queues_only_behind_itself_on_a_worker_without_headroom(
+    cluster: Driver, is_first_due: bool, team: str, expected: list[str]
+) -> None:
+    cluster.own_all()
+    open_node(cluster, "n2", slots=1, ahead=0)
+    assert nodes(start_runs(cluster, 1)) == ["n2"]
+    cluster.apply(open_worker("w1", slots=1), put_job("B", team=team, target=HTTP))
+    commands = [run_now("A", "x"), fire(tick(NOW_MS + 1000, job_id="B"))]
+    assert [nodes(cluster.apply(one)) for one in commands[:: 1 if is_first_due else -1]] == [["w1"], expected]

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from statemachine.dead.causes import dead_run_of
 from statemachine.history import notifications
+from statemachine.model.groups import GroupSpec
 from statemachine.model.history_files import DAY_MS
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptOutcome, Notification
@@ -433,10 +434,12 @@ def test_a_delayed_alert_is_dropped_with_its_settings(line: Timeline) -> None:
     assert sent(line) == [] and not line.driver.table("incidents")
 
 
-@pytest.mark.parametrize("missing", ["claimed", "parked"])
-def test_the_scan_leaves_a_row_without_a_run_to_repair(line: Timeline, missing: str) -> None:
-    line.create(overlap_policy="queue_all")
-    runs = {"claimed": line.tick(), "parked": line.tick()}
+@pytest.mark.parametrize("missing", [0, 1], ids=["claimed", "waiting"])
+@pytest.mark.parametrize("fields", [{"overlap_policy": "queue_all"}, {"group": "g"}])
+def test_the_scan_leaves_a_row_without_a_run_to_repair(line: Timeline, fields: dict[str, str], missing: int) -> None:
+    line.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=1))
+    line.create(**fields)
+    runs = line.tick(), line.tick()
     line.in_apply(lambda ctx: ctx.transaction.delete(runs[missing].encode(), db=ctx.tables.runs))
     line.wait(2)
     assert not line.driver.table("quarantine")

@@ -202,3 +202,17 @@ def test_one_node_decides_the_health_of_an_all_nodes_job(line: Timeline) -> None
     line.finish(hung, FAILED, detail="exit code 2")
     health, error = line.status()
     assert (health, error and error.detail) == ("failing", "on 1 of 2 nodes (n2: exit code 2)")
+
+
+def test_the_due_time_of_a_pruned_backfill_is_no_usual_duration(line: Timeline) -> None:
+    line.create(overlap_policy="skip", timeout_s=3600)
+    line.send(c.StartBackfill, backfill_id="b", job_id="A", from_ms=0, to_ms=1000)
+    line.send(c.StepBackfill, backfill_id="b", node="n1", epoch=1, job_version=1, expected_ms=0, due_ms=(0,))
+    line.finish(old := run_id_of("A", 0, RunKind.BACKFILL, "b"))
+    hung = line.start(line.tick())
+    line.wait(120)
+    line.send(c.PruneRuns, items=(c.PruneItem(job_id="A", version=1, run_ids=(old,)),))
+    assert old.encode() not in line.driver.table("runs")
+    line.period_ms = 600_000
+    line.tick()
+    assert line.cause() == ("late", "overlap", hung)

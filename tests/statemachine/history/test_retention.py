@@ -393,3 +393,15 @@ def test_runs_from_a_false_future_do_not_count_towards_keep_runs(owned: Driver) 
     owned.apply(c.SetClock(now_ms=LATER_MS, step_ms=-HOUR))
     prune(owned, expired(owned, RetentionRule(after_ms=0, runs=3)))
     assert kept(owned)[:-3] == DUES[-3:]
+
+
+@pytest.mark.parametrize(("limit", "expected"), [(1, ("p",)), (2, ("p", "q"))])
+def test_the_scan_of_backfills_is_bounded(
+    owned: Driver, monkeypatch: pytest.MonkeyPatch, limit: int, expected: tuple[str, ...]
+) -> None:
+    monkeypatch.setattr(retention, "BACKFILLS_SCAN_MAX", limit)
+    owned.put()
+    backfilled(owned, "p", "q", "r")
+    wait_long(owned)
+    item = expired_later(owned)
+    assert item is not None and item.backfills == expected

@@ -9,6 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
+from statemachine.dead import redrives
+from statemachine.model.groups import GroupSpec
+from statemachine.model.history_files import DAY_MS
 from statemachine.model.limits import BULK_RUNS_MAX, DISPATCH_MAX, OVERLAP_SCAN_MIN
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands as c
@@ -176,3 +179,27 @@ def test_a_quarantine_removes_a_parked_row_without_a_run(large: Driver) -> None:
         transaction.put(parked_key("A", NOW_MS, manual("A", "gone")), b"", db=transaction.tables.parked)
     large.apply(c.ReportStall(now_ms=NOW_MS, run_id="A", reason="stalled"))
     assert large.table("parked") == {}
+
+
+@pytest.mark.parametrize(("budget", "counted"), [(1000, 4), (0, 2)])
+def test_joining_a_group_reads_only_the_newest_runs(
+    large: Driver, monkeypatch: pytest.MonkeyPatch, budget: int, counted: int
+) -> None:
+    monkeypatch.setattr(schedule_cursor, "HISTORY_READS_MAX", budget)
+    monkeypatch.setattr("statemachine.jobs.groups.OVERLAP_SCAN_MAX", 4)
+    monkeypatch.setattr("statemachine.jobs.groups.OVERLAP_SCAN_MIN", 2)
+    large.apply(c.PutGroup(now_ms=NOW_MS, team="t", name="g", spec=GroupSpec()), put_job("A"))
+    run_ids = start(large, "A", 6)
+    large.put("A", version=2, group="g")
+    assert [run_id for run_id in run_ids if large.run(run_id).turn] == run_ids[-counted:]
+
+
+def test_scans_of_redriven_runs_are_bounded(large: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(redrives, "PRUNE_SCAN_MAX", 2)
+    large.put("A", max_retries=0)
+    for run_id in (run_ids := start(large, "A", 3)):
+        large.apply(finish(run_id, AttemptOutcome.FAILED), c.Redrive(now_ms=NOW_MS, run_id=run_id))
+    with large.machine.begin(write=True) as state:
+        state.delete_all([run_id.encode() for run_id in run_ids], db=state.tables.runs)
+        assert redrives.redriven_run_ids(state, state.tables, "A", 2) == run_ids[:2]
+        assert redrives.expired_redrives(state, state.tables, "A", NOW_MS + DAY_MS) == run_ids[:2]

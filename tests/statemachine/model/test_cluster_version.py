@@ -78,6 +78,9 @@ def encode_at(version: int, value: Any) -> bytes:
         (Spec(mode="c", colours=(Colour.RED, Colour.BLUE)), Feature(7, "colours")),
         (Spec(rows={"r": Row((Part(), Part(weight=2)))}), Feature(6, "rows.parts.weight")),
         (Fancy(), Feature(6)),
+        (Spec(mode="c", rate=0.0), Feature(6, "mode")),
+        (Spec(mode="c", style=Fancy()), Feature(6, "mode")),
+        (Part(weight=2, tags={"a": "b"}), Feature(7, "tags")),
     ],
 )
 def test_newest_feature(value: Any, feature: Feature, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,9 +8,11 @@ from typing import Any
 import pytest
 
 from statemachine.machine import apply_to_overlay
+from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.store.checksums import Transaction
-from tests.support.statemachine.driver import Driver, put_job
+from statemachine.store.tables import CLOCK_KEY
+from tests.support.statemachine.driver import NOW_MS, Driver, put_job
 
 KEYS = [b"a", b"a\0", b"a\0\0", b"ab", b"b", b"c", b"ca", b"d"]
 
@@ -56,3 +58,21 @@ def test_a_command_sees_the_earlier_ones_of_its_overlay(owned: Driver) -> None:
         overlay = view.overlay()
         codes = [decode_reply(apply_to_overlay(overlay, "n1", data)).code for data in commands]
         assert (codes, view.job("A")) == (["ok", "name_taken", "malformed"], None)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        put_job("B", now_ms=NOW_MS + 500),
+        put_job(version=2, now_ms=NOW_MS + 500),
+        c.PauseJob(now_ms=NOW_MS + 500, job_id="A"),
+        c.DeleteJob(now_ms=NOW_MS + 500, job_id="A"),
+    ],
+)
+def test_an_overlay_predicts_the_reply_the_jobs_and_the_clock(owned: Driver, command: c.Command) -> None:
+    owned.apply(c.SetClock(now_ms=NOW_MS), put_job())
+    with owned.read_view() as view:
+        state = view.overlay()
+        reply = decode_reply(apply_to_overlay(state, "n1", encode_command(command)))
+        predicted = reply, dict(state.rows(b"", db=state.tables.jobs)), state.get(CLOCK_KEY, db=state.tables.meta)
+    assert predicted == (owned.apply(command).reply, owned.table("jobs"), owned.table("meta")[CLOCK_KEY])

@@ -249,3 +249,13 @@ def test_a_manual_run_gets_its_own_arguments_or_else_the_jobs(shop: Shop, own: b
     shop.put(args=b"1")
     shop.send(c.RunNow, job_id="A", nonce="x", args=own)
     assert [run.args for run in shop.poll().runs] == [expected]
+
+
+@pytest.mark.parametrize(("outcome", "kept"), [("succeeded", b"1"), ("failed", None), ("interrupted", None)])
+def test_only_the_first_report_of_a_success_stores_a_result(shop: Shop, outcome: str, kept: bytes | None) -> None:
+    [run_id] = shop.queue(max_retries=0)
+    shop.take()
+    for result in b"1", b"2":
+        shop.report(run_id, outcome, result=result)
+        pull = shop.driver.run(run_id).pull
+        assert (pull and pull.result) == kept
