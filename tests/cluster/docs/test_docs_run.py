@@ -68,6 +68,9 @@ def prepared(page: str, folder: Path) -> str:
         manifests = [text for kind, text in BLOCKS.findall((ROOT / page).read_text()) if kind == "yaml"]
         (folder / "jobs").mkdir()
         (folder / "jobs" / "billing.yaml").write_text("---\n".join(manifests))
+    if page == "docs/how-to/applications.md":
+        shutil.copy(ROOT / "examples/fastapi/app.py", folder)
+        return """python -c 'import app; app.tasks.sync(); app.set_or_move_reminder(7, "ada@example.com")'\n"""
     if page == "docs/runbooks/quarantine.md":
         return "horae job create --name stock-sync --schedule @daily --tz UTC --noop\n"
     if page == "docs/concepts/logs.md":
