@@ -126,7 +126,7 @@ class Sink:
             due_at=headers.get("Horae-Due-At"),
         )
         self._record.write(Line(call=call))
-        how: Literal["succeeded", "failed", "killed"] = "killed"
+        how: Literal["succeeded", "failed", "lost", "killed"] = "killed"
         rng, response = random.Random(f"{self._seed} {run} {token}"), None
         try:
             how = await self._act(request, rng)
@@ -150,7 +150,7 @@ class Sink:
             response.force_close()
         return response
 
-    async def _act(self, request: web.Request, rng: random.Random) -> Literal["succeeded", "failed"]:
+    async def _act(self, request: web.Request, rng: random.Random) -> Literal["succeeded", "failed", "lost"]:
         script = request.match_info["script"]
         while script == INTERIM:  # Until the caller disconnects.
             await request.writer.write(b"HTTP/1.1 102 Processing\r\n\r\n" * 2000)
@@ -158,7 +158,7 @@ class Sink:
         await asyncio.sleep(min(call_duration_s(script, rng), HANG_S))
         if script == "deadly" and rng.random() < 0.1 and request.transport is not None:
             request.transport.abort()  # The call took effect, but its response is lost.
-            return "failed"
+            return "lost"
         fails = script in ("broken", REFUSING) or (script == "failing" and rng.random() < 0.7)
         return "failed" if fails else "succeeded"
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
-from aiohttp import web
+from aiohttp import test_utils, web
 
 from chaos.history.events import TargetCallEnd
 from chaos.history.notifications import MESSAGE_ID, parse_notifications
@@ -95,6 +95,16 @@ async def test_disconnected_call_is_recorded_as_killed(waiting: tuple[Waiting, s
     end = list(read_record(tmp_path / "record"))[-1].end
     assert end is not None
     assert end.outcome == "killed"
+
+
+async def test_call_without_a_response_is_recorded_as_lost(tmp_path: Path) -> None:
+    """Such a call keeps its lock, unlike one that failed."""
+    app = web.Application()
+    app.router.add_post("/{script}", Sink(Record(tmp_path / "record"), seed="14").handle)
+    async with test_utils.TestServer(app) as server, aiohttp.ClientSession() as session:
+        with pytest.raises(aiohttp.ClientConnectionError):
+            await _post(session, str(server.make_url("/deadly")))
+    assert [line.end.outcome for line in read_record(tmp_path / "record") if line.end] == ["lost"]
 
 
 BODY = (
