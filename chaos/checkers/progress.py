@@ -83,8 +83,9 @@ def _in_progress(obstacles: Obstacles, life: Lifetime, attempt: Attempt) -> Peri
             is_confirmed = end.outcome in ("succeeded", "failed")
         has_lock = job.group or any(one.concurrency_limit for one in obstacles.by_job[job.job_id])
         found = during(start_s, until_s + (job.lease_s if has_lock and not is_confirmed else 0.0))
+    lapse_s = RECOVERED_S if attempt.report is None else 0.0  # A session that a fault broke gets claims until it ends.
     for from_s, until_s in conditions.faults_s:  # A fault may have kept the result from the cluster.
-        if attempt.claim.at_s < until_s and from_s < attempt.freed_s:
+        if attempt.claim.at_s < until_s + lapse_s and from_s < attempt.freed_s:
             found |= during(from_s, until_s + max(LEADER_S + OUTAGE_LEASE_S, 2 * job.lease_s))
     return found
 

@@ -127,6 +127,8 @@ EDGES = [
     ends_by("timeout without a lock", 13, lambda: failed("timed_out")),
     ends_by("timeout under a lock", 23, lambda: failed("timed_out", overlap_policy="skip")),
     ends_by("lease after a fault", 57, lambda: failed("lost").fault("kill-all", 10.5, 20), "OUTAGE_LEASE_S"),
+    ends_by("claim lost during recovery", 39, lambda: due(overlap_policy="skip").claim(10).fault("pause", 1, 2)),
+    ends_by("claim lost after recovery", 14, lambda: Timeline().due(12).claim(12).fault("pause", 1, 2)),
     Edge("priority", "", runs_start_in_order, lambda s: overtaken(300, s, priority=4), 312, 0.02),
     Edge("due time", "", runs_start_in_order, lambda s: overtaken(s, 320), 312),
     Edge("aged priority", "AGED_S", runs_start_in_order, lambda s: overtaken(s, 320, priority=4), 20),
