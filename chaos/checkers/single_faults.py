@@ -121,7 +121,7 @@ def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
     named: list[str | None] = [*victims] or [None]
     required = {(code, None if code in OF_CLUSTER else node) for code in expected.codes for node in named}
     allowed = required | {*product(expected.also, victims), *product(expected.of_others, members)}
-    until_s = min(fault.at_s + expected.until_s, fault.until_s or inf)
+    until_s = min(fault.at_s + expected.until_s, fault.healing_s or fault.until_s or inf)
     from_s = min(expected.from_s, SHOWN_S) + (until_s if expected.from_s < 0 else fault.at_s)
     reports = [report for report in history.health_reports if from_s <= report.at_s < until_s]
     for member in sorted(members - victims or members):

@@ -471,7 +471,7 @@ class TargetCallEnd:
     """The end of a target call. None is recorded if the calling node died.
 
     `outcome` is "succeeded", "failed", "timed_out", or "killed" if the caller disconnected before the response.
-    A command is "lost" if its supervisor killed it or its machine rebooted.
+    It is "lost" if the target broke the connection, or if a command's supervisor killed it or its machine rebooted.
     """
 
     at_s: float
@@ -533,6 +533,8 @@ class Fault:
     until_s: float | None = None
     is_single: bool = False
     """True if it hit a healthy cluster alone, and the run allowed time to report it and to recover."""
+    healing_s: float | None = None
+    """When the nemesis began to heal it. Its effect may end at any time from then until `until_s`."""
 
     @property
     def kind(self) -> str:

@@ -134,13 +134,14 @@ class Nemeses:
 
     async def _inject(self, planned: PlannedFault, *, is_single: bool = False) -> None:
         rng = random.Random(f"{self._seed} {planned.number}")
-        from_s = self._cluster.now()
+        from_s, healing_s = self._cluster.now(), None
         what, outcome = "interrupted by the end of the run", f"{planned.kind} interrupted"
         try:
             async with NEMESES[planned.kind](self._cluster, planned, rng) as what:
                 outcome = planned.kind
                 self._cluster.progress(f"{from_s:7.1f} s  {planned.kind} {what}")
                 await asyncio.sleep(planned.lasts_s)
+                healing_s = self._cluster.now()
         except FaultFailed as error:
             what, outcome = f"failed: {error}", f"{planned.kind} failed"
             self._cluster.progress(f"{from_s:7.1f} s  {planned.kind} {what}")
@@ -156,6 +157,7 @@ class Nemeses:
                     node=node if node in self._cluster.processes else None,
                     until_s=self._cluster.now(),
                     is_single=is_single,
+                    healing_s=healing_s,
                 )
             )
 

@@ -73,6 +73,12 @@ def test_valid_history_passes(checker: Checker) -> None:
     assert list(checker(history(*RIGHT, ("node_not_ready", "n2"), late_s=14))) == []
 
 
+@pytest.mark.parametrize(("healing_s", "violations"), [(37.9, 0), (38.1, 1)])
+def test_finding_may_end_once_healing_has_begun(healing_s: float, violations: int) -> None:
+    [fault] = (base := history(*RIGHT, until_s=38)).faults
+    assert len(list(findings_name_the_fault(replace(base, faults=[replace(fault, healing_s=healing_s)])))) == violations
+
+
 def cleared(after_s: float, *earlier_s: float) -> History:
     """Return a history whose findings clear `after_s` after its fault. Others ended at the earlier times."""
     (last,) = (base := history()).faults
