@@ -17,7 +17,7 @@ from chaos.history.events import (
     TargetCallEnd,
 )
 from chaos.history.periods import Periods, during
-from chaos.history.queries import backfill_id_of, latest_state
+from chaos.history.queries import Redrives, backfill_id_of, latest_state
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 
 
@@ -108,6 +108,7 @@ def lifetimes_of(history: History) -> list[Lifetime]:
     overrides = {op.subject: op.overlap_policy for op in history.operations if op.kind in ("run_now", "backfill")}
     run_ids = {entry.run_id for entry in history.truth if isinstance(entry, RunChanged)}
     run_ids &= {run.run_id for run in state.runs.values() if run.job_id in state.jobs}
+    redrives = Redrives(history)
     lifetimes: list[Lifetime] = []
     current: dict[str, Lifetime] = {}
     for entry in history.truth:
@@ -120,7 +121,8 @@ def lifetimes_of(history: History) -> list[Lifetime]:
             if life is not None and life.end is None:  # The same entry ended and redrove it.
                 life.end = RunChanged(index=entry.index, at_s=entry.at_s, run_id=run.run_id, state=RunState.DEAD)
             job, is_tick = state.jobs[run.job_id], run.kind is RunKind.SCHEDULED and not is_redrive
-            policy = None if is_redrive else overrides.get(backfill_id_of(run.run_id) or run.run_id, run.overlap_policy)
+            stored = redrives.original(run).overlap_policy
+            policy = None if is_redrive else overrides.get(backfill_id_of(run.run_id) or run.run_id, stored)
             waits = job.overlap_policy != "allow" and (is_redrive or run.kind is RunKind.BACKFILL)
             life = current[run.run_id] = Lifetime(
                 run=run,

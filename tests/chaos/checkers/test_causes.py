@@ -11,6 +11,7 @@ from chaos.checkers.causes import unsuccessful_runs_have_a_cause as checker
 from chaos.history.events import History, Redriven
 from tests.support.chaos.cases import InvalidCase
 from tests.support.chaos.edges import Edge
+from tests.support.chaos.histories import run
 from tests.support.chaos.timelines import Timeline
 
 ONCE: dict[str, Any] = {"delivery": "at_most_once"}
@@ -99,6 +100,11 @@ WITH_CAUSE = {
     "full queue_one": overlapped("queue_one").due(6),
     "cancel": cancelled().request("cancel", 19, subject="a0"),
     "replaced": cancelled("replaced: a1", overlap_policy="replace").due(19),
+    "replaced by a run that was later redriven": cancelled("replaced: a1", overlap_policy="replace")
+    .due(19, overlap_policy="queue_all")
+    .claim(20)
+    .call(20, 21, "failed")
+    .log(Redriven, 30, run_id="a1", dead=run(19)),
     "retry refused": dead("410", max_retries=2),
     "at_most_once refused": dead("503", **ONCE),
     "at_most_once lost": dead("committed", "lost", **ONCE).fault("kill", 5, 30),
