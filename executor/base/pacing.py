@@ -55,6 +55,14 @@ class PacedStream:
         self.pending = bytearray()
         self.team = CURRENT_TEAM.get()
         self.run_id = CURRENT_RUN.get()
+        self.queued_s = 0.0
+        """The monotonic time since which `pending` has not been empty."""
+        self.waited_s = 0.0
+        """The time with pending data before that, less what its own turns would take without other streams."""
+
+    def delay_s(self) -> float:
+        """Return the time for which other streams have held this one up, since `waited_s` was last reset."""
+        return max(self.waited_s + (time.monotonic() - self.queued_s if self.pending else 0), 0)
 
     def write_unpaced(self, data: bytes) -> bool:
         """Consume `data` at once, outside the budget. Return False instead if it has to wait its turn."""
@@ -75,6 +83,7 @@ class PacedStream:
         is_queued = bool(self.pending)
         self.pending += data
         if not is_queued:
+            self.queued_s = time.monotonic()
             loop = asyncio.get_running_loop()
             (_budgets.get(loop) or _budgets.setdefault(loop, _Budget())).submit(self)
 
@@ -139,6 +148,7 @@ class _Budget:
             if stream.pending:
                 self._waiting.push(team, stream)
             else:
+                stream.waited_s += time.monotonic() - stream.queued_s
                 stream.on_drained()
         if self._spent_s >= BUDGET_S:
             delay_s = self._refilled_s + self._spent_s / CPU_SHARE - time.monotonic()
@@ -152,7 +162,9 @@ class _Budget:
             del stream.pending[:SLICE_BYTES]
             stream.process(data)
             used_s = time.thread_time() - started_s
-        self._spent_s += min(time.monotonic() - entered_s, used_s * SLOWDOWN_MAX, TURN_CHARGE_MAX_S) + WAKEUP_S
+        charge_s = min(time.monotonic() - entered_s, used_s * SLOWDOWN_MAX, TURN_CHARGE_MAX_S) + WAKEUP_S
+        self._spent_s += charge_s
+        stream.waited_s -= charge_s / CPU_SHARE
 
 
 _budgets: WeakKeyDictionary[asyncio.AbstractEventLoop, _Budget] = WeakKeyDictionary()

@@ -158,7 +158,7 @@ class Connection(asyncio.Protocol):
     def send(self, request: bytes, response: Response, done: OnEnd) -> None:
         """Send a request. `done` gets None when `response` is complete, or an error. `close` cancels the request."""
         self._response, response.is_requested = response, self.is_open or not self._is_pooled
-        self._stream.run_id = response.run_id
+        self._stream.run_id, self._stream.waited_s = response.run_id, 0.0
         self._is_head_request = request.startswith(b"HEAD ")
         self._is_complete = self._keeps_alive = False
         self._framing_bytes = self._body_bytes = 0
@@ -176,6 +176,10 @@ class Connection(asyncio.Protocol):
         if early:
             self._transport.resume_reading()
             self._receive(early)
+
+    def delay_s(self) -> float:
+        """Return the time for which the current response has waited for the CPU budget behind other output."""
+        return self._stream.delay_s()
 
     def mark_idle(self, expires_s: float) -> None:
         """Prepare the connection for the pool. From now on, data that no request has asked for closes it."""
@@ -377,12 +381,15 @@ class TlsConnection(Connection):
         self._plaintext = b""
 
     def send(self, request: bytes, response: Response, done: OnEnd) -> None:
-        self._records.run_id = response.run_id
+        self._records.run_id, self._records.waited_s = response.run_id, 0.0
         if self._early is not None and self.is_open:
             self._records.process(b"")  # Records may have arrived with the end of the handshake.
             self._deliver()
         self._unpaced_tls_bytes = UNPACED_TLS_BYTES_MAX
         super().send(request, response, done)
+
+    def delay_s(self) -> float:
+        return super().delay_s() + self._records.delay_s()
 
     def close(self) -> None:
         self._records.pending.clear()

@@ -33,6 +33,8 @@ CONNECTIONS_MAX = 512
 """Default limit on connections, below the usual limit of 1,024 file descriptors."""
 TIMEOUT_SLACK_S = 0.01
 """Time by which a timeout may be late, so that those of a burst are found together."""
+READ_DELAY_MAX_S = 30.0
+"""The most by which a timeout is extended because this node is slow to read. Endless responses delay each other."""
 _GATEWAY_TIMEOUTS = (504, 524)
 """The statuses with which a proxy gives up waiting for the target. Cloudflare uses 524."""
 _PROXY_STATUSES = frozenset({400, 401, 403, 407, 408, 429, *range(500, 600)})
@@ -140,7 +142,8 @@ class Timeouts:
 class _Attempt(Request):
     """The current request of an attempt, and the part of its response that has arrived.
 
-    It needs a task only to get or mask a credential. Its timeout does not run while it waits for its turn.
+    It needs a task only to get or mask a credential. Its timeout does not run while its request or response waits
+    for its turn.
     """
 
     # Most attempts never change these.
@@ -148,6 +151,8 @@ class _Attempt(Request):
     _call: HttpCall | None = None
     _task: asyncio.Task[None] | None = None
     _is_queued = False
+    _extended_s = 0.0
+    """The part of the response's delay that has been added to the timeout."""
     _redirects = 0
     _status: int | None = None
     """The status of the last redirect."""
@@ -183,9 +188,16 @@ class _Attempt(Request):
         client = self._executor.client
         if self._is_queued and not client.is_unreachable(self):
             self._executor.timeouts.set(self, client.loop.time() + max(self._left_s, 1))
+        elif (delay_s := self._read_delay_s()) > self._extended_s + TIMEOUT_SLACK_S:
+            self._executor.timeouts.set(self, client.loop.time() + delay_s - self._extended_s)
+            self._extended_s = delay_s
         else:
             self._stop()
             self._finish(self._step(self.timed_out))
+
+    def _read_delay_s(self) -> float:
+        connection = None if self.pool is None else self.connection
+        return 0 if connection is None else min(connection.delay_s(), READ_DELAY_MAX_S)
 
     def on_queued(self) -> None:
         self._executor.timeouts.set(self, self._executor.client.loop.time() + self._left_s)

@@ -3,19 +3,23 @@
 import asyncio
 import gzip
 import socket
+import time
 from unittest.mock import Mock, patch
 
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from executor.base import pacing
 from executor.base.interface import OutcomeKind
+from executor.http import executor
 from executor.http.connection import HEAD_BYTES_MAX, Connection
 from executor.http.executor import HttpExecutor
 from executor.http.webhook import WebhookSender
 from tests.support.executor.floods import FLOODS, flood
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.servers import assignment, outcome_of, run, self_signed, serving_raw
+from tests.support.executor.timeouts import HttpTimeouts
 
 
 @pytest.fixture
@@ -124,3 +128,45 @@ async def test_a_compression_bomb_is_not_decompressed(http: HttpExecutor, output
     bomb = gzip.compress(bytes(1 << 20))
     await outcome_of(http, web.Response(body=bomb, headers={"Content-Encoding": "gzip"}), output)
     assert output.data == bomb
+
+
+class SlowOutput(RecordedOutput):
+    """A run log that takes 2 ms of CPU time for each write."""
+
+    def write(self, data: bytes) -> None:
+        until_s = time.thread_time() + 0.002
+        while time.thread_time() < until_s:
+            pass
+        super().write(data)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scheme", ["http", "https"])
+async def test_the_wait_behind_other_responses_does_not_count_towards_the_timeout(
+    http: HttpExecutor, timeouts: HttpTimeouts, scheme: str
+) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 10000\r\n\r\n" + bytes(10_000))
+        writer.close()
+
+    async with await asyncio.start_server(respond, "127.0.0.1", ssl=self_signed() if scheme == "https" else None) as s:
+        call = assignment(f"{scheme}://127.0.0.1:{s.sockets[0].getsockname()[1]}", method="GET", verify_tls=False)
+        outputs = [SlowOutput() for _ in range(30)]  # Together they need more than a second of the budget.
+        attempts = asyncio.gather(*(run(http, replace(call, timeout_s=0.3), output) for output in outputs))
+        while not all(output.data for output in outputs):  # noqa: ASYNC110
+            await asyncio.sleep(0.002)
+        timeouts.start()
+        assert {outcome.kind for outcome in await attempts} == {OutcomeKind.SUCCEEDED}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("floods", "delay_max_s"), [(1, 3600), (8, 0.2)])
+async def test_an_endless_response_still_times_out(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, floods: int, delay_max_s: float
+) -> None:
+    monkeypatch.setattr(executor, "READ_DELAY_MAX_S", delay_max_s)
+    async with serving_raw(flood("tiny chunks")) as url, asyncio.timeout(30):
+        call = replace(assignment(url), timeout_s=0.5 if floods == 1 else 10 * delay_max_s)
+        outcomes = await asyncio.gather(*(run(http, call, SlowOutput()) for _ in range(floods)))
+    assert {outcome.kind for outcome in outcomes} == {OutcomeKind.TIMED_OUT}
