@@ -56,10 +56,12 @@ class ConcurrencyLimit:
         """Calls that are yet to be sent one at a time, to measure the base latency."""
         self._wall_s = 0.0
         self._refused_teams: set[str] = set()
-        self._refusals = self._accepted = 0
+        self._refusals = 0
+        self._accepted = self._older = 0
+        """The answers since the cap last fell, and the calls that were in flight at that time."""
+        self._slow_start_cap = 0.0
+        """Half of the cap at which the refusals began, like TCP's slow start threshold."""
         self._resume_s = -inf
-        self._is_down = False
-        """True from the refusal of a single repeatable call until the next answer."""
 
     @property
     def is_small(self) -> bool:
@@ -101,10 +103,14 @@ class ConcurrencyLimit:
         if self._refusals >= REFUSED_IN_A_ROW and (self._backlog_s is not None or self.in_flight > WINDOW_INITIAL):
             self._refused_teams.add(team)
             in_use = max(min(self.window, 2 * self.in_flight), self.in_flight, WINDOW_INITIAL)
+            if self._accepted > self._older or self.cap == inf:
+                self._slow_start_cap = min(self.cap, in_use) / 2
             self.cap = max(min(self.cap, in_use) - 1, 0)
-            self._accepted, self._grown_s = 0, now_s
+            self._accepted, self._older, self._grown_s = 0, self.in_flight - 1, now_s
             if self.cap < 1:
-                self._resume_s, self._is_down = now_s + PAUSE_S, not is_final
+                self._resume_s = now_s + PAUSE_S
+                if not is_final:  # Finding the capacity after this outage costs only repeats.
+                    self._slow_start_cap = inf
         self.dropped(call)
 
     def failed(self, call: Hashable, now_s: float) -> None:
@@ -172,16 +178,16 @@ class ConcurrencyLimit:
     def _raise_cap(self) -> None:
         """Add one call for the first PROBE_EVERY answers after a refusal, then ever more, and finally lift the cap.
 
-        After an outage, the cap at first doubles with each round trip, as in TCP's slow start.
+        A cap that an outage has driven far down at first doubles with each round trip, as in TCP's slow start.
         """
-        self._accepted = PROBE_EVERY**2 // 2 if self._is_down else self._accepted + 1
-        self._is_down = False
-        self.cap = max(self.cap, 1) + 2 * self._accepted / PROBE_EVERY**2
+        self._accepted += 1
+        is_slow_start = self._accepted > self._older and self.cap + 1 <= self._slow_start_cap
+        self.cap = max(self.cap, 1) + 2 * self._accepted / PROBE_EVERY**2 + is_slow_start
         if self._accepted > PROBE_EVERY**2 + self.in_flight:
             self._lift_cap(self.cap)
 
     def _lift_cap(self, window_max: float) -> None:
-        self.window, self.cap, self._is_down = min(self.window, window_max), inf, False
+        self.window, self.cap = min(self.window, window_max), inf
         self._refused_teams.clear()
 
     def end_backlog(self) -> None:

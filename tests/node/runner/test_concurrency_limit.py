@@ -38,6 +38,7 @@ class Network:
     def __init__(self, workers: int, nodes: int = 3, skew_s: float = 0.01, sheds: bool = False, errors: float = 0):
         self.limits = [ConcurrencyLimit() for _ in range(nodes)]
         self.free, self.skew_s, self.sheds, self.errors = workers, skew_s, sheds, errors
+        self.is_final = False
         self.now_s, self.rng, self.numbers = 0.0, random.Random(1), count()
         self.events: list[tuple[float, int, Callable[[], None]]] = []
         self.queue: deque[tuple[ConcurrencyLimit, object, float, float]] = deque()
@@ -91,7 +92,7 @@ class Network:
             self.result.starts_s.append(self.now_s - self.due_s)
             if (self.sheds and not self.free) or self.rng.random() < self.errors:
                 self.result.refused += 1
-                self.after(0.002, lambda call=call: (limit.refused(call, "team", self.now_s), self.send(limit)))
+                self.after(0.002, lambda call=call: self.refuse(limit, call))
             else:
                 self.queue.append((limit, call, self.now_s, work_s))
                 self.serve()
@@ -105,6 +106,10 @@ class Network:
             self.result.waits_s.append(self.now_s - sent_s)
             self.result.work_s += work_s
             self.after(work_s, lambda: self.answer(limit, call))
+
+    def refuse(self, limit: ConcurrencyLimit, call: object) -> None:
+        limit.refused(call, "team", self.now_s, is_final=self.is_final)
+        self.send(limit)
 
     def answer(self, limit: ConcurrencyLimit, call: object) -> None:
         self.free += 1
@@ -184,6 +189,22 @@ def test_the_limit_recovers_from_an_outage_in_a_few_round_trips(from_s: float, u
     network.after(60 + from_s, lambda: setattr(network, "errors", 1))
     network.after(60 + until_s, lambda: setattr(network, "errors", 0))
     assert network.burst(6000, 0.3).end_s < until_s + 14 * 0.3
+
+
+@pytest.mark.parametrize(("from_s", "until_s"), [(0.2, 3), (0.7, 1.8), (0.7, 2.5), (0.5, 8)])
+def test_slow_calls_that_cannot_be_repeated_recover_from_an_outage_too(from_s: float, until_s: float) -> None:
+    network = Network(LARGE)
+    network.is_final = True
+    network.after(60 + from_s, lambda: setattr(network, "errors", 1))
+    network.after(60 + until_s, lambda: setattr(network, "errors", 0))
+    assert network.burst(1000, 1.2).end_s < until_s + 14 * 1.2
+
+
+@pytest.mark.parametrize("workers", [4, 16, 64])
+def test_a_server_that_sheds_load_loses_few_calls_that_cannot_be_repeated(workers: int) -> None:
+    network = Network(workers, sheds=True)
+    network.is_final = True
+    assert network.burst(1500, lambda _, rng: rng.uniform(0.09, 0.11)).refused < 150
 
 
 def test_refusals_bind_only_the_refused_team_and_an_outage_is_forgotten() -> None:
