@@ -101,7 +101,7 @@ class TickLoop:
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned)
-            self._propose(step, view)
+            self._propose(step)
             self._is_batching = bool(step.fires) and self._ticker.is_caught_up and not deadlines
             is_idle = not events and self._is_idle(view)
         for deadline in deadlines:
@@ -138,12 +138,11 @@ class TickLoop:
             return longest_s
         return min(max((step.wake_ms - self._clock.wall_ms()) / 1000, 0.0), longest_s)
 
-    def _propose(self, step: TickerStep, view: ReadView) -> None:
+    def _propose(self, step: TickerStep) -> None:
         for fire in step.fires:
             self._tasks.spawn(self._fire(fire))
         for release in step.releases:
-            run = view.run(release.run_id)
-            self._tasks.spawn(self._release(release, "" if run is None else run.team))
+            self._tasks.spawn(self._release(release))
 
     async def _fire(self, fire: Fire) -> None:
         codes, reply = None, await self._commit(fire)
@@ -153,8 +152,8 @@ class TickLoop:
             logger.error("request to fire %d ticks was rejected: %s", len(fire.items), reply.code)
         self.on_event(FireResult(fire=fire, codes=codes))
 
-    async def _release(self, release: Release, team: str) -> None:
-        reply = await self._commit(release, team)
+    async def _release(self, release: Release) -> None:
+        reply = await self._commit(release)
         # `clock_off` means that this node's clock is ahead of the cluster clock, or that the cluster clock is stale.
         # `out_of_order` means that the Release of an earlier tick is still in flight.
         resolved = reply is not None and reply.code not in ("clock_off", "out_of_order")
@@ -169,12 +168,13 @@ class TickLoop:
         self._backfills.on_result(self._clock.wall_ms(), step.backfill_id, None if reply is None else reply.code)
         self._wakeup.wake()
 
-    async def _commit(self, command: Command, team: str = "") -> AnyReply | None:
+    async def _commit(self, command: Command) -> AnyReply | None:
         """Return the command's reply, or None if it got none. Thousands can fail together, so only one is logged."""
         # A command that times out in a slow log is still applied, so repeating it would only add load.
         timeout_s = self._config.propose_timeout_s + min(BATCHES_MAX * self._log.load.lag_s, EXTRA_DELAY_MAX_S)
         try:
-            reply = await commit(self._log, command, timeout_s, flow=team)
+            # Teams have taken turns by now. With a flow each, their commands would crowd out the results.
+            reply = await commit(self._log, command, timeout_s)
         except LogError as error:
             if not self._is_failing:
                 logger.warning("failed to commit %s: %s; retrying all due work", type(command).__name__, error)

@@ -29,9 +29,6 @@ class NoBackfills:
 
 
 class OwnedState(State):
-    def run(self, run_id: str) -> None:
-        return None
-
     def deadlines_until(self, horizon_ms: int) -> list[object]:
         return []
 
@@ -80,6 +77,7 @@ class ScriptedLog:
     def __init__(self, *responses: PlainReply | NoQuorum) -> None:
         self.responses = list(responses)
         self.proposed: list[str] = []
+        self.flows: set[str] = set()
 
     async def propose(
         self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
@@ -87,6 +85,7 @@ class ScriptedLog:
         release = decode_command(command)
         assert isinstance(release, Release)
         self.proposed.append(release.run_id)
+        self.flows.add(flow)
         response = self.responses.pop(0)
         if isinstance(response, NoQuorum):
             raise response
@@ -138,6 +137,14 @@ async def test_release_retry_delay_depends_on_the_result(response: PlainReply | 
     clock.passed_ms = again_ms
     await run_step(loop)
     assert log.proposed == ["r1", "r1"]
+
+
+async def test_the_releases_of_all_teams_share_one_turn_in_the_log() -> None:
+    """With a turn each, 100 teams would leave the node's results a hundredth of its entries."""
+    state = OwnedState()
+    state.timers = [TimerDue(BEGIN_MS, 0, f"r{team}", 1)._replace(team=team) for team in "abc"]
+    await run_step(tick_loop(log := ScriptedLog(*[PlainReply()] * 3), state, ManualClock()))
+    assert (len(log.proposed), len(log.flows)) == (3, 1)
 
 
 async def test_each_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
