@@ -13,7 +13,7 @@ from executor.base.fair_queue import FairQueue
 from node.base.isolation import contain
 from node.policy.misfire import next_allowed
 from node.policy.plans import Plan, PlanCache
-from node.scheduling.ticker import BACKLOG_MS, ERROR_DELAY_MS
+from node.scheduling.ticker import BACKLOG_MS, ERROR_DELAY_MS, STEP_S
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX, BACKFILL_SLICE_MAX
 from statemachine.model.records import Backfill
 from statemachine.protocol.commands import StepBackfill
@@ -24,8 +24,6 @@ POLL_EVERY_MS = 200
 """Interval at which active backfills are read."""
 STEPS_IN_FLIGHT_MAX = 16
 """Maximum backfill steps in flight, so that they do not crowd out the ticker's commands."""
-POLL_BUDGET_S = 0.02
-"""Computation time after which the remaining backfills wait for the next poll."""
 
 
 class BackfillSteps:
@@ -60,7 +58,7 @@ class BackfillSteps:
         steps: list[StepBackfill] = []
         capacity = STEPS_IN_FLIGHT_MAX - sum(until is None for until in self._waits.values())
         backfills = self._in_fair_order(view.active_backfills())
-        deadline_s = self._monotonic() + POLL_BUDGET_S
+        deadline_s = self._monotonic() + STEP_S
         for backfill in backfills:
             if len(steps) >= capacity or self._monotonic() >= deadline_s:
                 break

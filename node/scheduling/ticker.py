@@ -28,6 +28,7 @@ from node.scheduling.due_queue import (
     REREAD_ROWS_PER_MS,
     RETRY_MS,
     SCAN_ROWS_MAX,
+    TEAM_TICKS_MAX,
     DueQueue,
     settle_ms,
 )
@@ -46,8 +47,6 @@ FIRES_MAX = 3
 """Full Fires in flight, unless the load allows fewer. A renewal may wait for those of all nodes: 0.15 s of CPU."""
 RUN_COST_S = 0.000_05
 """Seconds of computation that use up as much of a team's turn as creating one run."""
-BURST_QUEUED_MAX = 40_000
-"""A burst is read from when the queue runs low until it has this many ticks."""
 RECHECK_EACH_MS = 2
 """Time per waiting tick between two checks of a backlog, so that their cost per second does not grow with its size."""
 BACKLOG_RUNS = 10_000
@@ -331,8 +330,8 @@ class Ticker:
             place, read_for_ms = cursors.get(second_ms, (None, None))
             if place is None and read_for_ms is not None and (read_for_ms == probed_ms or not is_low):
                 continue
-            # A burst that has just opened may be due before those in the queue.
-            if is_low or read_for_ms is None or (was_reading and len(self._queue) < BURST_QUEUED_MAX):
+            # A burst that has just opened may be due before those in the queue. Reading stops before any overflows.
+            if is_low or read_for_ms is None or (was_reading and len(self._queue) + SCAN_ROWS_MAX < TEAM_TICKS_MAX):
                 ticks = self._queue_rows(view, second_ms + 999, place or (second_ms - 1, BUCKETS, ""), owned)
                 cursors[second_ms] = (ticks[-1][:3] if len(ticks) == SCAN_ROWS_MAX else None, probed_ms)
                 self._is_reading_burst = True
