@@ -169,7 +169,7 @@ def _follow_missed_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
     if job.misfire_policy == "catch_up":
         is_held = has_no_node(ctx, job, run) or is_missed(ctx, job, run) or _is_held_by_cluster_pause(ctx, job, run)
         return replace(run, catch_up=True) if is_held or _is_behind_missed_tick(ctx, job, run) else run
-    if job.overlap_policy == "skip" and (active_id := _blockers_of(ctx, overlap_scope(run)).active_id):
+    if job.overlap_policy == "skip" and (active_id := _first_active_id(ctx, run)):
         active = ctx.listed_run(active_id)
         if is_unstarted(active) and is_missed(ctx, job, active):
             skip(ctx, active, SUPERSEDED)
@@ -178,7 +178,7 @@ def _follow_missed_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
 
 def _is_behind_missed_tick(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether the active tick was released early and then missed. Only its next dispatch would notice."""
-    active_id = None if ctx.version < 6 else _blockers_of(ctx, overlap_scope(run)).active_id
+    active_id = None if ctx.version < 6 else _first_active_id(ctx, run)
     active = None if active_id is None else ctx.listed_run(active_id)
     return active is not None and not active.catch_up and active.started_ms is None and is_missed(ctx, job, active)
 
@@ -196,13 +196,13 @@ def _is_held_by_cluster_pause(ctx: ApplyContext, job: Job, run: Run) -> bool:
 def _follow_waiting_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
     """Keep the overlap policy from dropping a due tick for an older one that waits for its destination. Return it."""
     skip_outdated_ticks(ctx, job, run)
-    blockers = _blockers_of(ctx, overlap_scope(run))
-    active = None if blockers.active_id is None else ctx.listed_run(blockers.active_id)
+    active = None if (active_id := _first_active_id(ctx, run)) is None else ctx.listed_run(active_id)
     if active is None or active.destination_wait is None:
         return run
     if job.misfire_policy == "catch_up":
         # Fire stops an ordinary job long before its backlog is full, but not an `all_nodes` job.
         return run if is_backlog_full(ctx, overlap_scope(run)) else replace(run, catch_up=True)
+    blockers = _blockers_of(ctx, overlap_scope(run))
     is_dropped = job.overlap_policy == "skip" and not _may_start(run, concurrency_limit(job, "skip"), blockers)
     if is_dropped and active.waits_for_destination and is_tick(active) and not active.retries:
         skip(ctx, active, DESTINATION_MISFIRE)
@@ -343,6 +343,12 @@ def _blockers_of(ctx: ApplyContext, scope: str) -> _Blockers:
     return _Blockers(list(active), CATCHING_UP in active.values(), next(parked_ids(ctx, scope), None))
 
 
+def _first_active_id(ctx: ApplyContext, run: Run) -> str | None:
+    """Return the id of the oldest active run in the run's scope."""
+    row = next(_scan_prefix(ctx, ctx.tables.active_by_job, parked_prefix(overlap_scope(run))), None)
+    return None if row is None else _active_id(row[0])
+
+
 def _take_back_early_release(ctx: ApplyContext, run: Run, blockers: _Blockers) -> bool:
     """Remove a tick that was released early from the blockers of `run`. Return whether a session still holds it."""
     key = next((key for key in reversed(blockers.active) if key.count(b"-") == 1), None)  # the latest scheduled run
@@ -362,7 +368,8 @@ def _is_in_order(ctx: ApplyContext, run: Run, job: Job, blockers: _Blockers) -> 
         return True
     if run.overlap_policy == "allow":
         return False
-    return blockers.is_catching_up or (job.misfire_policy == "catch_up" and awaits_catching_up(ctx, run))
+    may_await = job.misfire_policy == "catch_up" and blockers.parked is not None
+    return blockers.is_catching_up or (may_await and awaits_catching_up(ctx, run))
 
 
 def awaits_catching_up(ctx: ApplyContext, run: Run) -> bool:
@@ -469,13 +476,12 @@ def _scan_prefix(ctx: ApplyContext, table: Any, prefix: bytes) -> Iterator[tuple
     """Iterate over a job's rows without running Python code per row: a job can have a thousand."""
     cursor = ctx.transaction.cursor(db=table)
     end: tuple[bytes, ...] = (prefix + b"\xff",)
-    return takewhile(end.__gt__, cursor if cursor.set_range(prefix) else ())
+    return takewhile(end.__gt__, cursor if cursor.set_range(prefix) and cursor.key() < end[0] else ())
 
 
 def note_parked(ctx: ApplyContext, job: Job, run: Run) -> None:
     """Check the blocker of a parked run again, because the job's next tick may be far away or never come."""
-    rows = _scan_prefix(ctx, ctx.tables.active_by_job, parked_prefix(overlap_scope(run)))
-    blocker_id = next((_active_id(key) for key, _ in rows), None)
+    blocker_id = _first_active_id(ctx, run)
     if blocker_id is not None and ctx.run(blocker_id) is not None:  # Repair removes a row that has no run.
         note_blocked(ctx, job, run, blocker_id)
 

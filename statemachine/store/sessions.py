@@ -120,10 +120,12 @@ class WorkerState(NodeState):
 
     def hold_for_team(self, run: Run, change: int) -> None:
         """Count a claim of any of the node's sessions that started (+1) or ended (-1)."""
-        # Copy, because the earlier records share the lists.
-        teams = {team: (due[:], ahead[:]) for team, (due, ahead) in self.teams.items() if team == run.team}
-        count_claim(teams, run.team, run, change)
-        self.teams = self.teams | teams
+        # Copy, because the earlier records share the dictionary and its lists.
+        if self.teams is self.session.teams:
+            self.teams = dict(self.teams)
+        if (counts := self.teams.get(run.team)) is not None:
+            self.teams[run.team] = counts[0][:], counts[1][:]
+        count_claim(self.teams, run.team, run, change)
 
     def current(self) -> WorkerSession:
         session = super().current()
