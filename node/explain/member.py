@@ -39,7 +39,7 @@ def check_raft(status: LogStatus, probe: QuorumProbe, not_ready: str | None) -> 
         yield error("no_quorum", f"Node {node} has no quorum. It reaches {counts}.", remedy, node)
     elif not_ready and node not in status.low_disks:
         yield error("node_not_ready", f"Node {node} is not ready: {not_ready}.", "Check its load and its log.", node)
-    remedy = "Check --peers, DNS, the firewall, the certificates and the cluster secret."
+    remedy = "Check that it is running. Then check --peers, DNS, the firewall, the certificates and the cluster secret."
     for peer, cause in status.peer_errors.items():
         if cause:
             yield warning("peer_unreachable", f"Node {node} cannot connect to {peer}: {cause}.", remedy, peer)

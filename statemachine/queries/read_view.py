@@ -28,6 +28,7 @@ from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
     CLOCK_SKEW_MAX_MS,
+    GROUP_VISITS_MAX,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
     LAST_TICKS_MAX,
@@ -599,12 +600,20 @@ class ReadView(TableReader):
         return read_depth(self._transaction, self._tables)
 
     def queued_runs(self, team: str | None, now_ms: int) -> int | None:
-        """Count the due runs that wait for a slot or a destination. None if there are too many to count one team's."""
+        """Count the due runs that wait for a slot, a group or a destination.
+
+        Return None if there are too many to count one team's. Beyond GROUP_VISITS_MAX groups with a queue, the result
+        includes their ticks that were fired ahead.
+        """
         total, teams = count_queued(self._transaction, self._tables, now_ms)
+        groups = (group for group in self.groups(team) if group.waiting)
+        counted = islice(groups, GROUP_VISITS_MAX)
+        grouped = sum(count_due(self._transaction, self._tables, group, now_ms) for group in counted)
+        grouped += sum(group.waiting for group in groups)
         if team is None:
-            return total + self._transaction.count(self._tables.destination_queue_by_job)
+            return total + grouped + self._transaction.count(self._tables.destination_queue_by_job)
         held_back = count_of(self._transaction, self._tables.destination_queue_counts, bounded_team(team))
-        return None if teams is None else teams[team] + held_back
+        return None if teams is None else teams[team] + grouped + held_back
 
     # Sessions and buckets
 

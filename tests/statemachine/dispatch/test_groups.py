@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from chaos.fuzz.invariants import check
 from statemachine.model.groups import Group, GroupSpec
 from statemachine.model.job_spec import Notify
-from statemachine.model.limits import GROUP_RUNS_MAX, GROUP_TOKENS_SKIPPED, GROUP_WINDOW_MS
+from statemachine.model.limits import GROUP_RUNS_MAX, GROUP_TOKENS_SKIPPED, GROUP_VISITS_MAX, GROUP_WINDOW_MS
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.events import RunClaimed
@@ -61,6 +61,16 @@ def test_a_backlog_stays_out_of_the_ready_queue_and_blocks_nobody(driver: Driver
     with driver.read_view() as view:
         assert view.next_group_timer_ms() is None and not view.renewals().has_maintenance(NOW_MS)
         assert len(set(view.run_index().unfinished([RunState.QUEUED]))) == 300
+
+
+@pytest.mark.parametrize("groups", [1, GROUP_VISITS_MAX + 2])
+def test_the_due_runs_of_groups_count_as_queued(driver: Driver, groups: int) -> None:
+    for name in map("G{:03}".format, range(groups)):
+        driver.apply(put(name, paused=True))
+        submit(driver, name, 2, group=name)
+    with driver.read_view() as view:
+        assert [view.queued_runs(team, NOW_MS) for team in (None, "t", "u")] == [2 * groups, 2 * groups, 0]
+        assert view.queued_runs("t", NOW_MS - 1) == 2 * max(groups - GROUP_VISITS_MAX, 0)
 
 
 def test_groups_take_turns_within_the_budget_of_an_apply(driver: Driver) -> None:
