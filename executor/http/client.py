@@ -87,6 +87,8 @@ class _Server:
     stalled_size: int = 0
     """The time of its last stall, and `size` at that time."""
     no_warm_up_until_s: float = -inf
+    queue_size: float = UNACCEPTED_MAX
+    """This node's part of a plain server's listen queue. It shrinks when the server's kernel drops connections."""
 
     def has_silent_connection(self, before_s: float) -> bool:
         """Return whether a request that was sent on a new plain connection before this time has no response."""
@@ -95,7 +97,7 @@ class _Server:
     def unaccepted_max(self, endpoint: Endpoint, now_s: float) -> int:
         """Handshakes follow the server's pace, because their wait delays its other clients and shows in no latency."""
         if not endpoint.is_tls:
-            return UNACCEPTED_MAX
+            return int(self.queue_size)
         recent = len(self.accepted_s) - bisect(self.accepted_s, now_s - 2 * STALL_S)
         return min(UNACCEPTED_MIN + recent // 2 + self.size // UNACCEPTED_MAX, UNACCEPTED_MAX)
 
@@ -340,11 +342,20 @@ class HttpClient:
         elif (error := task.exception()) is not None:
             self._size -= 1
             self._fail_waiting(pool, error)
+        elif not pool.endpoint.is_tls and server.queue_size >= 2 and task.result().has_retransmitted():
+            self._size -= 1
+            task.result().close()  # It may be open only on this side, and a request on it would wait for minutes.
+            self._shrink_queue(server, (started_s + now_s) / 2)
         else:
             server.open_s = now_s - started_s
             self._add_connection(pool, task.result(), now_s)
         self._unblock(server)
         self._ask_turn(pool)
+
+    def _shrink_queue(self, server: _Server, before_s: float) -> None:
+        """Note a connection that the server has dropped, and give up those that have been opening since `before_s`."""
+        dropped = [task for pool in server.pools for task in pool.opening if server.unaccepted[task] < before_s]
+        server.queue_size = max(server.queue_size - 1 - sum(task.cancel() for task in dropped), 1)
 
     def _fail_waiting(self, pool: _Pool, error: BaseException) -> None:
         """Fail one request, or all if the pool has no connection: each would only find the same, and perhaps slowly."""
@@ -385,6 +396,7 @@ class HttpClient:
     def _note_accepted(self, server: _Server, accepted: object) -> None:
         """Note that the server has accepted a connection, and so those before it."""
         server.accepted_s.append(self.loop.time())
+        server.queue_size = min(server.queue_size + 1 / UNACCEPTED_MAX, UNACCEPTED_MAX)
         for other in list(server.unaccepted):
             if other is accepted or isinstance(other, Connection):
                 del server.unaccepted[other]

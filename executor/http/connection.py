@@ -41,6 +41,8 @@ SWITCHING_PROTOCOLS = 101
 HTTP2_ONLY = "the server speaks only HTTP/2, and Horae needs HTTP/1.1; enable that, or use a grpc target for gRPC"
 _HTTP2_FRAME = re.compile(rb"\0..[\x04\x07]\0{5}", re.DOTALL)
 """The header of a SETTINGS or GOAWAY frame."""
+_TOTAL_RETRANSMITS = slice(100, 104)
+"""The field `tcpi_total_retrans` of Linux's `struct tcp_info`."""
 
 
 class RequestFailed(Exception):
@@ -181,6 +183,20 @@ class Connection(asyncio.Protocol):
         """Return the time for which the current response has waited for the CPU budget behind other output."""
         return self._stream.delay_s()
 
+    def has_retransmitted(self) -> bool:
+        """Return whether the kernel had to send a segment again. On a new connection, that is its SYN."""
+        with suppress(OSError, ValueError):
+            connected = self._transport.get_extra_info("socket")
+            info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TOTAL_RETRANSMITS.stop)
+            return any(info[_TOTAL_RETRANSMITS])
+        return False
+
+    def is_unacknowledged(self) -> bool:
+        """Return whether the server's kernel has confirmed no byte of the current request."""
+        with suppress(OSError, ValueError):
+            return _unacknowledged(self._transport.get_extra_info("socket")) >= self._sent_bytes
+        return False
+
     def mark_idle(self, expires_s: float) -> None:
         """Prepare the connection for the pool. From now on, data that no request has asked for closes it."""
         self.expires_s, self._is_pooled = expires_s if expires_s < self.retires_s else self.retires_s, True
@@ -245,8 +261,7 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._done is not None and self.is_open:
-            with suppress(OSError, ValueError):
-                self._is_acknowledged = _unacknowledged(self._transport.get_extra_info("socket")) < self._sent_bytes
+            self._is_acknowledged = not self.is_unacknowledged()
         self._is_broken |= exc is not None
         self.is_open, self._is_lost = False, True
         if not self._stream.pending:  # otherwise the response may already be complete

@@ -191,9 +191,18 @@ class _Attempt(Request):
         elif (delay_s := self._read_delay_s()) > self._extended_s + TIMEOUT_SLACK_S:
             self._executor.timeouts.set(self, client.loop.time() + delay_s - self._extended_s)
             self._extended_s = delay_s
+        elif self._is_unacknowledged():
+            self._stop()
+            self._finish(Outcome(kind=OutcomeKind.LOST, detail="the server did not acknowledge the request"))
         else:
             self._stop()
             self._finish(self._step(self.timed_out))
+
+    def _is_unacknowledged(self) -> bool:
+        """Return whether the first request has probably not arrived, as when a listen queue overflows."""
+        connection = None if self.pool is None or self._redirects else self.connection
+        # Before a retransmission, the server may only be delaying its acknowledgement.
+        return connection is not None and connection.has_retransmitted() and connection.is_unacknowledged()
 
     def _read_delay_s(self) -> float:
         connection = None if self.pool is None else self.connection
@@ -361,9 +370,10 @@ class _Attempt(Request):
             part = "no connection"
         if self.credential is None and _needs_credential(self._assignment.target):
             part = "no OAuth2 token" if self._assignment.target.get("oauth2") else "no AWS credentials"
+        cause = "; the node was busy reading other responses" if self._extended_s >= READ_DELAY_MAX_S / 2 else ""
         return self._outcome(
             OutcomeKind.TIMED_OUT,
-            f"{part} within {self._assignment.timeout_s:g} s",
+            f"{part} within {self._assignment.timeout_s:g} s{cause}",
             is_unsent=self._is_unsent(),
             is_cut_off=True,
         )

@@ -134,9 +134,16 @@ async def test_a_connection_that_breaks_late_fails_the_attempt(
 
 
 @pytest.mark.parametrize("run_loop", [asyncio.run, uvloop.run])
-@pytest.mark.parametrize(("has_arrived", "kind"), [(False, LOST), (True, FAILED)])
-def test_a_late_reset_uses_no_retry_if_the_request_never_arrived(
-    monkeypatch: pytest.MonkeyPatch, run_loop: Callable[..., OutcomeKind], has_arrived: bool, kind: OutcomeKind
+@pytest.mark.parametrize(
+    ("has_arrived", "is_reset", "kind"),
+    [(False, True, LOST), (True, True, FAILED), (False, False, LOST), (True, False, OutcomeKind.TIMED_OUT)],
+)
+def test_a_late_reset_or_a_timeout_uses_no_retry_if_the_request_never_arrived(
+    monkeypatch: pytest.MonkeyPatch,
+    run_loop: Callable[..., OutcomeKind],
+    has_arrived: bool,
+    is_reset: bool,
+    kind: OutcomeKind,
 ) -> None:
     """A server whose listen queue is full ignores the segments of a connection that looks open to the client."""
 
@@ -147,20 +154,47 @@ def test_a_late_reset_uses_no_retry_if_the_request_never_arrived(
             peer.setsockopt(socket.SOL_SOCKET, attach_filter, struct.pack("HP", 1, ctypes.addressof(drop_all)))
         peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         write(opened, request)
-        asyncio.get_running_loop().call_later(0.1, peer.close)
+        peers.enter_context(peer)
+        if is_reset:
+            asyncio.get_running_loop().call_later(0.1, peer.close)
 
     async def call() -> OutcomeKind:
         http = HttpExecutor()
         try:
-            return (await run(http, Server(url=f"http://127.0.0.1:{listener.getsockname()[1]}").call())).kind
+            server = Server(url=f"http://127.0.0.1:{listener.getsockname()[1]}")
+            return (await run(http, server.call(timeout_s=60 if is_reset else 0.8))).kind
         finally:
             await http.close()
 
     write = connection.Connection._write
     monkeypatch.setattr(connection.Connection, "_write", write_and_reset)
     monkeypatch.setattr(connection, "STALE_WITHIN_S", 0)
-    with socket.create_server(("127.0.0.1", 0)) as listener:
+    with socket.create_server(("127.0.0.1", 0)) as listener, contextlib.ExitStack() as peers:
         assert run_loop(call()) is kind
+
+
+@pytest.mark.slow
+async def test_connections_follow_the_size_of_a_small_listen_queue(http: HttpExecutor) -> None:
+    """The kernel drops the connections that do not fit. Their retransmissions coincide, and leave some half open."""
+    loop, sizes = asyncio.get_running_loop(), []
+
+    async def serve_one_at_a_time() -> None:
+        while True:
+            with (await loop.sock_accept(listener))[0] as peer, contextlib.suppress(OSError):
+                if await loop.sock_recv(peer, 4096):
+                    sizes.extend(server.queue_size for server in http.client._servers.values())
+                    await asyncio.sleep(0.03)
+                    await loop.sock_sendall(peer, OK.replace(b"OK", b"OK\r\nConnection: close"))
+
+    with socket.create_server(("127.0.0.1", 0), backlog=2) as listener:
+        listener.setblocking(False)
+        serving = asyncio.create_task(serve_one_at_a_time())
+        call = Server(url=f"http://127.0.0.1:{listener.getsockname()[1]}").call(may_redeliver=False)
+        outcomes = await asyncio.gather(*(run(http, call) for _ in range(80)))
+        serving.cancel()
+        await asyncio.wait([serving])
+    assert {outcome.kind for outcome in outcomes} == {SUCCEEDED} and len(sizes) == 80
+    assert min(sizes) < client.UNACCEPTED_MAX / 2
 
 
 async def test_an_idle_connection_does_not_block_a_server_with_one_thread(http: HttpExecutor) -> None:
