@@ -56,7 +56,8 @@ class ConcurrencyLimit:
         """Calls that are yet to be sent one at a time, to measure the base latency."""
         self._wall_s = 0.0
         self._refused_teams: set[str] = set()
-        self._refusals = 0
+        self._refusals, self._refusing_s = 0, 0.0
+        """The refusals since the last answer, and the time of the first."""
         self._accepted = self._older = 0
         """The answers since the cap last fell, and the calls that were in flight at that time."""
         self._slow_start_cap = 0.0
@@ -99,6 +100,8 @@ class ConcurrencyLimit:
 
     def refused(self, call: Hashable, team: str, now_s: float, *, is_final: bool = False) -> None:
         """End a call that timed out or met an overload. One that `is_final` loses its work, so it suffices alone."""
+        if not self._refusals:
+            self._refusing_s = now_s
         self._refusals += REFUSED_IN_A_ROW if is_final else 1
         if self._refusals >= REFUSED_IN_A_ROW and (self._backlog_s is not None or self.in_flight > WINDOW_INITIAL):
             self._refused_teams.add(team)
@@ -108,10 +111,15 @@ class ConcurrencyLimit:
             self.cap = max(min(self.cap, in_use) - 1, 0)
             self._accepted, self._older, self._grown_s = 0, self.in_flight - 1, now_s
             if self.cap < 1:
-                self._resume_s = now_s + PAUSE_S
-                if not is_final:  # Finding the capacity after this outage costs only repeats.
-                    self._slow_start_cap = inf
+                self._pause(now_s, is_final=is_final)
         self.dropped(call)
+
+    def _pause(self, now_s: float, *, is_final: bool) -> None:
+        """Wait before the next single call. If each one loses its work, wait longer as the outage goes on."""
+        if is_final:
+            self._resume_s = now_s + min(max((now_s - self._refusing_s) / 2, PAUSE_S), PROBE_EVERY * PAUSE_S)
+        else:  # Finding the capacity after this outage costs only repeats.
+            self._resume_s, self._slow_start_cap = now_s + PAUSE_S, inf
 
     def failed(self, call: Hashable, now_s: float) -> None:
         """End a call with any other error status. One that overtakes others may never have been in their queue."""

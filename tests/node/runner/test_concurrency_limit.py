@@ -200,7 +200,15 @@ def test_slow_calls_that_cannot_be_repeated_recover_from_an_outage_too(from_s: f
     assert network.burst(1000, 1.2).end_s < until_s + 14 * 1.2
 
 
-@pytest.mark.parametrize("workers", [4, 16, 64])
+def test_a_long_outage_loses_few_calls_that_cannot_be_repeated_and_its_end_is_noticed() -> None:
+    network = Network(LARGE, errors=1)
+    network.is_final = True
+    network.after(60 + 60, lambda: setattr(network, "errors", 0))
+    result = network.burst(1000, 0.1)
+    assert result.refused < 200 and result.end_s < 60 + 4
+
+
+@pytest.mark.parametrize("workers", [2, 4, 16, 64])
 def test_a_server_that_sheds_load_loses_few_calls_that_cannot_be_repeated(workers: int) -> None:
     network = Network(workers, sheds=True)
     network.is_final = True
