@@ -20,6 +20,7 @@ from chaos.history.events import (
     QuotaSet,
     Redriven,
     Released,
+    RunChanged,
     SessionEnded,
     SessionOpened,
     Started,
@@ -51,9 +52,21 @@ def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
     """Check that runs of a job that forbids overlap are never active together, including during backoff.
 
     A run whose policy is overridden to `allow` is exempt. It also does not block runs released at or before its own
-    release time.
+    release time, or promoted before it existed: the two times may come from different clocks.
     """
     allowed = _allowed(history)
+    created: dict[str, int] = {}
+    queued: defaultdict[str, list[int]] = defaultdict(list)
+    for position, entry in enumerate(history.truth):
+        if isinstance(entry, RunChanged):
+            created.setdefault(entry.run_id, position)
+            if entry.state is RunState.QUEUED:
+                queued[entry.run_id].append(position)
+
+    def is_released_after(span: Span, other: Span) -> bool:
+        promotions = [position for position in queued[span.run_id][1:] if position < span.first]
+        return other.release_ms < span.release_ms and not (promotions and promotions[-1] < created.get(other.run_id, 0))
+
     by_job: defaultdict[str, list[Span]] = defaultdict(list)
     for span in spans_of(history, exclusive_jobs(history)):
         by_job[span.job_id].append(span)
@@ -61,7 +74,7 @@ def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
         active: list[Span] = []
         for span in sorted(spans):
             active = [other for other in active if other.last > span.first]
-            before = [item for item in active if item.claim not in allowed or item.release_ms < span.release_ms]
+            before = [item for item in active if item.claim not in allowed or is_released_after(span, item)]
             if before and span.claim not in allowed:
                 message = f"job {job_id}: run {span.run_id} was dispatched while {before[0].run_id} was active"
                 yield Violation("concurrency-limits", message)

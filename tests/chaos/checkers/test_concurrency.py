@@ -18,7 +18,7 @@ from chaos.checkers.dispatch import (
     teams_stay_within_quota,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Claimed, History, QuotaSet, Released, SessionEnded, Withdrawn
+from chaos.history.events import Claimed, History, QuotaSet, Released, RunChanged, SessionEnded, Withdrawn
 from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
@@ -109,7 +109,17 @@ def allowed_until(token: int) -> History:
     return manual_history(None, manual_run(overlap_policy="queue_all"), run(6), truth=truth)
 
 
+def beside_an_allowed_run(*queued: str) -> History:
+    """Return a history in which these runs are queued in turn, and then a tick is claimed during a manual run."""
+    changes = [RunChanged(index=1, at_s=1.0, run_id=run_id, state=RunState.QUEUED) for run_id in queued]
+    truth = [*changes, OVERLAPPING[1], OVERLAPPING[0], *OVERLAPPING[2:]]
+    return manual_history(None, manual_run(), run(6), truth=truth)
+
+
+TICK = run(6).run_id
 INVALID: list[InvalidCase] = [
+    ("parked earlier", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, MANUAL_RUN_ID), "while"),
+    ("promoted later", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, MANUAL_RUN_ID, TICK), "while"),
     (
         "out of order before a redrive",
         catch_up_runs_in_order,
@@ -220,6 +230,7 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("promoted before an allowed run", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, TICK, MANUAL_RUN_ID)),
     ("requested overlap before a redrive", exclusive_runs_do_not_overlap, allowed_until(token=1)),
     ("catch-up in order", catch_up_runs_in_order, caught_up(2, 2.5, 4, 4.5, 6, 6.5)),
     (
