@@ -185,16 +185,17 @@ class Connection(asyncio.Protocol):
 
     def has_retransmitted(self) -> bool:
         """Return whether the kernel had to send a segment again. On a new connection, that is its SYN."""
-        with suppress(OSError, ValueError):
-            connected = self._transport.get_extra_info("socket")
-            info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TOTAL_RETRANSMITS.stop)
-            return any(info[_TOTAL_RETRANSMITS])
+        if (connected := self._transport.get_extra_info("socket")) is not None:
+            with suppress(OSError, ValueError):
+                info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TOTAL_RETRANSMITS.stop)
+                return any(info[_TOTAL_RETRANSMITS])
         return False
 
     def is_unacknowledged(self) -> bool:
         """Return whether the server's kernel has confirmed no byte of the current request."""
-        with suppress(OSError, ValueError):
-            return _unacknowledged(self._transport.get_extra_info("socket")) >= self._sent_bytes
+        if (connected := self._transport.get_extra_info("socket")) is not None:
+            with suppress(OSError, ValueError):
+                return _unacknowledged(connected) >= self._sent_bytes
         return False
 
     def mark_idle(self, expires_s: float) -> None:
