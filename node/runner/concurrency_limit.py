@@ -236,4 +236,5 @@ class ConcurrencyLimit:
             self.window = max(self.window, used * (self._silences + 1))
         else:
             self.window = max(self.window, used * 2 if not self._is_saturated and not self._late else used + 1)
-        self.cap = max(self.cap, 2 * self.in_flight)
+        # Only the calls that were sent after the last refusal show that there is room for more.
+        self.cap = max(self.cap, self.in_flight + max(self.in_flight - max(self._older - self._accepted, 0), 1))

@@ -208,6 +208,15 @@ def test_a_long_outage_loses_few_calls_that_cannot_be_repeated_and_its_end_is_no
     assert result.refused < 200 and result.end_s < 60 + 4
 
 
+def test_long_calls_from_before_an_outage_are_no_reason_to_send_more() -> None:
+    network = Network(LARGE)
+    network.is_final = True
+    network.after(60.5, lambda: setattr(network, "errors", 1))
+    network.after(68, lambda: setattr(network, "errors", 0))
+    result = network.burst(1000, 20)
+    assert result.refused < 200 and max(result.starts_s) < 8 + 5
+
+
 @pytest.mark.parametrize("workers", [2, 4, 16, 64])
 def test_a_server_that_sheds_load_loses_few_calls_that_cannot_be_repeated(workers: int) -> None:
     network = Network(workers, sheds=True)
