@@ -29,6 +29,8 @@ RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 """The connection is closed after this many body bytes. The limit is far above what the run log keeps, so that a target
 that streams its progress is not interrupted.
 """
+SHORT_BYTES_MAX = 128 * 1024
+"""A response without Content-Length is taken for a stream once this much of it has arrived."""
 UNPACED_BYTES_MAX = 2048
 """Bytes of each response that are parsed outside the CPU budget, which would otherwise limit the rate of attempts."""
 UNPACED_READ_BYTES_MIN = 512
@@ -154,6 +156,7 @@ class Connection(asyncio.Protocol):
         self._unpaced_bytes = 0
         self._framing_bytes = 0
         self._body_bytes = 0
+        self._received_bytes = 0
         self._early: bytes | None = b""
         """Bytes that arrived before the first request, as from a canned response. None after that request."""
 
@@ -163,7 +166,7 @@ class Connection(asyncio.Protocol):
         self._stream.run_id, self._stream.waited_s = response.run_id, 0.0
         self._is_head_request = request.startswith(b"HEAD ")
         self._is_complete = self._keeps_alive = False
-        self._framing_bytes = self._body_bytes = 0
+        self._framing_bytes = self._body_bytes = self._received_bytes = 0
         self._unpaced_bytes = 0 if is_expensive(response.output) else UNPACED_BYTES_MAX
         self._done, early, self._early = done, self._early, None
         self._sent_s = time.monotonic()
@@ -182,6 +185,11 @@ class Connection(asyncio.Protocol):
     def delay_s(self) -> float:
         """Return the time for which the current response has waited for the CPU budget behind other output."""
         return self._stream.delay_s()
+
+    def may_be_endless(self) -> bool:
+        """Return whether the current response has no declared length, and is already long."""
+        is_long = self._received_bytes > SHORT_BYTES_MAX and self._response.status != 0
+        return is_long and "Content-Length" not in self._response.headers
 
     def has_retransmitted(self) -> bool:
         """Return whether the kernel had to send a segment again. On a new connection, that is its SYN."""
@@ -242,6 +250,7 @@ class Connection(asyncio.Protocol):
             self._transport.pause_reading()
 
     def data_received(self, data: bytes) -> None:
+        self._received_bytes += len(data)
         self._receive(data)
 
     def eof_received(self) -> None:
@@ -412,6 +421,7 @@ class TlsConnection(Connection):
         super().close()
 
     def data_received(self, data: bytes) -> None:
+        self._received_bytes += len(data)
         self._unpaced_tls_bytes -= max(len(data), UNPACED_READ_BYTES_MIN)
         if self._unpaced_tls_bytes >= 0 and self._records.write_unpaced(data):
             self._deliver()

@@ -34,7 +34,7 @@ CONNECTIONS_MAX = 512
 TIMEOUT_SLACK_S = 0.01
 """Time by which a timeout may be late, so that those of a burst are found together."""
 READ_DELAY_MAX_S = 30.0
-"""The most by which a timeout is extended because this node is slow to read. Endless responses delay each other."""
+"""The most by which a timeout is extended because this node is slow to read. Streams get no extension."""
 _GATEWAY_TIMEOUTS = (504, 524)
 """The statuses with which a proxy gives up waiting for the target. Cloudflare uses 524."""
 _PROXY_STATUSES = frozenset({400, 401, 403, 407, 408, 429, *range(500, 600)})
@@ -206,7 +206,7 @@ class _Attempt(Request):
 
     def _read_delay_s(self) -> float:
         connection = None if self.pool is None else self.connection
-        return 0 if connection is None else min(connection.delay_s(), READ_DELAY_MAX_S)
+        return 0 if connection is None or connection.may_be_endless() else min(connection.delay_s(), READ_DELAY_MAX_S)
 
     def on_queued(self) -> None:
         self._executor.timeouts.set(self, self._executor.client.loop.time() + self._left_s)

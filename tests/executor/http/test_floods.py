@@ -4,6 +4,7 @@ import asyncio
 import gzip
 import socket
 import time
+from math import inf
 from unittest.mock import Mock, patch
 
 import pytest
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 
 from executor.base import pacing
 from executor.base.interface import OutcomeKind
-from executor.http import executor
+from executor.http import connection, executor
 from executor.http.connection import HEAD_BYTES_MAX, Connection
 from executor.http.executor import HttpExecutor
 from executor.http.webhook import WebhookSender
@@ -112,8 +113,8 @@ async def test_a_throttled_response_is_complete_although_the_server_has_closed(
     }[framing]
 
     def serve(listener: socket.socket) -> None:
-        connection = listener.accept()[0]
-        with self_signed().wrap_socket(connection, server_side=True) if scheme == "https" else connection as peer:
+        accepted = listener.accept()[0]
+        with self_signed().wrap_socket(accepted, server_side=True) if scheme == "https" else accepted as peer:
             peer.recv(65536)
             peer.sendall(FLOODS["102"][1] * 100 + b"HTTP/1.1 200 OK\r\n" + rest)
 
@@ -161,12 +162,13 @@ async def test_the_wait_behind_other_responses_does_not_count_towards_the_timeou
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("floods", "delay_max_s"), [(1, 3600), (8, 0.2)])
+@pytest.mark.parametrize(("floods", "short_bytes_max", "delay_max_s"), [(1, inf, 3600), (8, 4096, 3600), (8, inf, 0.2)])
 async def test_an_endless_response_still_times_out(
-    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, floods: int, delay_max_s: float
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, floods: int, short_bytes_max: float, delay_max_s: float
 ) -> None:
     monkeypatch.setattr(executor, "READ_DELAY_MAX_S", delay_max_s)
+    monkeypatch.setattr(connection, "SHORT_BYTES_MAX", short_bytes_max)
     async with serving_raw(flood("tiny chunks")) as url, asyncio.timeout(30):
-        call = replace(assignment(url), timeout_s=0.5 if floods == 1 else 10 * delay_max_s)
+        call = replace(assignment(url), timeout_s=1)
         outcomes = await asyncio.gather(*(run(http, call, SlowOutput()) for _ in range(floods)))
     assert {outcome.kind for outcome in outcomes} == {OutcomeKind.TIMED_OUT}
