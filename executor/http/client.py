@@ -200,7 +200,7 @@ class HttpClient:
         Failures are ignored, because the requests report them.
         """
         wanted, now_s = Counter(requests), self.loop.time()
-        from_s = now_s + in_s - max(IDLE_S / 2, OPEN_EACH_S * wanted.total())
+        from_s = now_s + (in_s - max(IDLE_S / 2, OPEN_EACH_S * wanted.total()))  # Zero must not be rounded up.
         for key, count in wanted.items():
             pool = self._pools.get(key) or self._add_pool(*key)
             if not now_s < pool.warm_until_s < now_s + in_s - STALL_S:  # An earlier burst goes first.
