@@ -89,6 +89,11 @@ class _Server:
     no_warm_up_until_s: float = -inf
     queue_size: float = UNACCEPTED_MAX
     """This node's part of a plain server's listen queue. It shrinks when the server's kernel drops connections."""
+    shrunk_s: float = -inf
+
+    def was_alone(self, started_s: float) -> bool:
+        """Return whether a connection was opened when the queue already had room for only one."""
+        return self.queue_size < 2 and started_s >= self.shrunk_s
 
     def has_silent_connection(self, before_s: float) -> bool:
         """Return whether a request that was sent on a new plain connection before this time has no response."""
@@ -342,9 +347,9 @@ class HttpClient:
         elif (error := task.exception()) is not None:
             self._size -= 1
             self._fail_waiting(pool, error)
-        elif not pool.endpoint.is_tls and server.queue_size >= 2 and task.result().has_retransmitted():
+        elif not pool.endpoint.is_tls and not server.was_alone(started_s) and task.result().has_retransmitted():
             self._size -= 1
-            task.result().close()  # It may be open only on this side, and a request on it would wait for minutes.
+            task.result().reset()  # It may be open only on this side, and a request on it would wait for minutes.
             self._shrink_queue(server, (started_s + now_s) / 2)
         else:
             server.open_s = now_s - started_s
@@ -356,6 +361,7 @@ class HttpClient:
         """Note a connection that the server has dropped, and give up those that have been opening since `before_s`."""
         dropped = [task for pool in server.pools for task in pool.opening if server.unaccepted[task] < before_s]
         server.queue_size = max(server.queue_size - 1 - sum(task.cancel() for task in dropped), 1)
+        server.shrunk_s = self.loop.time()
 
     def _fail_waiting(self, pool: _Pool, error: BaseException) -> None:
         """Fail one request, or all if the pool has no connection: each would only find the same, and perhaps slowly."""

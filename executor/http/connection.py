@@ -6,6 +6,7 @@ import asyncio
 import errno
 import re
 import socket
+import struct
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -220,6 +221,13 @@ class Connection(asyncio.Protocol):
         if self.is_open:
             self.is_open = False
             self._transport.abort()
+
+    def reset(self) -> None:
+        """Close without a FIN, whose retransmissions would take places in the server's listen queue."""
+        with suppress(OSError, ValueError):
+            no_linger = struct.pack("ii", 1, 0)
+            self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, no_linger)
+        self.close()
 
     def _write(self, request: bytes) -> None:
         self._sent_bytes = len(request)

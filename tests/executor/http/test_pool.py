@@ -193,7 +193,7 @@ async def test_connections_follow_the_size_of_a_small_listen_queue(http: HttpExe
         outcomes = await asyncio.gather(*(run(http, call) for _ in range(80)))
         serving.cancel()
         await asyncio.wait([serving])
-    assert {outcome.kind for outcome in outcomes} == {SUCCEEDED} and len(sizes) == 80
+    assert {(outcome.kind, outcome.detail) for outcome in outcomes} == {(SUCCEEDED, None)} and len(sizes) == 80
     assert min(sizes) < client.UNACCEPTED_MAX / 2
 
 
