@@ -105,7 +105,8 @@ def _check_job(ctx: ApplyContext, job_id: str) -> None:
     elif live_job is not None and notify is not None and "dead" in notify.on:
         # A run that waits for its destination dies only after a day, and a tick that a newer one replaces never does.
         stats = _read_stats(ctx, job_id)
-        if not stats.told_failing and _is_waiting(stats, read_error(transaction, tables.last_failures, job_id)):
+        failure = read_error(transaction, tables.last_failures, job_id)
+        if not stats.told_failing and _is_waiting(notify, stats, failure):
             after = _check_stop(ctx, live_job, notify, stats, before)
     if after == _NO_INCIDENT or (live_job is None and after.check_ms is None):
         transaction.delete(key, db=tables.incidents)
@@ -144,7 +145,7 @@ def _cause_of_stop(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats)
     failure = read_error(ctx.transaction, ctx.tables.last_failures, job.job_id)
     if failure is not None and job.paused_ms is not None:
         return replace(failure, reason="paused", detail=job.pause_reason), 0
-    if _is_waiting(stats, failure) and stats.failed_attempts >= notify.threshold:
+    if _is_waiting(notify, stats, failure):
         return failure, 0 if late is not None else min(_retries_ms(job), _settle_ms(notify))
     if late is not None:
         return _with_obstacle(ctx, late), 0
@@ -155,8 +156,9 @@ def _cause_of_stop(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats)
     return failure, _settle_ms(notify)  # A run is being retried.
 
 
-def _is_waiting(stats: JobStats, failure: JobError | None) -> bool:
-    return stats.failed_attempts > 0 and failure is not None and failure.reason == UNAVAILABLE
+def _is_waiting(notify: Notify, stats: JobStats, failure: JobError | None) -> bool:
+    """Return whether the job waits for its destination, and has failed often enough for a notification."""
+    return stats.failed_attempts >= notify.threshold and failure is not None and failure.reason == UNAVAILABLE
 
 
 def _retries_ms(job: Job) -> int:

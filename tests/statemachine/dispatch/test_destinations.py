@@ -12,12 +12,13 @@ from node.policy import pending_reasons
 from statemachine.dead.causes import cause_of
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import Notify
-from statemachine.model.records import DESTINATION_MISFIRE, AttemptOutcome, Run
+from statemachine.model.records import DESTINATION_MISFIRE, AttemptOutcome, JobError, Run
 from statemachine.model.targets import GrpcTarget, HttpTarget, NoopTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification, decode_run
 from statemachine.runs.misdated import is_misdated, redate
 from statemachine.store.destinations import destination_rows
+from statemachine.store.job_health import mark_late
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 from tests.support.statemachine.timeline import Timeline
@@ -451,6 +452,21 @@ def test_outage_of_a_job_that_is_already_failing_is_notified(outage: Outage) -> 
     outage.send(c.Release, run_id=run_id, token=1)
     outage.stay_down(14)
     assert outage.events() == [("unhealthy", REFUSED)]
+
+
+@pytest.mark.parametrize(
+    ("on", "threshold", "events"),
+    [(("dead",), 1, [("unhealthy", REFUSED)]), (("dead",), 2, []), (("dead", "failed"), 2, [])],
+)
+def test_outage_below_the_threshold_does_not_subscribe_a_job_to_lateness(
+    outage: Outage, on: Any, threshold: int, events: list[tuple[str, str]]
+) -> None:
+    [run_id] = outage.add("A", max_retries=3, notify=Notify(url="http://alerts.test/", on=on, threshold=threshold))
+    late = JobError(run_id=run_id, at_ms=outage.now_ms, reason="misfire")
+    outage.in_apply(lambda ctx: mark_late(ctx, ctx.job("A"), late))
+    outage.fail()
+    outage.wait(2)
+    assert [event for event in outage.events() if event[0] == "unhealthy"] == events
 
 
 def test_orphaned_rows_are_removed(outage: Outage) -> None:
