@@ -34,7 +34,6 @@ class WorkerRing:
         self._code = code
         # Rings may share one of 256 positions, so that no row needs deleting when a pool goes away.
         self._name = LANE_END + bytes((crc32(b"".join(self._pool_ids), code) & 0xFF,))
-        self._cursor = ctx.transaction.cursor(db=ctx.tables.free_workers)
         self._full: set[bool] = set()
         """The values of `ahead` for which no worker has room. A ring lasts for one dispatch, which frees none."""
 
@@ -60,7 +59,7 @@ class WorkerRing:
 
     def _nodes(self, prefix: bytes, start: bytes, end: bytes, without: Set[str]) -> Iterator[str]:
         """Yield the nodes whose (pool id, node) is in the range. One seek skips the pools of other rings."""
-        while self._cursor.set_range(prefix + start) and (key := self._cursor.key()) < prefix + end:
+        while b"" < (key := self._ctx.workers.first_free(prefix + start)) < prefix + end:
             place = key[len(prefix) :]
             pool_id = place[:POOL_ID_LENGTH]
             index = bisect_right(self._pool_ids, pool_id)

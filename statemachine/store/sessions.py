@@ -148,6 +148,7 @@ class Workers:
         self._changed_pools: dict[str, None] = {}
         self._availability: dict[str, tuple[bool, int]] = {}
         self._positions: dict[bytes, bytes] = {}
+        self._first_free: dict[bytes, bytes] = {}
 
     def get(self, node: str) -> WorkerState | None:
         worker = self._loaded.get(node)
@@ -216,6 +217,13 @@ class Workers:
         self.reindex_all()
         return [(pool_id, *change) for pool_id, change in self._availability.items()]
 
+    def first_free(self, start: bytes) -> bytes:
+        """Return the first key of `free_workers` from `start` on, or b"". Each claim repeats a few such seeks."""
+        if (key := self._first_free.get(start)) is None:
+            cursor = self._transaction.cursor(db=self._tables.free_workers)
+            key = self._first_free[start] = cursor.key() if cursor.set_range(start) else b""
+        return key
+
     def position(self, name: bytes) -> bytes:
         """Return the (pool id, node) in `free_workers` at which the round robin of this name continues."""
         return self._positions.get(name) or self._transaction.get(name, b"", db=self._tables.rotation)
@@ -233,6 +241,7 @@ class Workers:
             for key in sorted(new_keys - old_keys):
                 self._transaction.put(key, b"", db=self._tables.free_workers)
             worker.offer = offer
+            self._first_free.clear()
 
     def _count(self, worker: WorkerState, session: WorkerSession | None) -> None:
         before, after = (WorkerTotals() if one is None else one.totals() for one in (worker.counted, session))
