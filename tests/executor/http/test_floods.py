@@ -172,3 +172,20 @@ async def test_an_endless_response_still_times_out(
         call = replace(assignment(url), timeout_s=1)
         outcomes = await asyncio.gather(*(run(http, call, SlowOutput()) for _ in range(floods)))
     assert {outcome.kind for outcome in outcomes} == {OutcomeKind.TIMED_OUT}
+
+
+@pytest.mark.parametrize(("share", "is_blamed"), [(0, False), (0.49, False), (0.5, True), (9, True)])
+async def test_a_timeout_names_the_node_only_after_a_long_wait_behind_other_responses(
+    http: HttpExecutor, timeouts: HttpTimeouts, monkeypatch: pytest.MonkeyPatch, share: float, is_blamed: bool
+) -> None:
+    monkeypatch.setattr(Connection, "delay_s", lambda _: share * executor.READ_DELAY_MAX_S)
+
+    async def stay_silent(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        timeouts.expire()
+        if share:  # The first expiry has only extended the timeout.
+            timeouts.expire()
+
+    async with serving_raw(stay_silent) as url:
+        outcome = await run(http, assignment(url))
+    assert outcome.kind is OutcomeKind.TIMED_OUT
+    assert ("the node was busy reading" in str(outcome.detail)) is is_blamed

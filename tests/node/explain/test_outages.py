@@ -1,0 +1,51 @@
+"""Explanations during and after the outage of a destination, in virtual time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from node.explain.evidence import instant
+from tests.support.node.explanations import ExplainedCluster, SlowTarget, finding
+from tests.support.node.memory_cluster import EPOCH_MS
+
+pytestmark = pytest.mark.slow
+
+ONE_OFF: dict[str, Any] = {"schedule": None, "run_at": instant(EPOCH_MS + 5000)}
+REFUSED = Outcome.failure("cannot connect to target:80: Connection refused", is_unsent=True)
+
+
+@pytest.fixture
+def down(monkeypatch: pytest.MonkeyPatch) -> set[str]:
+    """The ids of the jobs whose calls cannot connect."""
+    job_ids: set[str] = set()
+
+    async def run(_: SlowTarget, assignment: Assignment, output: OutputSink) -> Outcome:
+        return REFUSED if assignment.job_id in job_ids else Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
+
+    monkeypatch.setattr(SlowTarget, "run", run)
+    return job_ids
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[ExplainedCluster]:
+    with closing(ExplainedCluster(tmp_path)) as started:
+        started.run(3)
+        yield started
+
+
+def test_advice_mentions_skipped_ticks_only_if_the_job_skips_them(cluster: ExplainedCluster, down: set[str]) -> None:
+    kinds: dict[str, dict[str, Any]] = {name: {"misfire_policy": name} for name in ("skip", "run_once", "catch_up")}
+    jobs = {name: cluster.create(name, takes_s=0, **fields) for name, fields in (kinds | {"once": ONE_OFF}).items()}
+    down.update(jobs.values())
+    cluster.run(4)
+    found = {name: finding(cluster.explain(job), "destination_unavailable") for name, job in jobs.items()}
+    assert [name for name, one in found.items() if "catch_up" in str(one.remedy)] == ["skip", "run_once"]
+    for one in found.values():
+        assert one.severity == "error" and "max_per_s" in str(one.remedy)
+        assert all(part in one.message for part in ("target", "4 runs", str(REFUSED.detail)))
