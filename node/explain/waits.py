@@ -27,7 +27,8 @@ def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
     """Explain a due run that is scheduled, queued or claimed."""
     found = [one for one in current_interruptions(evidence) if one.code in _STOP_EVERY_RUN or run.waits_for_resume]
     if (wait := current_wait(evidence.view, run)) is not None:
-        found.append(wait_finding(evidence, wait))
+        since_ms = None if run.destination_wait is None else run.destination_wait.since_ms
+        found.append(wait_finding(evidence, wait, since_ms=since_ms))
     elif run.fan_out is not None:
         message = f"Team {run.team} has reached its limit on unfinished node runs."
         remedy = "The run continues when node runs of the team finish."
@@ -117,8 +118,11 @@ def _check_cluster(finding: Finding) -> Finding:
     return replace(finding, remedy=remedy, commands=["horae doctor"])
 
 
-def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False) -> Finding:
-    """Explain an obstacle that exists now, or that was recorded while a run waited."""
+def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False, since_ms: int | None = None) -> Finding:
+    """Explain an obstacle that exists now, or that was recorded while a run waited.
+
+    `since_ms` is when the run began to wait for its destination.
+    """
     if wait.cause == "overlap":
         return overlap_finding(evidence, wait.about)
     clause = describe_wait(wait, evidence.job.team)
@@ -132,7 +136,10 @@ def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False) -> Fi
         return _holders_finding(evidence, clause, commands)
     if wait.cause == "destination_unavailable" and (known := evidence.view.destination(evidence.job.team, wait.about)):
         waiting = plural(known.waiting, "run waits", "runs wait")
-        clause = f"{wait.about} has been unavailable since {instant(known.since_ms)}, and {waiting}: {known.error}"
+        # Each answer restarts the destination's own time, so an older wait shows that it has answered meanwhile.
+        since_ms = min(known.since_ms, since_ms or known.since_ms)
+        state = "intermittently unavailable" if since_ms < known.since_ms else "unavailable"
+        clause = f"{wait.about} has been {state} since {instant(since_ms)}, and {waiting}: {known.error}"
     needs_change = wait.cause in (
         "no_matching_node",
         "target_type_disabled",

@@ -49,3 +49,25 @@ def test_advice_mentions_skipped_ticks_only_if_the_job_skips_them(cluster: Expla
     for one in found.values():
         assert one.severity == "error" and "max_per_s" in str(one.remedy)
         assert all(part in one.message for part in ("target", "4 runs", str(REFUSED.detail)))
+
+
+@pytest.mark.parametrize("flaps", [0, 1, 3])
+def test_outage_is_dated_from_the_start_of_the_wait(cluster: ExplainedCluster, down: set[str], flaps: int) -> None:
+    job = cluster.create(takes_s=0, **ONE_OFF)
+    down.add(job)
+    cluster.run(5)
+    for number in range(flaps):  # Each answer ends the destination's series of failures.
+        cluster.create(f"other{number}", takes_s=0, schedule=None, run_at=instant(cluster.now_ms + 1000))
+        cluster.run(3)
+    [run] = cluster.runs(job)
+    assert run.destination_wait is not None
+    for found in (cluster.explain(job), cluster.explain(job, run_id=run.run_id)):
+        message = finding(found, "destination_unavailable").message
+        assert instant(run.destination_wait.since_ms) in message and ("intermittently" in message) is (flaps > 0)
+
+
+def test_outage_that_began_before_the_wait_keeps_its_date(cluster: ExplainedCluster, down: set[str]) -> None:
+    later = cluster.create("later", takes_s=0, schedule=None, run_at=instant(EPOCH_MS + 9000))
+    down.update((later, cluster.create(takes_s=0, **ONE_OFF)))
+    cluster.run(8)
+    assert instant(EPOCH_MS + 5000) in finding(cluster.explain(later), "destination_unavailable").message
