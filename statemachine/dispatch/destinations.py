@@ -87,11 +87,10 @@ def finish_unavailable(ctx: ApplyContext, command: FinishUnavailable) -> Reply:
     if command.is_unconfirmed and holds_lock(ctx, run):
         return finish(ctx, command, is_confirmed=False)
     job = definition_at(ctx, run.job_id, run.job_version) or ctx.job(run.job_id)
-    is_ending = run.stop is not None or run.lease is not None
-    if job is None and command.is_unsent and not is_ending:
+    if job is None and command.is_unsent and run.lease is None:
         reroute(ctx, run, command)  # Dispatch skips it, like any unstarted run of a deleted job.
         return OK
-    if job is None or is_ending or job.target.route() is None:
+    if job is None or run.lease is not None or job.target.route() is None:
         return finish(ctx, command)
     key = ctx.destinations.ensure(run.team, destination_name(job), ctx.now_ms)
     if command.is_unsent and may_reroute(ctx, run, _note_failed_node(ctx, key, str(run.node))):
@@ -104,6 +103,8 @@ def finish_unavailable(ctx: ApplyContext, command: FinishUnavailable) -> Reply:
         if run.delivery == "at_most_once" or run.passed_over >= DESTINATION_PASSED_OVER_MAX:
             ctx.put_run(run)
             return finish(ctx, command)
+    if run.stop is not None:
+        return finish(ctx, command, is_free=True)
     _wait_after_attempt(ctx, job, run, wait, command)
     return OK
 

@@ -37,7 +37,10 @@ def finish_unsent(ctx: ApplyContext, command: FinishUnsent) -> Reply:
 
 
 def reroute(ctx: ApplyContext, run: Run, command: Finish) -> None:
-    """Record an attempt that sent nothing, and queue the run for another node."""
+    """Record an attempt that sent nothing, and queue the run for another node unless it was stopped."""
+    if run.stop is not None:
+        finish(ctx, command, is_free=True)
+        return
     attempt = attempt_of(
         run, command, clamp_time(ctx, run, command.started_ms), clamp_time(ctx, run, command.finished_ms)
     )
@@ -48,12 +51,9 @@ def reroute(ctx: ApplyContext, run: Run, command: Finish) -> None:
 
 def may_reroute(ctx: ApplyContext, run: Run, failed: Collection[str] = ()) -> bool:
     """Return whether another node should try the run. The nodes `failed` could not connect for other runs."""
-    if (
-        run.kind is RunKind.NODE
-        or run.stop is not None
-        or run.lease is not None
-        or is_past_run_timeout(run, ctx.now_ms)
-    ):
+    if ctx.version < 6 and run.stop is not None:
+        return False
+    if run.kind is RunKind.NODE or run.lease is not None or is_past_run_timeout(run, ctx.now_ms):
         return False
     if missed_start_deadline_at(ctx, run, ctx.now_ms):  # A skip would hide the error, and forgo the retries.
         return False

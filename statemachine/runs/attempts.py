@@ -57,7 +57,7 @@ from statemachine.protocol.commands import (
     Withdraw,
 )
 from statemachine.runs import supersede_v5
-from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, stop_detached, succeeded_before_stop
+from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, ended_before_stop, stop_detached
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.early_release import release_next_tick
 from statemachine.runs.groups import return_start_time
@@ -121,8 +121,10 @@ def _by_code(command: Finish) -> str:
     return f"{command.status} is in no_retry_codes"
 
 
-def finish(ctx: ApplyContext, command: Finish, refusal: str | None = None, *, is_confirmed: bool = True) -> Reply:
-    """Record an attempt's result, then end the run or schedule a retry. `refusal` is as in `end_attempt`."""
+def finish(
+    ctx: ApplyContext, command: Finish, refusal: str | None = None, *, is_confirmed: bool = True, is_free: bool = False
+) -> Reply:
+    """Record an attempt's result, then end the run or schedule a retry. See `end_attempt` for the options."""
     if command.outcome in _NOT_REPORTED:
         return PlainReply(code="malformed", detail=f"a node cannot report the outcome {command.outcome}")
     run = held_run(ctx, command, _SUCCEED)
@@ -141,9 +143,8 @@ def finish(ctx: ApplyContext, command: Finish, refusal: str | None = None, *, is
         ending = Ending(attempt=attempt, retry_at_ms=at_ms, refusal=refusal)
         keep_lock(ctx, run, ending, run.lease, started_ms=started_ms, log_bytes=command.log_bytes)
         return OK
-    end_attempt(
-        ctx, run, attempt, retry_at_ms=at_ms, refusal=refusal, started_ms=started_ms, log_bytes=command.log_bytes
-    )
+    fields: dict[str, Any] = {"started_ms": started_ms, "log_bytes": command.log_bytes}
+    end_attempt(ctx, run, attempt, retry_at_ms=at_ms, refusal=refusal, is_free=is_free, **fields)
     if run.exclusive:
         release_next_tick(ctx, run.job_id)
     return OK
@@ -200,27 +201,39 @@ def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms:
 
 
 def end_attempt(
-    ctx: ApplyContext, run: Run, attempt: Attempt, *, retry_at_ms: int, refusal: str | None = None, **fields: Any
+    ctx: ApplyContext,
+    run: Run,
+    attempt: Attempt,
+    *,
+    retry_at_ms: int,
+    refusal: str | None = None,
+    is_free: bool = False,
+    **fields: Any,
 ) -> None:
-    """Append a finished attempt, then end the run or schedule a retry. `refusal` says how the target refused one."""
+    """Append a finished attempt, then end the run or schedule a retry. `refusal` says how the target refused one.
+
+    `is_free` marks an attempt that would be repeated without using a retry, had the run not been stopped.
+    """
     fields["attempts"] = with_attempt(run, attempt)
     fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
-    if run.stop is not None and not succeeded_before_stop(ctx, run, attempt):
+    if run.stop is not None and (is_free or not ended_before_stop(ctx, run, attempt)):
         end_stopped(ctx, run, **fields)
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:
         change(ctx, run, _SUCCEED, stop=None, **fields)
     elif attempt.outcome is AttemptOutcome.CANCELLED:
         change(ctx, run, Transition.CANCEL, reason=attempt.outcome.value, **fields)
     elif refusal is not None:
-        change(ctx, run, Transition.EXHAUST, reason=f"{NOT_RETRYABLE}: {refusal}", **fields)
+        change(ctx, run, Transition.EXHAUST, reason=f"{NOT_RETRYABLE}: {refusal}", stop=None, **fields)
     elif run.attempt < run.attempts_max and is_past_run_timeout(run, retry_at_ms):
-        change(ctx, run, Transition.EXHAUST, reason=RUN_TIMEOUT, **fields)
-    elif run.attempt < run.attempts_max:
+        change(ctx, run, Transition.EXHAUST, reason=RUN_TIMEOUT, stop=None, **fields)
+    elif run.attempt >= run.attempts_max:
+        change(ctx, run, Transition.EXHAUST, reason=attempt.outcome.value, stop=None, **fields)
+    elif run.stop is not None:
+        end_stopped(ctx, run, **fields)
+    else:
         ctx.count("attempts_retried")
         change(ctx, run, Transition.RETRY, retry_at_ms=retry_at_ms, **fields)
         notify_bucket_owner(ctx, run.job_id, retry_at_ms)
-    else:
-        change(ctx, run, Transition.EXHAUST, reason=attempt.outcome.value, **fields)
 
 
 def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:

@@ -4,6 +4,8 @@ A run that no session holds ends immediately, unless it has to keep a lock (lock
 A held run is marked (`Run.stop`) and its holder is asked to kill the
 attempt. The next result, withdrawal or session expiry then ends the run with that reason, without a retry. The mark is
 also indexed in `stops`, in case the holder misses the event. A running parent ends once its node runs have stopped.
+
+A replacement or timeout does not override a final result from before it was due.
 """
 
 from __future__ import annotations
@@ -74,14 +76,14 @@ def stop_detached(ctx: ApplyContext, run: Run, lease: Lease) -> None:
         end_stopped(ctx, run, attempts=with_attempt(run, ending.attempt), finished_ms=ctx.now_ms)
 
 
-def succeeded_before_stop(ctx: ApplyContext, run: Run, attempt: Attempt) -> bool:
-    """Return whether the run was replaced or timed out only because the report of its success was delayed."""
+def ended_before_stop(ctx: ApplyContext, run: Run, attempt: Attempt) -> bool:
+    """Return whether the attempt had ended by itself before the run's replacement or timeout was due."""
     if ctx.version < 6:
         return False
     code, _, run_id = str(run.stop).partition(": ")
     successor = parse_run_id(run_id) if code == REPLACED else None
     stop_ms = successor.due_ms if successor else run.end_by_ms if code == RUN_TIMEOUT else None
-    return attempt.outcome is AttemptOutcome.SUCCEEDED and (attempt.finished_ms or 0) < (stop_ms or 0)
+    return attempt.outcome is not AttemptOutcome.CANCELLED and (attempt.finished_ms or 0) < (stop_ms or 0)
 
 
 def end_stopped(ctx: ApplyContext, run: Run, **fields: Any) -> Run:

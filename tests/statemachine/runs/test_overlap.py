@@ -8,14 +8,18 @@ import pytest
 from hypothesis import given
 from msgspec.structs import replace
 
-from statemachine.model.job_spec import concurrency_limit
+from chaos.fuzz import invariants
+from statemachine.model.job_spec import Notify, concurrency_limit
 from statemachine.model.records import FINAL_STATES, AttemptOutcome, Run, RunKind, RunState
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_notification
 from statemachine.store.keys import run_id_of
 from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 from tests.support.statemachine.reference.histories import PROPOSALS, SLOW, commands, initial_commands
 from tests.support.statemachine.reference.model import Model
+from tests.support.statemachine.timeline import Timeline
 
 SECOND = 1000
 
@@ -102,6 +106,13 @@ def test_losing_a_replaced_run_promotes_its_replacement(owned: Driver) -> None:
     assert states(owned, manual("b")) == [("queued", False)]
 
 
+STOPS = {
+    "replace": replace(run_now("b"), now_ms=NOW_MS + SECOND),
+    "timeout": c.Deadline(now_ms=NOW_MS + SECOND, run_id=manual("a"), at_ms=NOW_MS + SECOND),
+    "cancel": c.CancelRun(now_ms=NOW_MS + SECOND, run_id=manual("a")),
+}
+
+
 @pytest.mark.parametrize(("cause", "stopped"), [("replace", "cancelled"), ("timeout", "dead"), ("cancel", "cancelled")])
 @pytest.mark.parametrize("outcome", [AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED])
 @pytest.mark.parametrize("took_ms", [SECOND - 1, SECOND])
@@ -109,19 +120,97 @@ def test_a_success_that_is_only_reported_late_counts(
     owned: Driver, cause: str, stopped: str, outcome: AttemptOutcome, took_ms: int
 ) -> None:
     run_id, stop_ms = manual("a"), NOW_MS + SECOND
-    stops = {
-        "replace": replace(run_now("b"), now_ms=stop_ms),
-        "timeout": c.Deadline(now_ms=stop_ms, run_id=run_id, at_ms=stop_ms),
-        "cancel": c.CancelRun(now_ms=stop_ms, run_id=run_id),
-    }
     owned.put("A", overlap_policy="replace", run_timeout_s=1)
     owned.apply(run_now("a"))
-    owned.apply(stops[cause])
+    owned.apply(STOPS[cause])
     assert owned.table("stops")
     owned.apply(replace(finish(run_id, outcome), now_ms=stop_ms, finished_ms=NOW_MS + took_ms))
     counts = cause != "cancel" and outcome is AttemptOutcome.SUCCEEDED and took_ms < SECOND
     assert owned.run(run_id).state == ("succeeded" if counts else stopped)
     assert owned.run(run_id).stop is None and not owned.table("stops")
+
+
+def report_after_stop(driver: Driver, cause: str, kind: Any = c.Finish, **fields: Any) -> tuple[str, str]:
+    """Start a run, stop it, and report that it had failed just before. Return its state and the code of its reason."""
+    driver.apply(run_now("a"))
+    driver.apply(STOPS[cause])
+    assert driver.table("stops")
+    usual = {"now_ms": NOW_MS + SECOND, "started_ms": NOW_MS, "finished_ms": NOW_MS + SECOND - 1, "retry_at_ms": NOW_MS}
+    usual |= {"run_id": manual("a"), "token": 1, "outcome": AttemptOutcome.FAILED}
+    assert driver.apply(kind(**usual | fields)).reply.code == "ok"
+    invariants.check(driver)
+    return ending(driver)
+
+
+def ending(driver: Driver) -> tuple[str, str]:
+    run = driver.run(manual("a"))
+    assert (run.stop is None or run.state not in FINAL_STATES) and not driver.table("stops")
+    return run.state.value, (run.reason or "").partition(":")[0]
+
+
+REPLACED, FAILED = ("cancelled", "replaced"), ("dead", "failed")
+
+
+@pytest.mark.parametrize(
+    ("cause", "retries", "report", "expected"),
+    [
+        ("replace", 0, {}, FAILED),
+        ("replace", 0, {"outcome": AttemptOutcome.TIMED_OUT}, ("dead", "timed_out")),
+        ("replace", 0, {"outcome": AttemptOutcome.CANCELLED}, REPLACED),
+        ("replace", 0, {"finished_ms": NOW_MS + SECOND}, REPLACED),
+        ("replace", 1, {}, REPLACED),
+        ("replace", 1, {"kind": c.FinishFinal, "by": "header"}, ("dead", "not_retryable")),
+        ("replace", 1, {"retry_at_ms": NOW_MS + SECOND}, ("dead", "run_timeout")),
+        ("timeout", 0, {}, FAILED),
+        ("timeout", 1, {}, ("dead", "run_timeout")),
+        ("cancel", 0, {}, ("cancelled", "cancelled")),
+    ],
+)
+def test_a_last_failure_that_is_only_reported_late_counts(
+    owned: Driver, cause: str, retries: int, report: dict[str, Any], expected: tuple[str, str]
+) -> None:
+    notify = Notify(url="http://alerts.test/", on=("dead",))
+    owned.put("A", overlap_policy="replace", run_timeout_s=1, max_retries=retries, notify=notify)
+    assert report_after_stop(owned, cause, **report) == expected
+    owned.apply(c.RenewSession(now_ms=NOW_MS + 3 * SECOND, node="n1", incarnation=1, renewal=1))
+    events = [decode_notification(row).event for row in owned.table("outbox").values()]
+    assert events == ["dead"] * (expected[0] == "dead")
+    assert not owned.table("parked")
+
+
+@pytest.mark.parametrize(
+    ("delivery", "nodes", "report", "expected"),
+    [
+        ("at_least_once", 1, {"kind": c.FinishUnavailable, "is_unsent": False}, REPLACED),
+        ("at_most_once", 1, {"kind": c.FinishUnavailable, "is_unsent": False}, FAILED),
+        ("at_most_once", 1, {"kind": c.FinishUnavailable, "is_unsent": True}, REPLACED),
+        ("at_most_once", 2, {"kind": c.FinishUnavailable, "is_unsent": True}, REPLACED),
+        ("at_least_once", 2, {"kind": c.FinishUnsent}, REPLACED),
+        ("at_least_once", 1, {"kind": c.FinishUnsent}, FAILED),
+    ],
+)
+def test_a_failure_that_would_have_used_no_retry_is_not_the_last(
+    owned: Driver, delivery: str, nodes: int, report: dict[str, Any], expected: tuple[str, str]
+) -> None:
+    owned.put("A", overlap_policy="replace", max_retries=0, delivery=delivery, target=HttpTarget(url="http://api.test"))
+    if nodes == 2:
+        owned.open("n2")
+    assert report_after_stop(owned, "replace", **report) == expected
+
+
+def test_a_replaced_run_that_had_timed_out_is_dead_once_its_lock_is_free(owned: Driver) -> None:
+    owned.put("A", overlap_policy="replace", max_retries=0)
+    assert report_after_stop(owned, "replace", c.FinishUnconfirmed, outcome=AttemptOutcome.TIMED_OUT) == ("running", "")
+    (timeline := Timeline(owned)).wait(62)
+    timeline.send(c.Release, run_id=manual("a"), token=1)
+    assert ending(owned) == ("dead", "timed_out")
+
+
+@at_version_5
+@pytest.mark.parametrize("kind", [c.Finish, c.FinishUnsent])
+def test_a_failure_that_is_reported_late_is_cancelled_at_version_5(owned: Driver, kind: Any) -> None:
+    owned.put("A", overlap_policy="replace", max_retries=0)
+    assert report_after_stop(owned, "replace", kind) == REPLACED
 
 
 def test_a_cancel_overrides_a_replacement(owned: Driver) -> None:

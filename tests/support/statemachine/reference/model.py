@@ -992,7 +992,9 @@ class Model:
         stop_ms = run.end_by_ms if run.stop == "run_timeout" else None
         if run.stop is not None and run.stop.startswith("replaced: "):
             stop_ms = int(run.stop.split()[1].partition("-")[0], 16)
-        if stop_ms and outcome is AttemptOutcome.SUCCEEDED and (run.attempts[-1].finished_ms or 0) < stop_ms:
+        is_last = run.attempt == run.attempts_max or (run.end_by_ms is not None and retry_at_ms >= run.end_by_ms)
+        is_final = outcome is AttemptOutcome.SUCCEEDED or (is_last and outcome is not AttemptOutcome.CANCELLED)
+        if stop_ms and is_final and (run.attempts[-1].finished_ms or 0) < stop_ms:
             run = self.set(run, stop=None)
         if run.stop is not None:
             self.end_stopped(run)
