@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, worst
 from node.explain.failures import missing_requirements, unreachable_nodes
@@ -13,6 +14,7 @@ from node.explain.waits import ready_at_ms, wait_finding
 from node.interface.explanations import Explanation, Finding, Severity
 from node.policy.pending_reasons import obstacles_in
 from statemachine.model.health import WRONG_NEXT_TICK
+from statemachine.model.limits import LAST_TICKS_MAX
 from statemachine.model.records import FINAL_STATES, Job, JobError, Run, RunKind, RunState
 from statemachine.queries.read_view import ReadView
 
@@ -48,9 +50,20 @@ def notable_runs(runs: Sequence[Run], now_ms: int) -> list[Run]:
 
 def _is_history(skipped: Run, last_result: Run | None) -> bool:
     """Return whether a skip says nothing about the present: it was asked for, or a run has had a result since."""
-    if (skipped.reason or "").startswith(("paused", "superseded", "calendar")):
+    if _was_requested(skipped):
         return True
     return last_result is not None and (last_result.finished_ms or 0) >= (skipped.finished_ms or 0)
+
+
+def _was_requested(skipped: Run) -> bool:
+    return (skipped.reason or "").startswith(("paused", "superseded", "calendar"))
+
+
+def _recent_skip(evidence: Evidence) -> Run | None:
+    """Return the newest of the job's last ticks that was skipped although nobody asked for that."""
+    ticks = islice(evidence.view.tick_index().records_until(evidence.job.job_id, evidence.now_ms), LAST_TICKS_MAX)
+    runs = filter(None, (tick.run for tick in ticks))
+    return next((run for run in runs if run.state is RunState.SKIPPED and not _was_requested(run)), None)
 
 
 def explain_job(
@@ -92,6 +105,11 @@ def explain_job(
         headline = "The job's next tick is wrong."
     elif severity in ("warning", "error"):
         headline = "The job cannot run." if unmet else "The job is behind its schedule."
+    elif (skipped := _recent_skip(evidence)) is not None:
+        found = explain_run(evidence, skipped)
+        findings += found.findings  # They do not affect the severity either: the job has recovered.
+        last = instant(skipped.until_ms or skipped.due_ms)
+        headline, severity = f"Recent ticks were skipped, the last at {last}.", "ok"
     else:
         is_avoiding = any(one.code == "target_unreachable" for one in findings)
         headline, severity = (

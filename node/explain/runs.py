@@ -18,7 +18,15 @@ from node.explain.waits import (
     why_waiting,
 )
 from node.interface.explanations import Explanation, Finding, Severity
-from statemachine.model.records import GROUP_FULL, AttemptOutcome, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import (
+    DESTINATION_MISFIRE,
+    GROUP_FULL,
+    AttemptOutcome,
+    Run,
+    RunKind,
+    RunState,
+    SkipReason,
+)
 from statemachine.store.keys import is_tick, parse_run_id
 
 
@@ -202,6 +210,11 @@ def calendar_finding(evidence: Evidence, tick_ms: int) -> Finding:
 
 
 def _misfire(evidence: Evidence, run: Run, detail: str) -> Finding:
+    if run.reason == DESTINATION_MISFIRE:  # It may have waited for less than the grace, and run_once skips it too.
+        message = "The tick's run was skipped while it waited for its destination."
+        remedy = "To run every tick after an outage, set `--misfire-policy catch_up`."
+        is_set = evidence.job.misfire_policy == "catch_up"
+        return Finding(code="misfire", severity="warning", message=message, remedy=None if is_set else remedy)
     job = evidence.view.job_version(run.job_id, run.job_version)
     grace = "" if job is None else f" of {duration(job.misfire_grace_s * 1000)}"
     message = f"The scheduler reached the tick only at {instant(run.created_ms)}, after its misfire_grace_s{grace}."

@@ -11,7 +11,8 @@ import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.explain.evidence import instant
-from tests.support.node.explanations import ExplainedCluster, SlowTarget, finding
+from statemachine.model.limits import LAST_TICKS_MAX
+from tests.support.node.explanations import ExplainedCluster, SlowTarget, codes, finding
 from tests.support.node.memory_cluster import EPOCH_MS
 
 pytestmark = pytest.mark.slow
@@ -71,3 +72,41 @@ def test_outage_that_began_before_the_wait_keeps_its_date(cluster: ExplainedClus
     down.update((later, cluster.create(takes_s=0, **ONE_OFF)))
     cluster.run(8)
     assert instant(EPOCH_MS + 5000) in finding(cluster.explain(later), "destination_unavailable").message
+
+
+@pytest.mark.parametrize("fields", [{"misfire_grace_s": 1}, {"overlap_policy": "skip"}, {"misfire_policy": "catch_up"}])
+def test_skipped_ticks_are_explained_while_they_are_recent(
+    cluster: ExplainedCluster, down: set[str], fields: dict[str, Any]
+) -> None:
+    job = cluster.create(takes_s=0, **fields)
+    down.add(job)
+    cluster.run(18)
+    down.clear()
+    cluster.run(16)
+    found, skipped = cluster.explain(job), [run for run in cluster.runs(job) if run.state == "skipped"]
+    assert found.severity == "ok" and bool(skipped) is ("misfire_policy" not in fields)
+    assert codes(found) == (["misfire", "destination_unavailable"] if skipped else [])
+    if skipped:
+        assert instant(skipped[-1].due_ms) in found.summary and found.run_id == skipped[-1].run_id
+        misfire = finding(found, "misfire")
+        assert "misfire_grace_s" not in misfire.message and "run_once" not in str(misfire.remedy)
+    cluster.run(5 * LAST_TICKS_MAX)
+    assert codes(cluster.explain(job)) == []
+
+
+def test_ticks_that_a_cluster_outage_skipped_are_explained(cluster: ExplainedCluster) -> None:
+    job = cluster.create(misfire_policy="skip", misfire_grace_s=2)
+    for node in cluster.nodes:
+        cluster.crash(node, 40)
+    cluster.run(60)
+    found = cluster.explain(job)
+    assert (found.severity, codes(found)) == ("ok", ["misfire", "outage"])
+
+
+def test_ticks_that_a_pause_skipped_are_not_reported(cluster: ExplainedCluster) -> None:
+    job = cluster.create()
+    cluster.ask(lambda api: api.jobs.pause(job))
+    cluster.run(12)
+    cluster.ask(lambda api: api.jobs.resume(job))
+    cluster.run(6)
+    assert codes(cluster.explain(job)) == []
