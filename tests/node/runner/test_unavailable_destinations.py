@@ -37,11 +37,12 @@ def refusal(status: int, **fields: Any) -> Outcome:
 
 
 class Site:
-    """The executor of every node. A call that succeeds takes 200 ms, and one that fails takes no time."""
+    """The executor of every node. A call that succeeds takes `call_s`, and one that fails takes no time."""
 
     def __init__(self, root: Path) -> None:
         self.cluster = MemoryCluster(root, lambda _: {"http": self}, epoch_ms=EPOCH_MS)
         self.answer: Callable[[Assignment], Outcome] = lambda _: OK
+        self.call_s = 0.2
         self.workers = asyncio.Semaphore(10_000)
         self.calls: Counter[str] = Counter()
         self.delivered: list[tuple[float, str]] = []
@@ -51,7 +52,7 @@ class Site:
         if (outcome := self.answer(assignment)) is OK:
             self.delivered.append((self.cluster.now_s, assignment.job_id))
             async with self.workers:
-                await asyncio.sleep(0.2)
+                await asyncio.sleep(self.call_s)
         return outcome
 
     async def close(self) -> None:
@@ -108,6 +109,19 @@ def test_excess_of_a_burst_is_delivered(site: Site, failure: Outcome, limit: int
     site.cluster.run(1.5 * 120 / limit * window_s + 2)
     assert len(site.delivered) == 120
     assert site.calls.total() < 4 * 120
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("failure", [DOWN, refusal(503)])
+@pytest.mark.parametrize(("call_s", "delivered_min"), [(0.2, 40), (1, 2 * 6)])
+def test_flapping_destination_gets_calls_whenever_it_is_up(
+    site: Site, failure: Outcome, call_s: float, delivered_min: int
+) -> None:
+    """Only the probes get through if their answers arrive when the destination is down again."""
+    site.call_s, site.answer = call_s, lambda _: OK if site.cluster.now_s % 4 < 1 else failure
+    site.create(40)
+    site.cluster.run(2 + 6 * 4)
+    assert len(site.delivered) >= delivered_min
 
 
 @pytest.mark.parametrize("failure", [DOWN, refusal(503)])
