@@ -37,8 +37,8 @@ LOG_EVERY_S = 55.0
 """Longest interval between a member's logged renewals. They compare the replicas, and sample the queue every minute."""
 READING_EVERY_S = 0.1
 """Interval at which a member sends its clock reading while it waits for the cluster's time."""
-_REPORTED = ("draining", "down", "keys", "running", "commands_failed")
-"""The fields of a renewal that are stored in the session."""
+_REPORTED = ("draining", "down", "keys", "commands_failed")
+"""The fields of a renewal that are stored in the session at once. `running` is only shown, and changes all the time."""
 
 logger = logging.getLogger(__name__)
 
@@ -258,7 +258,11 @@ class SessionClient(BaseSessionClient):
             or any(view.claims_of(command.node, DISCONNECTED))
             or (
                 not self._defers_maintenance(view)
-                and (self._is_report_due(command, session, view) or renewals.has_maintenance(command.now_ms))
+                and (
+                    session.running != command.running
+                    or self._is_report_due(command, session, view)
+                    or renewals.has_maintenance(command.now_ms)
+                )
             )
         )
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from chaos.fuzz.cluster import MemoryNode
+from node.runner.attempts import Attempts
 from raftlog.base.load import Load
 from statemachine.model.records import Session
 from statemachine.protocol.codec import encode_command
@@ -21,6 +23,7 @@ from tests.support.node.memory_cluster import MemoryCluster
 
 ENTRIES_PER_MINUTE_MAX = 10
 """An entry makes each member write about 90 KB, so this is 1.3 GB a day."""
+_COUNTS = count()
 
 
 @pytest.fixture
@@ -76,15 +79,19 @@ def test_all_members_report_a_checkpoint_that_one_busy_member_starts(cluster: Me
     assert checks["n1"].report.index == checks["n3"].report.index > index
 
 
+@pytest.mark.parametrize(
+    ("owner", "name", "busy"),
+    [(Renewals, "has_maintenance", lambda *_: True), (Attempts, "__len__", lambda _: next(_COUNTS))],
+)
 def test_maintenance_runs_less_often_under_load_unless_results_pile_up(
-    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+    owner: type, name: str, busy: Any, cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def entries() -> int:
         index = cluster.index
         cluster.run(3)
         return cluster.index - index
 
-    monkeypatch.setattr(Renewals, "has_maintenance", lambda *_: True)
+    monkeypatch.setattr(owner, name, busy)
     assert entries() >= 15
     monkeypatch.setattr(MemoryNode, "load", Load(apply_lag_s=1))
     assert 3 <= entries() <= 6
