@@ -437,9 +437,10 @@ class ReadView(TableReader):
         self, horizon_ms: int, limit: int | None = None, after: DuePlace | None = None
     ) -> Iterator[TimerDue]:
         """Yield the timers up to `horizon_ms` in time order, starting after `after`."""
+        decode = cache(decode_timer)  # As in `due_until`.
         for place, value in self._until(self._tables.timers, horizon_ms, limit, after):
-            entry = decode_timer(value)
-            yield TimerDue(*place, entry.token, entry.team, entry.kind)
+            entry = decode(value)
+            yield TimerDue._make((*place, entry.token, entry.team, entry.kind))
 
     def has_timer(self, timer: TimerDue) -> bool:
         """Return whether a timer from an earlier view is still set."""
