@@ -228,7 +228,7 @@ class Requests(NodePart):
             )
             for worker, _, _, data, _ in batch
         ]
-        results = await self._commit(commands, Lane.WORK, tenant, batch)
+        results = await self._commit(commands, Lane.RELAYED, tenant, batch)
         for item, result in zip(batch, results, strict=True):
             counts = self._in_flight[item.kind]
             counts[tenant] -= 1

@@ -80,7 +80,7 @@ class RaftConfig:
     proposals_waiting_max: int = 20_000
     """Maximum commands queued in one lane."""
     waiting_bytes_max: int = 64 * MIB
-    """Maximum bytes queued in the urgent lane or the work lane."""
+    """Maximum bytes queued in each lane other than the client lane."""
     client_waiting_bytes_max: int = 4 * MIB
     """Maximum bytes queued in the client lane. Rejecting is better than queueing more than a second of work."""
     proposals_pending_max: int = 64

@@ -53,7 +53,9 @@ class Lane(IntEnum):
     """Small, time-critical commands: lease commands and a limited number of requests to start an attempt."""
     WORK = 1
     """Commands that the node itself generates, as opposed to client requests. They tolerate only short delays."""
-    CLIENT = 2
+    RELAYED = 2
+    """Such commands of the workers that are connected to the node. They may outnumber its own."""
+    CLIENT = 3
     """Client requests. They are throttled first: by higher latency, then by LogOverloaded."""
 
 

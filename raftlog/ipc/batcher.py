@@ -20,7 +20,7 @@ HEADER_BYTES: Final = 512
 COMMAND_HEADER_BYTES: Final = 5
 BUSY_COMMANDS: Final = 3
 """Concurrent client commands from which it pays to wait for more."""
-TARGETS_S: Final = {Lane.URGENT: float("inf"), Lane.WORK: TARGET_LAG_S, Lane.CLIENT: 0.2}
+TARGETS_S: Final = {Lane.URGENT: float("inf"), Lane.WORK: TARGET_LAG_S, Lane.RELAYED: TARGET_LAG_S, Lane.CLIENT: 0.2}
 """The lag at which each lane is down to one batch in flight. Clients are throttled first, and leases never."""
 
 

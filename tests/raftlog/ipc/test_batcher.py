@@ -150,12 +150,12 @@ def test_full_lane_does_not_block_other_lanes() -> None:
 @pytest.mark.parametrize(
     ("load", "expected", "size"),
     [
-        (Load(commit_s=0.01), [6, 6, 6], 32),
-        (Load(commit_s=0.3), [6, 2, 1], 32),
-        (Load(commit_s=1), [6, 1, 1], 32),
-        (Load(commit_s=5), [6, 1, 1], 8),
-        (Load(commit_s=0.01, apply_lag_s=5), [6, 1, 1], 32),
-        (Load(commit_s=2, extra_delay_s=3), [6, 6, 6], 32),
+        (Load(commit_s=0.01), [6, 6, 6, 6], 32),
+        (Load(commit_s=0.3), [6, 2, 2, 1], 32),
+        (Load(commit_s=1), [6, 1, 1, 1], 32),
+        (Load(commit_s=5), [6, 1, 1, 1], 8),
+        (Load(commit_s=0.01, apply_lag_s=5), [6, 1, 1, 1], 32),
+        (Load(commit_s=2, extra_delay_s=3), [6, 6, 6, 6], 32),
     ],
 )
 def test_load_reduces_the_number_of_batches_before_their_size(load: Load, expected: list[int], size: int) -> None:
