@@ -163,11 +163,11 @@ class PreparingExecutor(Executor, Protocol):
         """
         ...
 
-    def warm_up(self, calls: Sequence[tuple[str, object]], in_s: float) -> None:
+    def warm_up(self, calls: Sequence[tuple[str, object, bool]], in_s: float) -> None:
         """Get ready for attempts that start in `in_s` seconds. Never blocks or raises.
 
-        `calls` has the team and the result of `prepare` for those that can run at once. Some may never start. The call
-        is repeated with the whole list if further attempts join them.
+        `calls` has the team, the result of `prepare` and `tolerates_loss` for those that can run at once. Some may
+        never start. The call is repeated with the whole list if further attempts join them.
         """
         ...
 

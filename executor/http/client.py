@@ -199,15 +199,19 @@ class HttpClient:
         finally:
             self.cancel(request)
 
-    def warm_up(self, requests: Iterable[tuple[str, Endpoint]], in_s: float) -> None:
-        """Open a connection for each (team, endpoint), as far as the budget allows in the next `in_s` seconds.
+    def warm_up(self, requests: Iterable[tuple[str, Endpoint, bool]], in_s: float) -> None:
+        """Open a connection for each (team, endpoint, tolerates_loss), as far as the budget allows in `in_s` seconds.
 
         Failures are ignored, because the requests report them.
         """
         wanted, now_s = Counter(requests), self.loop.time()
-        from_s = now_s + (in_s - max(IDLE_S / 2, OPEN_EACH_S * wanted.total()))  # Zero must not be rounded up.
-        for key, count in wanted.items():
-            pool = self._pools.get(key) or self._add_pool(*key)
+        long_lead_s = OPEN_EACH_S * wanted.total()
+        for team, endpoint in dict.fromkeys(key[:2] for key in wanted):
+            tolerant, others = wanted[team, endpoint, True], wanted[team, endpoint, False]
+            # The others take only connections that were opened or used within IDLE_S.
+            lead_s = max(IDLE_S / 2, long_lead_s if tolerant >= others else 0)
+            from_s, count = now_s + (in_s - lead_s), tolerant + others  # Zero must not be rounded up.
+            pool = self._pools.get((team, endpoint)) or self._add_pool(team, endpoint)
             if not now_s < pool.warm_until_s < now_s + in_s - STALL_S:  # An earlier burst goes first.
                 pool.warm_size, pool.warm_from_s, pool.warm_until_s = count, from_s, now_s + in_s
                 self._ask_turn(pool)

@@ -66,10 +66,12 @@ class HttpExecutor:
         except (ValueError, KeyError):
             return None
 
-    def warm_up(self, calls: Sequence[tuple[str, object]], in_s: float) -> None:
+    def warm_up(self, calls: Sequence[tuple[str, object, bool]], in_s: float) -> None:
         """Open connections for the HTTPS calls. A plain one is cheap."""
         requests = (
-            (team, one.endpoint) for team, one in calls if isinstance(one, PreparedCall) and one.endpoint.is_tls
+            (team, one.endpoint, tolerates_loss)
+            for team, one, tolerates_loss in calls
+            if isinstance(one, PreparedCall) and one.endpoint.is_tls
         )
         self.client.warm_up(requests, in_s)
 

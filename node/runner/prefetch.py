@@ -25,8 +25,6 @@ SLICE_MAX = 128
 """Claims that are prefetched per step: a few milliseconds of work."""
 WARM_UP_CLAIMS_MIN = 8
 """Claims of one destination and release time that are worth a warm-up."""
-LATE_WARM_UP_MS = 3_000
-"""The lead for attempts that tolerate no loss. They take only connections that were opened a few seconds before."""
 WARM_UP_QUIET_SHARE = 0.25
 """The part of the remaining time that a warm-up waits for further claims. Its handshakes would slow their firing."""
 
@@ -55,8 +53,8 @@ class Prefetcher:
         self._attempts: dict[str, ClaimedAttempt] = {}
         self._size_bytes = 0
         self._sample_token: str | None = None
-        self._bursts: dict[tuple[int, int], int] = {}
-        """The wall time of the next warm-up, for each release time and lead that has had new attempts."""
+        self._bursts: dict[int, int] = {}
+        """The wall time of the next warm-up, for each release time that has had new attempts."""
         self.warm_up_ms: int | None = None
         """The wall time at which `warm_up` is next needed."""
 
@@ -81,12 +79,12 @@ class Prefetcher:
         if attempt is None or attempt.args is not attempt.definition.job.args:
             return
         claim = attempt.claim
-        lead_ms = WARM_UP_MS if attempt.prepare().tolerates_loss else LATE_WARM_UP_MS
+        attempt.prepare()
         self._attempts[claim.run_id] = attempt
         self._size_bytes += attempt.definition.size_bytes
         if attempt.kind in self._executors and self._timers.count(claim.release_ms) >= WARM_UP_CLAIMS_MIN:
             quiet_ms = int(WARM_UP_QUIET_SHARE * (claim.release_ms - now_ms))
-            self._bursts[claim.release_ms, lead_ms] = max(claim.release_ms - lead_ms, now_ms + quiet_ms)
+            self._bursts[claim.release_ms] = max(claim.release_ms - WARM_UP_MS, now_ms + quiet_ms)
             attempt.tick_gap_ms()  # The result of a burst needs it.
 
     def build(self, view: RunnerView, claim: RunClaimed) -> ClaimedAttempt | None:
@@ -108,8 +106,8 @@ class Prefetcher:
 
     def warm_up(self, view: RunnerView, now_ms: int) -> None:
         """Tell the executors about the bursts that are released within WARM_UP_MS."""
-        for release_ms, lead_ms in [key for key, at_ms in self._bursts.items() if at_ms <= now_ms]:
-            del self._bursts[release_ms, lead_ms]
+        for release_ms in [key for key, at_ms in self._bursts.items() if at_ms <= now_ms]:
+            del self._bursts[release_ms]
             try:
                 if release_ms > now_ms:
                     self._warm_up(view, release_ms, (release_ms - now_ms) / 1000)
@@ -122,20 +120,18 @@ class Prefetcher:
 
     def _warm_up(self, view: RunnerView, release_ms: int, in_s: float) -> None:
         for kind, executor in self._executors.items():
-            by_destination: dict[str | None, list[tuple[str, object]]] = {}
+            by_destination: dict[str | None, list[tuple[str, object, bool]]] = {}
             is_granted: dict[str, bool] = {}
             for claim in islice(self._timers.upcoming(release_ms), self._slots.team_max(kind)):
                 if (one := self._attempts.get(claim.run_id)) is None or one.kind != kind:
-                    continue
-                if in_s * 1000 > LATE_WARM_UP_MS and not one.tolerates_loss:
                     continue
                 if one.team not in is_granted:
                     is_granted[one.team] = view.missing_grant(one.definition.job) is None
                 if is_granted[one.team] and one.definition.prepared is not None:
                     by_destination.setdefault(one.definition.destination, []).append(
-                        (one.team, one.definition.prepared)
+                        (one.team, one.definition.prepared, one.tolerates_loss)
                     )
-            calls: list[tuple[str, object]] = []
+            calls: list[tuple[str, object, bool]] = []
             for destination, found in by_destination.items():
                 if len(found) >= WARM_UP_CLAIMS_MIN and not self._is_small(destination):
                     calls += found

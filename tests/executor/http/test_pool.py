@@ -82,7 +82,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 def warm_up(http: HttpExecutor, server: Server, count: int, in_s: float = 60, teams: Sequence[str] = ("",)) -> None:
-    http.warm_up([(team, http.prepare(server.call().target, b"null")) for team in teams] * count, in_s)
+    http.warm_up([(team, http.prepare(server.call().target, b"null"), True) for team in teams] * count, in_s)
 
 
 def idle(http: HttpExecutor) -> list[int]:
@@ -563,6 +563,18 @@ async def test_only_a_call_that_tolerates_loss_takes_a_connection_opened_long_ag
         for value in tolerant:
             assert (await run(http, server.call(tolerates_loss=value))).kind is SUCCEEDED
     assert len(server.writers) == connections
+
+
+@pytest.mark.parametrize(("tolerant", "others", "lead_s"), [(500, 0, 20), (250, 250, 20), (1, 499, 2), (0, 500, 2)])
+async def test_connections_are_opened_long_ahead_only_if_most_calls_can_take_them(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, tolerant: int, others: int, lead_s: int
+) -> None:
+    monkeypatch.setattr(client, "IDLE_S", 4)
+    monkeypatch.setattr(client, "OPEN_EACH_S", 0.04)
+    call = http.prepare(Server(url="https://127.0.0.1:1").call().target, b"null")
+    http.warm_up([("", call, True)] * tolerant + [("", call, False)] * others, 60)
+    [pool] = http.client._pools.values()
+    assert (pool.warm_size, pool.warm_until_s - pool.warm_from_s) == (500, pytest.approx(lead_s))
 
 
 async def test_a_response_to_no_request_closes_a_connection_opened_ahead(

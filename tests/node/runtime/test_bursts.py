@@ -277,10 +277,10 @@ def test_the_executor_learns_of_the_first_attempts_of_a_burst(
     cluster.call(lambda service: service.jobs.create(urgent))
     run_until(cluster, DUE_S + 1)
     [(calls, _)] = warm_ups[3:]
-    assert [url for _, (url, _) in calls] == ["http://target/100"] + ["http://target/200"] * 9
+    assert [url for _, (url, _), _ in calls] == ["http://target/100"] + ["http://target/200"] * 9
 
 
-def test_attempts_that_tolerate_no_loss_get_their_connections_last(
+def test_the_executor_learns_which_attempts_tolerate_a_loss(
     cluster: MemoryCluster, warm_ups: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Slots, "team_max", lambda *_: 100)
@@ -289,7 +289,8 @@ def test_attempts_that_tolerate_no_loss_get_their_connections_last(
     last = JobRequest(name="last", run_at=RUN_AT, max_retries=0, target=HttpTarget(url="http://target/100"))
     cluster.call(lambda service: service.jobs.create(last))
     run_until(cluster, DUE_S)
-    assert [round(in_s, 1) for calls, in_s in warm_ups for _, (url, _) in calls if url.endswith("100")] == [3]
+    found = {(url[-3:], tolerates_loss) for calls, _ in warm_ups for _, (url, _), tolerates_loss in calls}
+    assert found == {("100", False), ("200", True)}
 
 
 def test_every_destination_of_a_burst_is_warmed_up(
@@ -302,4 +303,4 @@ def test_every_destination_of_a_burst_is_warmed_up(
         job = JobRequest(name=f"job-{urls.index(url)}", run_at=RUN_AT, target=HttpTarget(url=url))
         cluster.call(lambda service, job=job: service.jobs.create(job))
     run_until(cluster, DUE_S - 3)
-    assert {url for calls, _ in warm_ups for _, (url, _) in calls} == set(urls)
+    assert {url for calls, _ in warm_ups for _, (url, _), _ in calls} == set(urls)
