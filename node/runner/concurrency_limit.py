@@ -99,10 +99,13 @@ class ConcurrencyLimit:
         self._overtaken.pop(call, None)
 
     def refused(self, call: Hashable, team: str, now_s: float, *, is_final: bool = False) -> None:
-        """End a call that timed out or met an overload. One that `is_final` loses its work, so it suffices alone."""
+        """End a call that timed out or met an overload.
+
+        One that `is_final` loses its work, so it suffices alone, unless later calls were answered while it hung.
+        """
         if not self._refusals:
             self._refusing_s = now_s
-        self._refusals += REFUSED_IN_A_ROW if is_final else 1
+        self._refusals += REFUSED_IN_A_ROW if is_final and call not in self._overtaken else 1
         if self._refusals >= REFUSED_IN_A_ROW and (self._backlog_s is not None or self.in_flight > WINDOW_INITIAL):
             self._refused_teams.add(team)
             in_use = max(min(self.window, 2 * self.in_flight), self.in_flight, WINDOW_INITIAL)

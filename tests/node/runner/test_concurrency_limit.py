@@ -38,7 +38,7 @@ class Network:
     def __init__(self, workers: int, nodes: int = 3, skew_s: float = 0.01, sheds: bool = False, errors: float = 0):
         self.limits = [ConcurrencyLimit() for _ in range(nodes)]
         self.free, self.skew_s, self.sheds, self.errors = workers, skew_s, sheds, errors
-        self.is_final = False
+        self.is_final, self.refuse_s = False, 0.002
         self.now_s, self.rng, self.numbers = 0.0, random.Random(1), count()
         self.events: list[tuple[float, int, Callable[[], None]]] = []
         self.queue: deque[tuple[ConcurrencyLimit, object, float, float]] = deque()
@@ -92,7 +92,7 @@ class Network:
             self.result.starts_s.append(self.now_s - self.due_s)
             if (self.sheds and not self.free) or self.rng.random() < self.errors:
                 self.result.refused += 1
-                self.after(0.002, lambda call=call: self.refuse(limit, call))
+                self.after(self.refuse_s, lambda call=call: self.refuse(limit, call))
             else:
                 self.queue.append((limit, call, self.now_s, work_s))
                 self.serve()
@@ -206,6 +206,14 @@ def test_a_long_outage_loses_few_calls_that_cannot_be_repeated_and_its_end_is_no
     network.after(60 + 60, lambda: setattr(network, "errors", 0))
     result = network.burst(1000, 0.1)
     assert result.refused < 200 and result.end_s < 60 + 4
+
+
+@pytest.mark.parametrize("hangs", [0.01, 0.03, 0.1])
+def test_calls_that_hang_among_answered_ones_do_not_slow_the_recovery(hangs: float) -> None:
+    network = Network(LARGE, errors=1)
+    network.is_final = True
+    network.after(62.4, lambda: vars(network).update(errors=hangs, refuse_s=3))
+    assert network.burst(5000, lambda _, rng: rng.choice((0.055, 0.2, 0.8, 1.4))).end_s < 12
 
 
 def test_long_calls_from_before_an_outage_are_no_reason_to_send_more() -> None:
