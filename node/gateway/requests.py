@@ -93,8 +93,8 @@ class Requests(NodePart):
         self._probe = probe
         self._has_lease = has_lease
         self._renewals: list[_Renewal] = []
-        self._commands: dict[str, list[_Command]] = {}
-        """Waiting commands by tenant. Tenants take turns in the Raft log."""
+        self._commands: dict[tuple[str, bool], list[_Command]] = {}
+        """Waiting commands by tenant, and by whether an attempt waits for them. Each list has turns in the Raft log."""
         self._in_flight: dict[Kind, Counter[str]] = {kind: Counter() for kind in IN_FLIGHT_MAX}
         self._totals: Counter[Kind] = Counter()
         self._tasks = Tasks()
@@ -115,7 +115,8 @@ class Requests(NodePart):
         self._totals[kind] += 1
         if not self._commands:
             self._tasks.spawn(self._batch_commands())
-        self._commands.setdefault(tenant, []).append(_Command(requester, request_id, kind, command, is_timed))
+        waiting = self._commands.setdefault((tenant, is_timed and kind == "report"), [])
+        waiting.append(_Command(requester, request_id, kind, command, is_timed))
 
     def stop(self) -> None:
         self._tasks.cancel()
@@ -217,10 +218,10 @@ class Requests(NodePart):
     async def _batch_commands(self) -> None:
         await asyncio.sleep(COMMAND_BATCH_S)
         waiting, self._commands = self._commands, {}
-        for tenant, batch in waiting.items():
-            self._tasks.spawn(self._propose(tenant, batch))
+        for (tenant, are_starts), batch in waiting.items():
+            self._tasks.spawn(self._propose(tenant, f"{tenant}/starts" if are_starts else tenant, batch))
 
-    async def _propose(self, tenant: str, batch: Sequence[_Command]) -> None:
+    async def _propose(self, tenant: str, flow: str, batch: Sequence[_Command]) -> None:
         now_ms, http = self._clock.wall_ms(), self._config.http
         commands = [
             encode_command(
@@ -228,7 +229,7 @@ class Requests(NodePart):
             )
             for worker, _, _, data, _ in batch
         ]
-        results = await self._commit(commands, Lane.RELAYED, tenant, batch)
+        results = await self._commit(commands, Lane.RELAYED, flow, batch)
         for item, result in zip(batch, results, strict=True):
             counts = self._in_flight[item.kind]
             counts[tenant] -= 1

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections import defaultdict
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -14,10 +15,12 @@ from node.base.isolation import error_counts
 from node.gateway.connection import URGENT_BURST
 from node.interface.errors import LogLost
 from node.service.tokens import TokenRequest
+from raftlog.base.interface import Lane
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands
-from statemachine.protocol.codec import decode_reply, encode_command
+from statemachine.protocol.codec import decode_command, decode_reply, encode_command
+from tests.support.node.direct_log import DirectLog
 from tests.support.node.remote_workers import Member, QueueChannel, eventually, open_member
 from tests.support.statemachine.driver import open_session
 
@@ -125,6 +128,26 @@ async def test_a_member_does_not_claim_to_have_lost_a_workers_log(member: Member
     await member.live.log.propose(encode_command(finish))
     with pytest.raises(LogLost, match="no longer on the member that worker w1 was connected to"):
         await member.api.logs.read(run.run_id, local=True)
+
+
+async def test_starts_take_turns_with_a_workers_other_commands_and_not_with_the_members(
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def record(self: DirectLog, data: Sequence[bytes], *, lane: Lane, flow: str, timeout_s: float) -> object:
+        queues[lane, flow] += [type(decode_command(decode_command(one).command)) for one in data]
+        return await propose_many(self, data, lane=lane, flow=flow, timeout_s=timeout_s)
+
+    queues, propose_many = defaultdict[tuple[Lane, str], list[type]](list), DirectLog.propose_many
+    await greet(channel := member.connect(), "w1")
+    monkeypatch.setattr(DirectLog, "propose_many", record)
+    sent = [
+        commands.Withdraw(now_ms=1, run_id="a", token=1, reason=None),
+        commands.Start(now_ms=1, run_id="b", token=1, started_ms=1, intent=True),
+        commands.ExpireSession(now_ms=1, node="w1", incarnation=1, renewal=1),
+    ]
+    await ask(channel, *(wire.Propose(request_id=n, command=encode_command(one)) for n, one in enumerate(sent)))
+    assert list(queues.values()) == [[commands.Withdraw, commands.ExpireSession], [commands.Start]]
+    assert {lane for lane, _ in queues} == {Lane.RELAYED}
 
 
 async def test_renewals_are_rate_limited_and_batched(member: Member) -> None:
