@@ -32,7 +32,7 @@ from executor.http.request import ACCEPTED, HttpCall, PreparedCall, build_call, 
 CONNECTIONS_MAX = 512
 """Default limit on connections, below the usual limit of 1,024 file descriptors."""
 TIMEOUT_SLACK_S = 0.01
-"""Time by which a timeout may be late, so that those of a burst are found together."""
+"""Least time between two checks of the timeouts, so that those of a burst are found together."""
 READ_DELAY_MAX_S = 30.0
 """The most by which a timeout is extended because this node is slow to read. Streams get no extension."""
 _GATEWAY_TIMEOUTS = (504, 524)
@@ -114,7 +114,11 @@ class _Awaited:
 
 
 class Timeouts:
-    """The deadlines of all attempts, with one timer. A timer for each would cost a tenth of a short attempt."""
+    """The deadlines of all attempts, with one timer. A timer for each would cost a tenth of a short attempt.
+
+    An attempt expires at the second check after its deadline. In between, the event loop reads and handles the
+    responses that arrived in time while the process was paused or busy.
+    """
 
     def __init__(self) -> None:
         self.deadlines_s: dict[_Attempt, float] = {}
@@ -130,12 +134,12 @@ class Timeouts:
         if self._timer is not None:
             self._timer.cancel()
         self._next_s = at_s
-        self._timer = asyncio.get_running_loop().call_at(max(at_s, self._checked_s + TIMEOUT_SLACK_S), self._expire)
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_at(max(at_s, self._checked_s + TIMEOUT_SLACK_S), loop.call_soon, self._expire)
 
     def _expire(self) -> None:
-        now_s = self._checked_s = max(asyncio.get_running_loop().time(), self._next_s)  # Timers can be a little early.
-        self._next_s = inf
-        for attempt in [attempt for attempt, at_s in self.deadlines_s.items() if at_s <= now_s]:
+        read_s, self._checked_s, self._next_s = self._checked_s, asyncio.get_running_loop().time(), inf
+        for attempt in [attempt for attempt, at_s in self.deadlines_s.items() if at_s <= read_s]:
             attempt.expire()
         if self.deadlines_s:
             self._schedule(min(self.deadlines_s.values()))

@@ -2,6 +2,8 @@
 
 import asyncio
 import socket
+import threading
+import time
 from typing import Any
 
 import pytest
@@ -9,6 +11,7 @@ from aiohttp import web
 
 from executor.base.interface import Outcome, OutcomeKind
 from executor.base.pacing import CURRENT_TEAM
+from executor.http.connection import Connection
 from executor.http.executor import HttpExecutor
 from tests.support.executor.servers import (
     Collected,
@@ -25,6 +28,31 @@ from tests.support.executor.timeouts import HttpTimeouts
 PIECE_BYTES = 64 * 1024
 
 # Limits
+
+
+@pytest.mark.parametrize("stalls_after", ["send", "data_received"])
+async def test_a_response_that_arrives_in_time_counts_although_the_node_stalls(
+    http: HttpExecutor, timeouts: HttpTimeouts, monkeypatch: pytest.MonkeyPatch, stalls_after: str
+) -> None:
+    def respond() -> None:
+        with listener.accept()[0] as peer:
+            peer.recv(65536)
+            peer.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+            has_responded.set()
+            peer.recv(1)
+
+    def stall(*arguments: Any) -> None:
+        step(*arguments)
+        has_responded.wait(30)
+        timeouts.start()
+        time.sleep(0.05)
+
+    has_responded, step = threading.Event(), getattr(Connection, stalls_after)
+    monkeypatch.setattr(Connection, stalls_after, stall)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=respond, daemon=True).start()
+        outcome = await run(http, assignment(f"http://127.0.0.1:{listener.getsockname()[1]}", timeout_s=0.01))
+    assert outcome == Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
 
 
 async def test_response_body_is_streamed(http: HttpExecutor) -> None:
