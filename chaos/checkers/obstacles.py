@@ -190,4 +190,12 @@ class Obstacles:
 def _is_before(one: Lifetime, other: Lifetime) -> bool:
     if not other.attempts and any(attempt.claim.at_s < other.end_s for attempt in one.attempts):
         return True
+    if _ended_before_claim(one, other) or _ended_before_claim(other, one):
+        return _ended_before_claim(one, other)
     return (one.start_s, one.due_s, one.run.run_id) < (other.start_s, other.due_s, other.run.run_id)
+
+
+def _ended_before_claim(one: Lifetime, other: Lifetime) -> bool:
+    """Compare two times from the log. A live test sees the log late, so a call can seem to precede what allowed it."""
+    claim_s = next((attempt.claim.at_s for attempt in other.attempts if attempt.call), -inf)
+    return one.has_ended_uncalled and one.end_s <= claim_s

@@ -68,6 +68,12 @@ def overtaken(due_s: float, start_s: float, priority: int = 5, **fields: Any) ->
     return Timeline(**fields).due(310).runs(400).job("b", priority=priority).due(due_s).runs(start_s).history()
 
 
+def after_unused_lock(claim_s: float) -> History:
+    """Return a history in which a run that was never called frees its lock at 50 s, and the log is seen 0.1 s late."""
+    timeline = due(overlap_policy="queue_all").claim(10).fault("kill-all", 10.5, 20).becomes("skipped", 50)
+    return timeline.due(11).claim(claim_s).call(claim_s - 0.1, claim_s).becomes("succeeded", claim_s).history()
+
+
 def recovered(late: float) -> History:
     """Return a history with slow commits and 100 runs after recovery, of which some start 2.1 s late."""
     timeline = Timeline()
@@ -85,6 +91,7 @@ EDGES = [
         lambda s: replace(due().runs(s).history(), commit_s=1.0),
         15,
     ),
+    Edge("lock of a run without a call", "", due_runs_make_progress, after_unused_lock, 52.1, 0.02),
     starts_by("nothing in the way", 12, due, "IDLE_S"),
     starts_by("jitter", 15, lambda: due(jitter_s=3.0)),
     starts_by("fault", 32, lambda: due().fault("partition", 9, 20), "RECOVERED_S"),
@@ -162,3 +169,7 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize("fields", [{"priority": 6}, {"run_on": N1}, {"group": "g"}, {"team": "other"}], ids=str)
 def test_a_run_may_overtake_with_a_higher_priority_or_other_limits(fields: dict[str, Any]) -> None:
     assert list(runs_start_in_order(overtaken(315, 320, **fields))) == []
+
+
+def test_a_call_may_be_seen_before_the_log_entry_that_allowed_it() -> None:
+    assert not list(due_runs_make_progress(after_unused_lock(50)))
