@@ -135,6 +135,9 @@ def admit(
         raise Invalid(errors=field_errors(errors, dict(over_limit).items()))
     since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
     spec, first_due_ms = times
+    if first_due_ms is not None and first_due_ms <= since_ms:
+        # An overdue tick can be that of an earlier schedule, and must not move the start of this one.
+        since_ms = max(first_due_ms - 1, before.job.ticks_after_ms if before and spec.run_at_ms is None else 0)
     fields = _read_spec(request)
     # These have another default in a request than in a job, or another form.
     fields["team"], fields["tz"], fields["args"] = request.team, spec.tz, args
@@ -158,7 +161,7 @@ def admit(
         created_ms=now_ms if before is None else before.job.created_ms,
         updated_ms=now_ms,
         first_due_ms=first_due_ms,
-        ticks_after_ms=since_ms if first_due_ms is None or first_due_ms > since_ms else first_due_ms - 1,
+        ticks_after_ms=since_ms,
     )
 
 
