@@ -24,7 +24,7 @@ from executor.base.interface import Assignment, CallObserver, Cancellable, Execu
 from executor.http.connection import Connection
 from executor.http.connector import Connector
 from executor.http.egress import EgressRules
-from executor.http.executor import HttpExecutor
+from executor.http.executor import TIMEOUT_SLACK_S, HttpExecutor
 from executor.http.urls import Endpoint
 from node.alerts.message import Message
 from node.alerts.sender import AlertSender
@@ -126,7 +126,7 @@ class _Target:
         """Do nothing; there are no resources to release."""
 
 
-def _script(assignment: Assignment, node: str) -> tuple[float, str]:
+def _script(assignment: Assignment, node: str, slack_s: float = 0) -> tuple[float, str]:
     """Return the duration in seconds and the outcome that the args ask for."""
     script = json.loads(assignment.args) or {}
     takes_s, outcome = script.get("takes_s", 0), script.get("outcome", "succeeded")
@@ -136,7 +136,7 @@ def _script(assignment: Assignment, node: str) -> tuple[float, str]:
         outcome = "succeeded"
     elif outcome == "uneven":
         outcome = "failed" if node == "n2" else "succeeded"
-    return takes_s, "timed_out" if takes_s > assignment.timeout_s else outcome
+    return takes_s, "timed_out" if takes_s > assignment.timeout_s + slack_s else outcome
 
 
 def _end(call: Call, output: OutputSink) -> Outcome:
@@ -206,7 +206,9 @@ class _HttpTarget(_Target, HttpExecutor):
 
     def _record(self, call: Call, outcome: Outcome) -> None:
         assignment, call.reported = call.assignment, outcome.kind
-        takes_s, scripted = _script(assignment, self._node)
+        # A timeout takes effect at the second check after it, so a response that arrives before then still counts.
+        slack_s = 0 if outcome.kind is OutcomeKind.TIMED_OUT else 2 * TIMEOUT_SLACK_S
+        takes_s, scripted = _script(assignment, self._node, slack_s)
         if call.requests and MOVED.match(call.requests[-1].path):
             scripted, call.duration_ms = "failed", 0
         elif abs(takes_s - assignment.timeout_s) < 0.001 and outcome.kind is OutcomeKind.TIMED_OUT:
