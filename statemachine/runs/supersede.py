@@ -130,8 +130,9 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
         fields["start_by_ms"] = start_by_ms(job, max(run.ready_ms, job.updated_ms))
     if before.run_timeout_s != job.run_timeout_s:
         fields["end_by_ms"] = None
-    if (before.run_on, before.target_type) != (job.run_on, job.target_type):
-        fields["created_ms"] = ctx.now_ms  # The misfire grace counts from this time.
+    # The misfire grace counts from `created_ms`. A redriven run cannot misfire, and must match its archived copy.
+    if (before.run_on, before.target_type) != (job.run_on, job.target_type) and not run.retries:
+        fields["created_ms"] = ctx.now_ms
     is_moved = (before.target, before.run_on, before.group) != (job.target, job.run_on, job.group)
     if run.destination_wait is not None and is_moved:
         fields["destination_wait"] = replace(run.destination_wait, released_ms=ctx.now_ms)

@@ -199,7 +199,7 @@ class Model:
             commit_start=self.commits_start(job) or (run.commit_start and bool(run.attempts)),
             end_by_ms=run.end_by_ms if old.run_timeout_s == job.run_timeout_s else None,
             created_ms=run.created_ms
-            if (old.run_on, old.target_type) == (job.run_on, job.target_type)
+            if run.retries or (old.run_on, old.target_type) == (job.run_on, job.target_type)
             else self.now_ms,
         )
         if old.start_deadline_s != job.start_deadline_s and (run.start_by_ms or run.kind is not RunKind.BACKFILL):
