@@ -229,7 +229,7 @@ class _HttpTarget(_Target, HttpExecutor):
         call.token_request = self._token_requests.get(call.requests[0].headers.get("authorization", ""))
         if moved := MOVED.match(request.path):
             return 0, f"{moved[1]}\r\nLocation: //{moved[2]}/final", ""
-        takes_s, outcome = _script(call.assignment, call.node)
+        takes_s, outcome = _script(call.assignment, call.node, slack_s=inf)
         success, failure = STATUSES[call.assignment.target["success_codes"]]
         special = {"accepted": "202\r\nHorae-Completion: async", "busy": f"503\r\nRetry-After: {RETRY_AFTER_S}"}
         special |= {"never": f"{failure}\r\nHorae-Retry: never", "gone": str(failure if success == 404 else 410)}
@@ -237,7 +237,7 @@ class _HttpTarget(_Target, HttpExecutor):
         listed = NO_RETRY_STATUSES[call.assignment.target["no_retry_codes"]]
         call.refuses_retry = outcome == "never" or int(status[:3]) in listed
         echo = " ".join(request.headers.get(name, "") for name in ("x-key", "authorization"))
-        call.has_output = request.method != "HEAD" and status != "204" and outcome != "timed_out"
+        call.has_output = request.method != "HEAD" and status != "204" and takes_s <= call.assignment.timeout_s
         return takes_s, status, call.output + echo if call.has_output else ""
 
 
