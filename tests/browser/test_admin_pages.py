@@ -174,7 +174,7 @@ def test_calendar_lists_its_days_and_jobs_and_cannot_be_deleted_while_in_use(gua
     submit(screen, "Close")
     screen.press("Delete holidays")
     screen.press("Delete calendar")
-    screen.see(job_id, "dialog [role=alert]")
+    screen.see(f"default/{HOSTILE} uses calendar holidays", "dialog [role=alert]")
     guarded.call("DELETE", f"/v1/jobs/{job_id}")
     submit(screen, "Delete calendar")
     screen.see("No calendars yet.")
