@@ -115,8 +115,8 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "one-off-dies-in-target-outage": Mutant(
         "statemachine.dispatch.destinations:finish_unavailable",
-        "or is_ending or",
-        "or is_ending or job.run_at_ms or",
+        "or run.lease is not None or",
+        "or run.lease is not None or job.run_at_ms or",
         TARGET_OUTAGES,
     ),
     "group-ignores-priority": Mutant(
