@@ -48,7 +48,7 @@ def sample(node: DevNode) -> Sample:
     node.call("PUT", "/v1/groups/mail", {"max_concurrent": 10, "max_per_s": 0.5})
     node.call("PUT", "/v1/calendars/holidays", {"days": ["2026-12-25", "2099-12-24/2100-01-01"]})
     node.create(
-        "remind", target={"type": "task", "application": "shop", "task": "remind"}, schedule=None, tz=None, run_in=0
+        "render", target={"type": "task", "application": "reports", "task": "render"}, schedule=None, tz=None, run_in=0
     )
     return Sample(job_id=job, paused=paused, failing=flaky, run_id=run_id)
 
@@ -65,7 +65,7 @@ PAGES = {
 DIALOGS = {
     "/ui/jobs/{job_id}": ("Pause", "Roll back to version 1"),
     "/ui/teams": ("New team",),
-    "/ui/tasks": ("Find by key default/shop/remind",),
+    "/ui/tasks": ("Find by key default/reports/render",),
     "/ui/groups": ("New group",),
     "/ui/tokens": ("New token",),
     "/ui/secrets": ("New secret",),
