@@ -104,7 +104,7 @@ def finish_unavailable(ctx: ApplyContext, command: FinishUnavailable) -> Reply:
             ctx.put_run(run)
             return finish(ctx, command)
     if run.stop is not None:
-        return finish(ctx, command, is_free=True)
+        return finish(ctx, command, uses_no_retry=True)
     _wait_after_attempt(ctx, job, run, wait, command)
     return OK
 

@@ -39,7 +39,7 @@ def finish_unsent(ctx: ApplyContext, command: FinishUnsent) -> Reply:
 def reroute(ctx: ApplyContext, run: Run, command: Finish) -> None:
     """Record an attempt that sent nothing, and queue the run for another node unless it was stopped."""
     if run.stop is not None:
-        finish(ctx, command, is_free=True)
+        finish(ctx, command, uses_no_retry=True)
         return
     attempt = attempt_of(
         run, command, clamp_time(ctx, run, command.started_ms), clamp_time(ctx, run, command.finished_ms)

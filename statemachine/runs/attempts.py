@@ -122,7 +122,12 @@ def _by_code(command: Finish) -> str:
 
 
 def finish(
-    ctx: ApplyContext, command: Finish, refusal: str | None = None, *, is_confirmed: bool = True, is_free: bool = False
+    ctx: ApplyContext,
+    command: Finish,
+    refusal: str | None = None,
+    *,
+    is_confirmed: bool = True,
+    uses_no_retry: bool = False,
 ) -> Reply:
     """Record an attempt's result, then end the run or schedule a retry. See `end_attempt` for the options."""
     if command.outcome in _NOT_REPORTED:
@@ -144,7 +149,7 @@ def finish(
         keep_lock(ctx, run, ending, run.lease, started_ms=started_ms, log_bytes=command.log_bytes)
         return OK
     fields: dict[str, Any] = {"started_ms": started_ms, "log_bytes": command.log_bytes}
-    end_attempt(ctx, run, attempt, retry_at_ms=at_ms, refusal=refusal, is_free=is_free, **fields)
+    end_attempt(ctx, run, attempt, retry_at_ms=at_ms, refusal=refusal, uses_no_retry=uses_no_retry, **fields)
     if run.exclusive:
         release_next_tick(ctx, run.job_id)
     return OK
@@ -207,16 +212,16 @@ def end_attempt(
     *,
     retry_at_ms: int,
     refusal: str | None = None,
-    is_free: bool = False,
+    uses_no_retry: bool = False,
     **fields: Any,
 ) -> None:
     """Append a finished attempt, then end the run or schedule a retry. `refusal` says how the target refused one.
 
-    `is_free` marks an attempt that would be repeated without using a retry, had the run not been stopped.
+    `uses_no_retry` marks an attempt that would be repeated without using a retry, had the run not been stopped.
     """
     fields["attempts"] = with_attempt(run, attempt)
     fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
-    if run.stop is not None and (is_free or not ended_before_stop(ctx, run, attempt)):
+    if run.stop is not None and (uses_no_retry or not ended_before_stop(ctx, run, attempt)):
         end_stopped(ctx, run, **fields)
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:
         change(ctx, run, _SUCCEED, stop=None, **fields)
