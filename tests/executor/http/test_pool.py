@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import ctypes
 import socket
 import ssl
 import struct
@@ -150,8 +149,8 @@ def test_a_late_reset_or_a_timeout_uses_no_retry_if_the_request_never_arrived(
     def write_and_reset(opened: connection.Connection, request: bytes) -> None:
         peer = listener.accept()[0]
         if not has_arrived:
-            attach_filter, drop_all = 26, ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
-            peer.setsockopt(socket.SOL_SOCKET, attach_filter, struct.pack("HP", 1, ctypes.addressof(drop_all)))
+            ip_minttl = 21  # It drops segments with a lower TTL. Unlike a socket filter, it needs no privilege.
+            peer.setsockopt(socket.IPPROTO_IP, ip_minttl, 255)
         peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         write(opened, request)
         peers.enter_context(peer)
