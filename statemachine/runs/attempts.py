@@ -221,8 +221,10 @@ def end_attempt(
     """
     fields["attempts"] = with_attempt(run, attempt)
     fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
-    if run.stop is not None and (uses_no_retry or not ended_before_stop(ctx, run, attempt)):
+    if run.stop is not None and not ended_before_stop(ctx, run, attempt):
         end_stopped(ctx, run, **fields)
+    elif run.stop is not None and uses_no_retry:
+        end_stopped(ctx, run, **fields | {"finished_ms": ctx.now_ms})
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:
         change(ctx, run, _SUCCEED, stop=None, **fields)
     elif attempt.outcome is AttemptOutcome.CANCELLED:
@@ -233,8 +235,8 @@ def end_attempt(
         change(ctx, run, Transition.EXHAUST, reason=RUN_TIMEOUT, stop=None, **fields)
     elif run.attempt >= run.attempts_max:
         change(ctx, run, Transition.EXHAUST, reason=attempt.outcome.value, stop=None, **fields)
-    elif run.stop is not None:
-        end_stopped(ctx, run, **fields)
+    elif run.stop is not None:  # The run outlived its attempt: it would have been retried.
+        end_stopped(ctx, run, **fields | {"finished_ms": ctx.now_ms})
     else:
         ctx.count("attempts_retried")
         change(ctx, run, Transition.RETRY, retry_at_ms=retry_at_ms, **fields)

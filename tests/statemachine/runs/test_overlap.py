@@ -198,6 +198,15 @@ def test_a_failure_that_would_have_used_no_retry_is_not_the_last(
     assert report_after_stop(owned, "replace", **report) == expected
 
 
+@pytest.mark.parametrize("report", [{}, {"kind": c.FinishUnsent}, {"kind": c.FinishUnavailable, "is_unsent": True}])
+@pytest.mark.parametrize("cause", ["replace", "timeout"])
+def test_a_stopped_run_does_not_end_before_its_stop(owned: Driver, cause: str, report: dict[str, Any]) -> None:
+    owned.put("A", overlap_policy="replace", run_timeout_s=1, target=HttpTarget(url="http://api.test"))
+    report_after_stop(owned, cause, **report)
+    run = owned.run(manual("a"))
+    assert (run.attempts[-1].finished_ms, run.finished_ms) == (NOW_MS + SECOND - 1, NOW_MS + SECOND)
+
+
 def test_a_replaced_run_that_had_timed_out_is_dead_once_its_lock_is_free(owned: Driver) -> None:
     owned.put("A", overlap_policy="replace", max_retries=0)
     assert report_after_stop(owned, "replace", c.FinishUnconfirmed, outcome=AttemptOutcome.TIMED_OUT) == ("running", "")

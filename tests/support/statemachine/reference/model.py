@@ -993,9 +993,9 @@ class Model:
         if run.stop is not None and run.stop.startswith("replaced: "):
             stop_ms = int(run.stop.split()[1].partition("-")[0], 16)
         is_last = run.attempt == run.attempts_max or (run.end_by_ms is not None and retry_at_ms >= run.end_by_ms)
-        is_final = outcome is AttemptOutcome.SUCCEEDED or (is_last and outcome is not AttemptOutcome.CANCELLED)
-        if stop_ms and is_final and (run.attempts[-1].finished_ms or 0) < stop_ms:
-            run = self.set(run, stop=None)
+        is_final = outcome is AttemptOutcome.SUCCEEDED or is_last
+        if stop_ms and outcome is not AttemptOutcome.CANCELLED and (run.attempts[-1].finished_ms or 0) < stop_ms:
+            run = self.set(run, stop=None) if is_final else self.set(run, finished_ms=self.now_ms)
         if run.stop is not None:
             self.end_stopped(run)
         elif outcome is AttemptOutcome.SUCCEEDED:
