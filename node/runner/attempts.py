@@ -6,9 +6,9 @@ An attempt that this node kills is lost, and its run is redelivered. An attempt 
 cancelled. An attempt that finished is always reported under its own fencing token,
 even after a pause, so that the state machine can reject and count stale results.
 
-A claim with `commit_start` takes its slot and stays pending until its start is committed. A pending attempt has not
-started and can be withdrawn like any waiting one. So can an attempt that is queued in its executor, such as a call
-that waits for a connection. Its start time is the end of that wait.
+A claim with `commit_start` takes its slot and stays pending until its start is committed and its destination's cap has
+room. A pending attempt has not started and can be withdrawn like any waiting one. So can an attempt that is queued in
+its executor, such as a call that waits for a connection. Its start time is the end of that wait.
 
 Killing a remote attempt (RemoteExecutor) only stops following it. The cluster then has a node take it over.
 """
@@ -45,7 +45,7 @@ from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
 from executor.registry import REGISTRY, describe_missing
 from node.base.clock import Clock
 from node.base.isolation import contain
-from node.runner.assignment import ClaimedAttempt
+from node.runner.assignment import ClaimedAttempt, FlowKey
 from node.runner.backlog import Backlog, Slots
 from node.runner.buffered_log import AttemptLogs, BufferedLog
 from node.runner.outcomes import INTERNAL_ERROR
@@ -183,7 +183,8 @@ class Attempts:
         self.backlog = Backlog(self.slots)
         self._running: dict[ClaimKey, Running] = {}
         self._pending: dict[ClaimKey, ClaimedAttempt] = {}
-        self._granted: deque[ClaimKey] = deque()
+        self._granted: dict[FlowKey, deque[ClaimKey]] = {}
+        """The pending attempts whose start is committed. A withdrawn one stays until it is first."""
         self._isolated: ClaimKey | None = None
         self._awaiting_isolation: FairQueue[str, ClaimedAttempt] = FairQueue()
         self._has_removed = asyncio.Event()
@@ -206,7 +207,7 @@ class Attempts:
     @property
     def waiting(self) -> int:
         """Number of due claims waiting for a slot or for their destination."""
-        return len(self.backlog) + len(self._awaiting_isolation)
+        return len(self.backlog) + len(self._awaiting_isolation) + sum(map(len, self._granted.values()))
 
     def running_by_kind(self) -> dict[str, int]:
         return dict.fromkeys(self._executors, 0) | self.slots.used_by_kind
@@ -246,7 +247,9 @@ class Attempts:
         movable = [*(movable if len(movable) < count else ()), *islice(self.backlog.refused(), count)]
         lowest = min((one.claim.priority for one in movable if not _is_blocked(one, now_ms)), default=inf)
         keys = {one.key for one in movable if one.claim.priority <= lowest and _is_blocked(one, now_ms)}
-        return self.backlog.remove(lambda one: one.key in keys) if keys else []
+        granted = (self._pending.get(key) for queue in self._granted.values() for key in queue)
+        keys |= {one.key for one in granted if one is not None and now_ms - one.queued_ms >= BLOCKED_MS}
+        return self.remove_waiting(lambda one: one.key in keys) if keys else []
 
     def step(self, lag_s: float = 0.0) -> int:
         """Start the attempts that the slots, limits and lease allow, and report the starts of long-running ones.
@@ -286,21 +289,27 @@ class Attempts:
         if attempt.kind in self._remote:
             handle = self._remote[attempt.kind].new_handle(attempt.definition.target, attempt.definition.job.name)
             attempt.remote = Remote(handle=handle)
-        self._pending[attempt.key] = attempt
+        self._pending[attempt.key], attempt.queued_ms = attempt, self._clock.wall_ms()
         self._reserve(attempt, 1)
         self._sink.commit_start(attempt)
 
     def _reserve(self, attempt: ClaimedAttempt, change: int) -> None:
         self.slots.count(attempt, change)
         if attempt.limit is not None:
-            attempt.limit.reserved += change
+            attempt.limit.committing += change
 
     def _is_isolating(self) -> bool:
         return self._isolated in self._running or self._isolated in self._pending
 
     def grant_start(self, key: ClaimKey) -> None:
         """Let the next step start a pending attempt, if it is still pending and the lease still holds."""
-        self._granted.append(key)
+        if (attempt := self._pending.get(key)) is None:
+            return
+        now_ms = self._clock.wall_ms()
+        if attempt.limit is not None:
+            attempt.limit.commit_s = (now_ms - attempt.queued_ms) / 1000
+        attempt.queued_ms = now_ms
+        self._granted.setdefault(attempt.flow, deque()).append(key)
 
     def drop_pending(self, key: ClaimKey) -> ClaimedAttempt | None:
         """Remove a pending attempt and free its slot. Return None if it was already removed."""
@@ -310,9 +319,17 @@ class Attempts:
         return attempt
 
     def _start_granted(self) -> None:
-        while self._granted and self._may_start():
-            if (attempt := self.drop_pending(self._granted.popleft())) is not None:
-                self._start(attempt, self._clock.monotonic(), self._clock.wall_ms())
+        for flow, queue in list(self._granted.items()):
+            while queue and self._may_start():
+                if (attempt := self._pending.get(queue[0])) is not None:
+                    now_s = self._clock.monotonic()
+                    if attempt.limit is not None and attempt.limit.under_cap(attempt.team, now_s) < 1:
+                        break
+                    self.drop_pending(attempt.key)
+                    self._start(attempt, now_s, self._clock.wall_ms())
+                queue.popleft()
+            if not queue:
+                del self._granted[flow]
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""

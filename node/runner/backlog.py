@@ -212,7 +212,7 @@ class Backlog:
     def _destination(self, name: str) -> _Destination:
         destinations = self._destinations
         for old_name, old in list(islice(destinations.items(), 2 * (len(destinations) > DESTINATIONS_KEPT_MAX))):
-            if old.waiting or old.limit.in_flight or old.limit.reserved:
+            if old.waiting or old.limit.in_flight or old.limit.reserved or old.limit.committing:
                 destinations.move_to_end(old_name)
             else:
                 del destinations[old_name]

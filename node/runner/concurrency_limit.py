@@ -34,7 +34,10 @@ class ConcurrencyLimit:
         self.cap = inf
         self.in_flight = 0
         self.reserved = 0
-        """Calls that have their place, but wait for a committed start or a connection. The caller counts them."""
+        """Calls that have their place, but wait for a connection. The caller counts them."""
+        self.committing = 0
+        self.commit_s = 0.0
+        """Unsent calls whose start is being committed, and the last commit's duration. The caller sets both."""
         self._unanswered: OrderedDict[Hashable, tuple[float, int]] = OrderedDict()
         """The calls in the window, oldest first, with the time of sending and their position at that time."""
         self._overtaken: dict[Hashable, float] = {}
@@ -63,6 +66,8 @@ class ConcurrencyLimit:
         self._slow_start_cap = 0.0
         """Half of the cap at which the refusals began, like TCP's slow start threshold."""
         self._resume_s = -inf
+        self._peak = 0
+        """The most calls in flight since the cap last fell."""
 
     @property
     def is_small(self) -> bool:
@@ -80,16 +85,26 @@ class ConcurrencyLimit:
         """
         queued = len(self._unanswered)
         # Each call that was overtaken shows that the destination works on one more in parallel.
-        room = (1 if self._probes else self.window + self.in_flight - queued) - queued - self.reserved
+        room = (1 if self._probes else self.window + self.in_flight - queued) - queued
+        room -= self.reserved + self.committing
         if excess and -excess < room < 1:
             room = 1
         if team in self._refused_teams:
-            room = 0 if now_s < self._resume_s else min(room, max(self.cap, 1) - self.in_flight - self.reserved)
+            # A place under the cap serves this many calls during one commit, so their starts are committed together.
+            turns = max(self.commit_s / max(self._latency_s, 0.001), 1) if self.cap >= 1 else 1
+            room = min(room, self.under_cap(team, now_s) * turns - self.committing)
         return max(int(room), 0)
+
+    def under_cap(self, team: str, now_s: float) -> float:
+        """Return how many more calls the cap lets the team send now. A committed start must wait until that is 1."""
+        if team not in self._refused_teams:
+            return inf
+        return 0 if now_s < self._resume_s else int(max(self.cap, 1)) - self.in_flight - self.reserved
 
     def sent(self, call: Hashable, now_s: float) -> None:
         """Count a call. It must end with `answered`, `failed`, `refused` or `dropped`."""
         self.in_flight += 1
+        self._peak = max(self._peak, self.in_flight)
         self._unanswered[call] = now_s, len(self._unanswered) + 1
 
     def dropped(self, call: Hashable) -> None:
@@ -106,13 +121,14 @@ class ConcurrencyLimit:
         if not self._refusals:
             self._refusing_s = now_s
         self._refusals += REFUSED_IN_A_ROW if is_final and call not in self._overtaken else 1
-        if self._refusals >= REFUSED_IN_A_ROW and (self._backlog_s is not None or self.in_flight > WINDOW_INITIAL):
+        is_loaded = self._backlog_s is not None or self.in_flight > WINDOW_INITIAL or self.cap < inf
+        if self._refusals >= REFUSED_IN_A_ROW and is_loaded:
             self._refused_teams.add(team)
             in_use = max(min(self.window, 2 * self.in_flight), self.in_flight, WINDOW_INITIAL)
             if self._accepted > self._older or self.cap == inf:
                 self._slow_start_cap = min(self.cap, in_use) / 2
             self.cap = max(min(self.cap, in_use) - 1, 0)
-            self._accepted, self._older, self._grown_s = 0, self.in_flight - 1, now_s
+            self._accepted, self._older, self._grown_s, self._peak = 0, self.in_flight - 1, now_s, 0
             if self.cap < 1:
                 self._pause(now_s, is_final=is_final)
         self.dropped(call)
@@ -190,12 +206,14 @@ class ConcurrencyLimit:
         """Add one call for the first PROBE_EVERY answers after a refusal, then ever more, and finally lift the cap.
 
         A cap that an outage has driven far down at first doubles with each round trip, as in TCP's slow start.
+        Answers say nothing about a cap that the calls have not reached (RFC 7661).
         """
         self._accepted += 1
         is_slow_start = self._accepted > self._older and self.cap + 1 <= self._slow_start_cap
-        self.cap = max(self.cap, 1) + 2 * self._accepted / PROBE_EVERY**2 + is_slow_start
+        if self.cap < self._peak + 1:
+            self.cap = max(self.cap, 1) + 2 * self._accepted / PROBE_EVERY**2 + is_slow_start
         if self._accepted > PROBE_EVERY**2 + self.in_flight:
-            self._lift_cap(self.cap)
+            self._lift_cap(max(self.cap, WINDOW_INITIAL))
 
     def _lift_cap(self, window_max: float) -> None:
         self.window, self.cap = min(self.window, window_max), inf

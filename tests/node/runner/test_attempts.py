@@ -386,3 +386,59 @@ async def test_refusals_slow_down_only_their_destination_and_return_its_claims(
     returned = harness.attempts.remove_blocked(100)
     assert sum(name.startswith("good") for name in harness.sink.began) == 40
     assert (len(returned) > 20 if slows_down else not returned) and not harness.attempts.waiting
+
+
+async def capped_at_two(harness: Harness) -> Attempts:
+    """Return attempts of 40 calls that commit their starts, to a destination that answers in 10 ms and takes two."""
+    attempts = Attempts(
+        slots=100,
+        start_report_after_s=1.0,
+        clock=harness.clock,
+        executors={"http": harness.gate},
+        sink=harness.sink,
+        logs=harness.sink,
+        may_start=lambda: True,
+        secrets=NO_SECRETS,
+    )
+    calls = [calling(f"{number:02}", "small") for number in range(40)]
+    calls = [replace(one, claim=msgspec.structs.replace(one.claim, commit_start=True)) for one in calls]
+    attempts.take(calls)
+    limit = calls[0].limit
+    assert limit is not None
+    now_s = harness.clock.now_s
+    limit.sent("answered", now_s - 0.01)
+    limit.answered("answered", now_s)
+    limit.note_backlog(now_s, now_s)
+    for _ in range(8):
+        limit.sent("refused", now_s)
+        limit.refused("refused", calls[0].team, now_s, is_final=True)
+    attempts.step()
+    assert harness.sink.intents == ["00", "01"]
+    harness.clock.now_s += 0.041
+    attempts.grant_start(calls[0].key)
+    attempts.drop_pending(calls[1].key)
+    attempts.step()
+    for one in calls[2:]:
+        attempts.grant_start(one.key)
+    attempts.step()
+    await settle()
+    return attempts
+
+
+async def test_starts_are_committed_ahead_of_a_cap_and_sent_within_it(harness: Harness) -> None:
+    """The free place could have served four calls during the last commit."""
+    attempts = await capped_at_two(harness)
+    assert (harness.sink.intents[2:], harness.sink.began) == (["02", "03", "04", "05"], ["00", "02"])
+    await harness.gate.let("02")
+    attempts.step()
+    assert harness.sink.began[2] == "03"
+
+
+async def test_committed_starts_are_returned_if_their_destination_stops_answering(harness: Harness) -> None:
+    attempts = await capped_at_two(harness)
+    assert not attempts.remove_blocked(100)
+    harness.clock.now_s += 1
+    assert [one.claim.run_id for one in attempts.remove_blocked(100)] == ["03", "04", "05"]
+    await harness.gate.let("02")
+    attempts.step()
+    assert harness.sink.began[2:] == [] and attempts.waiting == 40 - len(harness.sink.intents)

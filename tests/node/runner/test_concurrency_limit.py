@@ -244,6 +244,26 @@ def test_refusals_bind_only_the_refused_team_and_an_outage_is_forgotten() -> Non
     assert limit.room("failing", 2) == WINDOW_INITIAL
 
 
+def test_the_cap_does_not_grow_while_the_calls_stay_below_it() -> None:
+    """Random seed 303854718: the cap reached 134 with 15 calls in flight, and the next batch lost most of its calls."""
+    limit = ConcurrencyLimit()
+    limit.note_backlog(0, 0)
+    limit.sent("call", 0)
+    limit.refused("call", "team", 0, is_final=True)
+    limit.end_backlog()
+    for call in range(200):
+        limit.sent(call, 1)
+        limit.answered(call, 1.01)
+    assert limit.cap == WINDOW_INITIAL - 1
+    limit.sent("call", 2)
+    limit.refused("call", "team", 2, is_final=True)
+    assert limit.cap == WINDOW_INITIAL - 2
+    for call in range(300):
+        limit.sent(call, 3)
+        limit.answered(call, 3.01)
+    assert limit.room("team", 4) == WINDOW_INITIAL and limit.under_cap("team", 4) > LARGE
+
+
 @pytest.mark.parametrize("is_final", [False, True])
 def test_a_single_refusal_counts_only_if_it_loses_work(is_final: bool) -> None:
     limit = ConcurrencyLimit()
