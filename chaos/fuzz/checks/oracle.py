@@ -66,12 +66,12 @@ class _JobOracle:
         covered: Counter[int] = Counter()
         possible = {tick for revision in self.job.revisions for tick in self._possible_ticks(revision)}
         for due_ms, run in self.records.items():
-            ticks = self._ticks_of(run)
+            ticks, at_most = self._ticks_of(run), len(self._ticks_of(run, may_race=True))
             covered.update(ticks)
             if not ticks <= possible:
                 yield Finding("invented-tick", f"{second(min(ticks - possible))} has a record but is not a tick")
             # A skipped range's count may include ticks whose own records have been pruned.
-            if not 0 <= run.get("count", 1) - len(ticks) <= len(self.job.pruned):
+            if not len(ticks) <= run.get("count", 1) <= at_most + len(self.job.pruned):
                 yield Finding("range-count", f"the range at {second(due_ms)} counts {run['count']}, not {len(ticks)}")
         for tick, count in covered.items():
             if count > 1:
@@ -84,8 +84,11 @@ class _JobOracle:
     def _revision_of(self, run: Json) -> Revision:
         return self.job.revisions[int(run["job_version"]) - 1]
 
-    def _ticks_of(self, run: Json) -> set[int]:
-        """Return the ticks that a run record covers. A skipped range omits the ticks that have their own record."""
+    def _ticks_of(self, run: Json, *, may_race: bool = False) -> set[int]:
+        """Return the ticks that a run record covers. A skipped range omits the ticks that have their own record.
+
+        A tick that was due during the request that changed the schedule is included only if it `may_race`.
+        """
         due_ms = unix_ms(run["due_at"])
         if "until_at" not in run:
             return {due_ms}
@@ -93,8 +96,9 @@ class _JobOracle:
         ticks: set[int] = set()
         until_ms: float = unix_ms(run["until_at"])
         for one in reversed(self.job.revisions[: run["job_version"]]):
-            ticks |= one.ticks(max(due_ms, one.ticks_after.first_ms + 1), until_ms)
-            until_ms = min(until_ms, one.started.first_ms if one["run_at"] else one.ticks_after.first_ms)
+            after, before = one.ticks_after, one.started if one["run_at"] else one.ticks_after
+            ticks |= one.ticks(max(due_ms, (after.first_ms if may_race else after.last_ms) + 1), until_ms)
+            until_ms = min(until_ms, before.last_ms if may_race else before.first_ms)
         return {due_ms} | (ticks - self.records.keys())
 
     def _possible_ticks(self, revision: Revision) -> set[int]:

@@ -303,7 +303,19 @@ def unavailable(claimed_s: float) -> History:
     return replace(history(DEAD, sent=(notification("failed", reason="unavailable"),)), truth=truth)
 
 
+def recovered_at_end(at_s: float, *, is_sent: bool) -> History:
+    """Return a history whose last health report, at 94 s, says that the job is late."""
+    if is_sent:
+        return watched("late", STOPPED, replace(RECOVERED, at_s=at_s))
+    late = watched("late", STOPPED)
+    return replace(late, states=[replace(late.states[0], outbox=[(9, JOB, "recovered", EPOCH_MS + int(at_s * 1000))])])
+
+
 EDGES = [
+    Edge("recovery after the last report", "", alerts_follow_health, lambda s: recovered_at_end(-s, is_sent=True), -94),
+    Edge(
+        "recovery yet to be sent", "TRUSTED_S", alerts_follow_health, lambda s: recovered_at_end(-s, is_sent=False), -92
+    ),
     Edge(
         "notification", "MAINTENANCE_S", every_notification_arrives, lambda s: replace(history(DEAD), end_s=50 + s), 15
     ),

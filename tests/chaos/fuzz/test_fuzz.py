@@ -141,6 +141,18 @@ def test_a_loss_is_excused_only_by_a_fault_before_it_is_recorded() -> None:
     assert "unjustified-dead" in {finding.check for finding in check_model(model)}
 
 
+@pytest.mark.parametrize("error", [-1, 2])
+def test_a_wrong_count_is_found_although_one_tick_races_with_an_edit(
+    monkeypatch: pytest.MonkeyPatch, error: int
+) -> None:
+    def miscount(ticks: Schedule, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
+        return replace(without_recorded(ticks, skip, recorded_ms), count=skip.count + error)
+
+    monkeypatch.setattr("node.policy.resume_point.without_recorded", miscount)
+    steps = parse_scenario((SCENARIOS / "schedule_changes_at_a_tick_in_a_pause.txt").read_text())
+    assert "range-count" in {finding.check for finding in run_scenario(steps)}
+
+
 def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.policy.resume_point.without_recorded", subtract_every_record)
     for module in ("chaos.fuzz.runner", "horae.cli.tools.chaos_fuzz"):
