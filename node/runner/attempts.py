@@ -88,7 +88,7 @@ class AttemptSink(Protocol):
         ...
 
     def missed(self, claim: RunClaimed) -> None:
-        """Withdraw a claim whose `start_by_ms` has passed."""
+        """Withdraw a claim that could not start in time. Its run is skipped only if its start deadline has passed."""
         ...
 
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
@@ -247,9 +247,7 @@ class Attempts:
         movable = [*(movable if len(movable) < count else ()), *islice(self.backlog.refused(), count)]
         lowest = min((one.claim.priority for one in movable if not _is_blocked(one, now_ms)), default=inf)
         keys = {one.key for one in movable if one.claim.priority <= lowest and _is_blocked(one, now_ms)}
-        granted = (self._pending.get(key) for queue in self._granted.values() for key in queue)
-        keys |= {one.key for one in granted if one is not None and now_ms - one.queued_ms >= BLOCKED_MS}
-        return self.remove_waiting(lambda one: one.key in keys) if keys else []
+        return self.backlog.remove(lambda one: one.key in keys) if keys else []
 
     def step(self, lag_s: float = 0.0) -> int:
         """Start the attempts that the slots, limits and lease allow, and report the starts of long-running ones.
@@ -296,7 +294,7 @@ class Attempts:
     def _reserve(self, attempt: ClaimedAttempt, change: int) -> None:
         self.slots.count(attempt, change)
         if attempt.limit is not None:
-            attempt.limit.committing += change
+            attempt.limit.count_committing(change)
 
     def _is_isolating(self) -> bool:
         return self._isolated in self._running or self._isolated in self._pending
@@ -320,16 +318,25 @@ class Attempts:
 
     def _start_granted(self) -> None:
         for flow, queue in list(self._granted.items()):
-            while queue and self._may_start():
-                if (attempt := self._pending.get(queue[0])) is not None:
-                    now_s = self._clock.monotonic()
-                    if attempt.limit is not None and attempt.limit.under_cap(attempt.team, now_s) < 1:
-                        break
-                    self.drop_pending(attempt.key)
-                    self._start(attempt, now_s, self._clock.wall_ms())
+            while queue and self._may_start() and self._leaves_pending(queue[0]):
                 queue.popleft()
             if not queue:
                 del self._granted[flow]
+
+    def _leaves_pending(self, key: ClaimKey) -> bool:
+        """Start a granted attempt if its cap has room. Withdraw one that keeps waiting: a crash would lose it."""
+        if (attempt := self._pending.get(key)) is None:
+            return True
+        now_s, now_ms = self._clock.monotonic(), self._clock.wall_ms()
+        has_room = attempt.limit is None or attempt.limit.under_cap(attempt.team, now_s) >= 1
+        if not has_room and 0 <= now_ms - attempt.queued_ms < BLOCKED_MS:
+            return False
+        self.drop_pending(key)
+        if has_room:
+            self._start(attempt, now_s, now_ms)
+        else:
+            self._sink.missed(attempt.claim)
+        return True
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""

@@ -264,7 +264,10 @@ class Backlog:
         excess = 0.0
         if flow.is_new:  # Its first call does not wait for other teams' calls, which may be stuck.
             excess = inf if self._slots.is_crowded_out(flow.key) else WINDOW_INITIAL * bool(destination.blocked)
-        return destination.limit.room(flow.key[0], now_s, excess=excess)
+        room = destination.limit.room(flow.key[0], now_s, excess=excess)
+        if not room and flow.queue.first().claim.commit_start:  # One at a time, because the next may need no commit.
+            return min(destination.limit.room(flow.key[0], now_s, commits=True), 1)
+        return room
 
     def _note_removed(self, flow: _Flow, removed: int) -> None:
         self._length -= removed

@@ -36,8 +36,9 @@ class ConcurrencyLimit:
         self.reserved = 0
         """Calls that have their place, but wait for a connection. The caller counts them."""
         self.committing = 0
+        """Calls that need a committed start and are not sent yet."""
         self.commit_s = 0.0
-        """Unsent calls whose start is being committed, and the last commit's duration. The caller sets both."""
+        """The time that the last such commit took. The caller sets it."""
         self._unanswered: OrderedDict[Hashable, tuple[float, int]] = OrderedDict()
         """The calls in the window, oldest first, with the time of sending and their position at that time."""
         self._overtaken: dict[Hashable, float] = {}
@@ -78,10 +79,11 @@ class ConcurrencyLimit:
         """Return whether the destination has refused the team's calls even one at a time."""
         return self.cap < 1 and team in self._refused_teams
 
-    def room(self, team: str, now_s: float, *, excess: float = 0) -> int:
+    def room(self, team: str, now_s: float, *, excess: float = 0, commits: bool = False) -> int:
         """Return how many more calls the team may start.
 
-        A full window still admits one call while it is exceeded by less than `excess` calls.
+        A full window still admits one call while it is exceeded by less than `excess` calls. If the caller
+        `commits` their starts first, the cap admits as many calls as it can serve during one commit.
         """
         queued = len(self._unanswered)
         # Each call that was overtaken shows that the destination works on one more in parallel.
@@ -90,10 +92,21 @@ class ConcurrencyLimit:
         if excess and -excess < room < 1:
             room = 1
         if team in self._refused_teams:
-            # A place under the cap serves this many calls during one commit, so their starts are committed together.
-            turns = max(self.commit_s / max(self._latency_s, 0.001), 1) if self.cap >= 1 else 1
-            room = min(room, self.under_cap(team, now_s) * turns - self.committing)
+            turns = self._turns()
+            room = min(room, (self.under_cap(team, now_s) * turns - self.committing) / (1 if commits else turns))
         return max(int(room), 0)
+
+    def _turns(self) -> int:
+        """Return the calls that one place under the cap serves during a commit. Half the window stays for others."""
+        if self.cap < 1 or self.commit_s <= self._latency_s or not self._latency_s:
+            return 1
+        return max(int(min(self.commit_s / self._latency_s, self.window / 2 / self.cap)), 1)
+
+    def count_committing(self, change: int) -> None:
+        """Count a call from the request to commit its start until it is sent or withdrawn."""
+        self.committing += change
+        if self._backlog_s is None:
+            self._forget_outage()
 
     def under_cap(self, team: str, now_s: float) -> float:
         """Return how many more calls the cap lets the team send now. A committed start must wait until that is 1."""
@@ -121,7 +134,7 @@ class ConcurrencyLimit:
         if not self._refusals:
             self._refusing_s = now_s
         self._refusals += REFUSED_IN_A_ROW if is_final and call not in self._overtaken else 1
-        is_loaded = self._backlog_s is not None or self.in_flight > WINDOW_INITIAL or self.cap < inf
+        is_loaded = self._backlog_s is not None or self.in_flight > WINDOW_INITIAL or self.committing > 0
         if self._refusals >= REFUSED_IN_A_ROW and is_loaded:
             self._refused_teams.add(team)
             in_use = max(min(self.window, 2 * self.in_flight), self.in_flight, WINDOW_INITIAL)
@@ -206,11 +219,11 @@ class ConcurrencyLimit:
         """Add one call for the first PROBE_EVERY answers after a refusal, then ever more, and finally lift the cap.
 
         A cap that an outage has driven far down at first doubles with each round trip, as in TCP's slow start.
-        Answers say nothing about a cap that the calls have not reached (RFC 7661).
+        Committed starts arrive in batches, so for them a cap grows only if it has been reached (RFC 7661).
         """
         self._accepted += 1
         is_slow_start = self._accepted > self._older and self.cap + 1 <= self._slow_start_cap
-        if self.cap < self._peak + 1:
+        if self.cap < self._peak + 1 or not self.committing:
             self.cap = max(self.cap, 1) + 2 * self._accepted / PROBE_EVERY**2 + is_slow_start
         if self._accepted > PROBE_EVERY**2 + self.in_flight:
             self._lift_cap(max(self.cap, WINDOW_INITIAL))
@@ -222,7 +235,10 @@ class ConcurrencyLimit:
     def end_backlog(self) -> None:
         """Note that no call waits any longer."""
         self._backlog_s, self._silences, self._probes = None, 0, 0
-        if self.cap < 1:  # That was an outage, which says nothing about the capacity after it.
+        self._forget_outage()
+
+    def _forget_outage(self) -> None:
+        if self.cap < 1 and not self.committing:  # An outage says nothing about the capacity after it.
             self._lift_cap(WINDOW_INITIAL)
 
     def note_backlog(self, now_s: float, wall_s: float) -> None:

@@ -409,6 +409,7 @@ async def capped_at_two(harness: Harness) -> Attempts:
     limit.sent("answered", now_s - 0.01)
     limit.answered("answered", now_s)
     limit.note_backlog(now_s, now_s)
+    limit.window = 20
     for _ in range(8):
         limit.sent("refused", now_s)
         limit.refused("refused", calls[0].team, now_s, is_final=True)
@@ -436,9 +437,8 @@ async def test_starts_are_committed_ahead_of_a_cap_and_sent_within_it(harness: H
 
 async def test_committed_starts_are_returned_if_their_destination_stops_answering(harness: Harness) -> None:
     attempts = await capped_at_two(harness)
-    assert not attempts.remove_blocked(100)
+    assert not harness.sink.misses
     harness.clock.now_s += 1
-    assert [one.claim.run_id for one in attempts.remove_blocked(100)] == ["03", "04", "05"]
-    await harness.gate.let("02")
     attempts.step()
-    assert harness.sink.began[2:] == [] and attempts.waiting == 40 - len(harness.sink.intents)
+    assert (harness.sink.misses, harness.sink.began) == (["03", "04", "05"], ["00", "02"])
+    assert attempts.waiting == 40 - len(harness.sink.intents)

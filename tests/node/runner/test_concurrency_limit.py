@@ -244,24 +244,57 @@ def test_refusals_bind_only_the_refused_team_and_an_outage_is_forgotten() -> Non
     assert limit.room("failing", 2) == WINDOW_INITIAL
 
 
-def test_the_cap_does_not_grow_while_the_calls_stay_below_it() -> None:
-    """Random seed 303854718: the cap reached 134 with 15 calls in flight, and the next batch lost most of its calls."""
+def capped(refusals: int) -> ConcurrencyLimit:
+    """Return the limit of a destination that answers in 10 ms, after refusals that have lowered its cap from 10."""
     limit = ConcurrencyLimit()
-    limit.note_backlog(0, 0)
     limit.sent("call", 0)
-    limit.refused("call", "team", 0, is_final=True)
+    limit.answered("call", 0.01)
+    limit.note_backlog(0, 0)
+    for _ in range(refusals):
+        limit.sent("call", 0)
+        limit.refused("call", "team", 0, is_final=True)
+    return limit
+
+
+@pytest.mark.parametrize("committing", [0, 1])
+def test_an_unused_cap_grows_unless_a_batch_of_starts_may_arrive(committing: int) -> None:
+    """Random seed 303854718: the cap reached 134 with 15 calls in flight, and the next batch lost most of its calls."""
+    limit = capped(1)
     limit.end_backlog()
+    limit.count_committing(committing)
     for call in range(200):
         limit.sent(call, 1)
         limit.answered(call, 1.01)
-    assert limit.cap == WINDOW_INITIAL - 1
-    limit.sent("call", 2)
-    limit.refused("call", "team", 2, is_final=True)
-    assert limit.cap == WINDOW_INITIAL - 2
-    for call in range(300):
-        limit.sent(call, 3)
-        limit.answered(call, 3.01)
-    assert limit.room("team", 4) == WINDOW_INITIAL and limit.under_cap("team", 4) > LARGE
+    assert limit.cap == WINDOW_INITIAL - 1 if committing else limit.cap > 100
+
+
+@pytest.mark.parametrize("committing", [0, 1])
+def test_a_refusal_without_a_backlog_counts_only_while_starts_are_committed(committing: int) -> None:
+    limit = capped(1)
+    limit.end_backlog()
+    limit.count_committing(committing)
+    limit.sent("call", 1)
+    limit.refused("call", "other", 1, is_final=True)
+    assert (limit.under_cap("other", 1) < WINDOW_INITIAL) == bool(committing)
+
+
+def test_only_starts_that_need_a_commit_go_ahead_of_the_cap_and_they_leave_room_for_other_teams() -> None:
+    limit = capped(8)
+    limit.window, limit.commit_s = 40, 0.051
+    assert (limit.room("team", 1), limit.room("team", 1, commits=True)) == (2, 10)
+    limit.commit_s = 1
+    limit.count_committing(limit.room("team", 1, commits=True))
+    assert (limit.committing, limit.room("team", 1), limit.room("other", 1)) == (20, 0, 20)
+
+
+def test_an_outage_is_forgotten_only_after_the_committed_starts() -> None:
+    limit = capped(10)
+    limit.count_committing(2)
+    limit.end_backlog()
+    limit.count_committing(-1)
+    assert limit.under_cap("team", 5) == 1
+    limit.count_committing(-1)
+    assert limit.room("team", 5) == WINDOW_INITIAL
 
 
 @pytest.mark.parametrize("is_final", [False, True])
