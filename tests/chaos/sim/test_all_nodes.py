@@ -18,6 +18,7 @@ from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.hosts.node import SimulatedNode
 from chaos.sim.plan import Plan
 from chaos.workload.requests import Call
+from node.base.clock import rfc3339
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState
 from statemachine.model.targets import HttpTarget
@@ -31,7 +32,7 @@ FAULTS = ("kill", "leave", "pause", "partition", "isolate", "rolling")
 JOBS = {
     "quick": {"delivery": "at_most_once"},
     "failing": {"max_retries": 2},
-    "slow": {"overlap_policy": "skip"},
+    "slow": {"overlap_policy": "skip", "lease_s": 10.0},
 }
 COMMON = {"schedule": "@every 2s", "all_nodes": True, "misfire_grace_s": 4.0, "backoff_base_s": 0.2}
 
@@ -61,8 +62,13 @@ def call(cluster: SimulatedCluster, request: Call) -> object:
     return task.result()
 
 
+def request(name: str, **changes: str) -> JobRequest:
+    target = HttpTarget(url=f"http://sink.example/{name}")
+    return JobRequest(name=name, target=target, **COMMON, **JOBS[name], **changes)
+
+
 def simulate(cluster: SimulatedCluster) -> dict[str, Run]:
-    """Run the jobs during the faults, heal, pause the jobs, and return all runs."""
+    """Run the jobs during the faults, heal, end their schedules, and return all runs."""
     runs: dict[str, Run] = {}
 
     def observe(seconds: int) -> None:
@@ -78,9 +84,7 @@ def simulate(cluster: SimulatedCluster) -> dict[str, Run]:
     for machine in machines:
         machine.boot()
     run(cluster, 6.0)
-    for name, fields in JOBS.items():
-        target = HttpTarget(url=f"http://sink.example/{name}")
-        job = JobRequest(name=name, target=target, **COMMON, **fields)
+    for job in map(request, JOBS):
         call(cluster, lambda api, job=job: api.jobs.create(job))
     observe(3)
     cluster.workers["w1"].crash(downtime_s=15.0)
@@ -90,8 +94,9 @@ def simulate(cluster: SimulatedCluster) -> dict[str, Run]:
         observe(1)
     observe(10)
     for job in cluster.nodes["n1"].read(ReadView.jobs):
-        call(cluster, lambda api, job=job: api.jobs.pause(job.job_id))
-    observe(20)  # A run can have four attempts of 3 s each, with a backoff between them.
+        ended = request(job.name, ends_at=rfc3339(cluster.nodes["n1"].clock.wall_ms() + 2_000))
+        call(cluster, lambda api, job=job, ended=ended: api.jobs.update(job.job_id, ended))
+    observe(30)  # A run can have four attempts of 3 s each, and wait behind another one for its node's only slot.
     invariants.check(Replica(cluster.nodes["n1"]))
     return runs
 
