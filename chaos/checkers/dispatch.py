@@ -7,6 +7,8 @@ from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from chaos.history.allowances import Allowance
 from chaos.history.events import (
     Adopted,
@@ -287,24 +289,27 @@ def catch_up_runs_in_order(history: History) -> Iterator[Violation]:
         if span.run_id in latest.runs:
             run = redrives.of_claim(latest.runs[span.run_id], span.token)
             if run.overlap_policy != "allow":
-                by_job[span.job_id][_since_missed(history, span, run, latest.jobs[run.job_id])] = run
+                span, run = _since_missed(history, span, run, latest.jobs[run.job_id])
+                by_job[span.job_id][span] = run
     for runs in by_job.values():
         for missed, run in runs.items():
             if run.catch_up:
                 yield from _order_violations(missed, runs)
 
 
-def _since_missed(history: History, span: Span, run: Run, job: Job) -> Span:
-    """Leave out the lost claims of a tick that was fired in time, and so may have become a catch-up run after them."""
+def _since_missed(history: History, span: Span, run: Run, job: Job) -> tuple[Span, Run]:
+    """Leave out the unstarted claims of a tick that was fired in time: it may have become a catch-up run after them."""
     if not (run.catch_up and run.token > 1) or run.created_ms - run.due_ms > job.misfire_grace_s * 1000:
-        return span
+        return span, run
+    if isinstance(last := history.truth[span.last], Claimed | Withdrawn) and last.token < run.token:
+        return span, replace(run, catch_up=False)
     first = span.first
     for position, entry in enumerate(history.truth[span.first : span.last + 1], span.first):
         if isinstance(entry, Claimed) and entry.run_id == run.run_id:
             first = position
         elif isinstance(entry, Finished | Detached) and (entry.run_id, entry.code) == (run.run_id, "ok"):
             break
-    return span._replace(first=first)
+    return span._replace(first=first), run
 
 
 def _order_violations(missed: Span, runs: Mapping[Span, Run]) -> Iterator[Violation]:

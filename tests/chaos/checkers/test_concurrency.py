@@ -37,6 +37,7 @@ from tests.support.chaos.cases import (
     redriven,
 )
 from tests.support.chaos.histories import (
+    EPOCH_MS,
     GOOD,
     JOB,
     claimed,
@@ -61,6 +62,14 @@ def caught_up(
     truth = [claimed(int(at_s)) if at_s == int(at_s) else finished(int(at_s)) for at_s in due_s]
     states = [state(runs, jobs={JOB: job(**{"misfire_policy": "catch_up", **changes})})]
     return replace(GOOD, truth=[*more, *truth], states=states)
+
+
+def claimed_ahead(*, created_s: int = 0, is_over: bool = True) -> History:
+    """Return a history in which a manual run starts during a tick's first claim, or its second as a catch-up run."""
+    tick = run(4, catch_up=True, token=2, created_ms=EPOCH_MS + 1000 * created_s)
+    again = [TAKEN_BACK, Released(index=6, run_id=tick.run_id), claimed(4, 2, index=7)]
+    truth = [claimed(4), claimed(8), finished(8), *again] if is_over else [claimed(4), *again, claimed(8)]
+    return caught_up(runs=[tick, MANUAL], more=[*truth, replace(finished(4, 2), index=9)], misfire_grace_s=2.0)
 
 
 TAKEN_BACK = Withdrawn(index=5, run_id=f"4-{JOB}", token=1, code="ok")
@@ -129,6 +138,8 @@ INVALID: list[InvalidCase] = [
     ("out of order after a resume", catch_up_runs_in_order, caught_up(4, 4.5, 2, 2.5, version=3), "earlier catch-up"),
     ("two claims after a resume", exclusive_runs_do_not_overlap, replace(RESUMED, truth=OVERLAPPING), "while"),
     ("overlap after a redrive", exclusive_runs_do_not_overlap, allowed_until(token=0), "while"),
+    ("manual run during the claim of a missed tick", catch_up_runs_in_order, claimed_ahead(created_s=7), "during"),
+    ("manual run during the second claim", catch_up_runs_in_order, claimed_ahead(is_over=False), "during"),
     ("two catch-up runs at once", catch_up_runs_in_order, caught_up(2, 4, 2.5, 4.5), "during catch-up run"),
     ("catch-up runs out of order", catch_up_runs_in_order, caught_up(4, 4.5, 2, 2.5), "earlier catch-up run 2-job1"),
     ("newer tick first", catch_up_runs_in_order, caught_up(2, 2.5, 6, 6.5, 4, 4.5), "earlier catch-up run 4-job1"),
@@ -232,6 +243,7 @@ INVALID: list[InvalidCase] = [
 VALID: list[ValidCase] = [
     ("promoted before an allowed run", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, TICK, MANUAL_RUN_ID)),
     ("requested overlap before a redrive", exclusive_runs_do_not_overlap, allowed_until(token=1)),
+    ("manual run before a tick is missed", catch_up_runs_in_order, claimed_ahead()),
     ("catch-up in order", catch_up_runs_in_order, caught_up(2, 2.5, 4, 4.5, 6, 6.5)),
     (
         "newer ticks overlap each other",
