@@ -16,6 +16,7 @@ from chaos.history.events import (
     History,
     Operation,
     Redriven,
+    RunChanged,
     TargetCall,
     Violation,
 )
@@ -159,8 +160,8 @@ def _next_change_s(history: History, change: Operation) -> float:
 def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:
     """Check that a redriven run is dispatched again with a higher attempt number and fencing token.
 
-    A run that is skipped, cancelled or still waiting is exempt. The number of an attempt that was claimed but never
-    ran may be reused.
+    A run that is skipped, cancelled or still waiting is exempt. So is one that gives up on its destination, for which
+    causes.py requires an outage. The number of an attempt that was claimed but never ran may be reused.
     """
     runs = latest_state(history).runs
     executed = {(call.run_id, call.token) for call in history.calls}
@@ -173,6 +174,8 @@ def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:
         if isinstance(entry, Redriven):
             yield from _never_claimed(pending.get(entry.run_id))
             pending[entry.run_id] = entry
+        elif isinstance(entry, RunChanged) and entry.state is RunState.DEAD and _gave_up(entry):
+            pending.pop(entry.run_id, None)
         elif isinstance(entry, Claimed):
             token, attempt = last.get(entry.run_id, (0, 0))
             attempt_min = max(attempt, last_executed.get(entry.run_id, 0) + 1)
@@ -189,6 +192,10 @@ def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:
         run = runs.get(run_id)
         if run is None or run.state in (RunState.DEAD, RunState.SUCCEEDED):
             yield from _never_claimed(entry)
+
+
+def _gave_up(death: RunChanged) -> bool:
+    return (death.reason or "").partition(":")[0] == "unavailable"
 
 
 def _never_claimed(redriven: Redriven | None) -> Iterator[Violation]:

@@ -19,7 +19,7 @@ from chaos.checkers.operations import (
     redrives_are_durable,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Completed, History, Operation, Outage, Released, Truth
+from chaos.history.events import Completed, History, Operation, Outage, Released, RunChanged, Truth
 from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
@@ -111,6 +111,11 @@ def cluster_paused(call_s: float) -> History:
     return replace(GOOD, operations=[pause, resume], calls=[target_call(8, at_s=call_s)])
 
 
+def died_again(reason: str) -> History:
+    death = RunChanged(index=41, at_s=41.0, run_id=REDRIVE.run_id, state=RunState.DEAD, reason=reason)
+    return redriven(FIRST_CLAIM, REDRIVE, death, final=DEAD_AGAIN)
+
+
 INVALID: list[InvalidCase] = [
     ("attempt starts in a paused cluster", paused_cluster_starts_nothing, cluster_paused(7.9), "effective-changes"),
     ("cancelled run succeeded", cancels_are_durable, cancelled(RunState.SUCCEEDED), "succeeded"),
@@ -171,6 +176,7 @@ INVALID: list[InvalidCase] = [
         redriven(FIRST_CLAIM, REDRIVE, final=DEAD_AGAIN),
         "without an attempt",
     ),
+    ("timed out without an attempt", redriven_runs_are_dispatched, died_again("run_timeout"), "without an attempt"),
     (
         "redriven twice without an attempt",
         redriven_runs_are_dispatched,
@@ -234,6 +240,7 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("redriven into an outage", redriven_runs_are_dispatched, died_again("unavailable: cannot connect")),
     ("request in flight at a cluster pause", paused_cluster_starts_nothing, cluster_paused(3.1)),
     ("attempt starts during the resume", paused_cluster_starts_nothing, cluster_paused(8.1)),
     (
