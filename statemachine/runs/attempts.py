@@ -368,7 +368,9 @@ def heartbeat(ctx: ApplyContext, command: Heartbeat) -> Reply:
     if lease.ending is not None or command.holder not in (None, holder):
         ctx.count("fenced_writes")
         return PlainReply(code="fenced", detail="stopping" if lease.ending else "running under another holder")
-    until_ms = max(lease.until_ms, min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms))
+    # A lease that reaches `ends_ms` reads as a timeout, but a delayed heartbeat may be the last of a lost worker.
+    is_before_timeout = is_task_run(run) and command.now_ms + lease.heartbeat_ms < lease.ends_ms
+    until_ms = max(lease.until_ms, min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms - is_before_timeout))
     progress = lease.progress if command.progress is None else command.progress[:DETAIL_LENGTH_MAX]
     extended = msgspec.structs.replace(lease, until_ms=until_ms, progress=progress, holder=holder)
     change(ctx, run, Transition.EXTEND, lease=extended)

@@ -118,6 +118,19 @@ def test_a_worker_that_dies_in_an_outage_uses_no_retry(
     assert ([one.outcome for one in run.attempts], run.retries) == (["lost"], 0)
 
 
+@pytest.mark.parametrize(("sent_ms", "outcome"), [(4_999, "lost"), (5_000, "timed_out")])
+def test_a_delayed_heartbeat_does_not_turn_a_loss_into_a_timeout(shop: Shop, sent_ms: int, outcome: str) -> None:
+    """Simulator seed 141 with five nodes: a dead worker's last heartbeat took 10 s to commit."""
+    [run_id] = shop.queue(timeout_s=4, kill_grace_s=1, lease_s=10)
+    shop.take()
+    beat = c.Heartbeat(now_ms=shop.driver.run(run_id).started_ms + sent_ms, run_id=run_id, token=1)
+    shop.wait(9)
+    assert shop.poll(heartbeats=(beat,)).extended == (True,)
+    shop.wait(7)
+    shop.release(run_id)
+    assert [one.outcome for one in shop.driver.run(run_id).attempts] == [outcome]
+
+
 def test_a_repeated_result_moves_only_the_log(shop: Shop) -> None:
     [run_id] = shop.queue()
     shop.take()
