@@ -417,7 +417,7 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "heartbeats-extend-past-timeout": Mutant(
         "statemachine.runs.attempts:heartbeat",
-        "min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms)",
+        "min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms - is_before_timeout)",
         "ctx.now_ms + lease.heartbeat_ms",
         FUZZ,
     ),

@@ -62,6 +62,7 @@ def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Systemd]
             systemctl daemon-reload; systemctl set-environment HORAE_BOOTSTRAP=true
             systemctl start horae; systemctl unset-environment HORAE_BOOTSTRAP
         """)
+        systemd.wait_until("the cluster has formed", lambda: systemd.run(f"{HORAE} job list").returncode == 0)
         yield systemd
 
 

@@ -80,12 +80,16 @@ def everyone(cluster: SimulatedCluster) -> list[str]:
 
 
 def delays_s(history: History) -> Iterator[float]:
-    """Yield the true time from release to target call for each first attempt."""
+    """Yield the true time from release to target call for each first attempt.
+
+    A task may wait for its limit, so only an early start counts here. `find_violations` checks those waits.
+    """
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
     for effect in history.calls:
         if effect.attempt == 1:
             claim = claims[effect.run_id, effect.token]
-            yield (history.wall_ms(effect.at_s) - claim.release_ms) / 1000
+            delay_s = (history.wall_ms(effect.at_s) - claim.release_ms) / 1000
+            yield min(delay_s, 0) if claim.is_pulled else delay_s
 
 
 def skipped(history: History) -> list[tuple[int, int, int, str]]:
