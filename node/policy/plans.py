@@ -39,13 +39,10 @@ class _SplicedSchedule(Schedule):
 
     def __init__(self, job: Job, own: Schedule) -> None:
         vars(self).update(vars(own))
-        self._parts = [
-            (compile_schedule(json.decode(spec, type=ScheduleSpec), job.job_id), after_ms, until_ms)
-            for after_ms, until_ms, spec in job.earlier_schedules or ()
-        ]
+        self._parts = _earlier_parts(job)
         if job.run_at_ms is None:
             self._parts.append((own, self._parts[-1][2], TIME_MS_MAX))
-        elif self.next(job.run_at_ms - 1) != job.run_at_ms:  # A one-off time can lie among the earlier ticks.
+        elif not is_earlier_tick(job, job.run_at_ms):  # A one-off time can lie among the earlier ticks.
             self._parts.append((own, -1, TIME_MS_MAX))
 
     def next(self, after_ms: int) -> int | None:
@@ -62,6 +59,18 @@ class _SplicedSchedule(Schedule):
         for ticks, low_ms, high_ms in self._parts:
             if max(after_ms, low_ms) < min(until_ms, high_ms):
                 yield ticks, max(after_ms, low_ms), min(until_ms, high_ms)
+
+
+def _earlier_parts(job: Job) -> list[tuple[Schedule, int, int]]:
+    return [
+        (compile_schedule(json.decode(spec, type=ScheduleSpec), job.job_id), after_ms, until_ms)
+        for after_ms, until_ms, spec in job.earlier_schedules or ()
+    ]
+
+
+def is_earlier_tick(job: Job, at_ms: int) -> bool:
+    """Return whether one of the job's earlier schedules has a due tick at this time."""
+    return any(low < at_ms <= high and ticks.next(at_ms - 1) == at_ms for ticks, low, high in _earlier_parts(job))
 
 
 def make_plan(job: Job) -> Plan:

@@ -18,7 +18,7 @@ from node.cron.schedule import InvalidSchedule, Schedule, instant_text, stable_j
 from node.interface.errors import Conflict, Invalid, Quarantined
 from node.interface.jobs import ResumeFrom
 from node.policy.misfire import skip_range, without_recorded
-from node.policy.plans import make_plan, spec_of
+from node.policy.plans import is_earlier_tick, make_plan, spec_of
 from node.policy.validation import Before, has_same_ticks
 from statemachine.model.limits import ARCHIVE_AFTER_MS, BURST_AHEAD_MAX_MS, CLOCK_SKEW_MAX_MS, DAY_S
 from statemachine.model.records import EarlierSchedule, Job, SkipReason
@@ -64,12 +64,19 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
         until_ms = (now_ms if keeps_ticks or old.paused_ms is None else old.paused_ms) - plan.jitter_ms
         if keeps_ticks:
             after_ms, until_ms = earlier[-1].until_ms if earlier else first_ms - 1, max(until_ms, job.ticks_after_ms)
+            if old.run_at_ms is not None and first_ms <= old.run_at_ms and not is_earlier_tick(old, old.run_at_ms):
+                after_ms = min(after_ms, old.run_at_ms - 1)  # It may have been set in the past.
             if after_ms < until_ms:
                 earlier.append(EarlierSchedule(after_ms, until_ms, json.encode(spec_of(old))))
-        elif not earlier:
+        elif not earlier or (first_ms == old.run_at_ms and not is_earlier_tick(old, first_ms)):
             # A one-off job can be due at one of these ticks, and then gets its own record.
             recorded_ms = before.recorded_ms if job.run_at_ms is None else before.recorded_ms | {job.run_at_ms}
-            return job, skipped_range(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
+            skip = skipped_range(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
+            if earlier:  # The old time is no longer a tick, so the job cannot continue from it.
+                job = replace(job, earlier_schedules=tuple(earlier))
+                next_ms = make_plan(job).due_ticks.next(first_ms)
+                job = replace(job, first_due_ms=min(filter(None, (next_ms, job.first_due_ms)), default=None))
+            return job, skip
     if not earlier:
         return job, None
     if len(earlier) > EARLIER_SCHEDULES_MAX:
@@ -170,6 +177,9 @@ def resume_point(before: Before, since: ResumeFrom, now_ms: int) -> tuple[int | 
         until_ms = before.job.paused_until_ms
         released_ms = (now_ms if until_ms is None else min(now_ms, until_ms - 1)) - plan.jitter_ms
         skip = skipped_range(plan.due_ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
+        if before.job.earlier_schedules and before.unrecorded_ms is not None:
+            # With a longer jitter, or after the pause's end, some of their ticks are not released yet.
+            return plan.due_ticks.next(max(released_ms, before.unrecorded_ms - 1, before.settled_ms or 0)), skip
         return plan.ticks.next(max(released_ms, before.floor_ms)), skip
     first_ms = plan.ticks.next(before.since_ms(now_ms, plan.jitter_ms))
     return min((at_ms for at_ms in (first_ms, before.unrecorded_ms) if at_ms is not None), default=None), None

@@ -71,7 +71,7 @@ class Timeline:
         self.untracked_until_ms = _untracked_until_ms(view)
         """The time up to which the cluster did not record why a tick has no record."""
         stops = _stops(view, versions, self.untracked_until_ms)
-        self.covers = [*stops, *_unfired(view, job, now_ms), *_expired(view, versions, keep)]
+        self.covers = [*stops, *_moved(versions), *_unfired(view, job, now_ms), *_expired(view, versions, keep)]
         """In order of precedence."""
         if any(version.max_runs is not None for version in versions) and len(versions) < job.version:
             # A resume that is no longer stored may have been stopped by the limit.
@@ -161,6 +161,13 @@ def _stops(view: ReadView, versions: Sequence[Job], untracked_until_ms: int) -> 
             yield Cover(max(version.updated_ms, untracked_until_ms), end_ms, "not_due", "max_runs")
         elif successor is None or successor.change != "pause":  # A pause takes the stop over.
             yield Cover(stopped_ms, end_ms, "not_due", "max_runs")
+
+
+def _moved(versions: Sequence[Job]) -> Iterator[Cover]:
+    """Yield the old times of a one-off job that was moved behind older ticks. A skip cannot be recorded before them."""
+    for before, version in pairwise(versions):
+        if version.earlier_schedules and before.run_at_ms and version.run_at_ms not in (None, before.run_at_ms):
+            yield Cover(before.run_at_ms, before.run_at_ms, "skipped", "superseded")
 
 
 def _unfired(view: ReadView, job: Job, now_ms: int) -> Iterator[Cover]:

@@ -307,6 +307,21 @@ def test_random_changes_raise_no_false_alarm(cluster: Cluster, monkeypatch: pyte
     assert cluster.verify(to=end) == whole and not cluster.problems
 
 
+def test_one_off_times_behind_older_ticks_are_accounted_for(cluster: Cluster) -> None:
+    """Both jobs get a past `run_at` while their older ticks are unfired. Then one moves, and one recurs again."""
+    moved, recurring = cluster.create("moved"), cluster.create("recurring")
+    cluster.until(4)
+    cluster.send("POST", "cluster:pause")
+    cluster.until(18)
+    for job_id, edit in ((moved, {"run_at": at(22)}), (recurring, {"schedule": "@every 1h", "run_at": None})):
+        cluster.send("PATCH", f"jobs/{job_id}", {"schedule": None, "run_at": at(17)})
+        cluster.send("PATCH", f"jobs/{job_id}", edit)
+    cluster.send("POST", "cluster:resume")
+    cluster.until(26)
+    assert cluster.verify() == {"due": 9, "ran": 8, "skipped superseded": 1}
+    assert (cluster.record(moved, 17), cluster.record(recurring, 17).state) == (None, "succeeded")
+
+
 # Planted faults
 
 
