@@ -232,7 +232,9 @@ MUTANTS: dict[str, Mutant] = {
     "one-retry-too-few": Mutant(
         "statemachine.runs.lifecycle:attempt_policy", "job.max_retries", "max(job.max_retries - 1, 0)"
     ),
-    "unsent-attempt-not-rerouted": Mutant("statemachine.dispatch.reroute:may_reroute", "< REROUTES_MAX", "< 0"),
+    "unsent-attempt-not-rerouted": Mutant(
+        "statemachine.dispatch.reroute:may_reroute", "< REROUTES_MAX", "< 0", TARGET_OUTAGES
+    ),
     "timeout-counts-as-success": Mutant(
         "statemachine.runs.attempts:end_attempt",
         "is AttemptOutcome.SUCCEEDED",
