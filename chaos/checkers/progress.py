@@ -72,6 +72,9 @@ def _in_progress(obstacles: Obstacles, life: Lifetime, attempt: Attempt) -> Peri
     if attempt.call is None and is_recorded(obstacles.history, job):
         connect_s = job.timeout_s
         found = during(start_s, start_s + connect_s) & conditions.without_egress(attempt.claim.node, connect_s)
+        was_stopped = life.end is not None and life.end.state == "cancelled"
+        if attempt.claim.is_pulled and was_stopped and start_s < obstacles.history.healed_s:
+            found |= during(start_s, start_s + job.lease_s)  # The worker's response was lost, which only it can know.
     else:
         until_s, is_confirmed = start_s + job.timeout_s, False
         if isinstance(attempt.report, Detached):

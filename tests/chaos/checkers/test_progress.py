@@ -63,6 +63,10 @@ def ends_by(name: str, limit_s: float, build: Callable[[], Timeline], allowances
     return Edge(name, allowances, due_runs_make_progress, lambda s: build().becomes("dead", s).history(), limit_s, 0.02)
 
 
+def stopped_before_call(at_s: float, end_s: float, **fields: Any) -> History:
+    return Timeline(**fields).due(at_s).claim(at_s).becomes("cancelled", end_s).history()
+
+
 def overtaken(due_s: float, start_s: float, priority: int = 5, **fields: Any) -> History:
     """Return a history in which a run that is due at 310 s waits until 400 s, while that of another job starts."""
     return Timeline(**fields).due(310).runs(400).job("b", priority=priority).due(due_s).runs(start_s).history()
@@ -136,6 +140,9 @@ EDGES = [
     ends_by("lease after a fault", 57, lambda: failed("lost").fault("kill-all", 10.5, 20), "OUTAGE_LEASE_S"),
     ends_by("claim lost during recovery", 39, lambda: due(overlap_policy="skip").claim(10).fault("pause", 1, 2)),
     ends_by("claim lost after recovery", 14, lambda: Timeline().due(12).claim(12).fault("pause", 1, 2)),
+    Edge("lost poll", "", due_runs_make_progress, lambda s: stopped_before_call(10, s, target=task("hang")), 22, 0.02),
+    Edge("healed poll", "", due_runs_make_progress, lambda s: stopped_before_call(450, s, target=task("hang")), 452),
+    Edge("stopped claim of a node", "", due_runs_make_progress, lambda s: stopped_before_call(10, s), 12),
     Edge("priority", "", runs_start_in_order, lambda s: overtaken(300, s, priority=4), 312, 0.02),
     Edge("due time", "", runs_start_in_order, lambda s: overtaken(s, 320), 312),
     Edge("aged priority", "AGED_S", runs_start_in_order, lambda s: overtaken(s, 320, priority=4), 20),
