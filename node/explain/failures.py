@@ -181,7 +181,9 @@ def _http_remedy(status: int) -> str:
         return "Check the credentials in the job's target."
     if status == 504:
         return "A proxy stopped waiting for the target; raise its timeout."
-    if status == 429 or status >= 500:
+    if status == 429:
+        return "The target refused the call. Put its jobs in a group with max_concurrent or max_per_s."
+    if status >= 500:
         return "The target reported a problem of its own; fix it there."
     return "Check the job's URL, method, body and success codes."
 

@@ -182,6 +182,8 @@ def _release(blocker: Run) -> tuple[str, list[str]]:
             "the work has stopped, report that to free the lock now."
         )
         return remedy, [f"horae run complete {blocker.run_id} --fence-token {blocker.token} --outcome failed"]
+    if blocker.destination_wait is not None:
+        return "The runs continue in order when the destination answers.", []
     if _is_disconnected(blocker) and not blocker.is_remote:
         remedy = f"Restart node {blocker.node}, or wait for the lease. If its machine is off, an admin can purge it."
         return remedy, [f"horae cluster purge {blocker.node}"]
@@ -245,7 +247,9 @@ def overlap_finding(evidence: Evidence, blocker_id: str, *, is_skipped: bool = F
     job, blocker = evidence.job, evidence.run(blocker_id)
     subject = "another run of the job" if not blocker_id else f"run {blocker_id}"
     message = f"It overlapped with {subject}{'' if blocker is None else f', which {_activity(evidence, blocker)}'}."
-    if has_concurrency_limit(job):
+    if job.overlap_policy == "allow" and job.misfire_policy == "catch_up":
+        message += " The job's misfire_policy is catch_up."
+    elif has_concurrency_limit(job):
         message += f" The job's overlap_policy is {job.overlap_policy}."
     if blocker is not None and blocker.state not in FINAL_STATES:
         remedy, commands = _release(blocker)
@@ -277,6 +281,8 @@ def _activity(evidence: Evidence, run: Run) -> str:
             f"keeps its lock until {instant(run.lease.until_ms)}, because the target may still be working on "
             f"attempt {attempt.attempt} ({attempt.detail or attempt.outcome})"
         )
+    if run.destination_wait is not None and run.state is RunState.QUEUED:
+        return "waits for its destination"
     if run.started_ms is None:
         return f"is about to start on node {run.node}" if run.state is RunState.CLAIMED else "has not started yet"
     if _is_disconnected(run):

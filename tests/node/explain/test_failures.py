@@ -61,6 +61,16 @@ async def test_each_kind_of_http_failure_is_told_apart(live: LiveNode, sink: Sin
     await untrusted.close()
 
 
+async def test_a_refused_call_that_cannot_be_repeated_suggests_a_group(live: LiveNode, sink: Sink) -> None:
+    sink.status = 429
+    await live.wait_for_session()
+    request = job_request("once", target=HttpTarget(url=sink.url), delivery="at_most_once", max_retries=0)
+    job = await live.service.jobs.create(request)
+    await first_failure(live, job.job_id)
+    found, _ = await live.service.explanations.explain(job.job_id)
+    assert "in a group" in str(finding(found, "http_status").remedy)
+
+
 async def test_stalled_attempt_points_to_the_log(live: LiveNode, sink: Sink, monkeypatch: pytest.MonkeyPatch) -> None:
     def stall(*arguments: object, **options: object) -> None:
         raise Stalled(STALLED_DETAIL)

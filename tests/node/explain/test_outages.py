@@ -52,6 +52,17 @@ def test_advice_mentions_skipped_ticks_only_if_the_job_skips_them(cluster: Expla
         assert all(part in one.message for part in ("target", "4 runs", str(REFUSED.detail)))
 
 
+@pytest.mark.parametrize("fields", [{"misfire_policy": "catch_up"}, {"overlap_policy": "queue_all"}])
+def test_nobody_is_told_to_cancel_a_run_that_waits_for_its_destination(
+    cluster: ExplainedCluster, down: set[str], fields: dict[str, Any]
+) -> None:
+    down.add(job := cluster.create(takes_s=0, **fields))
+    cluster.run(20)
+    overlap = finding(cluster.explain(job), "overlap")
+    assert "waits for its destination" in overlap.message and not overlap.commands
+    assert all(f"{name} is {value}" in overlap.message for name, value in fields.items())
+
+
 @pytest.mark.parametrize("flaps", [0, 1, 3])
 def test_outage_is_dated_from_the_start_of_the_wait(cluster: ExplainedCluster, down: set[str], flaps: int) -> None:
     job = cluster.create(takes_s=0, **ONE_OFF)
