@@ -60,6 +60,8 @@ class ConcurrencyLimit:
         """Calls that are yet to be sent one at a time, to measure the base latency."""
         self._wall_s = 0.0
         self._refused_teams: set[str] = set()
+        self._loses_work = False
+        """Whether the refusal that last lowered the cap was final."""
         self._refusals, self._refusing_s = 0, 0.0
         """The refusals since the last answer, and the time of the first."""
         self._accepted = self._older = 0
@@ -137,6 +139,7 @@ class ConcurrencyLimit:
         is_loaded = self._backlog_s is not None or self.in_flight > WINDOW_INITIAL or self.committing > 0
         if self._refusals >= REFUSED_IN_A_ROW and is_loaded:
             self._refused_teams.add(team)
+            self._loses_work = is_final
             in_use = max(min(self.window, 2 * self.in_flight), self.in_flight, WINDOW_INITIAL)
             if self._accepted > self._older or self.cap == inf:
                 self._slow_start_cap = min(self.cap, in_use) / 2
@@ -267,6 +270,8 @@ class ConcurrencyLimit:
         if now_s < max(self._grown_s, self._answered_s if has_answer else -inf) + patience_s:
             return
         used = min(self.window, self.in_flight)
+        # A server that stays silent after the last growth may hang, and would then refuse the calls that it collected.
+        may_hang = has_answer and self._loses_work and self._answered_s < self._grown_s
         self._grown_s, self._probes = max(self._grown_s + patience_s, now_s - PAUSE_S), 0
         if not has_answer:  # The factor rises, so that an answer within a second finds the window still small.
             self._silences, self._is_saturated = self._silences + 1, False
@@ -274,4 +279,5 @@ class ConcurrencyLimit:
         else:
             self.window = max(self.window, used * 2 if not self._is_saturated and not self._late else used + 1)
         # Only the calls that were sent after the last refusal show that there is room for more.
-        self.cap = max(self.cap, self.in_flight + max(self.in_flight - max(self._older - self._accepted, 0), 1))
+        newer = self.in_flight - max(self._older - self._accepted, 0)
+        self.cap = max(self.cap, self.in_flight + (1 if may_hang else max(newer, 1)))

@@ -232,6 +232,16 @@ def test_a_server_that_sheds_load_loses_few_calls_that_cannot_be_repeated(worker
     assert network.burst(1500, lambda _, rng: rng.uniform(0.09, 0.11)).refused < 150
 
 
+@pytest.mark.parametrize("hang_s", [3, 6, 8])
+def test_a_server_that_sheds_load_and_then_hangs_gets_few_calls_that_cannot_be_repeated(hang_s: float) -> None:
+    network = Network(4, sheds=True)
+    network.is_final = True
+    network.after(62, lambda: vars(network).update(free=0, serve=lambda: None, sheds=False))
+    network.after(62 + hang_s, lambda: (vars(network).pop("serve"), vars(network).update(free=4), network.serve()))
+    starts_s = network.burst(2000, 0.02).starts_s
+    assert sum(2 < start_s < 2 + hang_s for start_s in starts_s) < 12 * hang_s
+
+
 def test_refusals_bind_only_the_refused_team_and_an_outage_is_forgotten() -> None:
     limit = ConcurrencyLimit()
     limit.note_backlog(0, 0)
