@@ -181,7 +181,7 @@ def _is_stopped_at_end(history: History, job: Job, notify: Notify, state: FinalS
     if since_s < history.healed_s or len(reports) < 2:
         return None
     if healths == {"late"}:
-        return None if _is_told_after(history, job, state, reports[-1].at_s) else True
+        return None if _has_recovered_after(history, job, state, reports[-1].at_s) else True
     since_ms = history.wall_ms(since_s - clock_lag_s(history, since_s))
     recent = [run for run in runs_of(state, job.job_id) if (run.finished_ms or run.created_ms) >= since_ms]
     is_clean = all(run.state in (RunState.SUCCEEDED, RunState.CLAIMED) and run.attempt == 1 for run in recent)
@@ -189,12 +189,11 @@ def _is_stopped_at_end(history: History, job: Job, notify: Notify, state: FinalS
     return False if healths == {"healthy"} and is_clean and has_worked else None
 
 
-def _is_told_after(history: History, job: Job, state: FinalState, at_s: float) -> bool:
-    """Return whether the job has a notification that is newer than `at_s`, and so than a health report of that time."""
-    at_ms = history.wall_ms(at_s - clock_lag_s(history, at_s))
-    return any(job_id == job.job_id and told_ms > at_ms for _, job_id, _, told_ms in state.outbox) or any(
-        one.job_id == job.job_id and one.at_s > at_s for one in history.notifications
-    )
+def _has_recovered_after(history: History, job: Job, state: FinalState, at_s: float) -> bool:
+    """Return whether the job has a `recovered` notification that may be newer than a health report at `at_s`."""
+    at_ms, recovery = history.wall_ms(at_s - clock_lag_s(history, at_s)), (job.job_id, "recovered")
+    is_pending = any((job_id, event) == recovery and told_ms > at_ms for _, job_id, event, told_ms in state.outbox)
+    return is_pending or any((one.job_id, one.event) == recovery and one.at_s > at_s for one in history.notifications)
 
 
 def _spurious_recoveries(sent: list[tuple[int, str, str]]) -> Iterator[Violation]:
