@@ -76,19 +76,20 @@ class Obstacles:
             found |= self._cached(self._task, job.target.task)
         elif job.target.destination() is not None:
             found |= self._cached(self._slow, job.team, job.target.destination())
-        found -= union(during(attempt.start_s, attempt.freed_s) for attempt in life.attempts)
+        found -= life.claimed
         for one in life.attempts if job.target_type == "http" else ():
             claimed = during(one.start_s, one.call.at_s if one.call else one.freed_s)
             found |= claimed & self._cached(self._throttled, one.claim.node, job.target.destination())
         return found if isinstance(job.target, TaskTarget) else found | self._no_slot(life)
 
     def _overlap(self, life: Lifetime) -> Periods:
-        """Only the runs that start or end first count, or two waiting runs could excuse each other."""
-        earlier = [one for one in self.by_job[life.job.job_id] if one.end_s > life.due_s and _is_before(one, life)]
-        found = union(one.unfinished for one in earlier if one.run.catch_up or life.run.catch_up)
+        """A run that starts later counts only while it is claimed, or two waiting runs could excuse each other."""
+        others = [one for one in self.by_job[life.job.job_id] if one.end_s > life.due_s and one is not life]
+        active = {one: one.unfinished if _is_before(one, life) else one.claimed for one in others}
+        found = union(when for one, when in active.items() if one.run.catch_up or life.run.catch_up)
         if life.concurrency_limit is not None:
-            found |= at_least(life.concurrency_limit, (one.unfinished for one in earlier))
-        return found
+            found |= at_least(life.concurrency_limit, active.values())
+        return found - life.claimed
 
     def unavailable(self, life: Lifetime) -> Periods:
         """Return when the run, or one of its group, may have waited for its destination or for the next probe."""

@@ -16,7 +16,7 @@ from chaos.history.events import (
     TargetCall,
     TargetCallEnd,
 )
-from chaos.history.periods import Periods, during
+from chaos.history.periods import Periods, during, union
 from chaos.history.queries import Redrives, backfill_id_of, latest_state
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
 
@@ -71,6 +71,11 @@ class Lifetime:
     @property
     def unfinished(self) -> Periods:
         return during(self.due_s, self.end_s)
+
+    @property
+    def claimed(self) -> Periods:
+        """When the run was allowed to start, or held its locks."""
+        return union(during(attempt.start_s, attempt.freed_s) for attempt in self.attempts)
 
     @property
     def concurrency_limit(self) -> int | None:

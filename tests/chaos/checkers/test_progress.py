@@ -78,6 +78,12 @@ def after_unused_lock(claim_s: float) -> History:
     return timeline.due(11).claim(claim_s).call(claim_s - 0.1, claim_s).becomes("succeeded", claim_s).history()
 
 
+def beside_unused_lock(start_s: float) -> History:
+    """Return a history with two places: a run that was never called keeps one, and another run frees one at 40 s."""
+    timeline = due(max_concurrent=2).claim(10).fault("kill-all", 10.5, 20).becomes("skipped", 50)
+    return timeline.due(11).runs(25, 15).due(12).runs(start_s).history()
+
+
 def recovered(late: float) -> History:
     """Return a history with slow commits and 100 runs after recovery, of which some start 2.1 s late."""
     timeline = Timeline()
@@ -96,6 +102,7 @@ EDGES = [
         15,
     ),
     Edge("lock of a run without a call", "", due_runs_make_progress, after_unused_lock, 52.1, 0.02),
+    Edge("place of a run without a call", "", due_runs_make_progress, beside_unused_lock, 42, 0.02),
     starts_by("nothing in the way", 12, due, "IDLE_S"),
     starts_by("jitter", 15, lambda: due(jitter_s=3.0)),
     starts_by("fault", 32, lambda: due().fault("partition", 9, 20), "RECOVERED_S"),
@@ -152,6 +159,12 @@ INVALID: list[InvalidCase] = [
     ("never started", due_runs_make_progress, due().history(), "waited for 490.0 s"),
     ("claim never used", due_runs_make_progress, due().claim(10).history(), "start-delay"),
     ("two runs wait for each other", due_runs_make_progress, due(overlap_policy="queue_all").due(10).history(), "a0"),
+    (
+        "claim unused behind an earlier run",
+        due_runs_make_progress,
+        behind(1, overlap_policy="queue_all").claim(10).call(20, 20).becomes("succeeded", 20).history(),
+        "a1",
+    ),
     (
         "queue out of order",
         runs_start_in_order,
