@@ -131,7 +131,7 @@ class Logs(BaseService):
     def _check_is_local(self, run: Run, attempt: int) -> None:
         """Raise unless this node ran the attempt or received its output in a completion."""
         node = _log_node(run, attempt)
-        if run.fan_out is not None:
+        if node is None and run.fan_out is not None:  # A redriven run can have attempts from before it was a parent.
             raise NotFound(f"Run {run.run_id} has no log of its own. Each of its node runs has one.")
         if node is None:
             raise NotFound(f"Run {run.run_id} has no attempt {attempt}.")
