@@ -156,17 +156,22 @@ class Reconciliation:
             while ranges and ranges[-1].due_ms <= first_ms:
                 open_ranges.append(ranges.pop())
             open_ranges = [entry for entry in open_ranges if entry.last_ms >= first_ms]
-            covers = [
-                Cover(entry.due_ms, entry.last_ms, *_status_of(entry))
-                for entry in open_ranges
-                if (own := self._timeline.period_of(entry.job_version)) is None or own.has_tick(first_ms)
-            ]
+            covers = [cover for entry in open_ranges for cover in self._range_covers(entry, period, first_ms)]
             covers += map(
                 moved.__getitem__, moved_ms[bisect_left(moved_ms, first_ms) : bisect_right(moved_ms, last_ms)]
             )
             for part in _split(first_ms, last_ms, [*covers, *self._covers]):
                 self._add_ticks(period, part)
                 yield None
+
+    def _range_covers(self, entry: TickEntry, period: Period, first_ms: int) -> Iterator[Cover]:
+        """Yield the parts of a skipped range that stand for the period's ticks from `first_ms` on."""
+        own = self._timeline.period_of(entry.job_version)
+        earlier = () if own is None else own.first.earlier_schedules or ()
+        # The ticks that the range took over from an earlier schedule can begin within a gap.
+        for after_ms in (first_ms - 1, *(one.after_ms for one in earlier if one.after_ms >= first_ms)):
+            if (tick_ms := period.ticks.next(after_ms)) is not None and (own is None or own.has_tick(tick_ms)):
+                yield Cover(tick_ms, entry.last_ms, *_status_of(entry))
 
     def _add_ticks(self, period: Period, part: Cover) -> None:
         ticks, span = period.ticks, (part.first_ms - 1, part.last_ms)

@@ -272,7 +272,7 @@ def test_runs_that_are_archived_during_a_page_count_once(cluster: Cluster, monke
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [*range(6), 28])
 def test_random_changes_raise_no_false_alarm(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """Change schedules far more often than the API fuzzer does. The result must not depend on the size of a page."""
     pick = Random(seed).choice
