@@ -22,8 +22,9 @@ SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,rest
 # SEED=N sets the first seed of chaos, fuzz, power-cut, soak and bench-random, and selects the sample.
 SEED :=
 SEED_FLAG := $(if $(SEED),--seed $(SEED))
-# SAMPLE=0.1 runs a tenth of the mutants, or of each long test's cases.
+# SAMPLE=0.1 runs a tenth of the simulated seeds, of the mutants, or of each long test's cases.
 SAMPLE := 1
+sampled = $(shell awk 'BEGIN { n = $(1) * $(SAMPLE); print int(n) + (n > int(n)) }')
 SAMPLE_FLAGS := --sample $(SAMPLE) $(SEED_FLAG)
 PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0 --hypothesis-profile=ci -p scripts.qualification.sampling $(SAMPLE_FLAGS)
 SOAK_DURATION := 90m
@@ -124,18 +125,18 @@ cost-budget: $(DEV)  ## Record the current cost of a create, a run and an idle m
 chaos: chaos-sim chaos-live  ## Inject faults into simulated clusters and a real one (30 to 60 minutes; see docs/concepts/chaos.md)
 
 chaos-sim: $(DEV)
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 110
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 25 --nodes 5
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 6 --hostile
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --leases --faults isolate,one-way
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 2 --leases --faults leave
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 6 --names
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --groups
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 6 --backlogs
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 4 --backlogs --faults destination-down,no-egress
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --faults kill-chain
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 8 --faults worker
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds 4 --leases --faults worker
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,110)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,25) --nodes 5
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,6) --hostile
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --leases --faults isolate,one-way
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,2) --leases --faults leave
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,6) --names
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --groups
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,6) --backlogs
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,4) --backlogs --faults destination-down,no-egress
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --faults kill-chain
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --faults worker
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,4) --leases --faults worker
 
 chaos-live: test-tools
 	rm -rf build/next && $(VENV)/bin/python -m scripts.next_build build/next
@@ -154,8 +155,9 @@ mutation-score: newest-python  ## Measure how many random code changes the tests
 	$(UV) install --python $(NEWEST)/bin/python --constraint requirements.lock $(MUTMUT)
 	$(NEWEST)/bin/python -m scripts.mutation_score.run $(SEED_FLAG) --changes $(CHANGES)
 
-fuzz: $(DEV)  ## Send random API request sequences on virtual time (15 minutes)
-	$(VENV)/bin/horae chaos fuzz $(SEED_FLAG) --duration 15m
+# A count of seeds, because a time limit would test less on a busy machine.
+fuzz: $(DEV)  ## Send random API request sequences on virtual time (about 15 minutes)
+	$(VENV)/bin/horae chaos fuzz $(SEED_FLAG) --seeds $(call sampled,240) --duration 5h
 
 power-cut: $(DEV)  ## Cut the power of real nodes under load, which drops their unsynced writes (9 minutes; needs root)
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 4m --nemesis power-cut
@@ -179,10 +181,10 @@ $(PEER)/bin/procrastinate: | $(DEV)
 	$(VENV)/bin/python -m venv --without-pip $(PEER)
 	$(UV) install --python $(PEER)/bin/python procrastinate 'psycopg[binary]'
 
-qualify: $(DEV)  ## Run or resume the checks of a release, or only STEPS='fuzz soak' (at most two hours; needs root)
+qualify: test-tools  ## Run or resume the checks of a release, or only STEPS='fuzz soak' (at most two hours; needs root)
 	$(VENV)/bin/python -m scripts.qualification.driver $(STEPS)
 
-nightly: $(DEV)  ## Run the steps of `make qualify` at full length on fresh seeds (several hours; needs root)
+nightly: test-tools  ## Run the steps of `make qualify` at full length on fresh seeds (several hours; needs root)
 	$(VENV)/bin/python -m scripts.qualification.driver --nightly $(STEPS)
 
 wheel: $(RUNTIME)  ## Build the server's and the SDK's wheel in dist/

@@ -97,6 +97,11 @@ class TestDriver:
         set_recipe("timeout 60 sh -c 'if [ $@ = fuzz ]; then nice >build/pipe; else grep 19 build/pipe; fi'")
         assert run("soak", "fuzz")[0] == 0
 
+    def test_live_tests_run_beside_live_faults(self) -> None:
+        os.mkfifo("build/pipe")
+        set_recipe("timeout 60 sh -c 'if [ $@ = soak ]; then echo >build/pipe; else cat build/pipe; fi'")
+        assert run("soak", "test-kubernetes")[0] == 0
+
     def test_benchmark_ends_before_other_steps_start(self) -> None:
         set_recipe("echo ended >>build/ran")
         assert [line.split()[0] for line in run("soak", "fuzz", "bench-random")[1][:2]] == ["bench-random", "ended"]

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from enum import Enum, auto
 from pathlib import Path
 from typing import Literal
 
@@ -36,18 +37,26 @@ SKIPPED = re.compile(r"^SKIPPED .*|^.*; (?:skipping .* faults|injecting only .*)
 NOT_CODE = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", ".ci", ".github", str(RECORD))
 ASSETS = ("deploy", "examples", "httpapi/ui", "scripts/standalone")
 SIMULATORS = ("chaos/sim", "chaos/fuzz", "scripts/mutants")
+CHAOS = (*SIMULATORS, "chaos/checkers")
 CLIENTS = tuple(f"horae/cli/{name}" for name in ("apply", "cluster", "commands", "doctor", "imports", "job", "run"))
 NOT_SIMULATED = (*ASSETS, *CLIENTS, "chaos/live")
+
+
+class Lane(Enum):
+    """Steps that run one after another. The benchmarks run first and alone, and then the other lanes side by side."""
+
+    BENCHMARKS = auto()
+    FAULTS = auto()
+    TESTS = auto()
+    SIMULATIONS = auto()
+    """These run at low priority, while the real nodes of the other lanes wait."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Step:
     """A make target of the qualification."""
 
-    is_live: bool
-    """True if it starts real nodes. These steps mostly wait, so the others run beside them at low priority."""
-    runs_alone: bool = False
-    """True if it measures speed. Such steps run before the others."""
+    lane: Lane
     is_seeded: bool = True
     short_form: str = ""
     """The make variable that fits the step into the time limit. A nightly run leaves it out."""
@@ -60,18 +69,18 @@ class Step:
 
 
 STEPS = {
-    "test-upgrade": Step(is_live=True, is_seeded=False, unaffected_by=ASSETS + SIMULATORS),
-    "chaos-live": Step(is_live=True, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
-    "power-cut": Step(is_live=True, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
-    "soak": Step(is_live=True, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS),
-    "bench-random": Step(is_live=True, runs_alone=True, unaffected_by=ASSETS + SIMULATORS),
-    "test-kubernetes": Step(is_live=True, is_seeded=False, unaffected_by=SIMULATORS),
-    "test-long-live": Step(is_live=True, short_form="SAMPLE=0.3"),
-    "test-newest-python-full": Step(is_live=True, is_seeded=False),
-    "fuzz": Step(is_live=False, unaffected_by=NOT_SIMULATED),
-    "chaos-sim": Step(is_live=False, unaffected_by=(*NOT_SIMULATED, "chaos/fuzz")),
-    "test-long-sim": Step(is_live=False, short_form="SAMPLE=0.1", unaffected_by=ASSETS),
-    "mutants": Step(is_live=False, short_form="SAMPLE=0.25", unaffected_by=NOT_SIMULATED),
+    "bench-random": Step(lane=Lane.BENCHMARKS, unaffected_by=ASSETS + CHAOS),
+    "chaos-live": Step(lane=Lane.FAULTS, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
+    "power-cut": Step(lane=Lane.FAULTS, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
+    "soak": Step(lane=Lane.FAULTS, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS),
+    "test-upgrade": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=ASSETS + CHAOS),
+    "test-long-live": Step(lane=Lane.TESTS, short_form="SAMPLE=0.1"),
+    "test-kubernetes": Step(lane=Lane.TESTS, is_seeded=False, unaffected_by=CHAOS),
+    "test-newest-python-full": Step(lane=Lane.TESTS, is_seeded=False),
+    "chaos-sim": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.25", unaffected_by=(*NOT_SIMULATED, "chaos/fuzz")),
+    "fuzz": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.25", unaffected_by=NOT_SIMULATED),
+    "test-long-sim": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.02", unaffected_by=ASSETS),
+    "mutants": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.15", unaffected_by=NOT_SIMULATED),
 }
 
 
@@ -114,16 +123,15 @@ class Qualification:
         """Run the steps that have not passed on this code. At the time limit, interrupt them and raise TimeoutError."""
         commit = git("rev-parse", "HEAD")
 
-        async def run_in_turn(*, is_live: bool, runs_alone: bool = False) -> None:
+        async def run_in_turn(lane: Lane) -> None:
             for name in names:
-                step = STEPS[name]
-                if (step.is_live, step.runs_alone) == (is_live, runs_alone) and self.status(name) != "passed":
+                if STEPS[name].lane is lane and self.status(name) != "passed":
                     await self._run_step(name, commit)
 
         async with asyncio.timeout(None if self._is_nightly else TIME_LIMIT_S), asyncio.TaskGroup() as group:
-            await run_in_turn(is_live=True, runs_alone=True)
-            group.create_task(run_in_turn(is_live=True))
-            group.create_task(run_in_turn(is_live=False))
+            await run_in_turn(Lane.BENCHMARKS)
+            for lane in (Lane.FAULTS, Lane.TESTS, Lane.SIMULATIONS):
+                group.create_task(run_in_turn(lane))
 
     async def _run_step(self, name: str, commit: str) -> None:
         step, previous, log = STEPS[name], self._outcomes.get(name), LOGS / f"{name}.log"
@@ -146,7 +154,7 @@ class Qualification:
         self._save()
         click.echo(f"{outcome.started_at}  {outcome.command} > {log}")
         started_s = time.monotonic()
-        code = await run_logged(command if step.is_live else ["nice", "-n", "19", *command], log)
+        code = await run_logged(["nice", "-n", "19", *command] if step.lane is Lane.SIMULATIONS else command, log)
         outcome.duration_s = round(time.monotonic() - started_s)
         outcome.problems = SKIPPED.findall(log.read_text(errors="replace"))
         if not step.has_code_of(commit):
