@@ -1307,7 +1307,7 @@ class JobResponse(TypedDict):
     an unavailable destination ends `dead` instead."""
     run_timeout_s: float | None
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
-    is reassigned before it has started."""
+    is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: Literal["catch_up", "run_once", "skip"]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: float
@@ -1461,7 +1461,7 @@ class JobChangedResponse(TypedDict):
     an unavailable destination ends `dead` instead."""
     run_timeout_s: float | None
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
-    is reassigned before it has started."""
+    is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: Literal["catch_up", "run_once", "skip"]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: float
@@ -1676,7 +1676,7 @@ class JobRequest(TypedDict):
     an unavailable destination ends `dead` instead."""
     run_timeout_s: NotRequired[timedelta | float | str | None]
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
-    is reassigned before it has started."""
+    is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: NotRequired[timedelta | float | str]
@@ -1786,7 +1786,7 @@ class JobRequestPatch(TypedDict):
     an unavailable destination ends `dead` instead."""
     run_timeout_s: NotRequired[timedelta | float | str | None | None]
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
-    is reassigned before it has started."""
+    is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: NotRequired[timedelta | float | str | None]
@@ -2850,7 +2850,7 @@ class TaskOptions(TypedDict):
     an unavailable destination ends `dead` instead."""
     run_timeout_s: NotRequired[timedelta | float | str | None]
     """Timeout for a run and all its retries, in seconds from when it is assigned to a node. It restarts if the run
-    is reassigned before it has started."""
+    is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: NotRequired[timedelta | float | str]

@@ -290,7 +290,8 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
         float | None,
         doc(
             "Timeout for a run and all its retries, in seconds from when it is assigned to a node. "
-            "It restarts if the run is reassigned before it has started.",
+            "It restarts if the run is reassigned before it has started. "
+            "A run ends at once if its next retry would be too late.",
             "Run timeout (s)",
             ge=0.001,
             le=TIMEOUT_S_MAX,

@@ -330,7 +330,7 @@ class _JobOracle:
         overdue = [one for one in overdue if not one["run_at"] or revision["run_at"] in (None, one["run_at"])]
         is_due = any(
             tick in one.ticks(tick, call.at_ms - one.jitter_ms)
-            and False in self.model.exclusions(one, tick, tick - AHEAD_MS, call.at_ms)
+            and any(False in self.model.exclusions(by, tick, tick - AHEAD_MS, call.at_ms) for by in (one, revision))
             for one in (revision, *overdue)
         )
         return is_due and revision.paused is None and json.loads(seen.args) == revision["args"]
@@ -357,7 +357,8 @@ class _JobOracle:
     def _may_die(self, run: Json, reason: str) -> bool:
         if reason == "run_timeout":
             limit_s = min(one["run_timeout_s"] or inf for one in self._origins(run))
-            return bool(self._end_ms(run) + PROMPT_MS >= unix_ms(run["due_at"]) + 1000 * limit_s)
+            retry_ms = self._end_ms(run) + 1000 * self._next_backoff_s(run)  # No run waits for a late retry.
+            return bool(retry_ms + PROMPT_MS >= unix_ms(run["due_at"]) + 1000 * limit_s)
         if reason == "unavailable":
             limits_s = [
                 one[name] or inf for one in self._origins(run) for name in ("start_deadline_s", "run_timeout_s")
@@ -380,6 +381,16 @@ class _JobOracle:
             return self.may_fail_unsent(run)
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
         return self.may_fail_unsent(run) or failures > min(self._retry_limits(run))
+
+    def _next_backoff_s(self, run: Json) -> float:
+        """Return the longest delay that may follow the run's failed attempts, or 0 if none failed."""
+        failures = sum(outcome != "succeeded" for outcome in self._outcomes(run))
+        delays_s = [call.retry_after_s for call in self.calls[run["run_id"]][-1:]]
+        for one in self._origins(run):
+            if count := run["attempt"] if self.may_fail_unsent(run) else failures:
+                backoff_s = min(one["backoff_base_s"] * one["backoff_multiplier"] ** (count - 1), one["backoff_max_s"])
+                delays_s.append(backoff_s * (1 + one["backoff_jitter"]))
+        return max(delays_s, default=0.0)
 
     def _may_be_cancelled(self, run: Json, reason: str) -> bool:
         if reason == "replaced":

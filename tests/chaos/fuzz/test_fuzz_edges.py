@@ -65,8 +65,9 @@ def repeated(fault_after_s: float) -> Model:
     return model
 
 
-def timed_out(early_s: float) -> Model:
-    model, _, run, _ = recorded(run_timeout_s=10)
+def timed_out(early_s: float, outcome: OutcomeKind = OutcomeKind.SUCCEEDED) -> Model:
+    model, _, run, call = recorded(run_timeout_s=10, backoff_base_s=4, backoff_jitter=0.25)
+    call.outcome = outcome
     run |= {"state": "dead", "reason": "run_timeout", "finished_at": rfc3339(at(16 - early_s))}
     return model
 
@@ -130,6 +131,7 @@ EDGES = [
     Edge("lock during the kill grace", "", only("overlap", check_policies), replaced, 0, step=0.1),
     Edge("lost result", "", only("extra-attempt"), repeated, 1.5),
     Edge("run timeout", "", only("unjustified-dead"), timed_out, 1.5),
+    Edge("retry after the run timeout", "", only("unjustified-dead"), lambda s: timed_out(s, OutcomeKind.FAILED), 6.5),
     Edge("missing secret", "", only("unjustified-dead"), died, 1.5),
     Edge("refusals", "PASSED_OVER_MAX", only("unjustified-dead"), lambda n: refused("dead", int(-n)), -4),
     Edge("probes", "PROBE_EVERY_MS", only("unjustified-queued"), lambda s: refused("queued", for_s=s), 18),
