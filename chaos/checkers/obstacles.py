@@ -164,7 +164,7 @@ class Obstacles:
         working = (
             during(one.start_s, one.call_end.at_s + self._poll_s if one.call_end else one.freed_s) for one in pulled
         )
-        found = at_least(self.history.task_slots, working)
+        found = at_least(self.history.task_slots, working) | during(0.0, self.history.task_workers_ready_s)
         if limit := TASK_LIMITS[task]:
             attempts = self._attempts_of(lambda job: isinstance(job.target, TaskTarget) and job.target.task == task)
             found |= at_least(limit, (during(one.claim.at_s, one.freed_s + self._poll_s) for one in attempts))

@@ -68,7 +68,7 @@ def _busy(obstacles: Obstacles, life: Lifetime) -> Periods:
 def _in_progress(obstacles: Obstacles, life: Lifetime, attempt: Attempt) -> Periods:
     """Return for how long an attempt may last, given what its target did. See "Locks" in docs/concepts/delivery.md."""
     job, conditions, end = life.job, obstacles.conditions, attempt.call_end
-    start_s = attempt.start_s if attempt.call is None else attempt.call.at_s
+    start_s, lock_s = attempt.start_s if attempt.call is None else attempt.call.at_s, 0.0
     if attempt.call is None and is_recorded(obstacles.history, job):
         connect_s = job.timeout_s
         found = during(start_s, start_s + connect_s) & conditions.without_egress(attempt.claim.node, connect_s)
@@ -85,11 +85,14 @@ def _in_progress(obstacles: Obstacles, life: Lifetime, attempt: Attempt) -> Peri
             until_s = min(end.at_s, until_s + job.kill_grace_s)
             is_confirmed = end.outcome in ("succeeded", "failed")
         has_lock = job.group or any(one.concurrency_limit for one in obstacles.by_job[job.job_id])
-        found = during(start_s, until_s + (job.lease_s if has_lock and not is_confirmed else 0.0))
+        lock_s = job.lease_s if has_lock and not is_confirmed else 0.0
+        found = during(start_s, until_s + lock_s)
+    # An outage extends the time to report. If no report comes, the lock is kept after that.
+    extension_s = LEADER_S + OUTAGE_LEASE_S + (lock_s if isinstance(attempt.report, Detached) else 0.0)
     lapse_s = RECOVERED_S if attempt.report is None else 0.0  # A session that a fault broke gets claims until it ends.
     for from_s, until_s in conditions.faults_s:  # A fault may have kept the result from the cluster.
         if attempt.claim.at_s < until_s + lapse_s and from_s < attempt.freed_s:
-            found |= during(from_s, until_s + max(LEADER_S + OUTAGE_LEASE_S, 2 * job.lease_s))
+            found |= during(from_s, until_s + max(extension_s, 2 * job.lease_s))
     return found
 
 

@@ -679,6 +679,8 @@ class History:
     """Tags by node name."""
     task_slots: int = 0
     """The number of tasks that all task workers together can run at once."""
+    task_workers_ready_s: float = 0.0
+    """Time at which the last task worker had started."""
     caught_up_s: float | None = None
     """Time at which every node had applied all entries from before healing, or None if that never happened."""
     indexes_before_stop: Sequence[int] = field(default=())

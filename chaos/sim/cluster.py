@@ -409,6 +409,7 @@ class SimulatedCluster:
             workers=(*self.learners, *self.workers),
             tags={node.name: node.tags for node in self._hosts()},
             task_slots=CAPACITY * len(self.faults.task_workers),
+            task_workers_ready_s=min(healed_s, max((one.ready_s for one in self.faults.task_workers), default=0.0)),
             commit_s=COMMIT_DELAYS * self.plan.delay_s + self.plan.delay_tail_s,
             caught_up_s=self._caught_up_s,
             verification=self._verify(),

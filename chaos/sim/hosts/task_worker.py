@@ -55,6 +55,8 @@ class SimulatedTaskWorker:
         self._rng = world.rng("task worker", name)
         self._killed = asyncio.Event()
         self._silent_until_s = 0.0
+        self.ready_s = inf
+        """Time at which the worker first registered its release."""
         self._tasks: set[asyncio.Task[None]] = set()
 
     def kill(self, downtime_s: float) -> None:
@@ -87,6 +89,7 @@ class SimulatedTaskWorker:
 
     async def _pull(self) -> None:
         await self._request(lambda scheduler: scheduler.applications.register("default", APPLICATION, RELEASE))
+        self.ready_s = min(self.ready_s, self._world.loop.time())
         working: list[asyncio.Task[None]] = []
         for sequence in count(1):
             while len(working := [task for task in working if not task.done()]) == CAPACITY:

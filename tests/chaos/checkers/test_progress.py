@@ -39,6 +39,12 @@ def failed(outcome: str = "failed", **fields: Any) -> Timeline:
     return due(backoff_base_s=4.0, backoff_jitter=0.25, **fields).claim(10).call(10, 11, outcome)
 
 
+def accepted(**fields: Any) -> Timeline:
+    """Return a timeline in which the target accepts a call just before an outage, and never reports."""
+    timeline = due(**fields).claim(10).call(10, 10, "accepted")
+    return timeline.fault("kill-all", 10.5, 20)
+
+
 def slow_target(timeouts: int = 3, successes: int = 11, held: int = 4) -> Timeline:
     timeline = Timeline(slots=8)
     for _ in range(timeouts):
@@ -123,6 +129,13 @@ EDGES = [
     starts_by("no matching node", 22, lambda: due(run_on={"host": "n9"}).edit(20)),
     starts_by("task's limit", 22.3, lambda: behind(1, target=task("slow"))),
     starts_by("busy task workers", 22.3, lambda: behind(2, target=task("hang"))),
+    Edge(
+        "task workers start",
+        "",
+        due_runs_make_progress,
+        lambda s: replace(due(target=task("hang")).runs(s).history(), task_workers_ready_s=15.0),
+        17,
+    ),
     starts_by("idle task worker", 12, lambda: behind(1, target=task("hang"))),
     starts_by("destination down", 41, lambda: due(timeout_s=4.0).fault("destination-down", 9, 20), "PROBE_S"),
     starts_by("one node without egress", 12, lambda: due().fault("no-egress n2", 9, 20)),
@@ -145,6 +158,8 @@ EDGES = [
     ends_by("timeout without a lock", 13, lambda: failed("timed_out")),
     ends_by("timeout under a lock", 23, lambda: failed("timed_out", overlap_policy="skip")),
     ends_by("lease after a fault", 57, lambda: failed("lost").fault("kill-all", 10.5, 20), "OUTAGE_LEASE_S"),
+    ends_by("report after a fault", 57, accepted),
+    ends_by("lock after a report was due", 67, lambda: accepted(overlap_policy="skip")),
     ends_by("claim lost during recovery", 39, lambda: due(overlap_policy="skip").claim(10).fault("pause", 1, 2)),
     ends_by("claim lost after recovery", 14, lambda: Timeline().due(12).claim(12).fault("pause", 1, 2)),
     Edge("lost poll", "", due_runs_make_progress, lambda s: stopped_before_call(10, s, target=task("hang")), 22, 0.02),

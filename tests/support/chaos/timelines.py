@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, Self
 
-from chaos.history.events import Fault, Finished, History, Operation, RunChanged, SessionOpened, Started
+from chaos.history.events import Detached, Fault, Finished, History, Operation, RunChanged, SessionOpened, Started
 from statemachine.model.groups import GroupSpec
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget, TaskTarget
@@ -78,6 +78,9 @@ class Timeline:
         return self.report(until_s, outcome)
 
     def report(self, at_s: float, outcome: str) -> Self:
+        if outcome == "accepted":
+            self._truth.append((at_s, Detached(index=1, code="ok", **self._key)))
+            return self
         return self.log(Finished, at_s, outcome=outcome, code="ok", **self._key)
 
     def runs(self, at_s: float, takes_s: float = 0.0, node: str = "n1") -> Self:
