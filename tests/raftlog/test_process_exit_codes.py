@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import time
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -20,6 +21,15 @@ WRITE_ERROR = lmdb.Error("mdb_txn_commit: Input/output error")
 WRITE_ERROR.code = errno.EIO
 
 
+@pytest.fixture
+def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> process.RaftProcessSettings:
+    for name in "_ignore_termination_signals", "on_database_crash", "_notify_parent":  # They would take over pytest.
+        monkeypatch.setattr(process, name, Mock())
+    return process.RaftProcessSettings(
+        data_dir=tmp_path, node="n1", listen=None, peers={}, keyring_id="k", secrets=list
+    )
+
+
 @pytest.mark.parametrize(
     ("error", "has_bad_page", "code"),
     [
@@ -33,10 +43,8 @@ WRITE_ERROR.code = errno.EIO
     ],
 )
 def test_only_damage_leads_to_a_rebuild(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception, has_bad_page: bool, code: int
+    tmp_path: Path, settings: process.RaftProcessSettings, error: Exception, has_bad_page: bool, code: int
 ) -> None:
-    for name in "_ignore_termination_signals", "on_database_crash", "_notify_parent":  # They would take over pytest.
-        monkeypatch.setattr(process, name, Mock())
     database = process.database_path(tmp_path)
     with closing(LmdbDisk(database, synchronous=False)) as disk:
         disk.database("x")
@@ -49,9 +57,25 @@ def test_only_damage_leads_to_a_rebuild(
                 file.write(bytes(4096))
         raise error
 
-    settings = process.RaftProcessSettings(
-        data_dir=tmp_path, node="n1", listen=None, peers={}, keyring_id="k", secrets=list
-    )
     errors = {"version_errors": (NotImplementedError,), "damage_errors": (EOFError,)}
     assert process.run_raft_process(settings, fail, monotonic=time.monotonic, **errors) == code
     assert (pending_damage(tmp_path) is not None) is (code == process.EXIT_DAMAGED)
+
+
+@pytest.mark.parametrize(("error", "code"), [(WRITE_ERROR, process.EXIT_STORAGE), (KeyError(), process.EXIT_FATAL)])
+def test_an_error_after_the_start_names_its_cause(
+    settings: process.RaftProcessSettings, monkeypatch: pytest.MonkeyPatch, error: Exception, code: int
+) -> None:
+    monkeypatch.setattr(process, "_started", Mock(return_value=Mock(run=Mock(side_effect=error))))
+    assert process.run_raft_process(settings, Mock(), monotonic=time.monotonic) == code
+
+
+@pytest.mark.parametrize("damage", [None, "checksum"])
+def test_a_rebuilt_founder_does_not_start_a_new_cluster(
+    settings: process.RaftProcessSettings, monkeypatch: pytest.MonkeyPatch, damage: str | None
+) -> None:
+    monkeypatch.setattr(process, "pending_damage", lambda _: damage)
+    monkeypatch.setattr(process, "RaftNode", node := Mock(side_effect=ValueError))
+    process.run_raft_process(replace(settings, bootstrap=True), Mock(), monotonic=time.monotonic)
+    identity = node.call_args.kwargs["identity"]
+    assert (identity.bootstrap, identity.damage) == (damage is None, damage)

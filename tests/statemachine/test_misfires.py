@@ -402,6 +402,16 @@ def test_lost_claims_catch_up_before_later_ticks(driver: Driver, all_nodes: bool
     assert cluster.drain() == one_by_one(1, 9)
 
 
+def test_run_once_prefers_a_tick_that_was_fired_late(driver: Driver) -> None:
+    cluster = Cluster(driver, misfire_policy="run_once")
+    cluster.expire()
+    cluster.wait(1)
+    cluster.wait(7, fires=False)
+    cluster.wait(1)
+    cluster.open()
+    assert cluster.drain() == [[2]]
+
+
 def test_absent_node_does_not_stop_catch_up_on_the_others(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fire_module, "CATCH_UP_PARKED_MAX", 3)
     cluster = Cluster(driver, misfire_policy="catch_up", all_nodes=True, run_on={})

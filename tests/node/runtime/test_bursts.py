@@ -18,6 +18,7 @@ from node.base.clock import rfc3339
 from node.runner import assignment, prefetch, runner
 from node.runner.assignment import MemberCallbacks
 from node.runner.backlog import Slots
+from node.runner.timers import ClaimKey
 from node.service.secrets import SecretRequest
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.records import RunState
@@ -165,6 +166,23 @@ def test_a_completion_token_is_signed_with_the_key_at_the_start(
     monkeypatch.setattr(MemberCallbacks, "completion_token", lambda *_: "rotated")
     cluster.run(2)
     assert [one.completion_token for one in assignments] == ["rotated"]
+
+
+def test_a_completion_token_is_valid_on_every_node(cluster: MemoryCluster, assignments: list[Assignment]) -> None:
+    create(cluster, 1)
+    run_until(cluster, DUE_S + 1)
+    [one] = assignments
+    for host in cluster.serving:
+        assert host.node.service.tokens.verify_completion_token(one.run_id, one.completion_token) == one.fence_token
+
+
+def test_a_request_to_withdraw_does_not_stop_a_call(cluster: MemoryCluster) -> None:
+    create(cluster, 1, url="http://target/2000")
+    run_until(cluster, DUE_S + 1)
+    [call] = cluster.attempts
+    cluster.nodes[call.node].node.runtime.runner.on_withdraw_requested(ClaimKey(call.run_id, call.token))
+    cluster.run(2)
+    assert (cluster.attempts, succeeded(cluster)) == ([call], 1)
 
 
 def test_a_graceful_stop_during_a_burst_repeats_no_call(cluster: MemoryCluster) -> None:

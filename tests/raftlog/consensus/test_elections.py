@@ -340,3 +340,21 @@ def test_two_nodes_with_a_one_way_link_lose_their_leader_and_recover(tmp_path: A
     run_with_cuts(bench, (), ELECTED_S)
     assert len(leaders_of(bench)) == 1
     bench.close()
+
+
+def test_candidate_whose_votes_expired_wins_another_round_of_the_same_term(bench: Bench) -> None:
+    bench.elect("n1")
+    bench.crash("n1")
+    bench.campaign("n2")
+    bench.step("n2")
+    term = bench.nodes["n2"].status.term
+    bench.deliver("n2", "n3")
+    bench.step("n3")
+    for name in ("n2", "n3"):
+        bench.nodes[name]._core.election_deadline = bench.now + 100
+    bench.now += bench.config.election_max_s + 0.01
+    bench.deliver("n3", "n2")
+    bench.step("n2")
+    assert bench.nodes["n2"].status.role is Role.CANDIDATE
+    bench.settle()
+    assert (bench.nodes["n2"].status.role, bench.nodes["n2"].status.term) == (Role.LEADER, term)

@@ -641,6 +641,18 @@ def test_team_is_charged_only_for_matching_nodes(
     assert cluster.driver.run(TICK).fan_out.step is None
 
 
+@pytest.mark.parametrize("work", ["create", "redrive"])
+def test_team_at_its_limit_still_ends_its_parents(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, work: str) -> None:
+    cluster.put()
+    cluster.tick()
+    cluster.finish(*NODES, outcome=FAILED)
+    monkeypatch.setattr(fan_out, "TEAM_FAN_OUT_PER_S_MAX", 2 * len(NODES))
+    cluster.apply(run_now("A", "z"))
+    cluster.apply(redrive(TICK) if work == "redrive" else run_now("A", "x"))  # Its ID sorts first, and it has to wait.
+    cluster.finish(*NODES, parent=manual("A", "z"))
+    assert cluster.result(manual("A", "z")) == ("succeeded", None)
+
+
 def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fan_out, "TEAM_NODE_RUNS_MAX", 1)
     ticked.tick(NOW_MS + 1000)

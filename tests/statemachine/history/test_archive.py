@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from contextlib import closing
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
+from statemachine.history import archive
 from statemachine.history.retention import RetentionRule, retention_rule
 from statemachine.model.history_files import DAY_MS
 from statemachine.model.records import AttemptOutcome, RunKind, RunState, Team
@@ -248,3 +250,14 @@ def test_ticks_after_a_clock_jump_keep_their_stubs_in_case_it_is_undone(owned: D
     owned.apply(*(c.SetClock(now_ms=at_ms + DAY_MS) for at_ms in range(NOW_MS, NOW_MS + 120_001, 10_000)))
     owned.apply(archive_all(owned, NOW_MS + DAY_MS + 120_000))
     assert (stored(owned), len(owned.table("job_runs"))) == ([], len(dues))
+
+
+@pytest.mark.plants_bug
+def test_a_failure_quarantines_only_the_job_of_the_run(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    owned.put(first_due_ms=DUES[0])
+    succeed(owned, DUES)
+    command = archive_all(owned)
+    monkeypatch.setattr(archive, "_delete_runs", Mock(side_effect=RuntimeError))
+    owned.apply(command)
+    with owned.read_view() as view:
+        assert [job.job_id for job in view.quarantined_jobs()] == ["A"]

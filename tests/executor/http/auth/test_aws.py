@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 from msgspec.structs import replace
+from yarl import URL
 
 from executor.base.interface import OutcomeKind
 from executor.http.auth import aws
@@ -50,6 +51,12 @@ async def test_s3_checks_the_query_and_the_key(http: HttpExecutor, bucket: str) 
     assert (await run(http, assignment(url, method="GET", aws=S3))).status == 200
     outcome, log = await run_as("a", http, assignment(url, method="GET", aws=S3 | {"secret_access_key": "wrong"}))
     assert outcome.status == 403 and "SignatureDoesNotMatch" in log
+
+
+@pytest.mark.parametrize(("service", "path"), [("s3", "/a%3Ab"), ("lambda", "/a:b")])
+def test_canonical_url_keeps_the_origin(service: str, path: str) -> None:
+    url = aws.canonical_url(URL("https://aws.test:8443/a:b?c=d+e"), service)
+    assert str(url) == f"https://aws.test:8443{path}?c=d%20e"
 
 
 async def test_session_token_is_signed(http: HttpExecutor, function: str) -> None:
