@@ -422,10 +422,13 @@ def _park(ctx: ApplyContext, run: Run, blockers: _Blockers) -> None:
 
 
 def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None:
-    """Skip the parked runs, stop enough active runs to free a slot, and park the new run until they end."""
+    """End the parked runs, stop enough active runs to free a slot, and park the new run until they end."""
     for run_id in list(islice(parked_ids(ctx, overlap_scope(run)), _scan_limit(ctx))):
         ctx.charge_bulk(job.team, parked := ctx.listed_run(run_id))
-        skip(ctx, parked, f"{SkipReason.OVERLAP.value}: {run.run_id}")
+        if parked.attempts and ctx.version >= 6:  # A retry or a redrive. `skipped` would deny that the work ran.
+            stop(ctx, parked, f"{REPLACED}: {run.run_id}")
+        else:
+            skip(ctx, parked, f"{SkipReason.OVERLAP.value}: {run.run_id}")
     remaining = [run_id for run_id in map(_active_id, blockers.active) if not ctx.is_stopping(run_id)]
     surplus = len(remaining) + 1 - (concurrency_limit(job, "replace") or 1)
     for run_id in remaining[: max(surplus, 0)]:

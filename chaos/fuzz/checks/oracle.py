@@ -406,8 +406,7 @@ class _JobOracle:
             return True
         if reason == "misfire" and run["run_id"] in self.refusals and self._may_stop_waiting(run, tick):
             return True
-        is_replaced = reason == "overlap" and "replace" in self.job.ever("overlap_policy") and self._redrives(run)
-        if self.calls[run["run_id"]] and not (self._is_disturbed(run) or is_replaced):
+        if self.calls[run["run_id"]] and not self._is_disturbed(run):
             return False
         if reason == "overlap":
             return self.job.has_overlap_limit and self._has_rival(run)
@@ -503,7 +502,7 @@ class _JobOracle:
         return any(
             unix_ms(other["due_at"]) <= self._end_ms(run) and unix_ms(run["due_at"]) <= self._end_ms(other) + PROMPT_MS
             for other in self._rivals(run)
-            # A run that executed can still end skipped: after a redrive, a newer run may replace it while it waits.
+            # A run that executed can still end skipped, if a fault hid its call.
             if self.calls[other["run_id"]] or not (other["reason"] or "").startswith("overlap")
         ) or self._is_disturbed(run)
 

@@ -222,6 +222,23 @@ def test_a_failure_that_is_reported_late_is_cancelled_at_version_5(owned: Driver
     assert report_after_stop(owned, "replace", kind) == REPLACED
 
 
+@pytest.mark.parametrize("waits_after", ["redrive", "edit"])
+def test_a_waiting_run_that_has_run_before_is_replaced_and_not_skipped(owned: Driver, waits_after: str) -> None:
+    owned.put("A", overlap_policy="replace" if waits_after == "redrive" else "allow", max_retries=0)
+    owned.apply(run_now("a"))
+    owned.apply(finish(manual("a"), outcome=AttemptOutcome.FAILED))
+    owned.apply(run_now("b"))
+    owned.apply(c.Redrive(now_ms=NOW_MS, run_id=manual("a")))
+    if waits_after == "edit":
+        owned.put("A", version=2, overlap_policy="replace")
+        owned.apply(c.Withdraw(now_ms=NOW_MS, run_id=manual("a"), token=2, reason="superseded"))
+    assert states(owned, manual("a")) == [("queued", True)]
+    owned.apply(run_now("c"))
+    run = owned.run(manual("a"))
+    assert (run.state, run.reason, run.attempt) == (RunState.CANCELLED, f"replaced: {manual('c')}", 1)
+    invariants.check(owned)
+
+
 def test_a_cancel_overrides_a_replacement(owned: Driver) -> None:
     owned.put("A", overlap_policy="replace")
     owned.apply(run_now("a"))

@@ -1496,7 +1496,10 @@ class Model:
 
     def replace(self, run: Run, job: Job, early: Run | None) -> None:
         for other in self.parked(job):
-            self.skip(other, f"overlap: {run.run_id}")
+            if other.attempts:
+                self.stop(other, f"replaced: {run.run_id}")
+            else:
+                self.skip(other, f"overlap: {run.run_id}")
         lasting = [other for other in self.active(job, early) if other.stop is None]
         limit = self.limit(job, "replace")
         assert limit is not None
