@@ -120,7 +120,8 @@ async def test_only_a_pooled_connection_that_closes_in_silence_is_stale(
     http: HttpExecutor, is_tls: bool, replies: list[bytes], may_redeliver: bool, kinds: list[OutcomeKind]
 ) -> None:
     async with serve(self_signed() if is_tls else None, replies) as server:
-        assert [(await run(http, server.call(may_redeliver=may_redeliver))).kind for _ in kinds] == kinds
+        outcomes = [await run(http, server.call(may_redeliver=may_redeliver)) for _ in kinds]
+    assert [(one.kind, bool(one.detail)) for one in outcomes] == [(kind, kind is not SUCCEEDED) for kind in kinds]
     assert server.requests == 2, "the client never resends a request"
 
 

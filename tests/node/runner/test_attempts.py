@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field, replace
+from unittest.mock import create_autospec
 
 import msgspec
 import pytest
 
-from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.base.interface import Assignment, DurableExecutor, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
 from node.runner import buffered_log
 from node.runner.assignment import ClaimedAttempt
@@ -442,3 +443,25 @@ async def test_committed_starts_are_returned_if_their_destination_stops_answerin
     attempts.step()
     assert (harness.sink.misses, harness.sink.began) == (["03", "04", "05"], ["00", "02"])
     assert attempts.waiting == 40 - len(harness.sink.intents)
+
+
+@pytest.mark.parametrize(
+    ("kind", "cause"), [(OutcomeKind.LOST, "lease_expired"), (OutcomeKind.CANCELLED, "node_shutdown")]
+)
+async def test_supervised_attempt_that_was_ended_without_this_node_is_lost(kind: OutcomeKind, cause: str) -> None:
+    executor, sink = create_autospec(DurableExecutor, instance=True), RecordingSink()
+    executor.run.return_value = Outcome(kind=kind)
+    attempts = Attempts(
+        slots=1,
+        start_report_after_s=1.0,
+        clock=Clock(),
+        executors={"container": executor},
+        sink=sink,
+        logs=sink,
+        may_start=lambda: True,
+        secrets=NO_SECRETS,
+    )
+    attempts.take([claimed("a", ContainerTarget(image="busybox"))])
+    attempts.step()
+    await settle()
+    assert (sink.losses, sink.finished) == ([("a", cause)], [])

@@ -143,7 +143,7 @@ def test_rolled_back_node_halts_before_the_rise_and_resumes_once_upgraded(driver
     start(driver, *MEMBERS)
     before = driver.digest()
     install(5, 5)
-    with pytest.raises(UnsupportedVersion, match="entry 3 requires cluster version 6"):
+    with pytest.raises(UnsupportedVersion, match="entry 3 requires cluster version 6, but this release supports 5;"):
         raise_to(driver, 6)
     assert driver.digest() == before
     install(5, 6)

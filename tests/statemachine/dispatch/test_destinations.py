@@ -154,6 +154,17 @@ def test_only_runs_of_the_failing_route_and_team_are_held_back(outage: Outage) -
     assert len(outage.claimed()) == 1
 
 
+@pytest.mark.parametrize(("kind", "outcome"), [(c.Finish, "timed_out"), (c.FinishUnsent, "failed")])
+def test_a_probe_without_an_answer_does_not_end_the_outage(outage: Outage, kind: Any, outcome: str) -> None:
+    outage.add(*"ABCDE")
+    outage.fail(503)
+    outage.wait(2)
+    times = dict.fromkeys(("started_ms", "finished_ms"), outage.now_ms)
+    outage.send(kind, run_id=outage.claimed()[0], token=2, outcome=AttemptOutcome(outcome), **times)
+    [later] = outage.add("F")
+    assert outage.driver.run(later).waits_for_destination
+
+
 def test_withdrawn_probe_waits_again(outage: Outage) -> None:
     first, *_ = outage.add(*"ABCDE")
     outage.fail(503)

@@ -14,6 +14,7 @@ from statemachine.model.job_spec import Notify
 from statemachine.model.limits import GROUP_RUNS_MAX, GROUP_TOKENS_SKIPPED, GROUP_VISITS_MAX, GROUP_WINDOW_MS
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_notification
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import run_id_of
 from tests.support.marks import at_version_5
@@ -289,7 +290,8 @@ def test_a_waiting_tick_makes_its_job_late_and_survives_an_outage(driver: Driver
     with driver.read_view() as view:
         assert view.job_health(view.job("A")) == "late"
         assert not view.is_tick_waiting("A", now_ms)
-    assert len(driver.table("outbox")) == (notify is not None)
+    notifications = list(map(decode_notification, driver.table("outbox").values()))
+    assert [600_000 < one.late_ms < 690_000 for one in notifications] == [True] * (notify is not None)
     assert [claim.run_id for claim in claimed(driver.apply(put(now_ms=now_ms)))] == [run_id]
     assert [(wait.cause, wait.about) for wait in driver.run(run_id).waits] == [("group_paused", "g")]
 

@@ -19,6 +19,7 @@ from statemachine.protocol.codec import decode_audit_entry, encode_command
 from statemachine.store.keys import run_id_of
 from tests.support.planted_bugs import plant_bug
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+from tests.support.statemachine.timeline import Timeline
 
 pytestmark = pytest.mark.plants_bug
 
@@ -298,3 +299,13 @@ def test_a_stall_of_a_deleted_job_quarantines_nothing(machine: Driver) -> None:
     for subject in (BAD_RUN, "MISSING"):
         assert machine.apply(c.ReportStall(now_ms=NOW_MS, run_id=subject, reason="")).reply.code == "unknown_job"
     assert quarantined(machine) == []
+
+
+def test_a_late_run_of_a_quarantined_job_is_ended_without_another_failure(owned: Driver) -> None:
+    owned.put("BAD", first_due_ms=NOW_MS, run_on={"gpu": "none"})
+    owned.apply(fire(tick(NOW_MS, job_id="BAD")), c.Release(now_ms=NOW_MS, run_id=BAD_RUN, token=0))
+    owned.apply(c.ReportStall(now_ms=NOW_MS, run_id="BAD", reason="stalled"))
+    Timeline(owned).wait(4)
+    assert (owned.run(BAD_RUN).state, owned.run(BAD_RUN).reason) == (RunState.DEAD, "quarantined")
+    with owned.read_view() as view:
+        assert not view.counters().commands_failed
