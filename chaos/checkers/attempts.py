@@ -145,10 +145,10 @@ def completions_are_durable(history: History) -> Iterator[Violation]:
 
     Only the most advanced replica is examined, because the others may be an entry behind when the test ends.
     """
-    state = latest_state(history)
+    state, redrives = latest_state(history), Redrives(history)
     for operation in acknowledged(history, "complete"):
         latest_s = operation.ended_s + clock_lead_s(history, operation.ended_s)
-        problem = _completion_problem(state, operation, history.wall_ms(latest_s))
+        problem = _completion_problem(state, redrives, operation, history.wall_ms(latest_s))
         if problem is not None:
             message = (
                 f"{state.node}: run {operation.subject} {problem} (completion acknowledged at {operation.ended_s:.3f})"
@@ -156,12 +156,15 @@ def completions_are_durable(history: History) -> Iterator[Violation]:
             yield Violation("at-least-once", message)
 
 
-def _completion_problem(state: FinalState, completion: Operation, acknowledged_ms: int) -> str | None:
+def _completion_problem(
+    state: FinalState, redrives: Redrives, completion: Operation, acknowledged_ms: int
+) -> str | None:
     run = state.runs.get(completion.subject or "")
     if run is None:
         return "does not exist"
     if not any(_matches(attempt, completion) for attempt in run.attempts):
         return f"has no attempt with outcome {completion.outcome} and token {completion.token}"
+    run = redrives.of_claim(run, completion.token or 0)
     is_accepted = run.state in COMPLETED_STATES or _had_timed_out(run, acknowledged_ms)
     if completion.outcome == "succeeded" and not (is_accepted and run.token == completion.token):
         return f"is {run.state.value} with token {run.token}, but succeeded with token {completion.token}"

@@ -21,7 +21,7 @@ from chaos.checkers.attempts import (
     tokens_increase,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import History, Operation, TargetCallEnd
+from chaos.history.events import History, Operation, Redriven, TargetCallEnd
 from statemachine.model.records import Attempt, AttemptOutcome, Lease, Run, RunState
 from statemachine.model.targets import HttpTarget
 from tests.support.chaos.cases import (
@@ -69,6 +69,12 @@ def complete_op(outcome: str = "succeeded", token: int = 1, result: Any = "ok") 
 
 def after_request(op: Operation, *runs: Run) -> History:
     return replace(GOOD, operations=[op], states=[state(runs)])
+
+
+def completed_and_redriven(**dead: Any) -> History:
+    success = attempt(1, "succeeded", 1)
+    redrive = Redriven(index=9, at_s=9.0, run_id=ASYNC_RUN_ID, dead=ended(RunState.DEAD, success, **dead))
+    return replace(after_request(complete_op(), ended(RunState.QUEUED, success)), truth=[redrive])
 
 
 def replayed(*truth: Any, runs: tuple[Run, ...] = ()) -> History:
@@ -148,6 +154,7 @@ INVALID: list[InvalidCase] = [
         after_request(complete_op(), ended(RunState.DEAD, attempt(1, "succeeded", 1))),
         "is dead with token 1",
     ),
+    ("redriven after a timely completion", completions_are_durable, completed_and_redriven(), "is dead with token 1"),
     (
         "failure recorded as success",
         completions_are_durable,
@@ -279,6 +286,7 @@ VALID: list[ValidCase] = [
         completions_are_durable,
         after_request(complete_op(), ended(RunState.DEAD, attempt(1, "succeeded", 1), reason="run_timeout")),
     ),
+    ("redriven after a late completion", completions_are_durable, completed_and_redriven(reason="run_timeout")),
     (
         "failed completion is retried",
         completions_are_durable,
