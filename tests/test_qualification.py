@@ -102,6 +102,13 @@ class TestDriver:
         set_recipe("timeout 60 sh -c 'if [ $@ = soak ]; then echo >build/pipe; else cat build/pipe; fi'")
         assert run("soak", "test-kubernetes")[0] == 0
 
+    @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+    def test_live_faults_do_not_change_the_network_of_the_browser_tests(self) -> None:
+        set_recipe("readlink /proc/self/ns/net >build/$@.network")
+        run("soak", "test-long-live")
+        networks = [Path(f"build/{step}.network").read_text().strip() for step in ("soak", "test-long-live")]
+        assert networks[0] != networks[1] == str(Path("/proc/self/ns/net").readlink())
+
     def test_benchmark_ends_before_other_steps_start(self) -> None:
         set_recipe("echo ended >>build/ran")
         assert [line.split()[0] for line in run("soak", "fuzz", "bench-random")[1][:2]] == ["bench-random", "ended"]

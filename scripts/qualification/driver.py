@@ -32,6 +32,7 @@ PYTEST_OPTIONS = "-rfEs --color=no -o verbosity_test_cases=1"
 """With a line per test, the log names a failure long before the step ends."""
 SKIPPED = re.compile(r"^SKIPPED .*|^.*; (?:skipping .* faults|injecting only .*)$", re.MULTILINE)
 """The lines in which pytest and `horae chaos live` report what they left out."""
+OWN_NETWORK = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 
 # Git pathspecs. A step lists what cannot affect it, so that a new folder affects every step.
 NOT_CODE = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", ".ci", ".github", str(RECORD))
@@ -39,6 +40,7 @@ ASSETS = ("deploy", "examples", "httpapi/ui", "scripts/standalone")
 SIMULATORS = ("chaos/sim", "chaos/fuzz", "scripts/mutants")
 CHAOS = (*SIMULATORS, "chaos/checkers")
 CLIENTS = tuple(f"horae/cli/{name}" for name in ("apply", "cluster", "commands", "doctor", "imports", "job", "run"))
+NOT_LIVE = (*ASSETS, "chaos/fuzz", "scripts/mutants")
 NOT_SIMULATED = (*ASSETS, *CLIENTS, "chaos/live")
 
 
@@ -58,9 +60,22 @@ class Step:
 
     lane: Lane
     is_seeded: bool = True
+    adds_interfaces: bool = False
+    """True if it needs its own network namespace. Chromium drops its requests whenever an interface comes or goes."""
     short_form: str = ""
     """The make variable that fits the step into the time limit. A nightly run leaves it out."""
     unaffected_by: tuple[str, ...] = ()
+
+    def launcher(self) -> tuple[str, ...]:
+        """Return the command that goes before `make`."""
+        if self.lane is Lane.SIMULATIONS:
+            return "nice", "-n", "19"
+        if (
+            self.adds_interfaces
+            and subprocess.run([*OWN_NETWORK, "true"], capture_output=True, check=False).returncode == 0
+        ):
+            return OWN_NETWORK
+        return ()  # Without root, a step adds no interface and reports the faults that it skips.
 
     def has_code_of(self, commit: str) -> bool:
         """Return whether the commit exists, and the tree differs from it in nothing that can affect this step."""
@@ -70,9 +85,11 @@ class Step:
 
 STEPS = {
     "bench-random": Step(lane=Lane.BENCHMARKS, unaffected_by=ASSETS + CHAOS),
-    "chaos-live": Step(lane=Lane.FAULTS, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
-    "power-cut": Step(lane=Lane.FAULTS, unaffected_by=(*ASSETS, "chaos/fuzz", "scripts/mutants")),
-    "soak": Step(lane=Lane.FAULTS, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS),
+    "chaos-live": Step(lane=Lane.FAULTS, adds_interfaces=True, unaffected_by=NOT_LIVE),
+    "power-cut": Step(lane=Lane.FAULTS, adds_interfaces=True, unaffected_by=NOT_LIVE),
+    "soak": Step(
+        lane=Lane.FAULTS, adds_interfaces=True, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS
+    ),
     "test-upgrade": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=ASSETS + CHAOS),
     "test-long-live": Step(lane=Lane.TESTS, short_form="SAMPLE=0.1"),
     "test-kubernetes": Step(lane=Lane.TESTS, is_seeded=False, unaffected_by=CHAOS),
@@ -154,7 +171,7 @@ class Qualification:
         self._save()
         click.echo(f"{outcome.started_at}  {outcome.command} > {log}")
         started_s = time.monotonic()
-        code = await run_logged(["nice", "-n", "19", *command] if step.lane is Lane.SIMULATIONS else command, log)
+        code = await run_logged([*step.launcher(), *command], log)
         outcome.duration_s = round(time.monotonic() - started_s)
         outcome.problems = SKIPPED.findall(log.read_text(errors="replace"))
         if not step.has_code_of(commit):
