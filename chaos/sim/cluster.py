@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from chaos.checkers.single_faults import is_clear
+from chaos.history.allowances import MAINTENANCE_S
 from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
 from chaos.recording.archived import with_archived_args
@@ -45,6 +46,7 @@ from node.base.isolation import error_counts
 from node.interface.responses import VerificationResponse
 from raftlog.base.interface import LogStatus
 from statemachine.model.history_files import HistoryFile
+from statemachine.model.limits import TIME_MS_MAX
 from statemachine.queries.read_view import ReadView
 
 CLIENTS = 2
@@ -171,7 +173,12 @@ class SimulatedCluster:
         states = [node.read(ReadView.applied_index) for node in present]
         before_ms = self.plan.epoch_ms + round(1000 * (self.world.healed_s or 0.0) + 1000 * RECOVERED_S)
         is_drained = partial(self._backlog.is_drained, job_ids=self._job_ids(), released_before_ms=before_ms)
-        return len(set(states)) == 1 and present[0].read(is_drained)
+        return len(set(states)) == 1 and present[0].read(is_drained) and not present[0].read(self._owes_notifications)
+
+    def _owes_notifications(self, view: ReadView) -> bool:
+        """Return whether a notification that the checkers expect by now is still queued, other than for a digest."""
+        before_ms = self.plan.epoch_ms + 1000 * (self.loop.time() - MAINTENANCE_S)
+        return any(one.at_ms <= before_ms and not one.may_digest for one in view.notifications_until(TIME_MS_MAX))
 
     def _present(self) -> list[SimulatedNode]:
         """Return the nodes that have not been removed permanently."""
