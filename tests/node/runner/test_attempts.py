@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field, replace
+from typing import Any
 from unittest.mock import create_autospec
 
 import msgspec
@@ -21,6 +22,19 @@ from tests.support.node.runner import NO_SECRETS, Clock, GatedExecutor, Recordin
 
 def limited(one: ClaimedAttempt, start_by_ms: int) -> ClaimedAttempt:
     return replace(one, claim=msgspec.structs.replace(one.claim, start_by_ms=start_by_ms))
+
+
+def with_one_slot(executors: dict[str, Any], sink: RecordingSink) -> Attempts:
+    return Attempts(
+        slots=1,
+        start_report_after_s=1.0,
+        clock=Clock(),
+        executors=executors,
+        sink=sink,
+        logs=sink,
+        may_start=lambda: True,
+        secrets=NO_SECRETS,
+    )
 
 
 @dataclass
@@ -185,16 +199,7 @@ async def test_executor_exception_fails_the_attempt(harness: Harness) -> None:
 
 async def test_unsupported_target_type_fails_the_attempt() -> None:
     sink = RecordingSink()
-    attempts = Attempts(
-        slots=1,
-        start_report_after_s=1.0,
-        clock=Clock(),
-        executors={},
-        sink=sink,
-        logs=sink,
-        may_start=lambda: True,
-        secrets=NO_SECRETS,
-    )
+    attempts = with_one_slot({}, sink)
     attempts.take([claimed("a")])
     attempts.step()
     await settle()
@@ -257,16 +262,7 @@ async def test_attempt_that_finishes_while_stopping_reports_its_own_outcome(harn
     """It is reported only once, and a session lapse does not interrupt its cleanup."""
     stubborn = SlowCleanupExecutor()
     sink = RecordingSink()
-    attempts = Attempts(
-        slots=1,
-        start_report_after_s=1.0,
-        clock=Clock(),
-        executors={"http": stubborn},
-        sink=sink,
-        logs=sink,
-        may_start=lambda: True,
-        secrets=NO_SECRETS,
-    )
+    attempts = with_one_slot({"http": stubborn}, sink)
     attempts.take([claimed("a")])
     attempts.step()
     await settle()
@@ -451,16 +447,7 @@ async def test_committed_starts_are_returned_if_their_destination_stops_answerin
 async def test_supervised_attempt_that_was_ended_without_this_node_is_lost(kind: OutcomeKind, cause: str) -> None:
     executor, sink = create_autospec(DurableExecutor, instance=True), RecordingSink()
     executor.run.return_value = Outcome(kind=kind)
-    attempts = Attempts(
-        slots=1,
-        start_report_after_s=1.0,
-        clock=Clock(),
-        executors={"container": executor},
-        sink=sink,
-        logs=sink,
-        may_start=lambda: True,
-        secrets=NO_SECRETS,
-    )
+    attempts = with_one_slot({"container": executor}, sink)
     attempts.take([claimed("a", ContainerTarget(image="busybox"))])
     attempts.step()
     await settle()

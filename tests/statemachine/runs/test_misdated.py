@@ -1,4 +1,4 @@
-"""Which runs have times from before the cluster's clock was set back."""
+"""Tests of `is_misdated`, which detects run timestamps from before the cluster's clock was set back."""
 
 from __future__ import annotations
 
