@@ -325,6 +325,23 @@ def test_one_off_times_behind_older_ticks_are_accounted_for(cluster: Cluster) ->
 # Planted faults
 
 
+def test_a_skipped_range_over_two_schedules_hides_no_lost_tick(cluster: Cluster) -> None:
+    """The range holds a past `run_at` and the tick at 20 s. Between them, one tick ran and `max_runs` stopped one."""
+    job_id = cluster.create(max_runs=2)
+    cluster.until(17)
+    cluster.send("POST", "cluster:pause")
+    cluster.send("PATCH", f"jobs/{job_id}", {"max_runs": None})
+    cluster.until(22)
+    cluster.send("POST", f"jobs/{job_id}:pause")
+    cluster.send("PATCH", f"jobs/{job_id}", {"schedule": None, "run_at": at(7)})
+    cluster.send("POST", f"jobs/{job_id}:resume", {"from": "now"})
+    cluster.send("POST", "cluster:resume")
+    cluster.until(26)
+    assert cluster.verify() == {"due": 4, "ran": 2, "skipped paused": 2}
+    cluster.lose(job_id, 10)
+    assert cluster.verify()["unaccounted"] == 1 and cluster.problems == [("lost", at(10), 1)]
+
+
 def test_lost_ticks_are_found_in_every_kind_of_job(cluster: Cluster, small_pages: None) -> None:
     once = {"schedule": None, "run_at": at(15), "after_completion": "delete"}
     kinds = [{}, {}, {}, {}, {"max_runs": 3}, {"keep_runs": 100}, once]
