@@ -157,7 +157,7 @@ mutation-score: newest-python  ## Measure how many random code changes the tests
 
 # A count of seeds, because a time limit would test less on a busy machine.
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (about 15 minutes)
-	$(VENV)/bin/horae chaos fuzz $(SEED_FLAG) --seeds $(call sampled,240) --duration 5h
+	$(VENV)/bin/horae chaos fuzz $(SEED_FLAG) --seeds $(call sampled,240)
 
 power-cut: $(DEV)  ## Cut the power of real nodes under load, which drops their unsynced writes (9 minutes; needs root)
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 4m --nemesis power-cut

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import secrets
 from collections.abc import Sequence
@@ -18,17 +19,20 @@ from horae.cli.support.options import POSITIVE_DURATION
 from node.base.clock import SystemClock
 from node.base.wording import plural
 
+DURATION_S = 60
 PROGRESS_EVERY = 200
 FINDINGS_SHOWN = 5
 
 
 @click.command()
-@click.option("--duration", default="1m", show_default=True, type=POSITIVE_DURATION, help="Stop after this time.")
+@click.option(
+    "--duration", type=POSITIVE_DURATION, help="Stop after this time. [default: 1m, or no limit with --seeds]"
+)
 @click.option("--seed", type=click.IntRange(0), help="Random seed of the first scenario. [default: random]")
 @click.option("--seeds", type=click.IntRange(1), help="Stop after this many scenarios, each with a different seed.")
 @click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")
 @click.option("--replay", type=click.File(), help="Run the scenario in this file instead of searching.")
-def fuzz(duration: float, seed: int | None, seeds: int | None, jobs: int | None, replay: TextIO | None) -> None:
+def fuzz(duration: float | None, seed: int | None, seeds: int | None, jobs: int | None, replay: TextIO | None) -> None:
     """Fuzz the API of a simulated cluster.
 
     Sends random request sequences on virtual time and checks every tick. At the first failure, prints a minimized
@@ -45,7 +49,7 @@ def fuzz(duration: float, seed: int | None, seeds: int | None, jobs: int | None,
     first_seed = secrets.randbelow(10**9) if seed is None else seed
     click.echo(f"starting at seed {first_seed}", err=True)
     clock = SystemClock()
-    deadline_s = clock.monotonic() + duration
+    deadline_s = clock.monotonic() + (duration or (math.inf if seeds else DURATION_S))
     with closing(search(first_seed, jobs=1 if seeds == 1 else jobs or os.cpu_count() or 1)) as results:
         for done, findings in enumerate(results, start=1):
             if findings or done == seeds or clock.monotonic() >= deadline_s:

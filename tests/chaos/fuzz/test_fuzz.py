@@ -170,3 +170,15 @@ def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.
 def test_an_invalid_scenario_is_a_usage_error(line: str) -> None:
     result = CliRunner().invoke(fuzz, ["--replay", "-"], input=f"# comment\n{line}")
     assert result.exit_code == 2 and "line 2" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("options", "last_seed"), [([], 7), (["--seeds", "3"], 9), (["--seeds", "3", "--duration", "1ms"], 7)]
+)
+def test_a_count_of_seeds_replaces_the_default_duration(
+    monkeypatch: pytest.MonkeyPatch, options: list[str], last_seed: int
+) -> None:
+    monkeypatch.setattr("horae.cli.tools.chaos_fuzz.DURATION_S", 0)
+    monkeypatch.setattr("chaos.fuzz.runner.generate", lambda seed: PAUSED_UPDATE)
+    result = CliRunner().invoke(fuzz, ["--seed", "7", "--jobs", "1", *options])
+    assert result.stdout == f"passed: seeds 7 to {last_seed}\n"
