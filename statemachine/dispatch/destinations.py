@@ -185,7 +185,8 @@ def _wait_after_attempt(
         attempts_max=run.attempts_max + 1,
         destination_wait=replace(wait, failures=wait.failures + 1, next_ms=next_ms, attempt=run.attempt + 1),
     )
-    if wait.failures <= run.attempts_max - run.attempt:  # Health and alerts see as many failures as retries would give.
+    # Health and alerts see as many failures as retries would give.
+    if wait.failures <= max(run.attempts_max - run.attempt, 0):
         record_unavailable(ctx, run, attempt.detail)
     if _check_waiting(ctx, waiting):
         skip_outdated_ticks(ctx, job, waiting)

@@ -482,7 +482,8 @@ class Run(Record, frozen=True, kw_only=True):
     reason for which it may still be skipped: a pause, or an overlap that is not yet certain."""
     attempt: int = 1
     attempts_max: int = 1
-    """The number of the last attempt allowed. Each lost or unreachable attempt raises it by one."""
+    """The number of the last attempt allowed. Each lost or unreachable attempt raises it by one. An edit can lower it
+    below `attempt`, which is still made."""
     token: int = 0
     """Fencing token: 0 before the first claim, and incremented by each claim or takeover."""
     node: str | None = None

@@ -125,7 +125,7 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
     fields = attempt_policy(job, run.attempt)
     fields["commit_start"] |= run.commit_start and bool(run.attempts)
     if run.retries:
-        fields["attempts_max"] = max(run.attempts_max + job.max_retries - before.max_retries, run.attempt)
+        fields["attempts_max"] = run.attempts_max + job.max_retries - before.max_retries
     if before.start_deadline_s != job.start_deadline_s and (run.start_by_ms or not is_backfill_id(run.run_id)):
         fields["start_by_ms"] = start_by_ms(job, max(run.ready_ms, job.updated_ms))
     if before.run_timeout_s != job.run_timeout_s:

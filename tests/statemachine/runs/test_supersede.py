@@ -194,6 +194,16 @@ def test_retries_use_the_new_definition(backlog: Backlog, max_retries: int, left
     assert backlog.driver.run(FIRST).earlier_claims[0].job_version == 1
 
 
+@pytest.mark.parametrize(("values", "left"), [((0, 3), 2), ((1, 3), 2), ((0, 3, 0, 3), 2), ((0, 2), 1), ((9, 0, 4), 3)])
+def test_only_the_last_of_several_edits_decides_the_retries(backlog: Backlog, values: Any, left: int) -> None:
+    backlog.fill(1, max_retries=3)
+    for token in (1, 2):
+        backlog.driver.apply(finish(FIRST, FAILED, token=token), c.Release(now_ms=NOW_MS, run_id=FIRST, token=token))
+    for max_retries in values:
+        backlog.edit(max_retries=max_retries)
+    assert len(backlog.drain(FAILED)) == left
+
+
 @pytest.mark.parametrize(("edit", "pauses"), [({"args": b"1"}, False), ({"priority": 1}, True)])
 def test_the_failure_of_a_corrected_definition_pauses_nothing(backlog: Backlog, edit: Any, pauses: bool) -> None:
     backlog.fill(1, max_retries=0, pause_on_failure=1)

@@ -195,7 +195,7 @@ class Model:
             job_version=job.version,
             priority=job.priority,
             delivery=job.delivery,
-            attempts_max=run.attempt + max(left + job.max_retries, 0),
+            attempts_max=run.attempt + left + job.max_retries,
             commit_start=self.commits_start(job) or (run.commit_start and bool(run.attempts)),
             end_by_ms=run.end_by_ms if old.run_timeout_s == job.run_timeout_s else None,
             created_ms=run.created_ms
@@ -992,7 +992,7 @@ class Model:
         stop_ms = run.end_by_ms if run.stop == "run_timeout" else None
         if run.stop is not None and run.stop.startswith("replaced: "):
             stop_ms = int(run.stop.split()[1].partition("-")[0], 16)
-        is_last = run.attempt == run.attempts_max or (run.end_by_ms is not None and retry_at_ms >= run.end_by_ms)
+        is_last = run.attempt >= run.attempts_max or (run.end_by_ms is not None and retry_at_ms >= run.end_by_ms)
         is_final = outcome is AttemptOutcome.SUCCEEDED or is_last
         if stop_ms and outcome is not AttemptOutcome.CANCELLED and (run.attempts[-1].finished_ms or 0) < stop_ms:
             run = self.set(run, stop=None) if is_final else self.set(run, finished_ms=self.now_ms)
@@ -1002,7 +1002,7 @@ class Model:
             self.close(run, RunState.SUCCEEDED, None)
         elif outcome is AttemptOutcome.CANCELLED:
             self.close(run, RunState.CANCELLED, "cancelled")
-        elif run.attempt == run.attempts_max:
+        elif run.attempt >= run.attempts_max:
             self.close(run, RunState.DEAD, outcome.value)
         elif run.end_by_ms is not None and retry_at_ms >= run.end_by_ms:
             self.close(run, RunState.DEAD, "run_timeout")
