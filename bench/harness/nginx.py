@@ -51,12 +51,14 @@ location / { return 200 ok; }
 location @ok { return 200 ok; }
 auth_basic delay; auth_basic_user_file /dev/null; error_page 401 = @ok;
 """
+SYSTEM_DIRECTORY = "/usr/sbin"
+"""Debian installs nginx here, and puts this directory only on root's PATH."""
 
 
 def find_nginx() -> str:
     """Return the path of nginx. Raises BenchFailed if it is not installed."""
     beside = str(Path(sys.executable).parent)
-    found = shutil.which("nginx") or shutil.which("nginx", path=beside)
+    found = shutil.which("nginx") or shutil.which("nginx", path=f"{beside}:{SYSTEM_DIRECTORY}")
     if found is None:
         raise BenchFailed(f"nginx is not on PATH or in {beside}; install it, and add its directory to PATH")
     return found

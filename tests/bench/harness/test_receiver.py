@@ -74,8 +74,14 @@ async def test_nginx_delays_callbacks_and_logs_their_arrival(tmp_path: Path, hos
     assert deliveries.last_s <= responded_s - delay_s + 0.01  # nginx's clock is coarse.
 
 
-def test_missing_nginx_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nginx_is_found_outside_the_path_or_its_absence_is_explained(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
+    monkeypatch.setattr("bench.harness.nginx.SYSTEM_DIRECTORY", str(tmp_path / "sbin"))
     with pytest.raises(BenchFailed, match="nginx"):
         find_nginx()
+    (tmp_path / "sbin").mkdir()
+    (tmp_path / "sbin/nginx").touch(0o755)
+    assert find_nginx() == str(tmp_path / "sbin/nginx")
