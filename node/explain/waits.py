@@ -214,7 +214,7 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
         case "destination_unavailable":
             remedy = "Bring the service back, or correct the job's address. Runs wait until their deadline, or a day."
             if job.run_at_ms is None and job.misfire_policy != "catch_up":
-                remedy += " Older ticks are skipped while a newer one waits, unless misfire_policy is catch_up."
+                remedy += " Older ticks are skipped after misfire_grace_s, unless misfire_policy is catch_up."
             return f"{remedy} If the service limits its rate, put the jobs in a group with max_per_s.", []
         case "no_task_worker":
             remedy = "Start a worker that has this task, in the same team and HORAE_ENVIRONMENT."
