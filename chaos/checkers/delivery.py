@@ -23,7 +23,7 @@ from chaos.history.events import (
     Violation,
     Withdrawn,
 )
-from chaos.history.queries import requested_definitions, requested_retries
+from chaos.history.queries import UNAVAILABLE_STATUSES, requested_definitions, requested_retries
 from statemachine.model.job_spec import JobRequest
 
 
@@ -58,7 +58,7 @@ class _Claim:
         return (
             isinstance(self.report, Finished)
             and self.report.may_wait
-            and self.report.status in (None, 429, 502, 503)
+            and self.report.status in (None, *UNAVAILABLE_STATUSES)
             and not self.is_retried
         )
 

@@ -62,8 +62,8 @@ class Obstacles:
         found = self._cached(self.conditions.paused, job.job_id)
         found |= union(during(0.0, create.ended_s) for create in self.conditions.requests(job.job_id, "create"))
         if job.max_runs is not None:
-            unused = (one for one in self.by_job[job.job_id] if one.has_ended_uncalled and one.end_s < tick.created_s)
-            found |= union(one.unfinished for one in unused)
+            unused = (one for one in self.by_job[job.job_id] if one.has_ended_unexecuted)
+            found |= union(one.unfinished for one in unused if one.end_s < tick.created_s)
         return found
 
     def of_limits(self, life: Lifetime) -> Periods:

@@ -33,6 +33,7 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.history.queries import (
+    UNAVAILABLE_STATUSES,
     accepted_claims,
     acknowledged,
     first_deliveries,
@@ -46,7 +47,7 @@ from chaos.history.tick_oracle import job_ticks
 from chaos.history.windows import CLOCK_ERROR_MAX_S, FOLLOWED_S, clock_lag_s
 from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, UNAVAILABLE, Job, Run, RunKind, RunState, SkipReason
 from statemachine.model.targets import HttpTarget
 
 BOUND_MS = Allowance(10_000, "runbooks/diagnose.md#findings", "are 10 s late")
@@ -185,7 +186,9 @@ def counted_runs(state: FinalState, job_id: str) -> int:
 
 
 def _is_counted(run: Run) -> bool:
-    return run.state not in (RunState.SKIPPED, RunState.CANCELLED) or bool(run.attempts)
+    is_dropped = run.state in (RunState.SKIPPED, RunState.CANCELLED) or str(run.reason).startswith(UNAVAILABLE)
+    is_tried = any(one.outcome != "unreachable" and one.status not in UNAVAILABLE_STATUSES for one in run.attempts)
+    return not is_dropped or is_tried or run.retries > 0
 
 
 def scheduled_runs(state: FinalState, job_id: str) -> list[Run]:
@@ -320,10 +323,13 @@ def schedule_limits_hold(history: History) -> Iterator[Violation]:
 def max_runs_counts_executions(history: History) -> Iterator[Violation]:
     """Check that exactly `max_runs` ticks reach the target before a job stops firing.
 
-    A tick whose node was lost after its start was committed may count, because it may have run.
+    A tick whose node was lost after its start was committed may count, because it may have run. One that only found
+    its destination unavailable does not.
     """
     state = latest_state(history)
     called = {call.run_id for call in first_deliveries(history)}
+    refused = {(end.run_id, end.token) for end in history.call_ends if end.is_unavailable}
+    admitted = called & {call.run_id for call in history.calls if (call.run_id, call.token) not in refused}
     started = {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Started)}
     started -= accepted_claims(history, Withdrawn)
     maybe_called = called | {run_id for run_id, _ in started}
@@ -333,8 +339,9 @@ def max_runs_counts_executions(history: History) -> Iterator[Violation]:
         if job is None or definition.max_runs is None or not is_recorded(history, definition):
             continue
         runs = scheduled_runs(state, job_id)
-        executed = sum(run.run_id in called for run in runs)
-        is_short = sum(run.run_id in maybe_called for run in runs) < definition.max_runs
+        executed = sum(run.run_id in admitted for run in runs)
+        tried = (run for run in runs if run.run_id in maybe_called and (_is_counted(run) or not run.attempts))
+        is_short = len(list(tried)) < definition.max_runs
         has_stopped = state.next_ms.get(job_id) is None and all(run.state in FINAL_STATES for run in runs)
         may_stop = job_id in deleted or job.paused_ms is not None or definition.ends_at is not None
         if executed > definition.max_runs or (is_short and has_stopped and not may_stop):

@@ -69,6 +69,12 @@ class Lifetime:
         return self.end is not None and not any(attempt.call for attempt in self.attempts)
 
     @property
+    def has_ended_unexecuted(self) -> bool:
+        """True if it has ended, and any call that its target received was refused as unavailable."""
+        ends = (attempt.call_end for attempt in self.attempts if attempt.call)
+        return self.end is not None and all(end is not None and end.is_unavailable for end in ends)
+
+    @property
     def unfinished(self) -> Periods:
         return during(self.due_s, self.end_s)
 

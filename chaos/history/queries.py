@@ -22,6 +22,8 @@ from chaos.history.events import (
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job, Run
 
+UNAVAILABLE_STATUSES = (429, 502, 503)
+"""The statuses after which a run waits for its destination."""
 _EMPTY = FinalState(node="", applied_index=0, digest="", jobs={}, next_ms={}, runs={})
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 from itertools import zip_longest
+from math import inf
 
 from msgspec import json
 from msgspec.structs import replace
@@ -50,7 +51,7 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
     """
     old, first_ms = before.job, before.unrecorded_ms
     if before.can_keep_ticks:
-        job = replace(job, calendars_added=_calendars_added(job, before, now_ms) or None)
+        job = _with_earlier_limits(job, before, now_ms)
     is_new_schedule = not has_same_ticks(spec_of(job), old)
     keeps_ticks = before.can_keep_ticks and None in (old.run_at_ms, job.run_at_ms)
     if is_new_schedule and keeps_ticks and old.paused_ms is not None:
@@ -87,14 +88,23 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
     ), None
 
 
-def _calendars_added(job: Job, before: Before, now_ms: int) -> tuple[tuple[str, int], ...]:
-    """Return `Job.calendars_added`, so that a new calendar excludes no tick that was already due."""
+def _with_earlier_limits(job: Job, before: Before, now_ms: int) -> Job:
+    """Return a job whose new calendars and `max_runs` drop no tick that was already due."""
     old = before.job
     if old.paused_ms is None and (before.unrecorded_ms or now_ms) >= now_ms:
-        return ()
+        return replace(job, calendars_added=None, earlier_max_runs=None)
     known = dict.fromkeys(old.exclude_calendars, 0) | dict(old.calendars_added or ())
     from_ms = now_ms - stable_jitter_ms(old.job_id, old.jitter_s)
-    return tuple((name, at_ms) for name in job.exclude_calendars if (at_ms := known.get(name, from_ms)))
+    calendars = tuple((name, at_ms) for name in job.exclude_calendars if (at_ms := known.get(name, from_ms)))
+    limits = tuple(
+        (until_ms, limit)
+        for until_ms, limit in (*(old.earlier_max_runs or ()), (from_ms, old.max_runs))
+        if (limit or inf) > (job.max_runs or inf) and until_ms >= (before.unrecorded_ms or 0)
+    )
+    if len(limits) > EARLIER_SCHEDULES_MAX:
+        message = "too many earlier limits still have due ticks; let them run, or pause and resume to drop them"
+        raise Conflict.of_field("max_runs", message)
+    return replace(job, calendars_added=calendars or None, earlier_max_runs=limits or None)
 
 
 def _starting_now(job: Job, old: Job, now_ms: int) -> Job:

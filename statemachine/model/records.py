@@ -176,6 +176,9 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The ticks to fire before those of the job's own schedule, oldest first."""
     calendars_added: Annotated[tuple[tuple[str, int], ...] | None, since(6)] = None
     """The calendars that were added while due ticks had no run, each with the time from which it excludes ticks."""
+    earlier_max_runs: Annotated[tuple[tuple[int, int | None], ...] | None, since(6)] = None
+    """The more generous limits that were replaced while due ticks had no run, oldest first, each after the time up to
+    which it applies. None is no limit."""
 
     @property
     def target_type(self) -> str:
@@ -209,6 +212,7 @@ _SERVER_FIELDS = (
     "cutoffs",
     "earlier_schedules",
     "calendars_added",
+    "earlier_max_runs",
     *PAUSE_FIELDS,
 )
 """Job fields that a request cannot set."""
@@ -386,7 +390,7 @@ class FanOut(Record, frozen=True, kw_only=True):
     skip_reason: str | None = None
     """The reason of the last skipped node run."""
     has_executed: bool = False
-    """True once a node run has finished with an attempt. Only then does the tick count against `max_runs`."""
+    """True once a finished node run may have done work. Only then does the tick count against `max_runs`."""
 
     @property
     def total(self) -> int:

@@ -221,6 +221,8 @@ def end_attempt(
     """
     fields["attempts"] = with_attempt(run, attempt)
     fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
+    if uses_no_retry and ctx.version >= 6:  # Like the attempts of a waiting run, it is no result (max_runs.py).
+        run = msgspec.structs.replace(run, attempts=fields["attempts"])
     if run.stop is not None and not ended_before_stop(ctx, run, attempt):
         end_stopped(ctx, run, **fields)
     elif run.stop is not None and uses_no_retry:

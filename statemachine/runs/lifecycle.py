@@ -31,7 +31,7 @@ from statemachine.protocol.codec import encode
 from statemachine.runs.finished_queue import record_change, record_creation
 from statemachine.runs.groups import index_turn, queue_rows, with_turn
 from statemachine.runs.lanes import waiting_fields
-from statemachine.runs.max_runs import refund
+from statemachine.runs.max_runs import has_executed, refund
 from statemachine.runs.node_runs import count_node_run, index_parent, pending_key
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_rows
@@ -128,7 +128,7 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         new = msgspec.structs.replace(new, destination_wait=None)
     if run.turn is not None or (state is _QUEUED and ctx.groups.has_any):
         new = with_turn(ctx, new)
-    if new.budget_id is not None and state in FINAL_STATES and not new.has_executed:
+    if new.budget_id is not None and state in FINAL_STATES and not has_executed(ctx, run, new):
         refund(ctx, new)
         new = msgspec.structs.replace(new, budget_id=None)
     if state is _DEAD:

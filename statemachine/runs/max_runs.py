@@ -1,19 +1,20 @@
 """Enforce `max_runs`: the number of a job's ticks that execute, counted from when the limit was set.
 
 Fire reserves one unit of the job's budget for each run, so the limit cannot be exceeded. The schedule stops when the
-budget is used up. A run that ends without an attempt refunds its unit, and the schedule continues where it stopped.
-Manual runs and backfills are not counted.
+budget is used up. A run that ends before its target can have worked on it refunds its unit, and the schedule continues
+where it stopped. Manual runs and backfills are not counted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from struct import Struct
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from statemachine.model.records import FINAL_STATES, Job, Run
+from statemachine.model.records import FINAL_STATES, AttemptOutcome, Job, Run, RunState
 from statemachine.protocol.commands import FireItem, FireRun
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
@@ -40,22 +41,21 @@ def fire_within_limit(
     ctx: ApplyContext, job: Job, item: FireItem, create_run: Callable[[ApplyContext, Job, FireRun], None]
 ) -> FireItem:
     """Call `create_run` for each tick that fits the budget. Return the item, cut off where the budget ends."""
-    assert job.max_runs is not None
     used, budget_id, *_ = _read(ctx, job.job_id) or _Budget(0, job.version)
     next_ms = item.next_ms
     for tick in sorted(item.runs, key=lambda tick: tick.due_ms):
         run_id = run_id_of(job.job_id, tick.due_ms)
         before = ctx.run(run_id)
         is_reserved = before is not None and before.budget_id == budget_id
-        if used - is_reserved >= job.max_runs:
+        if used - is_reserved >= (limit := _limit_at(job, tick.due_ms)):
             next_ms = tick.due_ms
             break
         create_run(ctx, job, tick)
         run = ctx.run(run_id)
-        if run is not None and not is_reserved and run.state not in FINAL_STATES:
+        if run is not None and not is_reserved and run.state not in FINAL_STATES and limit < inf:
             ctx.put_run(replace(run, budget_id=budget_id))
             used += 1
-    if used < job.max_runs or next_ms is None:
+    if next_ms is None or used < _limit_at(job, next_ms):
         _write(ctx, job.job_id, _Budget(used, budget_id))
         return item
     _write(ctx, job.job_id, _Budget(used, budget_id, job.version, next_ms))
@@ -63,6 +63,24 @@ def fire_within_limit(
     runs = tuple([tick for tick in item.runs if tick.due_ms < next_ms])
     skips = tuple([ticks for ticks in item.skips if ticks.until_ms < next_ms])
     return replace(item, runs=runs, skips=skips, next_ms=None)
+
+
+def _limit_at(job: Job, due_ms: int) -> float:
+    """Return the limit for a tick. One that was due before `max_runs` was set or lowered keeps the earlier limit."""
+    earlier = (limit for until_ms, limit in job.earlier_max_runs or () if due_ms <= until_ms)
+    return next(earlier, job.max_runs) or inf
+
+
+def has_executed(ctx: ApplyContext, before: Run | None, run: Run) -> bool:
+    """Return whether the target may have worked on a run that has just finished. A wait for its destination is no work.
+
+    Before a run's first retry, each of its earlier attempts was either lost or found the destination unavailable.
+    """
+    if ctx.version < 6 or before is None or run.fan_out is not None:
+        return run.has_executed
+    has_result = run.attempts != before.attempts or before.state is RunState.RETRYING or run.retries > 0
+    was_lost = run.losses > 0 or any(attempt.outcome is AttemptOutcome.LOST for attempt in run.attempts)
+    return run.has_executed and (has_result or was_lost)
 
 
 def refund(ctx: ApplyContext, run: Run) -> None:
@@ -75,7 +93,7 @@ def refund(ctx: ApplyContext, run: Run) -> None:
     budget = budget._replace(used=budget.used - 1)
     # A pause increments the version but keeps the next tick, so `stopped_at_ms` stays valid. Other changes do not.
     version = job.version if job.paused_ms is None else job.version - 1
-    if budget.used < job.max_runs and budget.stopped_version == version:
+    if budget.used < _limit_at(job, budget.stopped_at_ms) and budget.stopped_version == version:
         ctx.put_job(replace(job, first_due_ms=budget.stopped_at_ms, stopped_ms=None))
         if job.paused_ms is None and job.quarantine is None:
             set_next_due(ctx, job, budget.stopped_at_ms)

@@ -17,6 +17,7 @@ from statemachine.model.limits import NODE_FAILURE_LENGTH_MAX, NODE_FAILURES_KEP
 from statemachine.model.records import FINAL_STATES, FanOut, Run, RunState
 from statemachine.model.targets import REMOTE_TYPES
 from statemachine.model.workers import WorkerPool
+from statemachine.runs.max_runs import has_executed
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import fan_out_key, parent_id_of
@@ -109,8 +110,8 @@ def count_node_run(ctx: ApplyContext, before: Run | None, run: Run) -> None:
     if run.state is RunState.DEAD and len(failures) < NODE_FAILURES_KEPT_MAX:
         failures[str(run.node)] = error_of(run)[:NODE_FAILURE_LENGTH_MAX]
     skip_reason = run.reason if run.state is RunState.SKIPPED else parent.fan_out.skip_reason
-    has_executed = parent.fan_out.has_executed or run.has_executed
-    fan_out = replace(parent.fan_out, **counts, failures=failures, skip_reason=skip_reason, has_executed=has_executed)
+    executed = parent.fan_out.has_executed or has_executed(ctx, before, run)
+    fan_out = replace(parent.fan_out, **counts, failures=failures, skip_reason=skip_reason, has_executed=executed)
     update_parent(ctx, parent, fan_out)
 
 

@@ -422,8 +422,15 @@ def _park(ctx: ApplyContext, run: Run, blockers: _Blockers) -> None:
 
 
 def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None:
-    """End the parked runs, stop enough active runs to free a slot, and park the new run until they end."""
-    for run_id in list(islice(parked_ids(ctx, overlap_scope(run)), _scan_limit(ctx))):
+    """End the parked runs, stop enough active runs to free a slot, and park the new run until they end.
+
+    Each run of a backfill is for its own tick, so only another backfill run replaces it.
+    """
+
+    def is_replaced(run_id: str) -> bool:
+        return ctx.version < 6 or is_backfill_id(run.run_id) or not is_backfill_id(run_id)
+
+    for run_id in list(filter(is_replaced, islice(parked_ids(ctx, overlap_scope(run)), _scan_limit(ctx)))):
         ctx.charge_bulk(job.team, parked := ctx.listed_run(run_id))
         if parked.attempts and ctx.version >= 6:  # A retry or a redrive. `skipped` would deny that the work ran.
             stop(ctx, parked, f"{REPLACED}: {run.run_id}")
@@ -431,7 +438,7 @@ def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None
             skip(ctx, parked, f"{SkipReason.OVERLAP.value}: {run.run_id}")
     remaining = [run_id for run_id in map(_active_id, blockers.active) if not ctx.is_stopping(run_id)]
     surplus = len(remaining) + 1 - (concurrency_limit(job, "replace") or 1)
-    for run_id in remaining[: max(surplus, 0)]:
+    for run_id in islice(filter(is_replaced, remaining), max(surplus, 0)):
         ctx.charge_bulk(job.team, active := ctx.listed_run(run_id))
         stop(ctx, active, f"{REPLACED}: {run.run_id}")
     _park(ctx, run, blockers)

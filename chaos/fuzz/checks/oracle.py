@@ -160,16 +160,23 @@ class _JobOracle:
 
     def _first_starts(self, run: Json) -> list[int]:
         """Return when the run, or each of its node runs, first started. Empty if an earlier start may be unknown."""
-        called = [one for one in self._with_node_runs(run) if self.calls[one["run_id"]]]
+        called = [one for one in self._with_node_runs(run) if self._is_admitted(one)]
         firsts = [self._first_attempt(one) for one in called]
         return [call.at_ms for (call,) in firsts] if all(firsts) else []
+
+    def _is_admitted(self, run: Json) -> bool:
+        """Return whether the target received a call of the run, and did not refuse it as unavailable."""
+        return len(self.calls[run["run_id"]]) > self.refusals[run["run_id"]]
 
     def _may_be_exhausted(self, revision: Revision, tick: int) -> bool:
         """Return True if the job may have reached max_runs before this tick, counting executed and waiting runs."""
         at_ms = max(tick + revision.jitter_ms, revision.started.last_ms)
+        release_ms = tick + max(one.jitter_ms for one in self.job.revisions)
         others = [run for due_ms, run in self.records.items() if due_ms != tick]
         for limited in self.job.revisions:
-            if limited["max_runs"] is not None and limited.ended.last_ms >= tick:
+            # A limit that is set after a tick was due does not apply to it.
+            is_in_force = limited.started.first_ms <= release_ms and limited.ended.last_ms >= tick
+            if limited["max_runs"] is not None and is_in_force:
                 since_ms = self._limited_since(limited).started.first_ms - PROMPT_MS
                 if sum(self._may_count(run, since_ms, at_ms) for run in others) >= self._runs_left(limited):
                     return True
@@ -177,7 +184,8 @@ class _JobOracle:
 
     def _may_count(self, run: Json, since_ms: float, at_ms: float) -> bool:
         if any(
-            self.calls[one["run_id"]] or (one["attempts"] and (self.may_fail_unsent(one) or self._is_disturbed(one)))
+            (self._is_admitted(one) if one["state"] == "skipped" else self.calls[one["run_id"]])
+            or (one["attempts"] and (self.may_fail_unsent(one) or self._is_disturbed(one)))
             for one in self._with_node_runs(run)
         ):
             return self._end_ms(run) >= since_ms

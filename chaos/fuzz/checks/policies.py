@@ -105,8 +105,8 @@ class _Policies:
         policy = self.settings["overlap_policy"]
         if any("overlap_policy" in body for body in self.job.overrides):
             return
-        if run["kind"] == "backfill" and (run["reason"] or "").startswith("overlap") and policy != "replace":
-            yield Finding("backfill-overlap", "was skipped instead of queued")
+        if run["kind"] == "backfill" and (run["reason"] or "").startswith(("overlap", "replaced")):
+            yield Finding("backfill-overlap", "was dropped instead of queued")
         limit = self.settings["max_concurrent"] or (inf if policy == "allow" else 1)
         others = [one for one in self.job.runs.values() if one is not run]
         # A replaced call may answer within `kill_grace_s`, but its run must then end as cancelled.

@@ -15,7 +15,7 @@ from chaos.checkers.ticks import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Completed, History, JobAutoChanged
-from statemachine.model.records import RunState
+from statemachine.model.records import Attempt, AttemptOutcome, RunState
 from tests.support.chaos.cases import (
     AUTO_PAUSED,
     THREE_RUNS,
@@ -27,11 +27,17 @@ from tests.support.chaos.cases import (
     job_history,
     params,
 )
-from tests.support.chaos.histories import JOB, claimed, finished, operation, run, skip
+from tests.support.chaos.histories import JOB, claimed, finished, operation, run, skip, state, target_call_end
 
+FAILED = AttemptOutcome.FAILED
 DELETE: dict[str, Any] = {"after_completion": "delete"}
 DELETED: dict[str, Any] = {**DELETE, "deleted_ms": at_ms(9)}
 RESUMED: dict[str, Any] = {"pause_on_failure": 2, "version": 3, "operations": [operation("resume", JOB)]}
+REFUSED = replace(
+    dead_run_history("failed", max_runs=1),
+    call_ends=[replace(target_call_end(8, 1, outcome="failed"), is_unavailable=True)],
+    states=[state([run(8, RunState.SKIPPED, attempts=(Attempt(attempt=1, node="n1", outcome=FAILED, status=503),))])],
+)
 DEAD = [run(due_s, RunState.DEAD) for due_s in (2, 4)]
 AUTO_DELETED = JobAutoChanged(index=8, at_s=8.0, job_id=JOB, version=None)
 
@@ -54,6 +60,7 @@ INVALID: list[InvalidCase] = [
         dead_run_history("failed failed", max_runs=2),
         "no-silent-skips",
     ),
+    ("refusal counted as a tick", max_runs_counts_executions, REFUSED, "executed 0 ticks"),
     ("more than max_runs", schedule_limits_hold, job_history(*THREE_RUNS, max_runs=2), "3 scheduled runs"),
     (
         "run before starts_at",

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from executor.base.interface import Outcome, OutcomeKind
 from node.base.clock import rfc3339
 from tests.support.marks import long_cases
 from tests.support.node.edits import Site, play
@@ -17,6 +18,8 @@ from tests.support.node.edits import Site, play
 CATCH_UP = {"schedule": "@every 1s", "misfire_policy": "catch_up", "misfire_grace_s": 1}
 LABEL = {"labels": {"a": "b"}}
 FROM_PAUSE = {"from": "paused_at"}
+REFUSED = Outcome(kind=OutcomeKind.FAILED, is_unsent=True, detail="connection refused")
+UNAVAILABLE = Outcome(kind=OutcomeKind.FAILED, status=503)
 
 
 async def catching_up(site: Site, name: str) -> tuple[str, list[int]]:
@@ -197,6 +200,105 @@ async def calendar_added_during_a_pause(site: Site, policy: str = "catch_up") ->
     assert [due_ms - first_ms for due_ms in due_times(site, job)] == (
         [0, 1000, 2000] if policy == "catch_up" else [2000]
     )
+
+
+@pytest.mark.parametrize(
+    ("outage", "path", "fields"),
+    [
+        (REFUSED, "0", {}),
+        (UNAVAILABLE, "0", {}),
+        (REFUSED, "0", {"overlap_policy": "skip"}),
+        (REFUSED, "0", {"overlap_policy": "replace"}),
+        (UNAVAILABLE, "2500", {"overlap_policy": "replace"}),
+        (REFUSED, "0", {"start_deadline_s": 1}),
+        (UNAVAILABLE, "0", {"all_nodes": True}),
+    ],
+)
+def test_an_outage_does_not_use_up_max_runs(tmp_path: Path, outage: Outcome, path: str, fields: Any) -> None:
+    async def scenario(site: Site) -> int:
+        site.outage = outage
+        job = await site.create("a", path, schedule="@every 2s", max_runs=3, misfire_grace_s=1, **fields)
+        await sleep(16)
+        site.outage = None
+        await sleep(40)
+        return len(set(due_times(site, job)))
+
+    assert play(tmp_path, scenario) == 3
+
+
+@pytest.mark.parametrize(
+    ("limits", "due", "later"),
+    [((None, 2), 9, 2), ((7, 2), 7, 0), ((2, 11), 9, 2), ((None, 3, 1), 9, 1), ((7, None, 2), 9, 2), ((7, 3, 8), 8, 0)],
+)
+@pytest.mark.parametrize("paused", ["job", "cluster"])
+def test_max_runs_drops_no_tick_that_was_due(tmp_path: Path, paused: str, limits: Any, due: int, later: int) -> None:
+    """Nine ticks are due but unfired when the limit changes."""
+
+    async def scenario(site: Site) -> None:
+        first_ms = site.now_ms() // 1000 * 1000 + 2000
+        await site.send("POST", "/v1/cluster:pause")
+        job = await site.create("a", starts_at=rfc3339(first_ms), max_runs=limits[0], **CATCH_UP)
+        if paused == "job":
+            await site.send("POST", f"{job}:pause")
+        await sleep((first_ms + 8100 - site.now_ms()) / 1000)
+        for edit in (*({"max_runs": limit} for limit in limits[1:]), LABEL):
+            await site.send("PATCH", job, edit)
+        await site.send("POST", "/v1/cluster:resume", status=204)
+        await site.send("POST", f"{job}:resume", FROM_PAUSE)
+        await sleep(12)
+        assert due_times(site, job) == [first_ms + 1000 * number for number in range(due + later)]
+        receipt = await site.send("GET", f"/v1/verification?job_id={job.rpartition('/')[2]}")
+        assert (receipt["due"], receipt["unaccounted"]) == (due + later, 0)
+
+    play(tmp_path, scenario)
+
+
+def test_a_job_keeps_few_earlier_limits(tmp_path: Path) -> None:
+    async def scenario(site: Site) -> None:
+        await site.send("POST", "/v1/cluster:pause")
+        job = await site.create("a", **CATCH_UP)
+        await sleep(3)
+        for limit in range(9, 1, -1):
+            await site.send("PATCH", job, {"max_runs": limit})
+        assert "max_runs" in str(await site.send("PATCH", job, {"max_runs": 1}, status=409))
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [{"misfire_policy": "skip"}, {"misfire_policy": "run_once"}, {"misfire_window_s": 0}, {"misfire_grace_s": 2}],
+    ids=str,
+)
+@pytest.mark.parametrize("cause", ["destination", "node"])
+def test_a_stricter_misfire_policy_counts_the_waiting_runs(tmp_path: Path, cause: str, edit: Any) -> None:
+    async def scenario(site: Site) -> None:
+        first_ms, site.outage = site.now_ms() // 1000 * 1000 + 2000, UNAVAILABLE
+        fields = CATCH_UP | {"starts_at": rfc3339(first_ms), "ends_at": rfc3339(first_ms + 5000)}
+        job = await site.create("a", **fields, run_on={"zone": "none"} if cause == "node" else {})
+        await sleep(12)
+        dropped = (await site.send("PATCH", job, edit)).get("dropped_runs", 0)
+        await sleep(60)
+        runs = (await site.send("GET", f"{job}/runs"))["items"]
+        assert dropped == sum(run["state"] == "skipped" for run in runs)
+        assert dropped in ((0,) if "misfire_grace_s" in edit else (5, 6))
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("fields", [{}, {"max_concurrent": 2}, {"all_nodes": True}], ids=str)
+def test_a_tick_replaces_no_run_of_a_backfill(tmp_path: Path, fields: Any) -> None:
+    async def scenario(site: Site) -> None:
+        job = await site.create("a", "1500", schedule="@every 2s", overlap_policy="replace", **fields)
+        end_ms = site.now_ms() // 2000 * 2000
+        period = {"from": rfc3339(end_ms - 12_000), "to": rfc3339(end_ms)}
+        await site.send("POST", f"{job}:backfill", period, status=201)
+        await sleep(16)
+        runs = (await site.send("GET", f"{job}/runs?limit=200"))["items"]
+        assert [run["state"] for run in runs if run["kind"] == "backfill"] == ["succeeded"] * 6
+        assert due_times(site, job)[-1] > site.now_ms() - 4000
+
+    play(tmp_path, scenario)
 
 
 @pytest.mark.parametrize(

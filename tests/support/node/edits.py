@@ -42,6 +42,8 @@ class Site:
 
     def __init__(self) -> None:
         self.received: list[Call] = []
+        self.outage: Outcome | None = None
+        """While this is set, it is the outcome of every call, and nothing is received."""
 
     def now_ms(self) -> int:
         return self.cluster.now_ms
@@ -64,6 +66,9 @@ class Site:
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         path = str(assignment.target["url"]).rpartition("/")[2]
+        if (outage := self.outage) is not None:
+            await asyncio.sleep(int(path) / 1000 if outage.status else 0)
+            return outage
         self.received.append(Call(assignment.job_id, unix_ms(assignment.due_at), path, json.loads(assignment.args)))
         await asyncio.sleep(int(path) / 1000 if path.isdigit() else 0)
         if path == "fail" or (path == "flaky" and assignment.attempt == 1):

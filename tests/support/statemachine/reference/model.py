@@ -1495,7 +1495,8 @@ class Model:
         return True
 
     def replace(self, run: Run, job: Job, early: Run | None) -> None:
-        for other in self.parked(job):
+        kinds = set(RunKind) - {RunKind.BACKFILL} | {run.kind}
+        for other in [other for other in self.parked(job) if other.kind in kinds]:
             if other.attempts:
                 self.stop(other, f"replaced: {run.run_id}")
             else:
@@ -1503,8 +1504,8 @@ class Model:
         lasting = [other for other in self.active(job, early) if other.stop is None]
         limit = self.limit(job, "replace")
         assert limit is not None
-        while len(lasting) >= limit:
-            self.stop(lasting.pop(0), f"replaced: {run.run_id}")
+        for other in [other for other in lasting if other.kind in kinds][: max(len(lasting) + 1 - limit, 0)]:
+            self.stop(other, f"replaced: {run.run_id}")
         self.set(run, state=RunState.QUEUED, parked=True)
 
     def mark_active(self, job: Job, until_ms: int | None = None) -> None:
