@@ -38,7 +38,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
-	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-short mutants mutation-score fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
+	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-hostile chaos-short mutants mutation-score fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -122,7 +122,7 @@ record-log: $(DEV)  ## Record the behaviour of a new cluster version (FORCE=1 re
 cost-budget: $(DEV)  ## Record the current cost of a create, a run and an idle minute as the budget that CI enforces
 	$(VENV)/bin/python -m scripts.costs.budget --write
 
-chaos: chaos-sim chaos-live  ## Inject faults into simulated clusters and a real one (30 to 60 minutes; see docs/concepts/chaos.md)
+chaos: chaos-sim chaos-live chaos-hostile  ## Inject faults into simulated clusters and a real one (30 to 60 minutes; see docs/concepts/chaos.md)
 
 chaos-sim: $(DEV)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,110)
@@ -141,9 +141,12 @@ chaos-sim: $(DEV)
 chaos-live: test-tools
 	rm -rf build/next && $(VENV)/bin/python -m scripts.next_build build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --workers 0 --upgrade-to build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --nemesis kill-worker,pause-worker,partition-worker,kill-gateway,revoke-token
+
+# The attack saturates the nodes' cores. Beside other work, the other team is late whatever Horae does.
+chaos-hostile: test-tools
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause
 
 chaos-short: test-tools  ## Inject a few faults into a real cluster (about 2 minutes)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)

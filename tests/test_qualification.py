@@ -176,11 +176,12 @@ def test_nightly_workflow_runs_every_step() -> None:
 def test_no_step_imports_code_that_is_declared_not_to_affect_it() -> None:
     graph = grimp.build_graph("horae", "chaos", "bench", "httpapi", "node", cache_dir=None)
     serve, tools = "horae.cli.commands.serve", "horae.cli.tools"
+    live = ("chaos-hostile", "chaos-live", "power-cut")
     entry_points = {
         "fuzz": [f"{tools}.chaos_fuzz"],
         "chaos-sim": [f"{tools}.chaos_sim"],
         "mutants": ["chaos.sim.campaign", "chaos.fuzz.runner"],
-        **{name: [serve, f"{tools}.chaos_live", "chaos.live.node"] for name in ("chaos-live", "power-cut")},
+        **{name: [serve, f"{tools}.chaos_live", "chaos.live.node"] for name in live},
     }
     for name, step in STEPS.items():
         modules = set().union(*map(graph.find_upstream_modules, entry_points.get(name, [serve])))

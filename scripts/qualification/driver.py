@@ -45,9 +45,10 @@ NOT_SIMULATED = (*ASSETS, *CLIENTS, "chaos/live")
 
 
 class Lane(Enum):
-    """Steps that run one after another. The benchmarks run first and alone, and then the other lanes side by side."""
+    """Steps that run one after another. The lane ALONE runs first, and then the others side by side."""
 
-    BENCHMARKS = auto()
+    ALONE = auto()
+    """These saturate the machine and measure delays."""
     FAULTS = auto()
     TESTS = auto()
     SIMULATIONS = auto()
@@ -84,15 +85,16 @@ class Step:
 
 
 STEPS = {
-    "bench-random": Step(lane=Lane.BENCHMARKS, unaffected_by=ASSETS + CHAOS),
+    "bench-random": Step(lane=Lane.ALONE, unaffected_by=ASSETS + CHAOS),
+    "chaos-hostile": Step(lane=Lane.ALONE, adds_interfaces=True, unaffected_by=NOT_LIVE),
     "chaos-live": Step(lane=Lane.FAULTS, adds_interfaces=True, unaffected_by=NOT_LIVE),
     "power-cut": Step(lane=Lane.FAULTS, adds_interfaces=True, unaffected_by=NOT_LIVE),
     "soak": Step(
         lane=Lane.FAULTS, adds_interfaces=True, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS
     ),
     "test-upgrade": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=ASSETS + CHAOS),
+    "test-kubernetes": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=CHAOS),
     "test-long-live": Step(lane=Lane.TESTS, short_form="SAMPLE=0.1"),
-    "test-kubernetes": Step(lane=Lane.TESTS, is_seeded=False, unaffected_by=CHAOS),
     "test-newest-python-full": Step(lane=Lane.TESTS, is_seeded=False),
     "chaos-sim": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.25", unaffected_by=(*NOT_SIMULATED, "chaos/fuzz")),
     "fuzz": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.25", unaffected_by=NOT_SIMULATED),
@@ -146,7 +148,7 @@ class Qualification:
                     await self._run_step(name, commit)
 
         async with asyncio.timeout(None if self._is_nightly else TIME_LIMIT_S), asyncio.TaskGroup() as group:
-            await run_in_turn(Lane.BENCHMARKS)
+            await run_in_turn(Lane.ALONE)
             for lane in (Lane.FAULTS, Lane.TESTS, Lane.SIMULATIONS):
                 group.create_task(run_in_turn(lane))
 
