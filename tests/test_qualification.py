@@ -100,7 +100,7 @@ class TestDriver:
     def test_live_tests_run_beside_live_faults(self) -> None:
         os.mkfifo("build/pipe")
         set_recipe("timeout 60 sh -c 'if [ $@ = soak ]; then echo >build/pipe; else cat build/pipe; fi'")
-        assert run("soak", "test-kubernetes")[0] == 0
+        assert run("soak", "test-long-live")[0] == 0
 
     @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
     def test_live_faults_do_not_change_the_network_of_the_browser_tests(self) -> None:
