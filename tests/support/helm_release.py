@@ -28,9 +28,11 @@ class Release:
         kubectl("label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
         for number in range(VOLUMES):
             self._add_volume(f"data-horae-{number}")
+        # If the scheduler misses the binding of a pod's claim, it tries the pod again only after five minutes.
+        self.kubectl("wait", "--for=jsonpath={.status.phase}=Bound", "pvc", "--all", f"--timeout={TIMEOUT_S}s")
 
     def _add_volume(self, claim: str) -> None:
-        """Do the work of a storage provisioner."""
+        """Create a volume, and the claim that the StatefulSet will use."""
         hosts = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
         spec = {
             "capacity": {"storage": "10Gi"},
@@ -41,6 +43,9 @@ class Release:
         }
         volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"generateName": "v"}, "spec": spec}
         kubectl("create", "-f", "-", stdin=json.dumps(volume))
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
+        request = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": claim}, "spec": spec}
+        kubectl("-n", self.namespace, "create", "-f", "-", stdin=json.dumps(request))
 
     def kubectl(self, *arguments: str) -> str:
         return kubectl("-n", self.namespace, *arguments)
