@@ -74,7 +74,7 @@ class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
     running_runs: Annotated[list[RunResponse], doc("Up to 10 of the counted runs, longest running first.")]
     queued: Annotated[
         Count | None,
-        doc("Due runs that wait for a node, group or destination. Null for a team while over 5,000 wait for a node."),
+        doc("Due runs that wait for a node, group, destination or task worker. Null if too many to count by team."),
     ]
     dead: Annotated[Count, doc("Runs in the dead list.")]
     step_s: Annotated[Count, doc("Length of an interval: 60 for the last hour, 900 for the last 24 hours.")]

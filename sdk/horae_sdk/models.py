@@ -2058,7 +2058,7 @@ class OverviewResponse(TypedDict):
     running_runs: list[RunResponse]
     """Up to 10 of the counted runs, longest running first."""
     queued: int | None
-    """Due runs that wait for a node, group or destination. Null for a team while over 5,000 wait for a node."""
+    """Due runs that wait for a node, group, destination or task worker. Null if too many to count by team."""
     dead: int
     """Runs in the dead list."""
     step_s: int

@@ -601,7 +601,7 @@ class ReadView(TableReader):
         return read_depth(self._transaction, self._tables)
 
     def queued_runs(self, team: str | None, now_ms: int) -> int | None:
-        """Count the due runs that wait for a slot, a group or a destination.
+        """Count the due runs that wait for a slot, a group, a destination or a task worker.
 
         Return None if there are too many to count one team's. Beyond GROUP_VISITS_MAX groups with a queue, the result
         includes their ticks that were fired ahead.
@@ -611,10 +611,12 @@ class ReadView(TableReader):
         counted = islice(groups, GROUP_VISITS_MAX)
         grouped = sum(count_due(self._transaction, self._tables, group, now_ms) for group in counted)
         grouped += sum(group.waiting for group in groups)
+        if (tasks := self.task_index.due_runs(team, now_ms)) is None:
+            return None
         if team is None:
-            return total + grouped + self._transaction.count(self._tables.destination_queue_by_job)
+            return total + grouped + tasks + self._transaction.count(self._tables.destination_queue_by_job)
         held_back = count_of(self._transaction, self._tables.destination_queue_counts, bounded_team(team))
-        return None if teams is None else teams[team] + grouped + held_back
+        return None if teams is None else teams[team] + grouped + tasks + held_back
 
     # Sessions and buckets
 

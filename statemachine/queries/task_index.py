@@ -24,6 +24,7 @@ from statemachine.store.tasks import (
 )
 
 FUTURE_COUNTED_MAX = 1_000
+QUEUES_COUNTED_MAX = 128
 WORKERS_READ_MAX = 16
 
 
@@ -98,6 +99,23 @@ class TaskIndex(TableReader):
                 return Backlog(count, age_ms)
             count += 1
         return Backlog(self.task(task).queued - count, age_ms)
+
+    def due_runs(self, team: str | None, now_ms: int) -> int | None:
+        """Count the due runs of all tasks of a team, or of all teams.
+
+        If more than QUEUES_COUNTED_MAX tasks have a queue, a team's count is None, and that of all teams includes the
+        future runs of the remaining tasks.
+        """
+        prefix = start = b"" if team is None else team_prefix(bounded_team(team))
+        table = self._tables.task_queue
+        backlogs: dict[bytes, int] = {}
+        while row := next(self._transaction.rows(prefix, start, db=table), None):
+            if len(backlogs) == QUEUES_COUNTED_MAX:
+                future = sum(self.task(task).queued - due for task, due in backlogs.items())
+                return self._transaction.count(table) - future if team is None else None
+            task = QueueRow.of(row[0]).task
+            backlogs[task], start = self.backlog(task, now_ms).runs, task + LANE_END
+        return sum(backlogs.values())
 
     def next_rows(self, application: bytes, names: Iterable[str], now_ms: int) -> Iterator[QueueRow]:
         """Yield the due rows for which these tasks have room, and the first future row of each priority."""

@@ -71,7 +71,7 @@ def _describe(view: Json, period: str) -> str:
         ("Running", _running(view)),
         (
             "Queued",
-            "unknown: the cluster's queue is too long to count by team"
+            "unknown: the queues are too long to count by team"
             if view["queued"] is None
             else f"{view['queued']:,}",
         ),

@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from random import Random
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 from urllib.parse import urlencode
 
 import pytest
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from chaos.fuzz.api import Api, Response
 from chaos.fuzz.cluster import MemoryCluster
 from chaos.sim.hosts.node import ARCHIVE
+from executor.base.interface import Outcome
 from executor.noop import NoopExecutor
 from node.base.clock import rfc3339, unix_ms
 from node.service.core.paging import encode_cursor
@@ -245,6 +246,18 @@ def test_ticks_that_wait_are_pending(cluster: Cluster) -> None:
     assert cluster.verify(job_id=deleted) == {"due": 3, "skipped deleted": 3}
     assert cluster.verify(job_id=other) == {"due": 3, "pending cluster_paused": 3}
     assert cluster.verify(job_id=waiting) == {"due": 1, "pending waiting": 1}
+
+
+def test_a_refused_tick_is_not_retrying_while_its_job_is_paused(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(SlowTarget, "run", AsyncMock(return_value=Outcome.failure("refused", is_unsent=True)))
+    job_id = cluster.create(schedule=None, run_at=at(5), target={"type": "http", "url": "http://target/0"})
+    cluster.until(10)
+    assert cluster.verify() == {"due": 1, "pending destination_unavailable": 1}
+    cluster.send("POST", f"jobs/{job_id}:pause")
+    cluster.until(40)
+    assert cluster.verify() == {"due": 1, "pending waiting": 1}
 
 
 def test_misfire_policies_after_an_outage_of_days(cluster: Cluster, small_pages: None) -> None:

@@ -123,3 +123,21 @@ def test_reads_tell_due_runs_from_future_ones(shop: Shop) -> None:
         index, times_ms = view.task_index, (NOW_MS - 1, NOW_MS, NOW_MS + 3000)
         assert [index.backlog(SHOP + b"a\0", at_ms) for at_ms in times_ms] == [(0, 0), (1, 0), (4, 3000)]
         assert [len(list(index.next_rows(SHOP, "a", at_ms))) for at_ms in times_ms] == [1, 2, 3]
+
+
+@pytest.mark.parametrize(
+    ("queues_max", "early", "due"),
+    [(3, [1, 1, 0, 0], [10, 6, 4, 0]), (2, [5, 1, 0, 0], [10, 6, 4, 0]), (1, [8, None, 0, 0], [10, None, 4, 0])],
+)
+def test_the_due_runs_of_tasks_count_as_queued(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, queues_max: int, early: list[int | None], due: list[int | None]
+) -> None:
+    monkeypatch.setattr("statemachine.queries.task_index.QUEUES_COUNTED_MAX", queues_max)
+    shop.queue("A")
+    shop.wait(1)
+    shop.queue("A", 2)
+    shop.queue("B", 3, target=task("b"))
+    shop.queue("C", 4, team="u")
+    with shop.driver.read_view() as view:
+        for at_ms, counts in ((NOW_MS, early), (shop.now_ms, due)):
+            assert [view.queued_runs(team, at_ms) for team in (None, "t", "u", "x" * 600)] == counts
