@@ -71,9 +71,7 @@ def _describe(view: Json, period: str) -> str:
         ("Running", _running(view)),
         (
             "Queued",
-            "unknown: the queues are too long to count by team"
-            if view["queued"] is None
-            else f"{view['queued']:,}",
+            "unknown: the queues are too long to count by team" if view["queued"] is None else f"{view['queued']:,}",
         ),
         ("Dead runs", _dead(view["dead"])),
         (f"Last {period}", _results(view)),
