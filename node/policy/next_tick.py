@@ -124,7 +124,9 @@ class _Check:
         """Return the last tick that a record accounts for. A run under earlier zone rules replaces the nearest tick."""
         if record.run is not None and record.run.until_ms is not None:
             return record.run.until_ms
-        if self._ticks.next(record.due_ms - 1) == record.due_ms:
+        # The kept ticks of earlier schedules begin after the recorded ones, which only seem to have moved.
+        earlier = self._job.earlier_schedules
+        if (earlier and record.due_ms <= earlier[0].after_ms) or self._ticks.next(record.due_ms - 1) == record.due_ms:
             return record.due_ms
         fired_by = self._view.job_version(self._job.job_id, record.job_version)
         is_same = fired_by is not None and _written_schedule(fired_by) == _written_schedule(self._job)

@@ -7,7 +7,7 @@ recorded in a skipped range; it is never dropped.
 from __future__ import annotations
 
 from collections.abc import Set
-from itertools import zip_longest
+from itertools import islice, zip_longest
 from math import inf
 
 from msgspec import json
@@ -22,25 +22,43 @@ from node.policy.misfire import skip_range, without_recorded
 from node.policy.plans import is_earlier_tick, make_plan, spec_of
 from node.policy.validation import Before, has_same_ticks
 from statemachine.model.limits import ARCHIVE_AFTER_MS, BURST_AHEAD_MAX_MS, CLOCK_SKEW_MAX_MS, DAY_S
-from statemachine.model.records import EarlierSchedule, Job, SkipReason
+from statemachine.model.records import FINAL_STATES, EarlierSchedule, Job, RunState, SkipReason
 from statemachine.protocol.commands import FireSkip
 from statemachine.queries.read_view import ReadView
 
 PAUSE_DAYS_MAX = 3660
 EARLIER_SCHEDULES_MAX = 8
+RUNS_READ_MAX = 1_000
 
 
 def read_before(view: ReadView, job: Job, rejected_ms: int | None = None) -> Before:
     """Read a job's state before a change. On a retry, `rejected_ms` is the first tick of the rejected command."""
     if job.quarantine is not None:
         raise Quarantined
-    first_ms = view.first_unrecorded_ms(job.job_id)
+    first_ms, can_keep_ticks = view.first_unrecorded_ms(job.job_id), view.cluster_version() >= 6
+    if first_ms is None and can_keep_ticks and _may_restart(view, job):
+        first_ms = job.stopped_ms
     return Before(
         job=job,
         unrecorded_ms=first_ms,
         recorded_ms=frozenset() if first_ms is None else view.recorded_ticks(job.job_id, first_ms),
         settled_ms=None if rejected_ms is None else view.skipped_until_ms(job.job_id, rejected_ms),
-        can_keep_ticks=view.cluster_version() >= 6,
+        can_keep_ticks=can_keep_ticks,
+    )
+
+
+def _may_restart(view: ReadView, job: Job) -> bool:
+    """Return whether `max_runs` has stopped a schedule while one of the counted runs still waits.
+
+    If that run never executes, the ticks since the stop are due after all. The job's next version must therefore start
+    at the stop, where the limit stops it again.
+    """
+    if job.stopped_ms is None or job.run_at_ms is not None:
+        return False
+    return any(
+        run.state is not RunState.RUNNING or run.destination_wait or run.fan_out
+        for run in islice(view.stored_runs_of_job(job.job_id), RUNS_READ_MAX)
+        if run.budget_id is not None and run.state not in (*FINAL_STATES, RunState.RETRYING) and not run.retries
     )
 
 
@@ -186,7 +204,8 @@ def resume_point(before: Before, since: ResumeFrom, now_ms: int) -> tuple[int | 
     if since == "now":
         until_ms = before.job.paused_until_ms
         released_ms = (now_ms if until_ms is None else min(now_ms, until_ms - 1)) - plan.jitter_ms
-        skip = skipped_range(plan.due_ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
+        first_ms = before.job.first_due_ms  # The ticks behind a stop by `max_runs` have not become due.
+        skip = skipped_range(plan.due_ticks, first_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
         if before.job.earlier_schedules and before.unrecorded_ms is not None:
             # With a longer jitter, or after the pause's end, some of their ticks are not released yet.
             return plan.due_ticks.next(max(released_ms, before.unrecorded_ms - 1, before.settled_ms or 0)), skip

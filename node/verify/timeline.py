@@ -159,7 +159,8 @@ def _stops(view: ReadView, versions: Sequence[Job], untracked_until_ms: int) -> 
             continue
         elif stopped_ms is None:  # The job was created with no runs left, or stopped at cluster version 4.
             yield Cover(max(version.updated_ms, untracked_until_ms), end_ms, "not_due", "max_runs")
-        elif successor is None or successor.change != "pause":  # A pause takes the stop over.
+        elif successor is None or (successor.change != "pause" and successor.first_due_ms != stopped_ms):
+            # Otherwise the successor takes the stop over.
             yield Cover(stopped_ms, end_ms, "not_due", "max_runs")
 
 

@@ -95,9 +95,14 @@ class _JobOracle:
         # A revision also fires the ticks that were due, but not fired, when it replaced an earlier schedule.
         ticks: set[int] = set()
         until_ms: float = unix_ms(run["until_at"])
+        later_run_at = None
         for one in reversed(self.job.revisions[: run["job_version"]]):
             after, before = one.ticks_after, one.started if one["run_at"] else one.ticks_after
-            ticks |= one.ticks(max(due_ms, (after.first_ms if may_race else after.last_ms) + 1), until_ms)
+            if later_run_at and not (one["run_at"] or may_race):  # Its unreleased ticks ended with the schedule.
+                until_ms = min(until_ms, one.ended.first_ms - one.jitter_ms)
+            if not one["run_at"] or later_run_at in (None, one["run_at"]):  # The old time of a moved job is no tick.
+                ticks |= one.ticks(max(due_ms, (after.first_ms if may_race else after.last_ms) + 1), until_ms)
+            later_run_at = one["run_at"] and (later_run_at or one["run_at"])
             until_ms = min(until_ms, before.last_ms if may_race else before.first_ms)
         return {due_ms} | (ticks - self.records.keys())
 
@@ -337,7 +342,7 @@ class _JobOracle:
         ]
         overdue = [one for one in overdue if not one["run_at"] or revision["run_at"] in (None, one["run_at"])]
         is_due = any(
-            tick in one.ticks(tick, call.at_ms - one.jitter_ms)
+            tick in one.ticks(tick, call.at_ms - min(one.jitter_ms, revision.jitter_ms))
             and any(False in self.model.exclusions(by, tick, tick - AHEAD_MS, call.at_ms) for by in (one, revision))
             for one in (revision, *overdue)
         )
@@ -371,7 +376,12 @@ class _JobOracle:
             limits_s = [
                 one[name] or inf for one in self._origins(run) for name in ("start_deadline_s", "run_timeout_s")
             ]
-            return run["run_id"] in self.refusals and self._end_ms(run) >= unix_ms(run["due_at"]) + 1000 * min(limits_s)
+            # "New runs of a group join behind its waiting runs" (delivery.md), without a call of their own.
+            waits = run["run_id"] in self.refusals or bool(
+                self.job.ever("group")
+                and any(call.is_unavailable and call.at_ms <= self._end_ms(run) for call in self.model.calls)
+            )
+            return waits and self._end_ms(run) >= unix_ms(run["due_at"]) + 1000 * min(limits_s)
         if reason == "node_unavailable":
             is_unmatched = self._redrives(run) and run["node"] not in self._revision_of(run).nodes
             return run["kind"] == "node" and (is_unmatched or self._is_disturbed(run))

@@ -253,6 +253,42 @@ def test_max_runs_drops_no_tick_that_was_due(tmp_path: Path, paused: str, limits
     play(tmp_path, scenario)
 
 
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [LABEL],
+        [LABEL, {"priority": 9}],
+        [{"schedule": "@every 1h", "ends_at": None}],
+        [{"max_runs": 1}],
+        ["pause"],
+        ["pause", LABEL],
+    ],
+    ids=str,
+)
+@pytest.mark.parametrize("fields", [{}, {"all_nodes": True}], ids=str)
+def test_a_change_keeps_the_ticks_behind_runs_that_give_back_max_runs(
+    tmp_path: Path, fields: Any, changes: Any
+) -> None:
+    """The first two ticks hold the limit during the change, and then die without having reached their destination."""
+
+    async def scenario(site: Site) -> None:
+        first_ms, site.outage = site.now_ms() // 20_000 * 20_000 + 20_000, REFUSED
+        times = {"schedule": "@every 20s", "starts_at": rfc3339(first_ms), "ends_at": rfc3339(first_ms + 60_000)}
+        job = await site.create("a", max_runs=2, misfire_policy="catch_up", start_deadline_s=70, **times, **fields)
+        await sleep((first_ms + 65_000 - site.now_ms()) / 1000)
+        for change in changes:
+            await (site.send("POST", f"{job}:pause") if change == "pause" else site.send("PATCH", job, change))
+        await site.send("POST", f"{job}:resume", FROM_PAUSE)
+        await sleep(27)
+        site.outage = None
+        await sleep(40)
+        assert sorted(set(due_times(site, job))) == [first_ms + 40_000, first_ms + 60_000]
+        receipt = await site.send("GET", f"/v1/verification?job_id={job.rpartition('/')[2]}")
+        assert (receipt["due"], receipt["unaccounted"]) == (4, 0)
+
+    play(tmp_path, scenario)
+
+
 def test_a_job_keeps_few_earlier_limits(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         await site.send("POST", "/v1/cluster:pause")
