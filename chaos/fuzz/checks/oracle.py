@@ -340,7 +340,12 @@ class _JobOracle:
             for one in self.job.revisions
             if one.started.first_ms < revision.started.first_ms and tick <= one.ended.last_ms
         ]
-        overdue = [one for one in overdue if not one["run_at"] or revision["run_at"] in (None, one["run_at"])]
+        overdue = [
+            one
+            for one in overdue
+            if revision["run_at"] == one["run_at"]
+            or not all(later["run_at"] for later in self.job.revisions[one.version - 1 : revision.version])
+        ]
         is_due = any(
             tick in one.ticks(tick, call.at_ms - min(one.jitter_ms, revision.jitter_ms))
             and any(False in self.model.exclusions(by, tick, tick - AHEAD_MS, call.at_ms) for by in (one, revision))

@@ -94,6 +94,14 @@ def claimed_retry(for_s: float) -> Model:
     return model
 
 
+def died_behind_a_refusal(refused_after_s: float) -> Model:
+    model, _, run, call = recorded(group="g", start_deadline_s=1)
+    run |= {"state": "dead", "reason": "unavailable", "finished_at": rfc3339(at(7))}
+    call.outcome, call.retry_after_s, call.at_ms = OutcomeKind.FAILED, 1, at(7 + refused_after_s)
+    call.assignment = msgspec.structs.replace(call.assignment, job_id="other", run_id="other")
+    return model
+
+
 def quarantined(for_s: float) -> Model:
     model, job, _, _ = recorded()
     job.quarantines.append(Span(at(6 - for_s), at(10)))
@@ -134,6 +142,7 @@ EDGES = [
     Edge("retry after the run timeout", "", only("unjustified-dead"), lambda s: timed_out(s, OutcomeKind.FAILED), 6.5),
     Edge("missing secret", "", only("unjustified-dead"), died, 1.5),
     Edge("refusals", "PASSED_OVER_MAX", only("unjustified-dead"), lambda n: refused("dead", int(-n)), -4),
+    Edge("waiting behind a group's runs", "", only("unjustified-dead"), died_behind_a_refusal, 0, step=0.1),
     Edge("probes", "PROBE_EVERY_MS", only("unjustified-queued"), lambda s: refused("queued", for_s=s), 18),
     Edge("claimed retry", "", only("unjustified-claimed"), claimed_retry, 23),
     Edge("quarantine", "AHEAD_MS", only("quarantine", check_receivers), quarantined, 10),
