@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from chaos.fuzz.checks.oracle import check_model
 from chaos.fuzz.generate import generate
-from chaos.fuzz.model import Model, Span
+from chaos.fuzz.model import JobModel, Model, Span
 from chaos.fuzz.runner import run_scenario
 from chaos.fuzz.scenario import EPOCH_MS, parse_scenario
 from executor.noop import NoopExecutor
@@ -60,6 +60,40 @@ VARIANTS = {
 )
 def test_regression_scenario(path: Path) -> None:
     assert run_scenario(parse_scenario(path.read_text())) == []
+
+
+def played(name: str) -> tuple[Model, JobModel]:
+    """Return the model of a regression scenario, and its only job."""
+    model = Model()
+    assert run_scenario(parse_scenario((SCENARIOS / f"{name}.txt").read_text()), model) == []
+    (job,) = model.jobs.values()
+    return model, job
+
+
+def failed_checks(model: Model) -> set[str]:
+    return {finding.check for finding in check_model(model)}
+
+
+def test_the_oracle_rejects_a_kept_tick_that_starts_within_both_jitters() -> None:
+    model, job = played("due_one_off_becomes_recurring_without_jitter")
+    job.revisions[1].jitter_ms = job.revisions[0].jitter_ms
+    del model.calls[1:]
+    assert "unrequested-start" in failed_checks(model)
+
+
+def test_the_oracle_rejects_a_call_for_the_old_time_of_a_moved_job() -> None:
+    model, job = played("due_one_off_kept_through_a_schedule")
+    job.revisions[1].definition |= {"schedule": None, "run_at": job.revisions[2]["run_at"]}
+    assert "unrequested-start" in failed_checks(model)
+
+
+@pytest.mark.parametrize(
+    "name", ["one_off_moved_inside_a_skipped_range", "unreleased_ticks_of_a_job_that_becomes_one_off"]
+)
+def test_the_oracle_rejects_a_range_that_counts_too_few_ticks_of_earlier_schedules(name: str) -> None:
+    model, job = played(name)
+    max(job.runs.values(), key=lambda run: run.get("count", 0))["count"] -= 1
+    assert "range-count" in failed_checks(model)
 
 
 def subtract_every_record(ticks: Schedule, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
