@@ -21,7 +21,9 @@ from chaos.history.events import (
     Redriven,
     SessionEnded,
     SessionOpened,
+    Started,
     Violation,
+    Withdrawn,
 )
 from chaos.history.queries import (
     Redrives,
@@ -216,18 +218,38 @@ def deadlines_are_enforced(history: History) -> Iterator[Violation]:
 def no_starts_after_deadline(history: History) -> Iterator[Violation]:
     """Check that no first delivery happens after the job's `start_deadline_s`, whatever its token.
 
-    If no call was recorded, a first claim that led to a result counts as the delivery.
+    If no call was recorded, a first claim that led to a result counts as the delivery. So does the claim of an attempt
+    that was lost while it connected: the cluster cannot know that it sent nothing, and must redeliver it.
     """
     allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
     finished = accepted_claims(history, Finished)
     delivered_s = {(call.run_id, call.token): call.at_s for call in first_tries(history)}
+    begun_s = _earlier_starts_s(history)
     for entry in history.truth:
         if isinstance(entry, Claimed) and (deadline_s := allowed_s.get(entry.job_id)) is not None:
             key = entry.run_id, entry.token
             started_s = delivered_s.get(key, entry.at_s if entry.token == 1 and key in finished else None)
             if started_s is None:
                 continue
+            started_s = begun_s.get(key, started_s)
             late_s = (history.wall_ms(started_s) - entry.release_ms) / 1000 - deadline_s
             if late_s > clock_lag_s(history, started_s):
                 message = f"run {entry.run_id} started {late_s:.1f} s after its start deadline"
                 yield Violation("at-least-once", message)
+
+
+def _earlier_starts_s(history: History) -> dict[tuple[str, int], float]:
+    """Return, by (run ID, token), the claim time of the run's first earlier attempt that may have been sent."""
+    results = [one for one in history.truth if isinstance(one, Finished) and one.code == "ok"]
+    begun = {(one.run_id, one.token) for one in history.truth if isinstance(one, Started)}
+    begun |= {(one.run_id, one.token) for one in results if one.is_unconfirmed}
+    begun -= {(one.run_id, one.token) for one in results if one.is_unsent} | accepted_claims(history, Withdrawn)
+    first_s: dict[str, float] = {}
+    earlier_s = {}
+    for claim in history.truth:
+        if isinstance(claim, Claimed):
+            if claim.run_id in first_s:
+                earlier_s[claim.run_id, claim.token] = first_s[claim.run_id]
+            elif (claim.run_id, claim.token) in begun:
+                first_s[claim.run_id] = claim.at_s
+    return earlier_s

@@ -17,7 +17,19 @@ from chaos.checkers.timing import (
     start_delay_by_phase,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Claimed, ClockError, Defined, Fault, Fired, History, SessionEnded, SessionOpened
+from chaos.history.events import (
+    Claimed,
+    ClockError,
+    Defined,
+    Fault,
+    Fired,
+    History,
+    SessionEnded,
+    SessionOpened,
+    Started,
+    Truth,
+    Withdrawn,
+)
 from statemachine.model.records import Run, RunState
 from tests.support.chaos.cases import (
     InvalidCase,
@@ -56,6 +68,18 @@ def started(at_s: float, version: int = 1, *, call_s: float | None = None, ended
     truth = [claimed(4, at_s=at_s), *([finished(4)] if ended else [])]
     calls = [] if call_s is None else [target_call(4, at_s=call_s)]
     return replace(GOOD, truth=truth, calls=calls, states=[state([], jobs={"job1": limited})])
+
+
+def redelivered(*events: Truth, claimed_s: float = 5.0) -> History:
+    """Return `started`, where the target sees only the claim after `events`, at 24 s."""
+    truth = [claimed(4, 2, at_s=claimed_s), *events, claimed(4, 3, at_s=23.9)]
+    return replace(started(claimed_s), truth=truth, calls=[target_call(4, 3, at_s=24.0)])
+
+
+START = Started(index=5, run_id=f"4-{JOB}", token=2)
+ABANDONED = replace(finished(4, 2), outcome="lost", is_unconfirmed=True)
+UNSENT = replace(finished(4, 2), outcome="failed", is_unsent=True)
+WITHDRAWN = Withdrawn(index=6, run_id=f"4-{JOB}", token=2, code="ok")
 
 
 def after_absence(*dues_s: int, back_s: float = 30.0, called: bool = True, **fields: Any) -> History:
@@ -129,6 +153,10 @@ INVALID: list[InvalidCase] = [
         started(5.0, call_s=24.0, ended=False),
         "14.0 s after",
     ),
+    ("late call after a lost claim", no_starts_after_deadline, redelivered(), "14.0 s after"),
+    ("late call after an unsent one", no_starts_after_deadline, redelivered(START, UNSENT), "14.0 s after"),
+    ("late call after a withdrawn start", no_starts_after_deadline, redelivered(START, WITHDRAWN), "14.0 s after"),
+    ("late start that was lost", no_starts_after_deadline, redelivered(START, claimed_s=23.0), "13.0 s after"),
 ]
 VALID: list[ValidCase] = [
     ("waited for its group", missed_ticks_follow_policy, with_turn_at(30)),
@@ -144,6 +172,8 @@ VALID: list[ValidCase] = [
         ending_with(run(4, RunState.RUNNING, start_by_ms=SOON_MS, end_by_ms=LATER_MS)),
     ),
     ("timely start", no_starts_after_deadline, started(9.0)),
+    ("node lost while it connected", no_starts_after_deadline, redelivered(START)),
+    ("node stopped while it connected", no_starts_after_deadline, redelivered(ABANDONED)),
     ("withdrawn claim", no_starts_after_deadline, started(23.0, ended=False)),
     (
         "deadline changed by an update",
