@@ -208,9 +208,10 @@ def resume_point(before: Before, since: ResumeFrom, now_ms: int) -> tuple[int | 
         skip = skipped_range(plan.due_ticks, first_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
         if before.job.earlier_schedules and before.unrecorded_ms is not None:
             # With a longer jitter, or after the pause's end, some of their ticks are not released yet.
-            return plan.due_ticks.next(max(released_ms, before.unrecorded_ms - 1, before.settled_ms or 0)), skip
+            after_ms = min(before.unrecorded_ms - 1, before.job.ticks_after_ms)
+            return plan.due_ticks.next(max(released_ms, after_ms, before.settled_ms or 0)), skip
         return plan.ticks.next(max(released_ms, before.floor_ms)), skip
-    first_ms = plan.ticks.next(before.since_ms(now_ms, plan.jitter_ms))
+    first_ms = plan.due_ticks.next(before.since_ms(now_ms, plan.jitter_ms))
     return min((at_ms for at_ms in (first_ms, before.unrecorded_ms) if at_ms is not None), default=None), None
 
 

@@ -414,7 +414,10 @@ def _since_ms(request: JobRequest, job_id: str, now_ms: int, before: Before) -> 
 
 def _continue_at_ms(request: JobRequest, schedule: Schedule, job_id: str, now_ms: int, before: Before) -> int | None:
     """Return the next tick of a job whose schedule is unchanged. An overdue tick is kept."""
-    next_ms = schedule.next(_since_ms(request, job_id, now_ms, before))
+    since_ms = _since_ms(request, job_id, now_ms, before)
+    if before.job.paused_ms is not None:  # The pause withdrew the ticks that the old jitter still held.
+        since_ms = before.since_ms(now_ms, stable_jitter_ms(job_id, before.job.jitter_s))
+    next_ms = schedule.next(since_ms)
     return min((at_ms for at_ms in (next_ms, before.unrecorded_ms) if at_ms is not None), default=None)
 
 

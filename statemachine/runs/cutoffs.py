@@ -17,7 +17,8 @@ def next_cutoffs(before: Job, job: Job, *, drops_backlog: bool = False) -> tuple
     if drops_backlog:
         new = Cutoff(job.version, SkipReason.PAUSED.value)
     elif job.paused_ms is not None and before.paused_ms is None:
-        new = Cutoff(job.version, SkipReason.PAUSED.value, job.paused_ms)
+        # No resume schedules the ticks up to `ticks_after_ms` again, so they wait even if a jitter still holds them.
+        new = Cutoff(job.version, SkipReason.PAUSED.value, job.paused_ms, job.ticks_after_ms)
     elif job.change == "reschedule" or (_times(before), _bounds(before)) != (_times(job), _bounds(job)):
         new = Cutoff(job.version, SkipReason.SUPERSEDED.value, job.updated_ms, job.ticks_after_ms)
     else:

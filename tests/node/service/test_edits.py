@@ -450,3 +450,36 @@ def test_harmless_edits_lose_no_delivery(tmp_path: Path, seed: int) -> None:
 def test_harmless_edits_lose_deliveries_at_cluster_version_5(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match="a delivery was lost"):
         compare(tmp_path, 1, 5)
+
+
+async def edit_between_pauses(site: Site, seed: int, since: str) -> None:
+    """Change the jitter and the schedule's text, but not its ticks, between and during short pauses."""
+    draw, schedules = Random(seed), ["@every 1s", ["@every 1s", "@every 2s"]]
+    job = await site.create("a", schedule=schedules[0], jitter_s=draw.choice([0, 20]))
+    first_ms = (site.now_ms() // 1000 + 1) * 1000
+    is_paused, resumed_ms = False, 0
+    for _ in range(12):
+        await sleep(draw.choice([0.1, 0.3, 1, 3]))
+        if draw.random() < 0.5:
+            await site.send("PATCH", job, {"schedule": draw.choice(schedules), "jitter_s": draw.choice([0, 5, 20])})
+        elif is_paused := not is_paused:
+            await site.send("POST", f"{job}:pause")
+        else:
+            await site.send("POST", f"{job}:resume", {"from": since})
+            resumed_ms = site.now_ms()
+    if is_paused:
+        await site.send("POST", f"{job}:resume", {"from": since})
+        resumed_ms = site.now_ms()
+    until_ms = site.now_ms() + 10_000
+    await sleep(32)
+    received = due_times(site, job)
+    owed = {at_ms for at_ms in range(first_ms, until_ms, 1000) if since == "paused_at" or at_ms > resumed_ms}
+    assert sorted(owed - set(received)) == []
+    assert len(received) == len(set(received))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("since", ["now", "paused_at"])
+@pytest.mark.parametrize("seed", [*range(14, 17), *long_cases(*range(17, 100))])
+def test_a_resume_after_edits_loses_no_tick(tmp_path: Path, seed: int, since: str) -> None:
+    play(tmp_path, partial(edit_between_pauses, seed=seed, since=since))
