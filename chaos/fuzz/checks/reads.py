@@ -215,7 +215,8 @@ def check_settings(model: Model, get: Get) -> Iterator[Finding]:
             group_versions.add(version)
         if one.status < 300 and (one.verb in ("PUT", "DELETE") or one.status == 201):
             is_by_name = re.match(r"/v1/jobs/\w+\?", one.path)
-            if is_by_name and one.verb == "PUT" and unix_ms(one.response["updated_at"]) < one.when.first_ms:
+            is_idempotent = is_by_name or one.path.startswith("/v1/secrets/")
+            if is_idempotent and one.verb == "PUT" and unix_ms(one.response["updated_at"]) < one.when.first_ms:
                 continue  # Nothing was changed.
             has_id = one.status == 201 or is_by_name
             created = one.response.get("token_id") or one.response.get("job_id") if has_id else None

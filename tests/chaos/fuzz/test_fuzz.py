@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from chaos.fuzz.checks.oracle import check_model
+from chaos.fuzz.checks.reads import check_settings
 from chaos.fuzz.generate import generate
 from chaos.fuzz.model import JobModel, Model, Span
 from chaos.fuzz.runner import run_scenario
@@ -94,6 +95,14 @@ def test_the_oracle_rejects_a_range_that_counts_too_few_ticks_of_earlier_schedul
     model, job = played(name)
     max(job.runs.values(), key=lambda run: run.get("count", 0))["count"] -= 1
     assert "range-count" in failed_checks(model)
+
+
+def test_the_oracle_rejects_a_new_secret_value_without_an_audit_entry() -> None:
+    model = Model()
+    assert run_scenario(parse_scenario((SCENARIOS / "secret_saved_again.txt").read_text()), model) == []
+    unaudited = [one.detail for one in check_settings(model, lambda _: []) if one.check == "audit"]
+    assert "PUT /v1/secrets/key by other is not in the audit log" in unaudited
+    assert not any("by same" in detail for detail in unaudited)
 
 
 def subtract_every_record(ticks: Schedule, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
