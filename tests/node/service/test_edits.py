@@ -429,7 +429,7 @@ async def deliveries(site: Site, seed: int, is_edited: bool) -> list[tuple[bool,
     for job in [*jobs] * 3 * is_edited:
         at_ms = first_ms + 1000 * draw.randrange(14) + draw.choice([draw.randrange(-9, 9), draw.randrange(1000)])
         steps.append(edit(job, at_ms, draw.randrange(4)))
-    await gather(sleep(50), *steps)
+    await gather(sleep(170 if "n3" in paths else 50), *steps)  # A lost call keeps its lock until its timeout.
     return [(is_ordered, list(dict.fromkeys(due_times(site, job)))) for job, is_ordered in jobs.items()]
 
 
