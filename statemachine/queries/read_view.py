@@ -142,6 +142,7 @@ from statemachine.store.keys import (
     row_prefix,
     row_run_id,
     row_suffix,
+    run_id_of,
     secret_key,
     session_prefix,
     split_due_key,
@@ -313,7 +314,10 @@ class ReadView(TableReader):
 
     def has_completed(self, job: Job) -> bool:
         """Return whether a deleted job had no tick left and was due to be removed by `after_completion`."""
-        is_ending = job.after_completion == "delete" and (job.run_at_ms or 0) <= (job.deleted_ms or 0)
+        at_ms = job.run_at_ms or 0
+        # A node whose clock is ahead can finish the run before its time.
+        has_run = (self.job_stats(job.job_id).last_success_run_id or "") >= run_id_of(job.job_id, at_ms)
+        is_ending = job.after_completion == "delete" and (has_run or at_ms <= (job.deleted_ms or 0))
         # The tombstone has the next tick, whose row goes when the run is archived.
         return is_ending and (job.stopped_ms is None or job.first_due_ms is None)
 
