@@ -13,7 +13,9 @@ from statemachine.model.records import Team
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
+from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+from tests.support.statemachine.runs import finish
 
 FINISHED: dict[str, Any] = {"after_completion": "delete", "first_due_ms": None}
 SOURCE = JobSource(name="files:shop", keys=("jobs.yaml",))
@@ -60,6 +62,21 @@ def test_one_off_that_was_put_by_name_is_not_created_again(owned: Driver) -> Non
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="B"))
     with owned.read_view() as view:
         assert [view.has_completed(view.job(job_id)) for job_id in (first, "B")] == [True, False]
+
+
+@pytest.mark.parametrize("has_run", [True, False])
+def test_one_off_deleted_before_its_time_has_completed_only_if_it_ran(owned: Driver, has_run: bool) -> None:
+    at_ms = NOW_MS + 1500
+    owned.put("A", after_completion="delete", run_at_ms=at_ms, first_due_ms=at_ms, expressions=())
+    owned.apply(fire(tick(at_ms)))
+    if has_run:  # on a node whose clock is ahead
+        owned.apply(finish(run_id_of("A", at_ms)))
+        owned.renew(renewal=owned.index)
+    else:
+        owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+    with owned.read_view() as view:
+        assert view.job("A").deleted_ms < at_ms
+        assert view.has_completed(view.job("A")) is has_run
 
 
 @pytest.mark.parametrize(
