@@ -49,6 +49,7 @@ horae job create --name beat --schedule '@every 1s' --noop -o json >/dev/null
 within 10 succeeded runs beat
 horae job pause beat --reason 'warehouse migration' -o table
 horae job show beat -o table | grep -i paused
+sleep 2  # so that a tick falls in the pause
 horae job resume beat -o table
 within 10 'skipped.*paused' runs beat
 horae job delete beat
