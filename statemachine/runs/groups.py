@@ -77,7 +77,10 @@ def return_start_time(ctx: ApplyContext, run: Run, command: Withdraw) -> Run:
         return run
     if not (run.claimed_ms or 0) < group.backoff_ms <= ctx.now_ms:  # An older claim says nothing about this level.
         level = min(group.backoff_at(ctx.now_ms) + 1, GROUP_BACKOFF_MAX)
-        lead = min(group.lead_at(ctx.now_ms) + (ctx.version < 6 or command.reason is not None), level)
+        lead = group.lead_at(ctx.now_ms)
+        # If the claim was not early despite a lead, its node takes no early claims, and a longer lead only delays.
+        may_help = command.reason is not None and (not lead or (run.claimed_ms or 0) < run.release_ms)
+        lead = min(lead + (ctx.version < 6 or may_help), level)
         ctx.groups.update(key, backoff=level, backoff_without_lead=level - lead, backoff_ms=ctx.now_ms)
     return replace(run, turn=replace(turn, misses=turn.misses + 1))
 

@@ -164,6 +164,17 @@ def test_missed_windows_slow_a_group_down_for_a_while(driver: Driver, reason: st
     assert [claim.release_ms - NOW_MS for claim in wake(driver, 11_000)[:2]] == [11_000, 11_001]
 
 
+@pytest.mark.parametrize(("ahead", "lead"), [(10, 3), (0, 1)])
+def test_offers_become_earlier_only_while_their_claims_do(driver: Driver, ahead: int, lead: int) -> None:
+    driver.open(incarnation=2, ahead=ahead)
+    driver.apply(put(max_per_s=1000))
+    [claim] = submit(driver, "A")
+    for _ in range(3):
+        now_ms = claim.turn.until_ms
+        [claim] = claimed(driver.apply(miss(claim, "deadline"))) or wake(driver, now_ms + 1000 - NOW_MS)
+    assert group(driver).lead_at(now_ms) == lead
+
+
 def test_a_waiting_backfill_makes_no_job_late(driver: Driver) -> None:
     driver.apply(c.SetClock(now_ms=NOW_MS, epoch=0), put(paused=True), put_job("A", group="g", first_due_ms=None))
     for line in (
