@@ -127,6 +127,7 @@ class _Dispatcher:
         self._capacities: dict[bytes, Capacity | None] = {}
         self._queues: set[bytes] = set()
         self._teams: dict[str, _Team] = {}
+        self._has_discarded = False
 
     def run(self) -> None:
         self._supersede_redefined()
@@ -144,6 +145,11 @@ class _Dispatcher:
             while self._can_continue(need) and (batch := next(batches, None)):
                 self._add_queues(batch)
                 self._serve()
+        # A run that followed an edit may have changed its lane, and an idle cluster's next apply is seconds away.
+        if self._has_discarded and self._runs_left > 0 and self._ctx.version >= 6:
+            self._queues.clear()
+            self._add_queues(self._ctx.waiting.new_queues())
+            self._serve()
 
     def _add_node_runs(self) -> None:
         """Make the node runs of the nodes that have room candidates. They do not use up the scan's budget."""
@@ -236,6 +242,7 @@ class _Dispatcher:
                     heappush(ranks, rank)
                     break
                 self._serve_lane(team, alone=not ranks)
+        self._has_discarded |= any(team.discarded for team in self._teams.values())
         self._teams.clear()
 
     def _has_next(self, team: _Team) -> bool:

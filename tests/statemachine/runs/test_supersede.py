@@ -272,3 +272,11 @@ def test_a_delete_counts_a_node_run_that_was_requeued_after_it(backlog: Backlog)
     backlog.driver.apply(c.Withdraw(now_ms=NOW_MS + 5, run_id=run.run_id, token=run.token, reason=None))
     with backlog.driver.read_view() as view:
         assert sum(dropped_runs(view, view.job("A"))) == 1
+
+
+@pytest.mark.parametrize("edit", [{"priority": 9}, {"target": HttpTarget(url="http://target/")}])
+def test_a_returned_run_that_changes_its_lane_is_claimed_in_the_same_apply(backlog: Backlog, edit: Any) -> None:
+    backlog.fill(1)
+    backlog.edit(withdraws=False, **edit)
+    backlog.driver.apply(c.Withdraw(now_ms=NOW_MS, run_id=FIRST, token=1))
+    assert [(run.token, run.job_version) for run in backlog.runs("claimed")] == [(2, 2)]
