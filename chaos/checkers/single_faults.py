@@ -8,7 +8,7 @@ from math import inf
 from typing import NamedTuple
 
 from chaos.history.allowances import Allowance
-from chaos.history.events import Fault, HealthReport, History, Violation
+from chaos.history.events import Claimed, Fault, HealthReport, History, Violation
 from chaos.history.queries import acknowledged
 from chaos.history.tick_oracle import ticks_of
 from chaos.history.windows import has_fault
@@ -123,6 +123,9 @@ def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
     allowed = required | {*product(expected.also, victims), *product(expected.of_others, members)}
     until_s = min(fault.at_s + expected.until_s, fault.healing_s or fault.until_s or inf)
     from_s = min(expected.from_s, SHOWN_S) + (until_s if expected.from_s < 0 else fault.at_s)
+    claims = (one for one in history.truth if isinstance(one, Claimed) and fault.at_s <= one.at_s < until_s)
+    if fault.kind == "no-egress" and not any(claim.node in victims for claim in claims):
+        required = set()  # Only a call can show it, and none of the few steady jobs is in the victim's buckets.
     reports = [report for report in history.health_reports if from_s <= report.at_s < until_s]
     for member in sorted(members - victims or members):
         verdicts = [(report.at_s, set(report.findings[member])) for report in reports if member in report.findings]

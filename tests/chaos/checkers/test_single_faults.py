@@ -17,7 +17,7 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget
 from tests.support.chaos.cases import assert_violation, params
 from tests.support.chaos.edges import Edge
-from tests.support.chaos.histories import GOOD, JOB
+from tests.support.chaos.histories import GOOD, JOB, claimed
 
 RIGHT = (("member_lagging", "n2"), ("cpu_starved", "n2"))
 
@@ -125,3 +125,10 @@ def test_only_a_small_disk_may_stay_low() -> None:
     low = history(("disk_low", "n2"), until_s=100)
     assert not any(findings_clear(replace(low, small_disks=["n2"])))
     assert any(findings_clear(replace(low, small_disks=["n1"])))
+
+
+@pytest.mark.parametrize(("node", "is_missed"), [("n2", True), ("n1", False)])
+def test_a_lack_of_egress_must_be_reported_if_the_victim_had_a_run(node: str, is_missed: bool) -> None:
+    fault = replace(history().faults[0], description="no-egress n2 (reset) 30 s")
+    unreported = replace(history(), faults=[fault], truth=[claimed(20, node=node)])
+    assert any(findings_name_the_fault(unreported)) is is_missed
