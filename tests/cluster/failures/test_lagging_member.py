@@ -51,7 +51,7 @@ async def test_every_tick_arrives_within_15_seconds(tmp_path: Path, part: str, r
                 slow_syncs.set_delay(tmp_path / f"{victim}.delay", 3.0)
             else:
                 raft_pid = next(process.pid for process in running_processes() if process.parent == pid)
-                faults.enter_context(cpu.limited(pid if part == "node" else raft_pid, 0.03))
+                faults.enter_context(cpu.limited(pid if part == "node" else raft_pid, 0.01))
             await asyncio.sleep(MEASURED_S + TICK_DELAY_S_MAX)
             logs = {name: cluster.log_tail(name, 10_000) for name in cluster.places}
             ticks = [(int(run_id[:12], 16) / 1000, times_s[0]) for run_id, times_s in arrivals.items()]
