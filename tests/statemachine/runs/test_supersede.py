@@ -280,3 +280,16 @@ def test_a_returned_run_that_changes_its_lane_is_claimed_in_the_same_apply(backl
     backlog.edit(withdraws=False, **edit)
     backlog.driver.apply(c.Withdraw(now_ms=NOW_MS, run_id=FIRST, token=1))
     assert [(run.token, run.job_version) for run in backlog.runs("claimed")] == [(2, 2)]
+
+
+def test_a_new_limit_keeps_the_jitter_out_of_the_misfire_grace(backlog: Backlog) -> None:
+    due_ms, driver = NOW_MS + 1000, backlog.driver
+    driver.put("A", first_due_ms=due_ms, jitter_s=4, misfire_grace_s=4, max_concurrent=2, run_on={"zone": "none"})
+    now_ms = due_ms + 3000
+    driver.apply(
+        fire(tick(due_ms, release_ms=now_ms)), c.Release(now_ms=now_ms, run_id=run_id_of("A", due_ms), token=0)
+    )
+    with driver.read_view() as view:
+        job = replace(view.job("A"), version=2, first_due_ms=None, cutoffs=None, max_concurrent=3)
+    driver.apply(c.PutJob(now_ms=now_ms + 2000, job=job, expected_version=1))
+    assert [run.job_version for run in backlog.runs("queued")] == [2]
