@@ -25,7 +25,7 @@ RECENT_COMMITS: Final = 5
 SPIKE_S: Final = 2.0
 """Duration from which one commit makes the disk slow for MEMORY_S."""
 MEMORY_S: Final = 30.0
-"""Also the time for which a slow peer gets no leadership, and the interval between handovers and between warnings."""
+"""Also the interval between a node's handovers, and between its warnings."""
 HANDOVER_AFTER_S: Final = 1.5
 """Time that a slow leader gives its peers to test their own disks, which may be the same hardware."""
 GAP_S_MAX: Final = 0.3
@@ -52,7 +52,6 @@ class DiskLatency:
         """The connected peers whose release understands reports."""
         self.slow_disks: dict[str, float] = {}
         """The latency of each node whose disk is slow. It is replaced, never modified."""
-        self._peer_slow_until: dict[str, float] = {}
         self._hand_over_at = inf
         self._handed_over_at = self._warned_at = -inf
         self._has_warned = False
@@ -82,12 +81,10 @@ class DiskLatency:
 
     def disconnected(self, peer: str) -> None:
         self._listeners.discard(peer)
-        self._peer_slow_until.pop(peer, None)
         self._set(peer, 0.0)
 
     def on_report(self, peer: str, message: LatencyReport) -> None:
         self._set(peer, message.commit_ms / 1000)
-        self._peer_slow_until[peer] = inf if message.commit_ms else self._clock() + MEMORY_S
 
     def step(self) -> None:
         """Report and log a change of this node's latency."""
@@ -112,7 +109,7 @@ class DiskLatency:
         now = self._clock()
         if now < self._hand_over_at or now < self._handed_over_at + MEMORY_S:
             return []
-        fast = [peer for peer in members if peer in self._listeners and now >= self._peer_slow_until.get(peer, -inf)]
+        fast = [peer for peer in members if peer in self._listeners and peer not in self.slow_disks]
         return fast if len(fast) > len(members) // 2 else []
 
     def handing_over(self) -> None:

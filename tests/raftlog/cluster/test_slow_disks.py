@@ -129,6 +129,32 @@ def test_leader_with_the_only_slow_disk_hands_over(cluster: Simulator, commit_s:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("earlier_s", "calm_s"), [(0.3, 3.0), (1.4, 3.0), (1.4, 20.0), (3.0, MEMORY_S + 5)])
+def test_slow_leader_hands_over_to_a_disk_that_has_recovered(
+    cluster: Simulator, earlier_s: float, calm_s: float
+) -> None:
+    slow = start_load(cluster)
+    slow_down(cluster, earlier_s)
+    wait(cluster, 10.0)
+    slow_down(cluster, 0.0)
+    wait(cluster, calm_s)
+    assert not any(status.slow_disks for status in statuses(cluster).values())
+    slow_down(cluster, 6.0, slow)
+    wait(cluster, 5.0)
+    assert leader_of(cluster) != slow
+
+
+@pytest.mark.slow
+def test_disks_that_take_turns_to_be_slow_cause_few_handovers(cluster: Simulator) -> None:
+    start_load(cluster)
+    for _ in range(5):
+        slow_down(cluster, 1.9, leader_of(cluster))
+        assert wait(cluster, 5.0) > 0
+        slow_down(cluster, 0.0)
+    assert len(cluster.checker.leaders) <= 1 + len(cluster.members)
+
+
+@pytest.mark.slow
 def test_stuck_leader_steps_down_when_the_other_disks_are_slow(cluster: Simulator) -> None:
     stuck = start_load(cluster)
     slow_down(cluster, 0.7)
