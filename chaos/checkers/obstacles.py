@@ -15,7 +15,7 @@ from math import inf
 from chaos.checkers.groups import CLAIM_AHEAD_S
 from chaos.history.allowances import JITTER_S, Allowance
 from chaos.history.application import TASK_LIMITS
-from chaos.history.conditions import Conditions
+from chaos.history.conditions import RECOVERED_S, Conditions
 from chaos.history.events import History, QuotaSet
 from chaos.history.lifetimes import Attempt, Lifetime, attempts_of, lifetimes_of
 from chaos.history.periods import NEVER, Periods, at_least, during, union
@@ -105,10 +105,23 @@ class Obstacles:
 
     def _no_slot(self, life: Lifetime) -> Periods:
         def unusable(node: str) -> Periods:
-            avoided = self._cached(self.conditions.avoided, node) if life.job.target_type == "http" else NEVER
+            avoided = self._cached(self._avoided, node) if life.job.target_type == "http" else NEVER
             return self._cached(self._full, node) | avoided
 
         return self.on_all_nodes(life.job.job_id, unusable)
+
+    def _avoided(self, node: str) -> Periods:
+        """Return when runs may avoid a node that had no egress. A probe that makes no call doubles that time."""
+        attempts = self._attempts_of(lambda job: job.target_type == "http")
+        uncalled_s = sorted(one.claim.at_s for one in attempts if one.claim.node == node and not one.call)
+        found = NEVER
+        for from_s, until_s in self.conditions.cut_off_s(node):
+            probe_s = 2 * (until_s + RECOVERED_S) - from_s
+            for claim_s in uncalled_s:
+                if claim_s < probe_s and claim_s in self.conditions.disturbed:
+                    probe_s = max(probe_s, 2 * claim_s - from_s)
+            found |= during(from_s, probe_s)
+        return found
 
     def on_all_nodes(self, job_id: str, unusable: Callable[[str], Periods]) -> Periods:
         """Return when every node that matches the job was absent or `unusable`."""

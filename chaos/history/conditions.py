@@ -59,11 +59,9 @@ class Conditions:
         faults = (fault for fault in self._history.faults if fault.kind in EGRESS_FAULTS and _hits(fault, node))
         return union(during(from_s, until_s + longer_s) for from_s, until_s in map(self._span_s, faults))
 
-    def avoided(self, node: str) -> Periods:
-        """Return when runs may avoid the node because it alone had no egress, which lasts until its next probe."""
-        faults = (fault for fault in self._history.faults if fault.kind == "no-egress" and _hits(fault, node))
-        spans_s = ((from_s, until_s + RECOVERED_S) for from_s, until_s in map(self._span_s, faults))
-        return union(during(from_s, 2 * until_s - from_s) for from_s, until_s in spans_s)
+    def cut_off_s(self, node: str) -> list[tuple[float, float]]:
+        """Return the start and end of each fault in which the node alone had no egress."""
+        return [self._span_s(one) for one in self._history.faults if one.kind == "no-egress" and _hits(one, node)]
 
     def present(self, node: str) -> Periods:
         """Return when the node had joined the cluster and was running."""

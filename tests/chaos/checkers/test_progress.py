@@ -54,6 +54,17 @@ def slow_target(timeouts: int = 3, successes: int = 11, held: int = 4) -> Timeli
     return timeline.due(10)
 
 
+def after_probe(probe_s: float, *, is_lost: bool) -> Timeline:
+    """Return a timeline in which n1 stays full, and n2 gets a run during a fault after its egress has come back."""
+    timeline = Timeline(slots=8).fault("no-egress n2", 0, 9).fault("pause n2", probe_s - 1, probe_s)
+    timeline.due(probe_s).claim(probe_s, "n2")
+    (timeline if is_lost else timeline.call(probe_s, probe_s)).becomes("cancelled", probe_s)
+    timeline.job("long", timeout_s=200.0)
+    for _ in range(6):
+        timeline.due(10).runs(10, 150)
+    return timeline.due(10)
+
+
 def starts_by(name: str, limit_s: float, build: Callable[[], Timeline], allowances: str = "") -> Edge:
     return Edge(name, allowances, due_runs_make_progress, lambda s: build().runs(s).history(), limit_s, 0.02)
 
@@ -126,6 +137,9 @@ EDGES = [
     starts_by("free slot", 12, lambda: behind(5, slots=8, run_on=N1)),
     starts_by("idle second node", 12, lambda: behind(6, slots=8)),
     starts_by("second node is avoided", 22, lambda: behind(6, slots=8).fault("no-egress n2", 0, 9)),
+    starts_by("lost probe", 62, lambda: after_probe(30, is_lost=True)),
+    starts_by("probe with a call", 42, lambda: after_probe(30, is_lost=False)),
+    starts_by("lost claim after the probe", 40, lambda: after_probe(70, is_lost=True)),
     starts_by("no matching node", 22, lambda: due(run_on={"host": "n9"}).edit(20)),
     starts_by("task's limit", 22.3, lambda: behind(1, target=task("slow"))),
     starts_by("busy task workers", 22.3, lambda: behind(2, target=task("hang"))),
