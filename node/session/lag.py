@@ -97,8 +97,12 @@ class LagMonitor(NodePart):
         self._may_hold_claims = not self.refuses_claims
 
     def may_renew(self) -> bool:
-        """Return False if the session should expire. Only that frees the claims that this member has yet to see."""
-        return not self.is_behind or not (self._may_hold_claims or self._samples[-1].delay_s >= STUCK_S)
+        """Return False if the session should expire. Only that frees the claims that this member has yet to see.
+
+        A good check does not undo the decision. The measurements of a slow member vary, and it would keep its claims.
+        """
+        is_stuck = self.is_behind and self._samples[-1].delay_s >= STUCK_S
+        return not (is_stuck or (self.refuses_claims and self._may_hold_claims))
 
     async def run(self) -> None:
         while True:

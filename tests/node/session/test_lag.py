@@ -87,6 +87,18 @@ def test_member_whose_checks_are_late_gives_up_its_work_in_time(
     assert not session(cluster).live
 
 
+@pytest.mark.parametrize("relief", [{"n2": 0}, {"n2": 2}, {"n1": 99}], ids=["catches up", "less slow", "peer is slow"])
+def test_member_that_gave_up_its_claims_does_not_renew_their_session_when_the_lag_varies(
+    cluster: MemoryCluster, delays_s: dict[str, float], relief: dict[str, float], caplog: pytest.LogCaptureFixture
+) -> None:
+    delays_s["n2"] = 99
+    while "giving up its buckets" not in caplog.text:
+        cluster.run(0.1)
+    delays_s |= relief
+    cluster.run(8)
+    assert session(cluster).incarnation == 2 or not session(cluster).live
+
+
 def test_slow_member_keeps_its_work_if_the_majority_needs_it(
     cluster: MemoryCluster, delays_s: dict[str, float]
 ) -> None:
