@@ -93,13 +93,13 @@ def no_contained_errors(request: pytest.FixtureRequest) -> Iterator[None]:
     def reraise(self: Recovery, first: StepFailed) -> None:
         raise first.error
 
-    before = error_counts.copy()
+    before, fixtures = error_counts.copy(), request.node.funcargs  # pytest drops them before an interrupted teardown
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Recovery, "finish", reraise)
         yield
     assert error_counts == before, "an unexpected exception was contained; see the captured log"
-    if request.node.get_closest_marker("cluster") and "tmp_path" in request.node.funcargs:
-        for log in request.node.funcargs["tmp_path"].glob("*.log"):
+    if request.node.get_closest_marker("cluster") and "tmp_path" in fixtures:
+        for log in fixtures["tmp_path"].glob("*.log"):
             assert "internal error in" not in log.read_text(errors="replace"), f"see {log}"
 
 
