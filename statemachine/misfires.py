@@ -164,7 +164,7 @@ def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     grace_ms = job.misfire_grace_s * 1000
     if ctx.now_ms - run.due_ms <= grace_ms or not may_misfire(run) or run.waits_for_group or run.destination_wait:
         return False
-    ready_ms = max(_release_ms(job, run) if run.turn is None else run.release_ms, run.created_ms)
+    ready_ms = max(run.first_release_ms(job), run.created_ms, 0 if run.turn is None else run.release_ms)
     outages = [_Absence(one.since_ms, one.until_ms) for one in read_outages(ctx.transaction, ctx.tables)[-1:]]
     # An OpenSession can be dated ahead of the commands after it. A later time is from before the clock was set back.
     latest_ms = ctx.now_ms + CLOCK_SKEW_MAX_MS
@@ -181,14 +181,14 @@ def misfire_reason(ctx: ApplyContext, job: Job, run: Run) -> str | None:
     """Return the reason to skip a missed run, or None if the job's misfire policy lets it run."""
     if job.misfire_policy == "skip":
         return NO_NODE
-    if job.misfire_window_s is not None and ctx.now_ms - _release_ms(job, run) > job.misfire_window_s * 1000:
+    if job.misfire_window_s is not None and ctx.now_ms - run.first_release_ms(job) > job.misfire_window_s * 1000:
         return TOO_OLD
     return SUPERSEDED if job.misfire_policy == "run_once" and _is_next_tick_missed(ctx, job, run) else None
 
 
 def is_outdated(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether the misfire policy skips a run that waits for its destination. The newest tick keeps waiting."""
-    late_ms, grace_ms = ctx.now_ms - _release_ms(job, run), round(job.misfire_grace_s * 1000)
+    late_ms, grace_ms = ctx.now_ms - run.first_release_ms(job), round(job.misfire_grace_s * 1000)
     if late_ms <= grace_ms or run.retries or not is_tick(run):
         return False
     if job.misfire_window_s is not None and late_ms > job.misfire_window_s * 1000:
@@ -206,11 +206,6 @@ def _has_later_tick(ctx: ApplyContext, run: Run, until_ms: int) -> bool:
     return any(one.state not in (RunState.SKIPPED, RunState.CANCELLED) for one in runs)
 
 
-def _release_ms(job: Job, run: Run) -> int:
-    """Return the tick's first release time, or an upper bound. `release_ms` moves when a parked run is promoted."""
-    return min(run.release_ms, run.due_ms + round(job.jitter_s * 1000))
-
-
 def can_catch_up(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether a missed run can still go first, because no later tick has started or is about to."""
     return all(
@@ -225,7 +220,7 @@ def _is_next_tick_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     if later is None:
         return False
     # The ticker has already applied the policy to a tick that it fired late.
-    is_fired_late = later.created_ms - _release_ms(job, later) > job.misfire_grace_s * 1000
+    is_fired_late = later.created_ms - later.first_release_ms(job) > job.misfire_grace_s * 1000
     return later.state is RunState.SKIPPED or is_fired_late or is_missed(ctx, job, later)
 
 

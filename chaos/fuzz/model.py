@@ -188,9 +188,9 @@ class JobModel:
         if before is not None:
             before.ended = when
             becomes_recurring = before["run_at"] is not None and definition["run_at"] is None
-            back_ms = 0 if becomes_recurring else min(jitter_ms, before.jitter_ms)
             is_new_schedule = definition["run_at"] is None and any(before[one] != definition[one] for one in _SCHEDULE)
             since = when if is_new_schedule else before.paused or when
+            back_ms = 0 if becomes_recurring or since is when else min(jitter_ms, before.jitter_ms)
             after = Span(*(max(old, new - back_ms) for old, new in zip(before.ticks_after, since, strict=True)))
         is_new_time = not self.starts_finished if before is None else before["run_at"] != definition["run_at"]
         if definition["run_at"] is not None and is_new_time:

@@ -74,15 +74,13 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
     keeps_ticks = before.can_keep_ticks and None in (old.run_at_ms, job.run_at_ms)
     if is_new_schedule and keeps_ticks and old.paused_ms is not None:
         # The old schedule keeps the ticks of the pause so far, including those that the pause withdrew.
-        job, first_ms = _starting_now(job, old, now_ms), resume_point(before, "paused_at", now_ms)[0]
+        job, first_ms = _starting_now(job, now_ms), resume_point(before, "paused_at", now_ms)[0]
     if first_ms is None:
         return job, None
     earlier = [one for one in old.earlier_schedules or () if one.until_ms >= first_ms]
     if is_new_schedule:
-        plan = make_plan(old)
-        until_ms = (now_ms if keeps_ticks or old.paused_ms is None else old.paused_ms) - plan.jitter_ms
         if keeps_ticks:
-            after_ms, until_ms = earlier[-1].until_ms if earlier else first_ms - 1, max(until_ms, job.ticks_after_ms)
+            after_ms, until_ms = earlier[-1].until_ms if earlier else first_ms - 1, max(now_ms, job.ticks_after_ms)
             if old.run_at_ms is not None and first_ms <= old.run_at_ms and not is_earlier_tick(old, old.run_at_ms):
                 after_ms = min(after_ms, old.run_at_ms - 1)  # It may have been set in the past.
             if after_ms < until_ms:
@@ -90,6 +88,8 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
         elif not earlier or (first_ms == old.run_at_ms and not is_earlier_tick(old, first_ms)):
             # A one-off job can be due at one of these ticks, and then gets its own record.
             recorded_ms = before.recorded_ms if job.run_at_ms is None else before.recorded_ms | {job.run_at_ms}
+            plan = make_plan(old)
+            until_ms = (old.paused_ms or now_ms) - plan.jitter_ms
             skip = skipped_range(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
             if earlier:  # The old time is no longer a tick, so the job cannot continue from it.
                 job = replace(job, earlier_schedules=tuple(earlier))
@@ -109,15 +109,15 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
 def _with_earlier_limits(job: Job, before: Before, now_ms: int) -> Job:
     """Return a job whose new calendars and `max_runs` drop no tick that was already due."""
     old = before.job
-    if old.paused_ms is None and (before.unrecorded_ms or now_ms) >= now_ms:
+    first_ms = before.unrecorded_ms if old.paused_ms is None else resume_point(before, "paused_at", now_ms)[0]
+    if old.paused_ms is None and (first_ms or now_ms) >= now_ms:
         return replace(job, calendars_added=None, earlier_max_runs=None)
     known = dict.fromkeys(old.exclude_calendars, 0) | dict(old.calendars_added or ())
-    from_ms = now_ms - stable_jitter_ms(old.job_id, old.jitter_s)
-    calendars = tuple((name, at_ms) for name in job.exclude_calendars if (at_ms := known.get(name, from_ms)))
+    calendars = tuple((name, at_ms) for name in job.exclude_calendars if (at_ms := known.get(name, now_ms)))
     limits = tuple(
         (until_ms, limit)
-        for until_ms, limit in (*(old.earlier_max_runs or ()), (from_ms, old.max_runs))
-        if (limit or inf) > (job.max_runs or inf) and until_ms >= (before.unrecorded_ms or 0)
+        for until_ms, limit in (*(old.earlier_max_runs or ()), (now_ms, old.max_runs))
+        if (limit or inf) > (job.max_runs or inf) and until_ms >= (first_ms or 0)
     )
     if len(limits) > EARLIER_SCHEDULES_MAX:
         message = "too many earlier limits still have due ticks; let them run, or pause and resume to drop them"
@@ -125,14 +125,12 @@ def _with_earlier_limits(job: Job, before: Before, now_ms: int) -> Job:
     return replace(job, calendars_added=calendars or None, earlier_max_runs=limits or None)
 
 
-def _starting_now(job: Job, old: Job, now_ms: int) -> Job:
+def _starting_now(job: Job, now_ms: int) -> Job:
     """Return a paused job whose new schedule starts at the edit instead of the pause."""
     if job.run_at_ms is not None:
         return job
-    plan = make_plan(job)
-    jitter_ms = min(plan.jitter_ms, stable_jitter_ms(old.job_id, old.jitter_s)) if old.run_at_ms is None else 0
-    after_ms = max(job.ticks_after_ms, now_ms - jitter_ms)
-    return replace(job, ticks_after_ms=after_ms, first_due_ms=plan.ticks.next(after_ms))
+    after_ms = max(job.ticks_after_ms, now_ms)
+    return replace(job, ticks_after_ms=after_ms, first_due_ms=make_plan(job).ticks.next(after_ms))
 
 
 def check_new_run_at(view: ReadView, before: Before, run_at_ms: int | None, now_ms: int) -> None:
@@ -156,7 +154,7 @@ def _may_have_fired(view: ReadView, before: Before, at_ms: int, now_ms: int) -> 
     if history.versions[0].version > 1 and at_ms <= history.from_ms + ahead_ms:
         return True  # The definitions of that time are no longer stored.
     for job, successor in zip_longest(history.versions, history.versions[1:]):
-        until_ms = (now_ms if successor is None else successor.updated_ms) - stable_jitter_ms(job.job_id, job.jitter_s)
+        until_ms = now_ms - stable_jitter_ms(job.job_id, job.jitter_s) if successor is None else successor.updated_ms
         if successor is None and before.unrecorded_ms is not None:
             until_ms = min(until_ms, before.unrecorded_ms - 1)
         elif successor is not None and may_be_archived:

@@ -405,7 +405,12 @@ def _zone(request: JobRequest) -> str:
 
 
 def _since_ms(request: JobRequest, job_id: str, now_ms: int, before: Before) -> int:
-    """Return the time after which no tick has been released under either the old or the new jitter."""
+    """Return the time after which ticks follow the new version. A due tick stays, even if its jitter still holds it.
+
+    A pause withdraws such ticks, as does every change at cluster version 5, so they are scheduled again.
+    """
+    if before.can_keep_ticks and before.job.paused_ms is None:
+        return before.since_ms(now_ms, 0)
     if before.job.run_at_ms is not None and request.run_at is None:
         return before.since_ms(now_ms, 0)  # A `run_at` in the past lowers `ticks_after_ms` below ticks that have run.
     jitter_ms = min(stable_jitter_ms(job_id, jitter_s) for jitter_s in (request.jitter_s, before.job.jitter_s))

@@ -185,6 +185,7 @@ def _create(ctx: ApplyContext, job: Job, parent: Run, node: str) -> None:
         catch_up=parent.catch_up,
         start_by_ms=parent.start_by_ms,
         previous_success_ms=parent.previous_success_ms,
+        jitter_until_ms=parent.jitter_until_ms,
         created_ms=ctx.now_ms,
         run_on=job.run_on,
     )

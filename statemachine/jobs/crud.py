@@ -136,23 +136,23 @@ def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
         return rejection
     job = ctx.job(command.job_id)
     assert job is not None
-    remove_job(ctx, job)
+    remove_job(ctx, job, is_completed=False)
     return JobReply(job_id=job.job_id, version=job.version)
 
 
-def remove_job(ctx: ApplyContext, job: Job) -> None:
+def remove_job(ctx: ApplyContext, job: Job, *, is_completed: bool) -> None:
     """Delete a live job, and supersede its unstarted runs."""
     if job.quarantine is None:
         clear_next_due(ctx, job)
     with best_effort():  # The rows of a quarantined job may be damaged.
         if (next_ms := first_unrecorded(ctx.transaction, ctx.tables, job)) is not None:
             job = msgspec.structs.replace(job, stopped_ms=next_ms)
-    remove_idle_job(ctx, job)
+    remove_idle_job(ctx, job, is_completed=is_completed)
     ctx.freed.add(job.job_id)
     ctx.redefined.add(job.job_id)
 
 
-def remove_idle_job(ctx: ApplyContext, job: Job) -> None:
+def remove_idle_job(ctx: ApplyContext, job: Job, *, is_completed: bool) -> None:
     """Delete a live job that has no next tick and no unfinished run."""
     forget_health(ctx, job)
     if job.quarantine is not None:
@@ -162,7 +162,7 @@ def remove_idle_job(ctx: ApplyContext, job: Job) -> None:
         forget_successes(ctx, job.job_id)
     _unindex(ctx, job)
     ctx.drop_job(job.job_id)
-    archive(ctx, msgspec.structs.replace(job, deleted_ms=ctx.now_ms))
+    archive(ctx, msgspec.structs.replace(job, deleted_ms=ctx.now_ms, is_completed=is_completed))
     ctx.count("jobs", -1)
     ctx.usage[job.team].jobs -= 1
     ctx.emit(EVERY_NODE, JobDeleted(job_id=job.job_id))
@@ -179,7 +179,7 @@ def restore_job(ctx: ApplyContext, job: Job) -> bool:
         return False
     if job.max_runs is not None:
         start_budget(ctx, job, runs_used_before_deletion(ctx.transaction, ctx.tables, job))
-    ctx.put_job(job := msgspec.structs.replace(job, deleted_ms=None))
+    ctx.put_job(job := msgspec.structs.replace(job, deleted_ms=None, is_completed=None))
     index_jobs(ctx, [job])
     add_calendar_refs(ctx, job)
     index_health(ctx, [(job, "new", read_health(ctx.transaction, ctx.tables, job))])

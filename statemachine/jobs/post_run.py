@@ -51,7 +51,7 @@ def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
         return False
     if not ctx.transaction.has_prefix(groups_prefix(job.team, job.job_id), db=ctx.tables.dead_groups):
         record_completion(ctx, job)
-        (remove_idle_job if is_idle else remove_job)(ctx, job)
+        (remove_idle_job if is_idle else remove_job)(ctx, job, is_completed=True)
     return True
 
 

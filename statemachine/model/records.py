@@ -141,7 +141,7 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     first_due_ms: int | None = None
     """The first tick of this version, computed by the proposer. For a paused job, the first tick without a record."""
     ticks_after_ms: int = 0
-    """Later versions schedule only ticks after this time. An update looks back by the job's jitter for unreleased
+    """Later versions schedule only ticks after this time. A resume looks back by the job's jitter for unreleased
     ticks; this bound keeps it from firing ticks that predate the job, or that already ran and were pruned.
     """
     stopped_ms: Annotated[int | None, OMIT_DEFAULT] = None
@@ -179,6 +179,8 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     earlier_max_runs: Annotated[tuple[tuple[int, int | None], ...] | None, since(6)] = None
     """The more generous limits that were replaced while due ticks had no run, oldest first, each after the time up to
     which it applies. None is no limit."""
+    is_completed: Annotated[bool | None, since(6)] = None
+    """In a deleted job, whether `after_completion` deleted it rather than a request. None before cluster version 6."""
 
     @property
     def target_type(self) -> str:
@@ -213,6 +215,7 @@ _SERVER_FIELDS = (
     "earlier_schedules",
     "calendars_added",
     "earlier_max_runs",
+    "is_completed",
     *PAUSE_FIELDS,
 )
 """Job fields that a request cannot set."""
@@ -565,6 +568,8 @@ class Run(Record, frozen=True, kw_only=True):
     """Refusals in a row between which the destination served other calls, but none that it had refused."""
     pull: Annotated[Pull | None, since(6)] = None
     """Set once a task's worker has taken the run. `node` is then the member that answered its poll."""
+    jitter_until_ms: Annotated[int | None, since(6)] = None
+    """The tick's `first_release_ms`. An edit stores it, because the new definition may no longer tell."""
 
     @property
     def ending(self) -> Ending | None:
@@ -590,6 +595,10 @@ class Run(Record, frozen=True, kw_only=True):
     def ready_ms(self) -> int:
         """Return the release time without the delay that a concurrency group has added."""
         return self.release_ms if self.turn is None else min(self.release_ms, self.turn.ready_ms)
+
+    def first_release_ms(self, job: Job) -> int:
+        """Return when the jitter of `job` let this tick start, or an upper bound. A promotion moves `release_ms`."""
+        return self.jitter_until_ms or min(self.release_ms, self.due_ms + round(job.jitter_s * 1000))
 
     def was_due_at(self, at_ms: int) -> bool:
         """Return whether the run was due. The release time of a node run moves with each claim, so it cannot tell."""

@@ -142,7 +142,6 @@ from statemachine.store.keys import (
     row_prefix,
     row_run_id,
     row_suffix,
-    run_id_of,
     secret_key,
     session_prefix,
     split_due_key,
@@ -313,11 +312,10 @@ class ReadView(TableReader):
         return read_completed(self._transaction, self._tables, team, name)
 
     def has_completed(self, job: Job) -> bool:
-        """Return whether a deleted job had no tick left and was due to be removed by `after_completion`."""
-        at_ms = job.run_at_ms or 0
-        # A node whose clock is ahead can finish the run before its time.
-        has_run = (self.job_stats(job.job_id).last_success_run_id or "") >= run_id_of(job.job_id, at_ms)
-        is_ending = job.after_completion == "delete" and (has_run or at_ms <= (job.deleted_ms or 0))
+        """Return whether `after_completion` deleted the job. Cluster version 5 did not record it, so it is inferred."""
+        if job.is_completed is not None:
+            return job.is_completed
+        is_ending = job.after_completion == "delete" and (job.run_at_ms or 0) <= (job.deleted_ms or 0)
         # The tombstone has the next tick, whose row goes when the run is archived.
         return is_ending and (job.stopped_ms is None or job.first_due_ms is None)
 

@@ -108,9 +108,6 @@ def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
     is_parked = is_paused or run.catch_up or policy != "allow" or has_concurrency_limit(job)
     is_due = is_paused or run.parked or run.kind is not RunKind.SCHEDULED or run.ready_ms <= ctx.now_ms
     release_ms = run.due_ms if run.exclusive and is_due else run.ready_ms  # A promotion has moved the release time.
-    grace_from_ms = min(run.ready_ms, run.due_ms + round((before or job).jitter_s * 1000), ctx.now_ms)
-    if release_ms < grace_from_ms and is_tick(run) and not run.retries:  # The jitter must not use up the misfire grace.
-        new = replace(new, created_ms=max(new.created_ms, grace_from_ms))
     new = replace(new, state=RunState.QUEUED, parked=is_parked, reason=SkipReason.PAUSED.value if is_paused else None)
     new = replace(new, exclusive=False, release_ms=release_ms, turn=None, fan_out=None, destination_wait=None)
     move_times(ctx, run, new := with_turn(ctx, replace(new, end_by_ms=new.end_by_ms if run.has_started else None)))
@@ -136,6 +133,8 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
     # The misfire grace counts from `created_ms`. A redriven run cannot misfire, and must match its archived copy.
     if (before.run_on, before.target_type) != (job.run_on, job.target_type) and not run.retries:
         fields["created_ms"] = ctx.now_ms
+    if before.jitter_s and is_tick(run) and not run.retries:
+        fields["jitter_until_ms"] = run.first_release_ms(before)
     is_moved = (before.target, before.run_on, before.group) != (job.target, job.run_on, job.group)
     if run.destination_wait is not None and is_moved:
         fields["destination_wait"] = replace(run.destination_wait, released_ms=ctx.now_ms)

@@ -36,7 +36,7 @@ def current_run(ctx: ApplyContext, row: QueueRow) -> tuple[Job, Run] | None:
     if job.misfire_policy == "catch_up" and may_misfire(run) and not run.catch_up:
         # An absence that is too short for `has_worker` to notice still leaves the task idle.
         was_idle = had_no_worker or not ctx.tasks[row.task].running
-        is_missed = was_idle and ctx.now_ms - run.due_ms > (job.misfire_grace_s + job.jitter_s) * 1000
+        is_missed = was_idle and ctx.now_ms - run.first_release_ms(job) > job.misfire_grace_s * 1000
         if is_missed or awaits_catching_up(ctx, run):  # A newer tick in the queue must not overtake the missed ones.
             catch_up(ctx, run)
             return None

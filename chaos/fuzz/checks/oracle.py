@@ -98,8 +98,8 @@ class _JobOracle:
         later_run_at = None
         for one in reversed(self.job.revisions[: run["job_version"]]):
             after, before = one.ticks_after, one.started if one["run_at"] else one.ticks_after
-            if later_run_at and not (one["run_at"] or may_race):  # Its unreleased ticks ended with the schedule.
-                until_ms = min(until_ms, one.ended.first_ms - one.jitter_ms)
+            if later_run_at and not (one["run_at"] or may_race):
+                until_ms = min(until_ms, one.ended.first_ms)
             if not one["run_at"] or later_run_at in (None, one["run_at"]):  # The old time of a moved job is no tick.
                 ticks |= one.ticks(max(due_ms, (after.first_ms if may_race else after.last_ms) + 1), until_ms)
             later_run_at = one["run_at"] and (later_run_at or one["run_at"])

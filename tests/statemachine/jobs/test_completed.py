@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from statemachine.jobs import completed
 from statemachine.machine import apply_to_overlay
@@ -64,19 +65,19 @@ def test_one_off_that_was_put_by_name_is_not_created_again(owned: Driver) -> Non
         assert [view.has_completed(view.job(job_id)) for job_id in (first, "B")] == [True, False]
 
 
+@pytest.mark.parametrize("at_ms", [NOW_MS - 500, NOW_MS + 1500])
 @pytest.mark.parametrize("has_run", [True, False])
-def test_one_off_deleted_before_its_time_has_completed_only_if_it_ran(owned: Driver, has_run: bool) -> None:
-    at_ms = NOW_MS + 1500
+def test_deleted_one_off_has_completed_only_if_it_ran(owned: Driver, has_run: bool, at_ms: int) -> None:
     owned.put("A", after_completion="delete", run_at_ms=at_ms, first_due_ms=at_ms, expressions=())
     owned.apply(fire(tick(at_ms)))
-    if has_run:  # on a node whose clock is ahead
+    if has_run:  # perhaps early, on a node whose clock is ahead
         owned.apply(finish(run_id_of("A", at_ms)))
         owned.renew(renewal=owned.index)
     else:
         owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
     with owned.read_view() as view:
-        assert view.job("A").deleted_ms < at_ms
-        assert view.has_completed(view.job("A")) is has_run
+        assert view.has_completed(job := view.job("A")) is has_run
+        assert view.has_completed(replace(job, is_completed=None)) is (at_ms < NOW_MS)  # as cluster version 5 stored it
 
 
 @pytest.mark.parametrize(

@@ -307,11 +307,13 @@ class Model:
         fields = {"node": command.node, "incarnation": command.incarnation, "renewal": renewal}
         self.events.append(("*", ev.SessionRenewed(**fields)))
 
-    def remove(self, job: Job) -> None:
+    def remove(self, job: Job, *, is_completed: bool) -> None:
         job = self.jobs.pop(job.job_id)
         next_ms = self.due.get(job.job_id) if job.paused_ms is None else job.first_due_ms
         stopped_ms = job.stopped_ms if next_ms is None else next_ms
-        self.deleted[job.job_id] = replace(job, deleted_ms=self.now_ms, stopped_ms=stopped_ms)
+        self.deleted[job.job_id] = replace(
+            job, deleted_ms=self.now_ms, stopped_ms=stopped_ms, is_completed=is_completed
+        )
         self.due.pop(job.job_id, None)
         self.made.pop(job.job_id, None)
         self.budget_ids.pop(job.job_id, None)
@@ -586,7 +588,7 @@ class Model:
             return c.JobReply(code="unknown_job")
         if command.expected_version is not None and command.expected_version != job.version:
             return c.JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
-        self.remove(job)
+        self.remove(job, is_completed=False)
         return c.JobReply(job_id=job.job_id, version=job.version)
 
     def can_rearm(self, run: Run, job: Job) -> bool:
@@ -718,7 +720,7 @@ class Model:
         if job.after_completion != "delete" or not is_over:
             return False
         if not any(run.state is RunState.DEAD for run in self.runs_of(job.job_id)):
-            self.remove(job)
+            self.remove(job, is_completed=True)
         return True
 
     # Ticks

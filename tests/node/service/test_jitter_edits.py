@@ -1,0 +1,100 @@
+"""An edit drops no tick that is due while its jitter holds it."""
+
+from __future__ import annotations
+
+from asyncio import sleep
+from itertools import count, product
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from executor.base.interface import Outcome, OutcomeKind
+from node.base.clock import rfc3339
+from node.cron.hashing import stable_jitter_ms
+from tests.support.node.edits import Site, play
+
+YEARLY = {"schedule": "0 3 1 6 *", "tz": "UTC"}
+
+
+def jitter(job: str, offset_s: int) -> dict[str, int]:
+    """Return the edit that delays the job's runs by `offset_s`, or by less than a second more."""
+    job_id = job.rpartition("/")[2]
+    return {"jitter_s": next(one for one in count(offset_s) if stable_jitter_ms(job_id, one) // 1000 == offset_s)}
+
+
+async def create(site: Site, period_s: int, offset_s: int, **fields: Any) -> tuple[str, int]:
+    """Return a job and its first tick."""
+    first_ms = (site.now_ms() // 1000 // period_s + 2) * period_s * 1000
+    job = await site.create("a", schedule=f"@every {period_s}s", starts_at=rfc3339(first_ms), **fields)
+    await site.send("PATCH", job, jitter(job, offset_s))
+    return job, first_ms
+
+
+async def sleep_until(site: Site, at_ms: int) -> None:
+    await sleep((at_ms - site.now_ms()) / 1000)
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize("change", ["schedule", "faster", "run_at", "ends_at", "calendar", "max_runs"])
+def test_due_ticks_run_after_an_edit_and_no_earlier_tick_is_added(tmp_path: Path, change: str, is_paused: bool) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 4, 12)
+        await site.send("PUT", "/v1/calendars/c", {"days": [rfc3339(first_ms)[:10]], "tz": "UTC"})
+        await sleep_until(site, first_ms + 5500)
+        changes = {
+            "schedule": YEARLY,
+            "faster": {"schedule": "@every 1s"},
+            "run_at": {"schedule": None, "starts_at": None, "run_at": rfc3339(first_ms + 600_000)},
+            "ends_at": {"ends_at": rfc3339(first_ms + 8000)},
+            "calendar": {"exclude_calendars": ["c"]},
+            "max_runs": {"max_runs": 1},
+        }
+        if is_paused:
+            await site.send("POST", f"{job}:pause")
+        await site.send("PATCH", job, changes[change])
+        if is_paused:
+            await site.send("POST", f"{job}:resume", {"from": "paused_at"})
+        await sleep(13)
+        assert [call.due_ms - first_ms for call in site.calls(job) if call.due_ms < first_ms + 5500] == [0, 4000]
+
+    play(tmp_path, scenario)
+
+
+def test_a_longer_jitter_and_then_a_new_schedule_keep_the_ticks_of_a_pause(tmp_path: Path) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 10, 0)
+        await site.send("POST", f"{job}:pause")
+        await sleep_until(site, first_ms + 5000)
+        for change in (jitter(job, 12), YEARLY):
+            await site.send("PATCH", job, change)
+        assert "dropped_runs" not in await site.send("POST", f"{job}:resume", {"from": "paused_at"})
+        await sleep(10)
+        assert [call.due_ms for call in site.calls(job)] == [first_ms]
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("edit_s", [5, 16])
+@pytest.mark.parametrize(
+    ("obstacle", "fields"),
+    [*product(["destination", "node"], [{}, {"max_concurrent": 3}]), ("destination", {"all_nodes": True})],
+)
+def test_a_shorter_jitter_does_not_use_up_the_misfire_grace(
+    tmp_path: Path, obstacle: str, fields: Any, edit_s: int
+) -> None:
+    async def scenario(site: Site) -> None:
+        if obstacle == "destination":
+            site.outage = Outcome(kind=OutcomeKind.FAILED, is_unsent=True, detail="connection refused")
+        run_on = {"host": "n1" if obstacle == "destination" else "none"}
+        job, first_ms = await create(site, 2, 14, misfire_grace_s=12, run_on=run_on, **fields)
+        await site.send("PATCH", job, {"ends_at": rfc3339(first_ms + 2000)})
+        await sleep_until(site, first_ms + edit_s * 1000)
+        await site.send("PATCH", job, {"jitter_s": 0})
+        await sleep_until(site, first_ms + 19_000)
+        site.outage = None
+        await site.send("PATCH", job, {"run_on": {"host": "n1"}})
+        await sleep(15)
+        assert sorted(call.due_ms - first_ms for call in site.calls(job)) == [0, 2000]
+
+    play(tmp_path, scenario)
