@@ -179,6 +179,7 @@ class Screen:
         features = [{"name": name, "value": value} for name, value in preferences.items()]
         self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+        self.driver.execute_async_script("requestAnimationFrame(arguments[0])")  # Scripts see the change at a frame.
 
     def screenshot(self, path: Path) -> None:
         """Save a screenshot of the full page."""
