@@ -135,6 +135,8 @@ class Client:
         self._wait_until(cluster.now_s + OBSERVE_S)
         for job in jobs:
             self._perform("POST", f"/v1/jobs/{job.job_id}:pause", None)
+            if job.current.paused is None:  # An automatic pause came first, so the request's If-Match failed.
+                self._notice_automatic_changes(job)
         for _ in range(0, DRAIN_S, 10):
             self._wait_until(cluster.now_s + 10)
             self._model.end_ms = cluster.now_ms
