@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Hashable
+from itertools import takewhile
 from math import ceil, inf, log2
 
 WINDOW_INITIAL = 10
@@ -67,7 +68,8 @@ class ConcurrencyLimit:
         self._accepted = self._older = 0
         """The answers since the cap last fell, and the calls that were in flight at that time."""
         self._slow_start_cap = 0.0
-        """Half of the cap at which the refusals began, like TCP's slow start threshold."""
+        """Half of the cap at which the refusals began, like TCP's slow start threshold, or inf after an outage."""
+        self._refuses_at_once = False
         self._resume_s = -inf
         self._peak = 0
         """The most calls in flight since the cap last fell."""
@@ -145,16 +147,18 @@ class ConcurrencyLimit:
                 self._slow_start_cap = min(self.cap, in_use) / 2
             self.cap = max(min(self.cap, in_use) - 1, 0)
             self._accepted, self._older, self._grown_s, self._peak = 0, self.in_flight - 1, now_s, 0
+            self._refuses_at_once = now_s - self._unanswered.get(call, (-inf,))[0] < PAUSE_S
+            # Refusals at half the load are an outage. Finding the capacity after it costs only repeats.
+            if not is_final and self.cap < max(self._slow_start_cap if self._refuses_at_once else 0, 1):
+                self._slow_start_cap = inf
             if self.cap < 1:
                 self._pause(now_s, is_final=is_final)
         self.dropped(call)
 
     def _pause(self, now_s: float, *, is_final: bool) -> None:
         """Wait before the next single call. If each one loses its work, wait longer as the outage goes on."""
-        if is_final:
-            self._resume_s = now_s + min(max((now_s - self._refusing_s) / 2, PAUSE_S), PROBE_EVERY * PAUSE_S)
-        else:  # Finding the capacity after this outage costs only repeats.
-            self._resume_s, self._slow_start_cap = now_s + PAUSE_S, inf
+        longer_s = min((now_s - self._refusing_s) / 2, PROBE_EVERY * PAUSE_S) if is_final else 0
+        self._resume_s = now_s + max(longer_s, PAUSE_S)
 
     def failed(self, call: Hashable, now_s: float) -> None:
         """End a call with any other error status. One that overtakes others may never have been in their queue."""
@@ -260,6 +264,20 @@ class ConcurrencyLimit:
         self._wall_s = wall_s
         if self.in_flight:
             self._grow_in_silence(now_s, self._backlog_s)
+        if self.cap < self._slow_start_cap == inf and self._refuses_at_once:
+            self._grow_without_refusal(now_s)
+
+    def _grow_without_refusal(self, now_s: float) -> None:
+        """Double the cap after an outage without waiting for slow answers. A call that is not refused was accepted."""
+        sent = reversed(self._unanswered.values())
+        recent = sum(1 for _ in takewhile(lambda call: call[0] > now_s - QUEUE_DELAY_S, sent))
+        if (accepted := self._newer() - recent) > 0:
+            self.cap = max(self.cap, self.in_flight - recent + accepted)
+            self._accepted = max(self._accepted, self._older + 1)  # The next refusal ends the slow start.
+
+    def _newer(self) -> int:
+        """Return the calls in flight that were sent after the last refusal. Only they show room for more."""
+        return self.in_flight - max(self._older - self._accepted, 0)
 
     def _grow_in_silence(self, now_s: float, backlog_s: float) -> None:
         """Slow calls give no evidence for a long time, and must not hold up the others until they do."""
@@ -278,6 +296,4 @@ class ConcurrencyLimit:
             self.window = max(self.window, used * (self._silences + 1))
         else:
             self.window = max(self.window, used * 2 if not self._is_saturated and not self._late else used + 1)
-        # Only the calls that were sent after the last refusal show that there is room for more.
-        newer = self.in_flight - max(self._older - self._accepted, 0)
-        self.cap = max(self.cap, self.in_flight + (1 if may_hang else max(newer, 1)))
+        self.cap = max(self.cap, self.in_flight + (1 if may_hang else max(self._newer(), 1)))

@@ -191,6 +191,15 @@ def test_the_limit_recovers_from_an_outage_in_a_few_round_trips(from_s: float, u
     assert network.burst(6000, 0.3).end_s < until_s + 14 * 0.3
 
 
+@pytest.mark.parametrize("work_s", [1.8, 5])
+@pytest.mark.parametrize(("from_s", "until_s"), [(0.5, 0.8), (0.5, 2.5), (0.5, 8)])
+def test_slow_calls_recover_from_a_short_or_long_outage(from_s: float, until_s: float, work_s: float) -> None:
+    network = Network(LARGE)
+    network.after(60 + from_s, lambda: setattr(network, "errors", 1))
+    network.after(60 + until_s, lambda: setattr(network, "errors", 0))
+    assert network.burst(6000, lambda _, rng: work_s * rng.uniform(0.5, 1.5)).end_s < until_s + 6 + 4 * work_s
+
+
 @pytest.mark.parametrize(("from_s", "until_s"), [(0.2, 3), (0.7, 1.8), (0.7, 2.5), (0.5, 8)])
 def test_slow_calls_that_cannot_be_repeated_recover_from_an_outage_too(from_s: float, until_s: float) -> None:
     network = Network(LARGE)
