@@ -52,7 +52,7 @@ from statemachine.runs.destinations import (
     release_waiting,
     skip_outdated_ticks,
 )
-from statemachine.runs.finished_queue import record_unavailable
+from statemachine.runs.finished_queue import record_refused_start, record_unavailable
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lifecycle import (
     RUN_ID_AT,
@@ -172,6 +172,8 @@ def _wait_after_attempt(
     attempt = attempt_of(run, command, *times)
     if command.is_unsent:
         attempt = replace(attempt, outcome=AttemptOutcome.UNREACHABLE)
+    else:
+        record_refused_start(ctx, run, attempt.started_ms)
     # The backoff is shorter than the destination's, so that the first run in line is ready for each round of probes.
     backoff_ms = min((1 + wait.failures) * DESTINATION_PROBE_MS_MIN // 8, DESTINATION_PROBE_MS_MAX // 2)
     next_ms = ctx.now_ms + max(backoff_ms, command.retry_after_ms)

@@ -60,6 +60,7 @@ from statemachine.runs import supersede_v5
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, ended_before_stop, stop_detached
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.early_release import release_next_tick
+from statemachine.runs.finished_queue import record_refused_start
 from statemachine.runs.groups import return_start_time
 from statemachine.runs.lifecycle import allows, change, move_claim, next_token, reason_code, requeue, skip, with_attempt
 from statemachine.runs.locks import holds_lock, keep_lock, outage_grace_until_ms
@@ -222,6 +223,7 @@ def end_attempt(
     fields["attempts"] = with_attempt(run, attempt)
     fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
     if uses_no_retry and ctx.version >= 6:  # Like the attempts of a waiting run, it is no result (max_runs.py).
+        record_refused_start(ctx, run, attempt.started_ms)
         run = msgspec.structs.replace(run, attempts=fields["attempts"])
     if run.stop is not None and not ended_before_stop(ctx, run, attempt):
         end_stopped(ctx, run, **fields)

@@ -49,6 +49,13 @@ def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
             _record_start_delay(ctx, run, late_ms)
 
 
+def record_refused_start(ctx: ApplyContext, run: Run, started_ms: int | None) -> None:
+    """Queue an entry if a claimed run started late with a call that has no result, which would otherwise report it."""
+    started = replace(run, state=RunState.RUNNING, started_ms=started_ms)
+    if (late_ms := _late_ms(run, started) or 0) >= LATE_THRESHOLD_MS:
+        _record(ctx, started, "started", late_ms=late_ms)
+
+
 def record_late_wait(ctx: ApplyContext, run: Run, late_ms: int) -> None:
     """Queue an entry for a waiting run that is already late."""
     _record(ctx, replace(run, reason=WAITING), "waiting", late_ms=late_ms)

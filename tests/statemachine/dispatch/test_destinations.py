@@ -480,6 +480,25 @@ def test_outage_below_the_threshold_does_not_subscribe_a_job_to_lateness(
     assert [event for event in outage.events() if event[0] == "unhealthy"] == events
 
 
+@pytest.mark.parametrize("late_s", [0, 4])
+@pytest.mark.parametrize(
+    ("status", "fields", "is_cancelled"),
+    [(503, {}, False), (503, {}, True), (None, {}, True), (503, {"delivery": "at_most_once"}, False)],
+)
+def test_late_start_is_notified_once_although_the_call_is_refused(
+    outage: Outage, status: int | None, fields: dict[str, Any], is_cancelled: bool, late_s: int
+) -> None:
+    [run_id] = outage.add("A", notify=Notify(url="http://alerts.test/", on=("late",), late_s=2), **fields)
+    outage.wait(late_s)
+    if is_cancelled:
+        outage.send(c.CancelRun, run_id=run_id)
+    outage.fail(status)
+    outage.stay_down(6)
+    outage.recover()
+    outage.wait(2)
+    assert [event for event, _ in outage.events()] == ["late"] * bool(late_s)
+
+
 def test_orphaned_rows_are_removed(outage: Outage) -> None:
     first, second = outage.add("A", "B")
     outage.fail()
