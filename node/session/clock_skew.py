@@ -148,13 +148,21 @@ class ClockSkews:
         """Record the cluster clock, read from an up-to-date replica, and follow its last step."""
         if timekeeping is not None and timekeeping.epoch != (self._epoch or 0):
             is_next = timekeeping.epoch == (self._epoch or 0) + 1
-            self._kept_ms = self._kept_ms + timekeeping.step_ms if is_next and self._kept_ms is not None else None
+            self._kept_ms = self._after_step_ms(timekeeping.step_ms) if is_next else None
             self._leader_samples_ms.clear()
         if timekeeping is not None:
             self._epoch, self._jump = timekeeping.epoch, timekeeping.jump
         if clock_ms is not None:
             self._agreed_ms = clock_ms - self._boot_ms()
         self._log_change()
+
+    def _after_step_ms(self, step_ms: int) -> int | None:
+        """Return `_kept_ms` after a step. A small step forward may only correct a leader that learned the time late."""
+        if (kept_ms := self._kept_ms) is None:
+            return None
+        if 0 < step_ms <= CLOCK_SKEW_MAX_MS:
+            return nearest_ms((kept_ms, kept_ms + step_ms), self._clock.wall_ms() - self._boot_ms())
+        return kept_ms + step_ms
 
     def skews_s(self, live: Collection[str]) -> Mapping[str, float]:
         """Return the seconds by which each live node's clock is ahead of the median."""

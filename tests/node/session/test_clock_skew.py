@@ -202,3 +202,15 @@ def test_jump_before_the_leader_is_heard_does_not_move_the_time(clock: FakeClock
     clock.passed_ms, clock.off_ms = 3000, jump_ms
     skews.observe_cluster_clock(clock.true_ms(), Timekeeping())
     assert skews.time_ms() == clock.true_ms()
+
+
+@pytest.mark.parametrize("step_ms", [2600, 9000])
+@pytest.mark.parametrize("is_late_too", [False, True])
+def test_step_that_corrects_a_late_leader_moves_no_correct_time_ahead(
+    clock: FakeClock, skews: ClockSkews, step_ms: int, is_late_too: bool
+) -> None:
+    now_ms = clock.true_ms()
+    skews.observe_cluster_clock(now_ms, Timekeeping())
+    skews.observe("n2", ClockReading(wall_ms=now_ms, time_ms=now_ms - step_ms * is_late_too, epoch=0, leads=True))
+    skews.observe_cluster_clock(now_ms, Timekeeping(epoch=1, step_ms=step_ms))
+    assert skews.reading().time_ms == skews.time_ms() == now_ms
