@@ -310,7 +310,9 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "run-on-ignored": Mutant("statemachine.dispatch.dispatcher:_Dispatcher._capacity_for", "len(need) > 1", "False"),
     "capacity-exceeded": Mutant("statemachine.model.fair_share:admits", "free > reserved or", "free >= 0 or"),
-    "slots-left-idle": Mutant("statemachine.model.fair_share:admits", "capacity - used,", "capacity // 3 - used,"),
+    "slots-left-idle": Mutant(
+        "statemachine.dispatch.capacity:Capacity._admits", "(session.slots,", "(session.slots // 3,"
+    ),
     "no-headroom": Mutant("statemachine.model.fair_share:admits", "headroom(capacity)", "0", HOSTILE),
     # The history archive
     "archived-before-replication": Mutant(
