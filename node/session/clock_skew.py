@@ -26,6 +26,8 @@ NEAR_MS = 2 * TRUSTED_MS
 """Two clocks agree if they differ by at most this."""
 SAMPLES_MAX = 24
 """Readings kept per node, about 12 s. The one with the least delay gives the best estimate of that node's clock."""
+BURST_S = 0.25
+"""Readings of the leader's time that arrive this close together were queued somewhere, and count as one."""
 DELAY_MAX_MS = 6_000
 """Longest plausible delay of a reading (the session TTL). If one appears later, the sender's clock was set back."""
 UNCONFIRMED_MAX_MS = 10_000
@@ -77,6 +79,7 @@ class ClockSkews:
         """The local wall clock as an offset from the boot clock, at the start or when last near `_agreed_ms`."""
         self._jump: ClockJump | None = None
         self._leader_samples_ms: deque[int] = deque(maxlen=SAMPLES_MAX)
+        self._leader_sampled_s = float("-inf")
         self.leads = False
         """True while this node decides the time."""
 
@@ -104,11 +107,25 @@ class ClockSkews:
         boot_ms = _milliseconds(now_s)
         kept = None if reading.time_ms is None else (reading.epoch, reading.time_ms - boot_ms)
         if kept is not None and reading.leads and reading.epoch == self._epoch and not self.leads:
-            self._keep(add_sample(self._leader_samples_ms, kept[1]))
+            self._follow_leader(kept[1], now_s)
         samples = self._samples.setdefault(node, _Samples(now_s))
         samples.at_s, samples.kept = now_s, kept
         add_sample(samples.offsets_ms, reading.wall_ms - boot_ms)
         self._log_change()
+
+    def _follow_leader(self, offset_ms: int, now_s: float) -> None:
+        """Keep the latest time that a leader has recently reported.
+
+        Only a new epoch sets that time far back, so an earlier reading was delayed, as by a paused process. This node
+        may be the next leader, and would hold a wrong time against all clocks.
+        """
+        samples_ms = self._leader_samples_ms
+        if samples_ms and now_s < self._leader_sampled_s + BURST_S:
+            offset_ms = max(offset_ms, samples_ms.pop())
+        else:
+            self._leader_sampled_s = now_s
+        samples_ms.append(offset_ms)
+        self._keep(max(samples_ms))
 
     def readings(self) -> dict[str, ClockReading]:
         """Return what the clocks of this node and of the recently heard members show now."""

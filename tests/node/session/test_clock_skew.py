@@ -214,3 +214,32 @@ def test_step_that_corrects_a_late_leader_moves_no_correct_time_ahead(
     skews.observe("n2", ClockReading(wall_ms=now_ms, time_ms=now_ms - step_ms * is_late_too, epoch=0, leads=True))
     skews.observe_cluster_clock(now_ms, Timekeeping(epoch=1, step_ms=step_ms))
     assert skews.reading().time_ms == skews.time_ms() == now_ms
+
+
+# Delayed readings of the leader's time
+
+
+def hear_leader(skews: ClockSkews, clock: FakeClock, late_ms: int) -> None:
+    at_ms = clock.true_ms() - late_ms
+    skews.observe("n3", ClockReading(wall_ms=at_ms, time_ms=at_ms, epoch=0, leads=True))
+
+
+@pytest.mark.parametrize("late_ms", [5000, 7000, 16_000, HOUR])
+@pytest.mark.parametrize("queued", [1, 100])
+def test_readings_that_a_paused_process_delayed_do_not_set_the_time_back(
+    clock: FakeClock, skews: ClockSkews, late_ms: int, queued: int
+) -> None:
+    renew(skews, clock, n3=0)
+    clock.passed_ms += late_ms + 500 * queued
+    for number in reversed(range(queued)):
+        hear_leader(skews, clock, late_ms + 500 * number)
+    assert skews.reading().time_ms == skews.time_ms() == clock.true_ms()
+
+
+def test_an_earlier_time_is_adopted_once_the_leader_has_kept_to_it(clock: FakeClock, skews: ClockSkews) -> None:
+    renew(skews, clock, n3=0)
+    for _ in range(24):
+        assert skews.time_ms() == clock.true_ms()
+        clock.passed_ms += 500
+        hear_leader(skews, clock, MINUTE)
+    assert skews.time_ms() == clock.true_ms() - MINUTE
