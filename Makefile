@@ -132,6 +132,7 @@ chaos-sim: $(DEV)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,2) --leases --faults leave
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,6) --names
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --groups
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --groups --faults pause
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,6) --backlogs
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,4) --backlogs --faults destination-down,no-egress
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --faults kill-chain

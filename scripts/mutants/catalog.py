@@ -26,6 +26,7 @@ WORKER_LEASES = replace(LEASES, seeds=4, faults=("worker",))
 WORKERS = replace(ORDINARY, seeds=8, faults=("worker",))
 NAMES = replace(ORDINARY, seeds=6, names=True)
 GROUPS = replace(ORDINARY, seeds=8, groups=True)
+GROUP_PAUSES = replace(GROUPS, faults=("pause",))
 BACKLOGS = replace(ORDINARY, seeds=6, backlogs=True)
 TARGET_OUTAGES = replace(BACKLOGS, seeds=4, faults=("destination-down", "no-egress"))
 KILL_CHAINS = replace(ORDINARY, seeds=8, faults=("kill-chain",))
@@ -495,7 +496,9 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "lock-freed-unconfirmed": Mutant("statemachine.runs.locks:holds_lock", "ctx.version < 6", "True", GROUPS),
     "group-rate-too-high": Mutant("statemachine.model.groups:Group.interval_us", "1_000_000", "750_000", GROUPS),
-    "group-starts-late-claims": Mutant("statemachine.dispatch.groups:take_turn", "+ window_ms", "+ 60_000", GROUPS),
+    "group-starts-late-claims": Mutant(
+        "statemachine.dispatch.groups:take_turn", "+ window_ms", "+ 60_000", GROUP_PAUSES
+    ),
     "group-pause-ignored": Mutant("statemachine.model.groups:Group.is_open", "not self.paused and ", "", GROUPS),
     "group-token-per-run": Mutant("statemachine.runs.lifecycle:next_token", "run.turn is None", "True", GROUPS),
     "group-blocks-others": Mutant(
