@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
 from chaos.fuzz.cluster import NAMES
+from chaos.checkers.obstacles import THROTTLED_S
 from chaos.fuzz.scenario import Json
 from chaos.fuzz.target import Call, Notification
 from chaos.history.allowances import PROMPT_S, Allowance
@@ -313,11 +314,22 @@ class Model:
         return [call for call in calls if call.is_unavailable and call.assignment.job_id == job.job_id]
 
     def may_wait(self, job: JobModel, revision: Revision, first_ms: float, last_ms: float) -> bool:
-        """Return True if a quota, a group, the lack of a matching node or another run may have held a run back."""
-        if job.ever("group"):
+        """Return True if a quota, a group, the destination, a missing node or another run may have held a run back."""
+        if job.ever("group") or self._is_throttled(job, revision, last_ms):
             return True
         teams = self.values(f"/v1/teams/{job.team}", first_ms - PROMPT_MS, last_ms)
         return any(team.get("max_concurrent") for team in teams) or not revision.nodes or job.has_overlap_limit
+
+    def _is_throttled(self, job: JobModel, revision: Revision, until_ms: float) -> bool:
+        """Return True if an HTTP target has lately refused the job's team, and one was still working for it."""
+        if revision["target"]["type"] != "http":
+            return False
+        team = {other.job_id for other in self.jobs.values() if other.team == job.team}
+        calls = [call for call in self.calls if call.requests and call.assignment.job_id in team]
+        ends = [(call, call.at_ms + call.duration_ms) for call in calls if call.at_ms < until_ms]
+        return any(end_ms > until_ms - PROMPT_MS for _, end_ms in ends) and any(
+            call.retry_after_s and 0 <= until_ms - end_ms <= 1000 * THROTTLED_S for call, end_ms in ends
+        )
 
     def exclusions(self, revision: Revision, tick_ms: int, first_ms: float, last_ms: float) -> set[bool]:
         """Return whether the tick was excluded, for each version of the job's calendars during an interval."""

@@ -130,7 +130,19 @@ def retried(early_ms: float) -> Model:
     return model
 
 
+def throttled(refused_before_s: float, idle_s: float = 0) -> Model:
+    """Return a model in which the first tick starts at 10 s, after a refusal and a slow call of other runs."""
+    model, _, _, call = recorded()
+    other = replace(call, at_ms=at(-20), assignment=msgspec.structs.replace(call.assignment, run_id="other"))
+    model.calls.append(replace(other, duration_ms=1000 * (30 - refused_before_s), retry_after_s=1))
+    model.calls.append(replace(other, duration_ms=1000 * (30 - idle_s)))
+    call.at_ms = at(10)
+    return model
+
+
 EDGES = [
+    Edge("start after a refusal", "", only("late-start", check_timing), throttled, 16),
+    Edge("start at an idle target", "", only("late-start", check_timing), lambda s: throttled(5, s), 1.5),
     Edge("early retry", "ROUNDING_MS", only("backoff", check_timing), retried, 5, step=1),
     Edge("kill grace", "", only("not-replaced", check_policies), replaced, 4.5),
     Edge(
