@@ -170,7 +170,18 @@ class Obstacles:
             if rate := op.settings.max_per_s:
                 paced = during(when.first_s, when.first_s + when.seconds + CLAIM_AHEAD_S)
                 found |= paced & union(during(one.start_s, one.start_s + 1 / rate) for one in attempts)
+                for end_s in self._ends_in_queue(name):  # Each may leave its start time unused.
+                    found |= ((paced & during(end_s, end_s + CLAIM_AHEAD_S + 1 / rate)) - found).earliest(1 / rate)
         return found
+
+    def _ends_in_queue(self, group: str) -> list[float]:
+        """Return the times at which due runs of the group ended without a claim. An overlap ends one before it queues."""
+        return sorted(
+            life.end.at_s
+            for life in self.lifetimes
+            if life.job.group == group and life.end and life.unfinished and not life.attempts
+            if not (life.end.reason or "").startswith("overlap")
+        )
 
     def _task(self, task: str) -> Periods:
         pulled = [one for one in self._attempts if one.claim.is_pulled]

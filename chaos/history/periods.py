@@ -40,6 +40,13 @@ class Periods:
         """The earliest moment, or infinity if there is none."""
         return ((self.bits & -self.bits).bit_length() - 1) / STEPS_PER_S if self else inf
 
+    def earliest(self, seconds: float) -> Periods:
+        """Return the earliest moments, up to this total length."""
+        later = self.bits
+        for _ in range(round(seconds * STEPS_PER_S)):
+            later &= later - 1
+        return self - Periods(later)
+
 
 NEVER, ALWAYS = Periods(), Periods(-1)
 

@@ -65,6 +65,11 @@ def after_probe(probe_s: float, *, is_lost: bool) -> Timeline:
     return timeline.due(10)
 
 
+def after_unused_turn(state: str, **fields: Any) -> Timeline:
+    """Return a timeline in which a group starts a run every 4 s, and the second run ends just before its turn."""
+    return behind(1, group="g").group(max_per_s=0.25).becomes(state, 13.5, **fields).due(10)
+
+
 def starts_by(name: str, limit_s: float, build: Callable[[], Timeline], allowances: str = "") -> Edge:
     return Edge(name, allowances, due_runs_make_progress, lambda s: build().runs(s).history(), limit_s, 0.02)
 
@@ -130,6 +135,8 @@ EDGES = [
     starts_by("full group", 22, lambda: behind(4, group="g").group(max_concurrent=4)),
     starts_by("group with room", 12, lambda: behind(3, group="g").group(max_concurrent=4)),
     starts_by("group's rate", 16, lambda: behind(1, group="g").group(max_per_s=0.25)),
+    starts_by("unused turn", 20, lambda: after_unused_turn("cancelled")),
+    starts_by("no turn for an overlap", 16, lambda: after_unused_turn("skipped", reason="overlap: a0")),
     starts_by("paused group", 22, lambda: due(group="g").group(paused=True).group(20)),
     starts_by("full quota", 22, lambda: behind(2).log(QuotaSet, 0, team="t", max_concurrent=2)),
     starts_by("quota with room", 12, lambda: behind(1).log(QuotaSet, 0, team="t", max_concurrent=2)),
