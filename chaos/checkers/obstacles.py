@@ -175,7 +175,7 @@ class Obstacles:
         return found
 
     def _ends_in_queue(self, group: str) -> list[float]:
-        """Return the times at which due runs of the group ended without a claim. An overlap ends one before it queues."""
+        """Return when due runs of the group ended without a claim. An overlap ends a run before it queues."""
         return sorted(
             life.end.at_s
             for life in self.lifetimes

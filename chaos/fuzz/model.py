@@ -10,8 +10,8 @@ from math import inf
 from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
-from chaos.fuzz.cluster import NAMES
 from chaos.checkers.obstacles import THROTTLED_S
+from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.scenario import Json
 from chaos.fuzz.target import Call, Notification
 from chaos.history.allowances import PROMPT_S, Allowance
