@@ -40,7 +40,7 @@ from chaos.history.queries import (
     pulled_claims,
 )
 from chaos.history.windows import is_preempted_start, outlasts
-from statemachine.model.records import Job, Run, RunKind, RunState
+from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
 
 HELD = (RunState.CLAIMED, RunState.RUNNING)
 _LEASED = -1
@@ -116,6 +116,7 @@ class Span(NamedTuple):
     """Positions in `History.truth` of a run's first claim and last event.
 
     Each redrive starts a new span. So does the Release of a tick whose claim ahead of time was taken back unused.
+    A tick that waits for the resume of its job gives up its place, so that the paused job can be run by hand.
     """
 
     first: int
@@ -153,6 +154,8 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
                 yield spans.pop(run_id)
             case Released(run_id=run_id) if run_id in spans and entry.index < attempted.get(run_id, entry.index + 1):
                 yield spans.pop(run_id)
+            case RunChanged(run_id=run_id, state=RunState.QUEUED, reason=SkipReason.PAUSED) if run_id in spans:
+                yield spans.pop(run_id)._replace(last=position)
     yield from spans.values()
 
 

@@ -125,8 +125,17 @@ def beside_an_allowed_run(*queued: str) -> History:
     return manual_history(None, manual_run(), run(6), truth=truth)
 
 
+def after_lost_attempt(reason: str | None, *, is_requeued_first: bool = True) -> History:
+    """Return a history in which a manual run executes between a tick's lost attempt and its next one."""
+    requeued = [RunChanged(index=6, at_s=7.0, run_id=TICK, state=RunState.QUEUED, reason=reason)]
+    between = [*requeued, *OVERLAPPING[1:3]] if is_requeued_first else [*OVERLAPPING[1:3], *requeued]
+    return exclusive(claimed(6), replace(finished(6), outcome="lost"), *between, claimed(6, 2), finished(6, 2))
+
+
 TICK = run(6).run_id
 INVALID: list[InvalidCase] = [
+    ("between two attempts", exclusive_runs_do_not_overlap, after_lost_attempt(None), "while"),
+    ("within a lease", exclusive_runs_do_not_overlap, after_lost_attempt("paused", is_requeued_first=False), "while"),
     ("parked earlier", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, MANUAL_RUN_ID), "while"),
     ("promoted later", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, MANUAL_RUN_ID, TICK), "while"),
     (
@@ -241,6 +250,7 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("manual run while a tick waits for a resume", exclusive_runs_do_not_overlap, after_lost_attempt("paused")),
     ("promoted before an allowed run", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, TICK, MANUAL_RUN_ID)),
     ("requested overlap before a redrive", exclusive_runs_do_not_overlap, allowed_until(token=1)),
     ("manual run before a tick is missed", catch_up_runs_in_order, claimed_ahead()),
