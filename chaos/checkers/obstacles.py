@@ -25,6 +25,7 @@ from statemachine.model.targets import TaskTarget
 
 _CONCURRENCY, _SLOW = "reference/http-targets.md#concurrency", "concepts/fairness.md#slow-targets"
 PROBE_S = Allowance(15.0, "concepts/delivery.md#when-a-destination-is-unavailable", "at least every 15 seconds")
+AVOIDED_S = Allowance(300.0, "concepts/delivery.md#when-a-node-cannot-reach-the-target", "up to five minutes")
 CALLS_INITIAL = Allowance(10, _CONCURRENCY, "starts with 10")
 THROTTLED_S = Allowance(16.0, _CONCURRENCY, "until responses slow down")
 """A node measures a destination again after this time."""
@@ -116,10 +117,10 @@ class Obstacles:
         uncalled_s = sorted(one.claim.at_s for one in attempts if one.claim.node == node and not one.call)
         found = NEVER
         for from_s, until_s in self.conditions.cut_off_s(node):
-            probe_s = 2 * (until_s + RECOVERED_S) - from_s
+            probe_s = _next_probe_s(from_s, until_s + RECOVERED_S)
             for claim_s in uncalled_s:
                 if claim_s < probe_s and claim_s in self.conditions.disturbed:
-                    probe_s = max(probe_s, 2 * claim_s - from_s)
+                    probe_s = max(probe_s, _next_probe_s(from_s, claim_s))
             found |= during(from_s, probe_s)
         return found
 
@@ -210,6 +211,10 @@ class Obstacles:
     def _attempts_of(self, matches: Callable[[Job], bool]) -> Iterator[Attempt]:
         job_ids = {job_id for job_id, job in self._jobs.items() if matches(job)}
         return (attempt for attempt in self._attempts if attempt.claim.job_id in job_ids)
+
+
+def _next_probe_s(cut_off_s: float, failed_s: float) -> float:
+    return failed_s + min(failed_s - cut_off_s, AVOIDED_S)
 
 
 def _is_before(one: Lifetime, other: Lifetime) -> bool:

@@ -65,6 +65,14 @@ def after_probe(probe_s: float, *, is_lost: bool) -> Timeline:
     return timeline.due(10)
 
 
+def after_long_outage(start_s: float) -> History:
+    """Return a history in which n1 stays full, and n2 had no egress for the first 400 s."""
+    timeline = Timeline(slots=8, timeout_s=900.0).fault("no-egress n2", 0, 400)
+    for _ in range(6):
+        timeline.due(410).runs(410, 500)
+    return replace(timeline.due(410).runs(start_s).history(), end_s=1000.0)
+
+
 def after_unused_turn(state: str, **fields: Any) -> Timeline:
     """Return a timeline in which a group starts a run every 4 s, and the second run ends just before its turn."""
     return behind(1, group="g").group(max_per_s=0.25).becomes(state, 13.5, **fields).due(10)
@@ -144,6 +152,7 @@ EDGES = [
     starts_by("free slot", 12, lambda: behind(5, slots=8, run_on=N1)),
     starts_by("idle second node", 12, lambda: behind(6, slots=8)),
     starts_by("second node is avoided", 22, lambda: behind(6, slots=8).fault("no-egress n2", 0, 9)),
+    Edge("probe after a long outage", "AVOIDED_S", due_runs_make_progress, after_long_outage, 712, 0.02),
     starts_by("lost probe", 62, lambda: after_probe(30, is_lost=True)),
     starts_by("probe with a call", 42, lambda: after_probe(30, is_lost=False)),
     starts_by("lost claim after the probe", 40, lambda: after_probe(70, is_lost=True)),
