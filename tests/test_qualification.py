@@ -113,6 +113,10 @@ class TestDriver:
         set_recipe("echo ended >>build/ran")
         assert [line.split()[0] for line in run("soak", "fuzz", "bench-random")[1][:2]] == ["bench-random", "ended"]
 
+    def test_live_tests_wait_for_the_step_that_times_recoveries(self) -> None:
+        set_recipe("sleep 0.2; echo ended >>build/ran")
+        assert [line.split()[0] for line in run("test-long-live", "chaos-live")[1][:2]] == ["chaos-live", "ended"]
+
     def test_nightly_run_has_the_full_length_and_keeps_the_record(self) -> None:
         set_recipe("echo $(SOAK_DURATION) >>build/ran")
         assert run("soak")[1][1] == "20m"

@@ -101,6 +101,8 @@ STEPS = {
     "test-long-sim": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.02", unaffected_by=ASSETS),
     "mutants": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.15", unaffected_by=NOT_SIMULATED),
 }
+SENSITIVE_TO_LOAD = "chaos-live"
+"""The lane TESTS waits for this step, which times dozens of recoveries. It still ends before the lane FAULTS."""
 
 
 class Outcome(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -142,10 +144,15 @@ class Qualification:
         """Run the steps that have not passed on this code. At the time limit, interrupt them and raise TimeoutError."""
         commit = git("rev-parse", "HEAD")
 
+        ended = {name: asyncio.Event() for name in names}
+
         async def run_in_turn(lane: Lane) -> None:
-            for name in names:
-                if STEPS[name].lane is lane and self.status(name) != "passed":
+            for name in (name for name in names if STEPS[name].lane is lane):
+                if self.status(name) != "passed":
+                    if lane is Lane.TESTS and SENSITIVE_TO_LOAD in ended:
+                        await ended[SENSITIVE_TO_LOAD].wait()
                     await self._run_step(name, commit)
+                ended[name].set()
 
         async with asyncio.timeout(None if self._is_nightly else TIME_LIMIT_S), asyncio.TaskGroup() as group:
             await run_in_turn(Lane.ALONE)
