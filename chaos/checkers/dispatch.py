@@ -155,7 +155,7 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
             case Released(run_id=run_id) if run_id in spans and entry.index < attempted.get(run_id, entry.index + 1):
                 yield spans.pop(run_id)
             case RunChanged(run_id=run_id, state=RunState.QUEUED, reason=SkipReason.PAUSED) if run_id in spans:
-                yield spans.pop(run_id)._replace(last=position)
+                yield spans.pop(run_id)
     yield from spans.values()
 
 

@@ -125,17 +125,20 @@ def beside_an_allowed_run(*queued: str) -> History:
     return manual_history(None, manual_run(), run(6), truth=truth)
 
 
-def after_lost_attempt(reason: str | None, *, is_requeued_first: bool = True) -> History:
+def requeued(reason: str | None) -> RunChanged:
+    return RunChanged(index=6, at_s=7.0, run_id=TICK, state=RunState.QUEUED, reason=reason)
+
+
+def after_lost_attempt(reason: str | None) -> History:
     """Return a history in which a manual run executes between a tick's lost attempt and its next one."""
-    requeued = [RunChanged(index=6, at_s=7.0, run_id=TICK, state=RunState.QUEUED, reason=reason)]
-    between = [*requeued, *OVERLAPPING[1:3]] if is_requeued_first else [*OVERLAPPING[1:3], *requeued]
+    between = [requeued(reason), *OVERLAPPING[1:3]]
     return exclusive(claimed(6), replace(finished(6), outcome="lost"), *between, claimed(6, 2), finished(6, 2))
 
 
 TICK = run(6).run_id
 INVALID: list[InvalidCase] = [
     ("between two attempts", exclusive_runs_do_not_overlap, after_lost_attempt(None), "while"),
-    ("within a lease", exclusive_runs_do_not_overlap, after_lost_attempt("paused", is_requeued_first=False), "while"),
+    ("before a pause", exclusive_runs_do_not_overlap, exclusive(*OVERLAPPING, requeued("paused")), "while"),
     ("parked earlier", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, MANUAL_RUN_ID), "while"),
     ("promoted later", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, MANUAL_RUN_ID, TICK), "while"),
     (
@@ -250,6 +253,11 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    (
+        "manual run between an unused claim and a pause",
+        exclusive_runs_do_not_overlap,
+        exclusive(claimed(6), replace(TAKEN_BACK, run_id=TICK), *OVERLAPPING[1:3], requeued("paused")),
+    ),
     ("manual run while a tick waits for a resume", exclusive_runs_do_not_overlap, after_lost_attempt("paused")),
     ("promoted before an allowed run", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, TICK, MANUAL_RUN_ID)),
     ("requested overlap before a redrive", exclusive_runs_do_not_overlap, allowed_until(token=1)),
