@@ -121,6 +121,8 @@ async def test_cluster_from_0_4_is_refused_until_0_5_has_raised_it(
         await cluster.stop("w1")
         await check_old_data_is_refused(cluster, "n3", await back_up(cluster, tmp_path / "held.backup"))
         shutil.rmtree(cluster.places["n3"].data_dir)
+        # A leader keeps a snapshot open for a member that may resume it. The restart of n1 will close this one.
+        await api.call("POST", "/v1/cluster:transfer", node="n1", json={"to": "n1"})
         cluster.start("n3")
         assert await cluster.wait_exit("n3") == EXIT_UNSUPPORTED_VERSION
         assert "the snapshot requires cluster version 4" in cluster.log_tail("n3", 50)
