@@ -124,7 +124,8 @@ class LiveNode(NodeProcess):
 
     def samples(self) -> list[Sample]:
         """Return the current resource usage of each process."""
-        disk = sum(_size(path) for path in self.place.data_dir.rglob("*") if path.name != FILLER)
+        tree = os.walk(self.place.data_dir)  # Unlike `rglob`, it skips a directory that the node has just deleted.
+        disk = sum(_size(Path(root, name)) for root, folders, files in tree for name in {*folders, *files} - {FILLER})
         found: tuple[tuple[int | None, Literal["node", "log"]], ...] = ((self.pid, "node"), (self.log_pid(), "log"))
         return [
             Sample(at_s=self._now(), node=self.name, process=what, disk_bytes=disk, **usage)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -129,3 +131,22 @@ def test_exit_is_an_error_unless_a_fault_explains_it(tmp_path: Path) -> None:
     node.exits += [Exit(at_s=10.5, node="n1", code=2), Exit(at_s=11.5, node="n1", code=3)]
     cluster.check_exits()
     assert len(cluster.errors) == 2 and "code 3" in cluster.errors[1], "only a pause of the node process is excluded"
+
+
+async def test_sample_skips_a_directory_that_the_node_deletes_meanwhile(
+    node: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (incoming := node.place.data_dir / "history/.incoming").mkdir(parents=True)
+    (incoming.parent / "file").write_bytes(os.urandom(2**20))
+    scandir = os.scandir
+
+    def delete_and_scan(path: Any) -> Any:
+        if path in (incoming, str(incoming)):
+            incoming.rmdir()
+        return scandir(path)
+
+    node.up()
+    await pid_of(node)
+    monkeypatch.setattr(os, "scandir", delete_and_scan)
+    assert node.samples()[0].disk_bytes >= 2**20
+    assert not incoming.exists()
