@@ -46,7 +46,8 @@ from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import FinishUnavailable, PlainReply, Reply
 from statemachine.runs.abort import abort_run
 from statemachine.runs.attempts import OK, attempt_of, clamp_time, finish, held_run
-from statemachine.runs.deadlines import end_by_ms
+from statemachine.runs.cancel import RUN_TIMEOUT, stop
+from statemachine.runs.deadlines import end_by_ms, is_past_run_timeout
 from statemachine.runs.destinations import (
     give_up,
     release_waiting,
@@ -92,6 +93,9 @@ def finish_unavailable(ctx: ApplyContext, command: FinishUnavailable) -> Reply:
         return OK
     if job is None or run.lease is not None or job.target.route() is None:
         return finish(ctx, command)
+    if _ran_out_of_time(run, command):
+        stop(ctx, run, run.stop or RUN_TIMEOUT)
+        return finish(ctx, command, uses_no_retry=True)
     key = ctx.destinations.ensure(run.team, destination_name(job), ctx.now_ms)
     if command.is_unsent and may_reroute(ctx, run, _note_failed_node(ctx, key, str(run.node))):
         reroute(ctx, run, command)
@@ -107,6 +111,12 @@ def finish_unavailable(ctx: ApplyContext, command: FinishUnavailable) -> Reply:
         return finish(ctx, command, uses_no_retry=True)
     _wait_after_attempt(ctx, job, run, wait, command)
     return OK
+
+
+def _ran_out_of_time(run: Run, command: FinishUnavailable) -> bool:
+    """Return whether earlier attempts left this one too little time. That says nothing about the destination."""
+    is_repeat = run.has_started and run.destination_wait is None
+    return is_repeat and command.outcome is AttemptOutcome.TIMED_OUT and is_past_run_timeout(run, command.finished_ms)
 
 
 def _note_failed_node(ctx: ApplyContext, key: bytes, node: str) -> tuple[str, ...]:

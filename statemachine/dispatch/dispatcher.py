@@ -28,7 +28,8 @@ from statemachine.model.transitions import Transition
 from statemachine.model.workers import WorkerPool
 from statemachine.protocol.events import RunClaimed
 from statemachine.runs.abort import abort_run
-from statemachine.runs.deadlines import end_by_ms, missed_start_deadline
+from statemachine.runs.cancel import RUN_TIMEOUT, stop
+from statemachine.runs.deadlines import end_by_ms, is_past_run_timeout, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, next_token, skip
 from statemachine.runs.overlap import apply_misfire_policy
@@ -370,13 +371,15 @@ def _recent_run_ids(ctx: ApplyContext, job_id: str) -> Iterator[str]:
 
 
 def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:
-    """Skip or update a queued run that must not start as it is. Return whether it has changed."""
+    """End or update a queued run that must not start as it is. Return whether it has changed."""
     if is_superseded(ctx, run):
         supersede(ctx, run)
     elif run.due_ms <= ctx.scheduling.skip_until_ms and _is_skipped_by_resume(ctx, run):
         skip(ctx, run, SkipReason.PAUSED.value)
     elif missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
+    elif is_past_run_timeout(run, ctx.now_ms) and ctx.version >= 6 and not ctx.is_clock_skewed(ctx.now_ms):
+        stop(ctx, run, RUN_TIMEOUT)  # After an outage, dispatch can come before the Deadline command.
     elif run.due_ms < ctx.now_ms and run.fan_out is None:
         job = ctx.job(run.job_id)
         return job is not None and apply_misfire_policy(ctx, job, run)

@@ -9,6 +9,7 @@ import pytest
 from chaos.fuzz import invariants
 from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import AttemptOutcome, Run
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
 from tests.support.marks import at_version_5
@@ -207,3 +208,33 @@ def test_a_run_timeout_on_a_dead_node_ends_only_a_started_run(owned: Driver, sta
     assert owned.apply(c.Deadline(now_ms=LATER_MS, run_id=RUN_ID, at_ms=NOW_MS + 1000)).reply.code == "ok"
     run = lose(owned, now_ms=LATER_MS)
     assert (run.state, run.stop) == (state, None)
+
+
+@pytest.mark.parametrize(("timeout_s", "end"), [(3, ("dead", "run_timeout", 1)), (3.001, ("claimed", None, 2))])
+def test_a_lost_run_is_not_repeated_after_its_timeout(owned: Driver, timeout_s: float, end: tuple[Any, ...]) -> None:
+    claim(owned, run_timeout_s=timeout_s)
+    start(owned)
+    run = lose(owned, now_ms=LATER_MS)
+    assert (run.state, run.reason, run.attempt) == end
+
+
+@pytest.mark.parametrize("max_retries", [0, 2])
+@pytest.mark.parametrize(
+    ("outcome", "left_ms", "reason"),
+    [("timed_out", 0, "run_timeout"), ("timed_out", 1, None), ("failed", 0, "unavailable: no connection")],
+)
+def test_a_repeat_that_had_no_time_to_connect_does_not_blame_the_destination(
+    owned: Driver, max_retries: int, outcome: str, left_ms: int, reason: str | None
+) -> None:
+    claim(owned, run_timeout_s=3.005, max_retries=max_retries, target=HttpTarget(url="http://h"))
+    start(owned)
+    token, at_ms = lose(owned, now_ms=LATER_MS).token, LATER_MS + 5 - left_ms
+    report: dict[str, Any] = {"now_ms": at_ms, "started_ms": LATER_MS, "finished_ms": at_ms, "detail": "no connection"}
+    owned.apply(
+        c.FinishUnavailable(run_id=RUN_ID, token=token, outcome=AttemptOutcome(outcome), is_unsent=True, **report)
+    )
+    if outcome == "failed":
+        owned.apply(c.Deadline(now_ms=at_ms, run_id=RUN_ID, at_ms=at_ms))
+    invariants.check(owned)
+    assert owned.run(RUN_ID).reason == reason
+    assert bool(owned.table("destinations")) == (reason != "run_timeout")
