@@ -135,6 +135,8 @@ class _Ending:
         job, attempts = self._job, self._life.attempts
         if self._reason == "run_timeout":
             return self._has_lasted(job.run_timeout_s)
+        if self._reason == "timed_out" and self._has_lasted(job.run_timeout_s):
+            return True  # The run's timeout cut its last attempt short.
         if self._reason == "unavailable":
             limit_s = min(job.start_deadline_s or inf, job.run_timeout_s or inf)  # No test lasts a day.
             return self._has_lasted(limit_s) and bool(self._obstacles.unavailable(self._life) & self._period)

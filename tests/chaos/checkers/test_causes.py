@@ -55,6 +55,7 @@ def needs(
 EDGES = [
     needs("start deadline", 15.7, lambda s: skipped("deadline", s, start_deadline_s=6.0)),
     needs("run timeout", 18.7, lambda s: dead("500", "run_timeout", s, run_timeout_s=9.0)),
+    needs("run timeout in the last attempt", 18.7, lambda s: dead("", "timed_out", s, run_timeout_s=9.0)),
     needs("wait for a destination", 15.7, lambda s: dead("", "unavailable", s, start_deadline_s=6.0).fault(*DOWN)),
     needs("misfire in a fault", 54, lambda s: skipped("misfire").fault("kill-all", 5, s)),
     needs("misfire in a pause", 69.7, lambda s: skipped("misfire").request("pause", 5).request("resume", s)),
