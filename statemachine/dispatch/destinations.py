@@ -47,7 +47,7 @@ from statemachine.protocol.commands import FinishUnavailable, PlainReply, Reply
 from statemachine.runs.abort import abort_run
 from statemachine.runs.attempts import OK, attempt_of, clamp_time, finish, held_run
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
-from statemachine.runs.deadlines import end_by_ms, is_past_run_timeout
+from statemachine.runs.deadlines import end_by_ms, has_whole_timeout, is_past_run_timeout
 from statemachine.runs.destinations import (
     give_up,
     release_waiting,
@@ -93,7 +93,7 @@ def finish_unavailable(ctx: ApplyContext, command: FinishUnavailable) -> Reply:
         return OK
     if job is None or run.lease is not None or job.target.route() is None:
         return finish(ctx, command)
-    if _ran_out_of_time(run, command):
+    if _ran_out_of_time(job, run, command):
         stop(ctx, run, run.stop or RUN_TIMEOUT)
         return finish(ctx, command, uses_no_retry=True)
     key = ctx.destinations.ensure(run.team, destination_name(job), ctx.now_ms)
@@ -113,9 +113,9 @@ def finish_unavailable(ctx: ApplyContext, command: FinishUnavailable) -> Reply:
     return OK
 
 
-def _ran_out_of_time(run: Run, command: FinishUnavailable) -> bool:
+def _ran_out_of_time(job: Job, run: Run, command: FinishUnavailable) -> bool:
     """Return whether earlier attempts left this one too little time. That says nothing about the destination."""
-    is_repeat = run.has_started and run.destination_wait is None
+    is_repeat = run.has_started and run.destination_wait is None and not has_whole_timeout(job, run)
     return is_repeat and command.outcome is AttemptOutcome.TIMED_OUT and is_past_run_timeout(run, command.finished_ms)
 
 

@@ -77,5 +77,10 @@ def end_by_ms(ctx: ApplyContext, job: Job | None, run: Run) -> int | None:
     return _after(max(run.release_ms, ctx.now_ms), job.run_timeout_s)
 
 
+def has_whole_timeout(job: Job, run: Run) -> bool:
+    """Return whether a claimed run's timeout began with this claim, as it does for the first attempt of a redrive."""
+    return run.end_by_ms == _after(max(run.release_ms, run.claimed_ms or 0), job.run_timeout_s or 0)
+
+
 def _after(time_ms: int, seconds: float) -> int:
     return min(time_ms + round(seconds * 1000), TIME_MS_MAX)

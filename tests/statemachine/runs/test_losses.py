@@ -238,3 +238,21 @@ def test_a_repeat_that_had_no_time_to_connect_does_not_blame_the_destination(
     invariants.check(owned)
     assert owned.run(RUN_ID).reason == reason
     assert bool(owned.table("destinations")) == (reason != "run_timeout")
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_an_attempt_with_the_whole_timeout_blames_a_silent_destination(owned: Driver, has_started: bool) -> None:
+    claim(owned, run_timeout_s=3, target=HttpTarget(url="http://h"))
+    if has_started:
+        fail(owned, 1)
+        owned.apply(c.Redrive(now_ms=NOW_MS + 1000, run_id=RUN_ID))
+    run = owned.run(RUN_ID)
+    assert (run.state, run.has_started) == ("claimed", has_started)
+    assert (at_ms := run.end_by_ms) is not None
+    report: dict[str, Any] = {"now_ms": at_ms, "started_ms": at_ms - 3000, "finished_ms": at_ms, "detail": "silent"}
+    owned.apply(
+        c.FinishUnavailable(run_id=RUN_ID, token=run.token, outcome=AttemptOutcome.TIMED_OUT, is_unsent=True, **report),
+        c.Deadline(now_ms=at_ms, run_id=RUN_ID, at_ms=at_ms),
+    )
+    invariants.check(owned)
+    assert owned.run(RUN_ID).reason == "unavailable: silent"
