@@ -45,9 +45,13 @@ class ArchiveFolder:
     def sizes(self) -> dict[str, int]:
         """Return the size of each file by its `HistoryFile.path`."""
         sizes = {}
-        for path in sorted(self.root.glob("day=*/*.parquet")):
-            with suppress(FileNotFoundError):
-                sizes[f"{path.parent.name}/{path.name}"] = path.stat().st_size
+        for day in sorted(self.root.glob("day=*")):
+            paths = []
+            with suppress(FileNotFoundError):  # Python 3.11 raises if another thread deletes the folder meanwhile.
+                paths = sorted(day.glob("*.parquet"))
+            for path in paths:
+                with suppress(FileNotFoundError):
+                    sizes[f"{day.name}/{path.name}"] = path.stat().st_size
         return sizes
 
     def is_intact(self, file: HistoryFile) -> bool:
