@@ -135,7 +135,7 @@ class _Ending:
         job, attempts = self._job, self._life.attempts
         if self._reason == "run_timeout":
             return self._has_lasted(job.run_timeout_s)
-        if self._reason == "timed_out" and self._has_lasted(job.run_timeout_s):
+        if self._reason == "timed_out" and self._has_lasted(job.run_timeout_s) and self._ended_in_attempt():
             return True  # The run's timeout cut its last attempt short.
         if self._reason == "unavailable":
             limit_s = min(job.start_deadline_s or inf, job.run_timeout_s or inf)  # No test lasts a day.
@@ -153,6 +153,9 @@ class _Ending:
         elif refusals > REFUSALS_MAX and self._has_served_others():
             failures += refusals - int(REFUSALS_MAX)
         return failures > min(map(requested_retries, self._definitions)) or self._refused_retry(attempts[-1])
+
+    def _ended_in_attempt(self) -> bool:
+        return any(one.freed_s >= self._life.end_s for one in self._life.attempts)
 
     def _has_served_others(self) -> bool:
         alike = (one for one in self._obstacles.lifetimes if one.job.target_type == self._job.target_type)

@@ -55,7 +55,7 @@ def needs(
 EDGES = [
     needs("start deadline", 15.7, lambda s: skipped("deadline", s, start_deadline_s=6.0)),
     needs("run timeout", 18.7, lambda s: dead("500", "run_timeout", s, run_timeout_s=9.0)),
-    needs("run timeout in the last attempt", 18.7, lambda s: dead("", "timed_out", s, run_timeout_s=9.0)),
+    needs("run timeout in the last attempt", 18.7, lambda s: dead("lost", "timed_out", s, run_timeout_s=9.0)),
     needs("wait for a destination", 15.7, lambda s: dead("", "unavailable", s, start_deadline_s=6.0).fault(*DOWN)),
     needs("misfire in a fault", 54, lambda s: skipped("misfire").fault("kill-all", 5, s)),
     needs("misfire in a pause", 69.7, lambda s: skipped("misfire").request("pause", 5).request("resume", s)),
@@ -85,6 +85,13 @@ WITHOUT_CAUSE = {
     "cancel of another run": cancelled().request("cancel", 19, subject="a1"),
     "replaced without that policy": cancelled("replaced: a1").due(19),
     "dead without an attempt": dead(""),
+    "timed out without an attempt": dead("", "timed_out", run_timeout_s=9.0),
+    "timed out between attempts": Timeline(run_timeout_s=9.0, max_retries=1)
+    .due(10)
+    .claim(10)
+    .call(10, 10, "failed")
+    .becomes("retrying", 10)
+    .becomes("dead", 30, "timed_out"),
     "dead of an unsent call": dead("unsent").fault(*DOWN),
     "dead of refusals by a target that serves nobody": dead("503 " * 9).fault(*DOWN),
     "gave up without a deadline": dead("unsent", "unavailable").fault(*DOWN),
