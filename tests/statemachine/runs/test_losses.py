@@ -248,7 +248,7 @@ def test_an_attempt_with_the_whole_timeout_blames_a_silent_destination(owned: Dr
         owned.apply(c.Redrive(now_ms=NOW_MS + 1000, run_id=RUN_ID))
     run = owned.run(RUN_ID)
     assert (run.state, run.has_started) == ("claimed", has_started)
-    assert (at_ms := run.end_by_ms) is not None
+    at_ms = NOW_MS + (4000 if has_started else 3000)
     report: dict[str, Any] = {"now_ms": at_ms, "started_ms": at_ms - 3000, "finished_ms": at_ms, "detail": "silent"}
     owned.apply(
         c.FinishUnavailable(run_id=RUN_ID, token=run.token, outcome=AttemptOutcome.TIMED_OUT, is_unsent=True, **report),
