@@ -110,9 +110,25 @@ class _JobOracle:
         return revision.ticks(revision.ticks_after.first_ms, min(revision.ended.last_ms, self.model.end_ms) + AHEAD_MS)
 
     def _due_ticks(self, revision: Revision) -> set[int]:
-        """Return the ticks that were certainly released before the revision ended."""
+        """Return the ticks that were certainly released before the revision ended, or that outlast the edit."""
         end_ms = min(revision.ended.first_ms, self.model.end_ms)
-        return revision.ticks(revision.ticks_after.last_ms + 1, end_ms - revision.jitter_ms - 1)
+        due = revision.ticks(revision.ticks_after.last_ms + 1, end_ms - 1)
+        return {tick for tick in due if tick + revision.jitter_ms < end_ms or self._outlasts_edits(revision, tick)}
+
+    def _outlasts_edits(self, revision: Revision, tick: int) -> bool:
+        """Return True if a recurring tick was due before its revision ended, and only edits followed until its release.
+
+        A tick that only waits for its jitter is already due (docs/concepts/policies.md).
+        """
+        until_ms = tick + max(one.jitter_ms for one in self.job.revisions) + 2 * PROMPT_MS
+        return (
+            revision["run_at"] is None
+            and revision.started.last_ms < tick < revision.ended.first_ms
+            and until_ms < min(self.job.current.ended.first_ms, self.model.end_ms)
+            and not any(
+                one.paused and one.started.first_ms <= until_ms for one in self.job.revisions[revision.version :]
+            )
+        )
 
     def _had_time_to_record(self, revision: Revision, tick: int) -> bool:
         """Return False if the job was deleted or paused for good before the ticker had time to record the tick."""
@@ -490,7 +506,8 @@ class _JobOracle:
         start_ms = max(release_ms, revision.started.last_ms) + PROMPT_MS
         may_misfire = revision.started.last_ms + PROMPT_MS > release_ms + revision["misfire_grace_s"] * 1000
         may_misfire &= not revision.is_automatic  # The delay of a timed resume does not use up the grace.
-        if start_ms > revision.ended.first_ms or may_misfire or self.model.has_fault(release_ms, start_ms):
+        is_withdrawn = start_ms > revision.ended.first_ms and not self._outlasts_edits(revision, tick)
+        if is_withdrawn or may_misfire or self.model.has_fault(release_ms, start_ms):
             return False
         if True in self.model.exclusions(revision, tick, tick - AHEAD_MS, start_ms):
             return False
