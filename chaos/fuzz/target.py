@@ -197,6 +197,8 @@ class _HttpTarget(_Target, HttpExecutor):
         def on_end(outcome: Outcome | None) -> None:
             if outcome is not None:
                 self._record(call, outcome)
+            elif not call.requests:  # It was withdrawn or cancelled while it waited for a connection.
+                self._calls.remove(call)
             observer.on_end(outcome)
 
         pacing._budgets.setdefault(self.client.loop, _UnlimitedBudget())
@@ -255,6 +257,7 @@ class _MemoryConnector(Connector):
     def __init__(self, respond: Callable[[Request], tuple[float, str, str]]) -> None:
         super().__init__(EgressRules(), None)
         self._respond = respond
+        self._sampled = inf, 0.0  # A sample of the real CPU time would differ between two runs.
 
     async def open(self, team: str, endpoint: Endpoint) -> Connection:
         connection = Connection()

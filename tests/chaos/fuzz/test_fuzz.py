@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Set
+from functools import partial
+from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -225,3 +228,48 @@ def test_a_count_of_seeds_replaces_the_default_duration(
     monkeypatch.setattr("chaos.fuzz.runner.generate", lambda seed: PAUSED_UPDATE)
     result = CliRunner().invoke(fuzz, ["--seed", "7", "--jobs", "1", *options])
     assert result.stdout == f"passed: seeds 7 to {last_seed}\n"
+
+
+BURST_AND_EDIT = parse_scenario("""
+4 PUT /v1/groups/g {"paused": true, "max_concurrent": 100}
+4 POST /v1/jobs {"name": "a", "schedule": "@every 1s", "overlap_policy": "allow", "max_retries": 0, "group": "g", \
+"target": {"type": "http", "url": "https://t.test/"}, "args": {"takes_s": 1}}
+14.3 POST /v1/groups/g:resume
+14.35 PATCH /v1/jobs/{a} {"priority": 3}
+""")
+
+
+def test_an_attempt_that_is_withdrawn_before_it_has_a_connection_is_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("executor.http.connector.CONNECT_COST_S", 0.1)
+    model = Model()
+    assert run_scenario(BURST_AND_EDIT, model) == []
+    assert all(call.requests for call in model.calls)
+    assert any(call.assignment.fence_token > 1 for call in model.calls)
+
+
+def test_the_speed_of_the_machine_does_not_change_a_scenario(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("executor.http.connector.CONNECT_COST_S", 0.1)
+    fast, slow = Model(), Model()
+    for model, cpu_step_s in ((fast, 0), (slow, 1000)):
+        clock = SimpleNamespace(thread_time=partial(next, count(0, cpu_step_s)))
+        monkeypatch.setattr("executor.http.connector.time", clock)
+        assert run_scenario(BURST_AND_EDIT, model) == []
+    (fast_job,), (slow_job,) = fast.jobs.values(), slow.jobs.values()
+    assert fast_job.runs == slow_job.runs
+
+
+@pytest.mark.parametrize(
+    "edit", ['{"schedule": "@yearly"}', '{"run_at": "2030-01-01T00:00:00.000Z", "schedule": null}']
+)
+def test_a_tick_that_an_edit_drops_during_its_jitter_is_found(edit: str) -> None:
+    first, create, *_ = parse_scenario((SCENARIOS / "schedule_restored_within_jitter.txt").read_text())
+    steps = [first, create, *parse_scenario(f"32.5 PATCH /v1/jobs/{{a}} {edit}\n340 GET /v1/jobs/{{a}}")]
+    model = Model()
+    assert run_scenario(steps, model) == []
+    job = next(job for job in model.jobs.values() if job.name == "a")
+    run = next(iter(job.runs.values()))
+    model.calls = [call for call in model.calls if call.assignment.run_id != run["run_id"]]
+    run |= {"state": "skipped", "reason": "superseded"}
+    assert failed_checks(model) == {"unjustified-skipped-superseded"}
+    del job.runs[run["run_id"]]
+    assert failed_checks(model) == {"missing-tick"}
