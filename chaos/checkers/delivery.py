@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from chaos.checkers.causes import LOSSES_MAX
 from chaos.history.events import (
+    Adopted,
     Claimed,
     Completed,
     Detached,
@@ -18,6 +19,7 @@ from chaos.history.events import (
     History,
     Redriven,
     Released,
+    SessionEnded,
     TargetCall,
     TargetCallEnd,
     Violation,
@@ -39,6 +41,8 @@ class _Claim:
     """True if the run was released again after a backoff."""
     completes_without_retry: bool = False
     """True if the target sent a completion with `retry: false`."""
+    is_orphaned: bool = False
+    """True if its node lost the attempt before it had a result. A later report of failure then only frees its lock."""
 
     @property
     def is_refused(self) -> bool:
@@ -104,7 +108,7 @@ def retries_stay_within_budget(history: History) -> Iterator[Violation]:
         budget = 1 + max(map(requested_retries, cycle.definitions))
         called = [claim for claim in cycle.claims if claim.call is not None]
         counted = (claim for claim in called[:-1] if cycle.at_most_once or not claim.may_wait)
-        if sum(not claim.is_lost for claim in counted) >= budget:
+        if sum(not (claim.is_lost or claim.is_orphaned) for claim in counted) >= budget:
             message = f"run {cycle.run_id} was delivered again after the {budget} attempts that its job allows"
             yield Violation("at-least-once", message)
         if sum(claim.is_lost for claim in called[:-1]) >= LOSSES_MAX:
@@ -152,18 +156,30 @@ def _cycles(history: History) -> Iterator[_Cycle]:
     refusals = {(one.subject, one.token) for one in history.operations if one.refuses_retry}
     claims: defaultdict[str, dict[int, _Claim]] = defaultdict(dict)
     cycles: dict[str, _Cycle] = {}
+    sessions: defaultdict[tuple[str, int], list[_Claim]] = defaultdict(list)
     for entry in history.truth:
         match entry:
             case Claimed(run_id=run_id, token=token) if entry.job_id in requested:
                 claim = _Claim(claimed=entry, call=calls.get((run_id, token)), call_end=ends.get((run_id, token)))
                 claim.completes_without_retry = (run_id, token) in refusals
                 claims[run_id][token] = claim
+                sessions[entry.node, entry.session].append(claim)
                 cycles.setdefault(run_id, _Cycle(run_id=run_id, definitions=requested[entry.job_id])).claims.append(
                     claim
                 )
             case Finished() | Completed() | Detached() | Withdrawn() if entry.token in claims[entry.run_id]:
                 if entry.code == "ok":
-                    claims[entry.run_id][entry.token].report = entry
+                    claim = claims[entry.run_id][entry.token]
+                    claim.report = entry
+                    if not isinstance(entry, Completed):
+                        claim.is_orphaned = claim.is_lost
+            case SessionEnded(node=node, incarnation=session):
+                for claim in sessions.pop((node, session), ()):
+                    claim.is_orphaned |= claim.report is None
+            case Adopted(run_id=run_id) if claims[run_id]:
+                claim = claims[run_id][max(claims[run_id])]
+                claim.is_orphaned = False
+                sessions[entry.node, entry.session].append(claim)
             case Released(run_id=run_id) if run_id in cycles and cycles[run_id].claims:
                 last = cycles[run_id].claims[-1]
                 last.is_retried |= isinstance(last.report, Finished | Completed | Detached) and not last.is_lost
