@@ -193,6 +193,8 @@ class _JobOracle:
         """Return True if the job may have reached max_runs before this tick, counting executed and waiting runs."""
         at_ms = max(tick + revision.jitter_ms, revision.started.last_ms)
         release_ms = tick + max(one.jitter_ms for one in self.job.revisions)
+        if revision["run_at"]:  # A time in the past becomes due when it is set.
+            release_ms = max(release_ms, int(revision.started.last_ms))
         others = [run for due_ms, run in self.records.items() if due_ms != tick]
         for limited in self.job.revisions:
             # A limit that is set after a tick was due does not apply to it.
