@@ -17,13 +17,20 @@ def next_cutoffs(before: Job, job: Job, *, drops_backlog: bool = False) -> tuple
     if drops_backlog:
         new = Cutoff(job.version, SkipReason.PAUSED.value)
     elif job.paused_ms is not None and before.paused_ms is None:
-        # No resume schedules the ticks up to `ticks_after_ms` again, so they wait even if a jitter still holds them.
-        new = Cutoff(job.version, SkipReason.PAUSED.value, job.paused_ms, job.ticks_after_ms)
+        new = Cutoff(job.version, SkipReason.PAUSED.value, job.paused_ms, _kept_until_ms(before))
     elif job.change == "reschedule" or (_times(before), _bounds(before)) != (_times(job), _bounds(job)):
-        new = Cutoff(job.version, SkipReason.SUPERSEDED.value, job.updated_ms, job.ticks_after_ms)
+        new = Cutoff(job.version, SkipReason.SUPERSEDED.value, job.updated_ms, _kept_until_ms(job))
     else:
         return _cutoffs(before)
     return (*_cutoffs(before), new)[-CUTOFFS_KEPT_MAX:]
+
+
+def _kept_until_ms(job: Job) -> int:
+    """Return the time up to which no version schedules ticks again, so they stay even if a jitter still holds them.
+
+    A `run_at` in the past lowers `ticks_after_ms` below the due ticks of the schedule that it replaced.
+    """
+    return job.ticks_after_ms if job.run_at_ms is None else max(job.ticks_after_ms, job.updated_ms)
 
 
 def cutoff_reason(job: Job, run: Run, version: int) -> str | None:

@@ -106,14 +106,14 @@ def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
     deactivate(ctx, run)
     policy = run.overlap_policy or job.overlap_policy
     is_parked = is_paused or run.catch_up or policy != "allow" or has_concurrency_limit(job)
-    is_due = is_paused or run.parked or run.kind is not RunKind.SCHEDULED or run.ready_ms <= ctx.now_ms
+    is_due = run.parked or run.kind is not RunKind.SCHEDULED or run.ready_ms <= ctx.now_ms
     release_ms = run.due_ms if run.exclusive and is_due else run.ready_ms  # A promotion has moved the release time.
     new = replace(new, state=RunState.QUEUED, parked=is_parked, reason=SkipReason.PAUSED.value if is_paused else None)
     new = replace(new, exclusive=False, release_ms=release_ms, turn=None, fan_out=None, destination_wait=None)
     move_times(ctx, run, new := with_turn(ctx, replace(new, end_by_ms=new.end_by_ms if run.has_started else None)))
     ctx.put_changed_run(new)
     ctx.freed.add(overlap_scope(new))
-    if not is_due:
+    if not (is_due or is_paused):
         reschedule(ctx, new)
     elif job.all_nodes and run.kind is not RunKind.NODE and not (is_paused or run.retries):
         reschedule(ctx, new, overlap_policy=run.overlap_policy if policy == "allow" else "queue_all")  # to fan out

@@ -98,3 +98,51 @@ def test_a_shorter_jitter_does_not_use_up_the_misfire_grace(
         assert sorted(call.due_ms - first_ms for call in site.calls(job)) == [0, 2000]
 
     play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("offset_ms", [-1000, 1000, 4000])
+@pytest.mark.parametrize("then", ["nothing", "edit", "move", "pause", "schedule"])
+def test_due_ticks_run_after_the_job_becomes_a_one_off_in_the_past(tmp_path: Path, offset_ms: int, then: str) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 4, 12)
+        await sleep_until(site, first_ms + 5500)
+        await site.send("PATCH", job, {"schedule": None, "starts_at": None, "run_at": rfc3339(first_ms + offset_ms)})
+        await sleep(0.5)
+        changes = {
+            "edit": jitter(job, 13),
+            "move": {"run_at": rfc3339(first_ms - 2000)},
+            "schedule": {"run_at": None, **YEARLY},
+        }
+        if then == "pause":
+            await site.send("POST", f"{job}:pause")
+            await sleep(15)
+            assert site.calls(job) == []
+            await site.send("POST", f"{job}:resume", {"from": "paused_at"})
+        elif then != "nothing":
+            await site.send("PATCH", job, changes[then])
+        await sleep(15)
+        expected = {0, 4000, -2000} if then == "move" else {0, 4000, offset_ms}
+        if then == "move" and offset_ms == 4000:
+            expected.remove(4000)  # That tick had become the one-off work, which has moved.
+        assert sorted(call.due_ms - first_ms for call in site.calls(job)) == sorted(expected)
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("policy", ["allow", "skip", "queue_all"])
+def test_a_kept_tick_waits_for_its_jitter_after_a_pause(tmp_path: Path, policy: str) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 20, 12, overlap_policy=policy, run_on={"host": "none"})
+        await sleep_until(site, first_ms + 9500)  # The tick is queued ahead of its release, and no node can claim it.
+        await site.send("PATCH", job, YEARLY)
+        await sleep(0.3)
+        await site.send("POST", f"{job}:pause")
+        await sleep(0.3)
+        await site.send("POST", f"{job}:resume", {"from": "paused_at"})
+        await site.send("PATCH", job, {"run_on": None})
+        await sleep_until(site, first_ms + 11_500)
+        assert site.calls(job) == []
+        await sleep(2)
+        assert [call.due_ms for call in site.calls(job)] == [first_ms]
+
+    play(tmp_path, scenario)
