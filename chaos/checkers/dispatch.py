@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from chaos.history.allowances import Allowance
+from chaos.history.allowances import JITTER_S, Allowance
 from chaos.history.events import (
     Adopted,
     BucketsAssigned,
@@ -39,7 +39,7 @@ from chaos.history.queries import (
     latest_state,
     pulled_claims,
 )
-from chaos.history.windows import is_preempted_start, outlasts
+from chaos.history.windows import clock_lead_s, is_preempted_start, outlasts
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
 
 HELD = (RunState.CLAIMED, RunState.RUNNING)
@@ -54,20 +54,28 @@ def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
     """Check that runs of a job that forbids overlap are never active together, including during backoff.
 
     A run whose policy is overridden to `allow` is exempt. It also does not block runs released at or before its own
-    release time, or promoted before it existed: the two times may come from different clocks.
+    release time, or that had their turn before it existed: the two times may come from different clocks. A run gets
+    its turn when it is promoted or, if it was queued early, when it becomes due.
     """
     allowed = _allowed(history)
-    created: dict[str, int] = {}
-    queued: defaultdict[str, list[int]] = defaultdict(list)
+    created: dict[str, tuple[int, float]] = {}
+    queued: defaultdict[str, list[tuple[int, float]]] = defaultdict(list)
     for position, entry in enumerate(history.truth):
         if isinstance(entry, RunChanged):
-            created.setdefault(entry.run_id, position)
+            created.setdefault(entry.run_id, (position, entry.at_s))
             if entry.state is RunState.QUEUED:
-                queued[entry.run_id].append(position)
+                queued[entry.run_id].append((position, entry.at_s))
+
+    def had_turn_before(span: Span, other: Span) -> bool:
+        events = [event for event in queued[span.run_id] if event[0] < span.first]
+        creation = created.get(other.run_id, (0, 0.0))
+        if not events or creation < events[-1]:
+            return False
+        queued_s, created_s = (at_s + _members_lead_s(history, at_s) for _, at_s in (events[-1], creation))
+        return len(events) > 1 or queued_s < (span.release_ms - history.epoch_ms) / 1000 <= created_s
 
     def is_released_after(span: Span, other: Span) -> bool:
-        promotions = [position for position in queued[span.run_id][1:] if position < span.first]
-        return other.release_ms < span.release_ms and not (promotions and promotions[-1] < created.get(other.run_id, 0))
+        return other.release_ms < span.release_ms and not had_turn_before(span, other)
 
     by_job: defaultdict[str, list[Span]] = defaultdict(list)
     for span in spans_of(history, exclusive_jobs(history)):
@@ -81,6 +89,11 @@ def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
                 message = f"job {job_id}: run {span.run_id} was dispatched while {before[0].run_id} was active"
                 yield Violation("concurrency-limits", message)
             active.append(span)
+
+
+def _members_lead_s(history: History, at_s: float) -> float:
+    members = {error.node for error in history.clock_errors if error.node not in history.workers}
+    return max((clock_lead_s(history, at_s, node) for node in members), default=JITTER_S)
 
 
 def calls_do_not_overlap(history: History) -> Iterator[Violation]:

@@ -125,6 +125,13 @@ def beside_an_allowed_run(*queued: str) -> History:
     return manual_history(None, manual_run(), run(6), truth=truth)
 
 
+def queued_before_an_allowed_run(tick_s: float, manual_s: float) -> History:
+    """Like `beside_an_allowed_run`, with the times at which the tick, due at 6 s, and the manual run are queued."""
+    history = beside_an_allowed_run(TICK, MANUAL_RUN_ID)
+    tick, manual, *rest = history.truth
+    return replace(history, truth=[replace(tick, at_s=tick_s), replace(manual, at_s=manual_s), *rest])
+
+
 def requeued(reason: str | None) -> RunChanged:
     return RunChanged(index=6, at_s=7.0, run_id=TICK, state=RunState.QUEUED, reason=reason)
 
@@ -140,6 +147,8 @@ INVALID: list[InvalidCase] = [
     ("between two attempts", exclusive_runs_do_not_overlap, after_lost_attempt(None), "while"),
     ("before a pause", exclusive_runs_do_not_overlap, exclusive(*OVERLAPPING, requeued("paused")), "while"),
     ("parked earlier", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, MANUAL_RUN_ID), "while"),
+    ("queued early, not yet due", exclusive_runs_do_not_overlap, queued_before_an_allowed_run(1, 5), "while"),
+    ("parked when due", exclusive_runs_do_not_overlap, queued_before_an_allowed_run(6, 7), "while"),
     ("promoted later", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, MANUAL_RUN_ID, TICK), "while"),
     (
         "out of order before a redrive",
@@ -260,6 +269,7 @@ VALID: list[ValidCase] = [
     ),
     ("manual run while a tick waits for a resume", exclusive_runs_do_not_overlap, after_lost_attempt("paused")),
     ("promoted before an allowed run", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, TICK, MANUAL_RUN_ID)),
+    ("due before an allowed run", exclusive_runs_do_not_overlap, queued_before_an_allowed_run(1, 6)),
     ("requested overlap before a redrive", exclusive_runs_do_not_overlap, allowed_until(token=1)),
     ("manual run before a tick is missed", catch_up_runs_in_order, claimed_ahead()),
     ("catch-up in order", catch_up_runs_in_order, caught_up(2, 2.5, 4, 4.5, 6, 6.5)),
