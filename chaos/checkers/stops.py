@@ -14,7 +14,7 @@ from chaos.history.allowances import Allowance
 from chaos.history.events import HealthReport, History, Operation, Violation
 from chaos.history.queries import acknowledged, is_recorded
 from chaos.history.tick_oracle import period_ms_of, ticks_of
-from chaos.history.windows import clock_lag_s
+from chaos.history.windows import clock_lag_s, has_fault
 from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
 
@@ -152,6 +152,9 @@ class _Job:
         if not period_ms_of(self._expressions):  # A wrong time shifts the ticks of a job, but not an interval.
             allowed_s += clock_lag_s(self._history, at_s)
         attempt_s = definition.timeout_s + definition.lease_s
-        if any(since_s - attempt_s <= call_s <= at_s for call_s in self._calls_s):
+        # A lost call keeps its lock for a lease, because only the target knows whether it was sent.
+        has_lock = definition.overlap_policy != "allow" or definition.max_concurrent or definition.group
+        may_be_lost = has_lock and has_fault(self._history, since_s - attempt_s, since_s + attempt_s)
+        if may_be_lost or any(since_s - attempt_s <= call_s <= at_s for call_s in self._calls_s):
             allowed_s += attempt_s
         return at_s - since_s > allowed_s + slow_report_s(report)

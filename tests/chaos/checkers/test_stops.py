@@ -9,7 +9,8 @@ import pytest
 
 from chaos.checkers.stops import stopped_jobs_are_reported
 from chaos.checkers.verdict import Checker
-from chaos.history.events import HealthReport, History
+from chaos.history.events import Fault, HealthReport, History
+from node.base.clock import rfc3339
 from statemachine.model.job_spec import Notify
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, change_op, params
 from tests.support.chaos.edges import Edge
@@ -88,7 +89,18 @@ def resumed(for_s: float) -> History:
     )
 
 
+def never_called(for_s: float, fault_s: float = 20, overlap_policy: str = "skip") -> History:
+    """Return a history with a fault, and one read `for_s` after a one-off job without calls was due at 20 s."""
+    run_at = rfc3339(GOOD.wall_ms(20))
+    stopped = silent(10 + for_s, schedule=None, run_at=run_at, overlap_policy=overlap_policy)
+    return replace(stopped, calls=[], faults=[Fault(at_s=fault_s, description="kill n1")], healed_s=90)
+
+
 EDGES = [
+    Edge("lock of a lost call", "", CHECKER, never_called, 34),
+    Edge("lost call without a lock", "", CHECKER, lambda s: never_called(s, overlap_policy="allow"), 30),
+    Edge("fault before a lost call", "", CHECKER, lambda s: never_called(33, 20 - s), 14),
+    Edge("fault after a lost call", "", CHECKER, lambda s: never_called(33, 20 + s), 14),
     Edge("low threshold", "LATE_MIN_S REPORT_S", CHECKER, silent, 32),
     Edge("default threshold", "LATE_DEFAULT_S", CHECKER, lambda s: silent(s, notify=None), 82),
     Edge("health on slow disks", "REPORT_COMMITS", CHECKER, lambda s: silent(s, 2), 40),
