@@ -457,7 +457,8 @@ class _JobOracle:
         if run["kind"] == "node" and reason != "misfire":
             return self._may_withdraw_node_run(run, reason)
         if reason == "misfire":
-            is_late = end_ms >= tick + revision.jitter_ms + revision["misfire_grace_s"] * 1000
+            jitter_ms = min(one.jitter_ms for one in self._origins(run))  # An edit does not delay a due tick again.
+            is_late = end_ms >= tick + jitter_ms + revision["misfire_grace_s"] * 1000
             is_behind = (
                 self._is_disturbed(run) or self._is_catching_up(revision) or self._may_be_exhausted(revision, tick)
             )
