@@ -256,3 +256,10 @@ def test_an_attempt_with_the_whole_timeout_blames_a_silent_destination(owned: Dr
     )
     invariants.check(owned)
     assert owned.run(RUN_ID).reason == "unavailable: silent"
+
+
+@at_version_5
+def test_dispatch_at_version_5_repeats_a_lost_run_like_the_previous_release(owned: Driver) -> None:
+    claim(owned, run_timeout_s=3)
+    start(owned)
+    assert lose(owned, now_ms=LATER_MS).state == "claimed"
