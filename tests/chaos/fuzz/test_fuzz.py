@@ -22,6 +22,7 @@ from chaos.fuzz.runner import run_scenario
 from chaos.fuzz.scenario import EPOCH_MS, parse_scenario
 from executor.noop import NoopExecutor
 from horae.cli.tools.chaos_fuzz import fuzz
+from node.base.clock import rfc3339, unix_ms
 from node.cron.schedule import Schedule
 from node.policy.misfire import without_recorded
 from statemachine.model.records import FanOut, Run, SkipReason
@@ -272,4 +273,21 @@ def test_a_tick_that_an_edit_drops_during_its_jitter_is_found(edit: str) -> None
     run |= {"state": "skipped", "reason": "superseded"}
     assert failed_checks(model) == {"unjustified-skipped-superseded"}
     del job.runs[run["run_id"]]
+    assert failed_checks(model) == {"missing-tick"}
+
+
+def test_the_oracle_rejects_a_misfire_within_the_grace_after_a_longer_jitter() -> None:
+    model, job = played("longer_jitter_without_a_node")
+    run = next(run for run in job.runs.values() if run["job_version"] > 1 and run["state"] == "skipped")
+    for end_ms, checks in ((20_000, set()), (19_999, {"unjustified-skipped-misfire"})):
+        run["finished_at"] = rfc3339(unix_ms(run["due_at"]) + end_ms)
+        assert failed_checks(model) == checks
+
+
+@pytest.mark.parametrize("name", ["a", "b"])
+def test_the_oracle_requires_a_past_one_off_if_its_limit_has_room(name: str) -> None:
+    model = Model()
+    assert run_scenario(parse_scenario((SCENARIOS / "past_one_off_with_a_used_limit.txt").read_text()), model) == []
+    for revision in next(job for job in model.jobs.values() if job.name == name).revisions:
+        revision.definition = revision.definition | {"max_runs": revision["max_runs"] + 1}
     assert failed_checks(model) == {"missing-tick"}
