@@ -62,16 +62,14 @@ class Recording(Struct):
     schema: dict[str, str]
     limits: dict[str, str]
     logs: dict[str, list[Entry]]
-    """Independent logs by name. Each starts from its snapshot, or else from an empty state at `version`."""
-    snapshots: dict[str, tuple[int, bytes]] = {}
-    """The index and the only chunk of a snapshot, by log name."""
+    """Independent logs by name. Each starts from an empty state at `version`."""
 
 
-def path_of(version: int | str) -> Any:
+def path_of(version: int) -> Any:
     return TESTDATA / f"cluster-version-{version}.msgpack.gz"
 
 
-def load(version: int | str) -> Recording:
+def load(version: int) -> Recording:
     return msgspec.msgpack.decode(gzip.decompress(path_of(version).read_bytes()), type=Recording)
 
 
@@ -88,17 +86,12 @@ def differences(recording: Recording) -> Iterator[str]:
         if recording.limits.get(name, value) != value:
             yield f"limit {name}: was {recording.limits[name]}, is {value}"
     for name, log in recording.logs.items():
-        if difference := _first_difference(recording.version, log, recording.snapshots.get(name)):
+        if difference := _first_difference(recording.version, log):
             yield f"log {name}, {difference}"
 
 
-def _first_difference(version: int, log: list[Entry], snapshot: tuple[int, bytes] | None) -> str | None:
+def _first_difference(version: int, log: list[Entry]) -> str | None:
     with scratch_driver(version) as driver:
-        if snapshot is not None:
-            driver.index, chunk = snapshot
-            with driver.environment.begin(write=True) as transaction:
-                assert driver.machine.receive(transaction, chunk)
-                assert driver.machine.install(transaction, index=driver.index)
         for expected in log:
             actual = _apply(driver, expected.node, expected.commands)
             if actual != expected:
@@ -157,7 +150,7 @@ def schema_at(version: int) -> dict[str, str]:
 def _structs() -> Iterator[Any]:
     """Yield the state machine's structs, except those that are never replicated."""
     for module in pkgutil.walk_packages(statemachine.__path__, "statemachine."):
-        if not module.name.startswith(("statemachine.protocol.events", "statemachine.queries")):
+        if not module.name.startswith(("statemachine.protocol.events", "statemachine.queries", "statemachine.upgrade")):
             for kind in vars(importlib.import_module(module.name)).values():
                 is_own = isinstance(kind, type) and kind.__module__ == module.name
                 if is_own and issubclass(kind, Struct) and kind not in (JobRequest, Ledger, RunHead):

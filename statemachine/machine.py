@@ -82,7 +82,7 @@ from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
-from statemachine.store.version_history import check_state, last_unsupported_index, read_version, write_version
+from statemachine.store.version_history import check_state, read_version, write_version
 from statemachine.tasks.applications import delete_application, register_release
 from statemachine.tasks.poll import poll_tasks
 
@@ -189,7 +189,6 @@ class Applied(NamedTuple):
     replies: Sequence[bytes]
     events: Sequence[Event] = ()
     needs_snapshot: bool = False
-    """True if nothing was applied, because the log starts at a cluster version that is too old for this build."""
 
 
 class Machine:
@@ -233,12 +232,10 @@ class Machine:
     def unreplayable_index(self, transaction: Any, after: int) -> int | None:
         """Return the index of the last entry after `after` that other nodes must not replay, or None.
 
-        Either the entry hit a bug on all replicas, and a release that fixes the bug would apply it differently, or it
-        has a cluster version that this release no longer supports.
+        The entry hit a bug on all replicas, and a release that fixes the bug would apply it differently.
         """
         state = self.wrap(transaction)
-        unsupported = last_unsupported_index(state, state.tables)
-        return unsupported if unsupported > after else last_confirmed_failure(state, state.tables, after)
+        return last_confirmed_failure(state, state.tables, after)
 
     def incarnation_of(self, transaction: Any, node: str) -> int:
         """Return the node's latest incarnation that has proposed anything, or 0."""
@@ -265,8 +262,6 @@ class Machine:
         scrub_if_due(transaction)
         version = read_version(transaction, tables)
         if not version and proposal is not None and (version := first_version(proposal.commands)):
-            if version < cluster_version.VERSION_MIN:
-                return Applied((), needs_snapshot=True)
             write_version(transaction, tables, version, index=index)
         outer = APPLYING_VERSION.set(version)
         try:

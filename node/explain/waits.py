@@ -299,7 +299,7 @@ def _lease_end(evidence: Evidence, run: Run) -> str:
         return "the run waits for another node to take it over"
     length_ms = run.attempt_lease.length_ms
     end_ms = (session.renewed_ms if isinstance(session, WorkerSession) else session.wall_ms) + length_ms
-    is_kept = evidence.view.cluster_version() >= 6 and kind_of_lane(run.lane) in CALL_TYPES
+    is_kept = kind_of_lane(run.lane) in CALL_TYPES
     kept_ms = length_ms if is_kept else 0  # The target of a call gets a lease after that of its node.
     if end_ms < evidence.now_ms:  # A new leader starts the lease again.
         return f"the run's lease ends within {duration(length_ms + kept_ms)}"

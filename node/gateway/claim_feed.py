@@ -17,7 +17,6 @@ from statemachine.model.limits import INT_MAX
 from statemachine.model.records import DISCONNECTED, Job, Run, RunKind, RunState, Session, Token
 from statemachine.model.workers import WorkerSession, may_hold
 from statemachine.queries.read_view import ReadView
-from statemachine.runs.supersede import follows_edits
 from statemachine.store.keys import parse_run_id
 
 UPDATE_CLAIMS_MAX = 64
@@ -147,7 +146,7 @@ class ClaimFeed:
             job=replace(job, notify=None),  # It may hold a signing key that only the leader needs.
             weight=1 if team is None else team.weight,
             backfill=None if key is None else view.backfill(key.nonce),
-            superseded_by=_superseded_by(view, run, latest),
+            superseded_by=_superseded_by(run, latest),
             denial=denial,
             secrets=secrets,
             secret_errors=errors,
@@ -158,7 +157,7 @@ class ClaimFeed:
 _HELD = (RunState.CLAIMED, RunState.RUNNING)
 
 
-def _superseded_by(view: ReadView, run: Run, latest: Job) -> int | None:
+def _superseded_by(run: Run, latest: Job) -> int | None:
     if latest.deleted_ms is not None:
         return INT_MAX
-    return latest.version if latest.version != run.job_version and follows_edits(run, view.cluster_version()) else None
+    return latest.version if latest.version != run.job_version else None

@@ -95,5 +95,5 @@ class PauseEnds:
             expected_version=job.version,
             first_due_ms=first_ms,
             skip=skip,
-            keeps_backlog=before.can_keep_ticks,
+            keeps_backlog=True,
         )

@@ -35,15 +35,14 @@ def read_before(view: ReadView, job: Job, rejected_ms: int | None = None) -> Bef
     """Read a job's state before a change. On a retry, `rejected_ms` is the first tick of the rejected command."""
     if job.quarantine is not None:
         raise Quarantined
-    first_ms, can_keep_ticks = view.first_unrecorded_ms(job.job_id), view.cluster_version() >= 6
-    if first_ms is None and can_keep_ticks and _may_restart(view, job):
+    first_ms = view.first_unrecorded_ms(job.job_id)
+    if first_ms is None and _may_restart(view, job):
         first_ms = job.stopped_ms
     return Before(
         job=job,
         unrecorded_ms=first_ms,
         recorded_ms=frozenset() if first_ms is None else view.recorded_ticks(job.job_id, first_ms),
         settled_ms=None if rejected_ms is None else view.skipped_until_ms(job.job_id, rejected_ms),
-        can_keep_ticks=can_keep_ticks,
     )
 
 
@@ -68,10 +67,9 @@ def with_due_ticks(job: Job, before: Before, now_ms: int) -> tuple[Job, FireSkip
     The range is the old time of a moved one-off job. Raises Conflict if too many schedules still have due ticks.
     """
     old, first_ms = before.job, before.unrecorded_ms
-    if before.can_keep_ticks:
-        job = _with_earlier_limits(job, before, now_ms)
+    job = _with_earlier_limits(job, before, now_ms)
     is_new_schedule = not has_same_ticks(spec_of(job), old)
-    keeps_ticks = before.can_keep_ticks and None in (old.run_at_ms, job.run_at_ms)
+    keeps_ticks = None in (old.run_at_ms, job.run_at_ms)
     if is_new_schedule and keeps_ticks and old.paused_ms is not None:
         # The old schedule keeps the ticks of the pause so far, including those that the pause withdrew.
         job, first_ms = _starting_now(job, now_ms), resume_point(before, "paused_at", now_ms)[0]

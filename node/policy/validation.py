@@ -81,8 +81,6 @@ class Before:
     """End of a skipped range that the job must continue after. Set when a command that overlapped it was rejected."""
     recorded_ms: frozenset[int] = frozenset()
     """Due times from `unrecorded_ms` on that already have a run or skip record from an earlier job version."""
-    can_keep_ticks: bool = True
-    """False at cluster version 5, where a new schedule or a pause skips the ticks that are waiting."""
 
     @property
     def floor_ms(self) -> int:
@@ -407,9 +405,9 @@ def _zone(request: JobRequest) -> str:
 def _since_ms(request: JobRequest, job_id: str, now_ms: int, before: Before) -> int:
     """Return the time after which ticks follow the new version. A due tick stays, even if its jitter still holds it.
 
-    A pause withdraws such ticks, as does every change at cluster version 5, so they are scheduled again.
+    A pause withdraws such ticks, so they are scheduled again.
     """
-    if before.can_keep_ticks and before.job.paused_ms is None:
+    if before.job.paused_ms is None:
         return before.since_ms(now_ms, 0)
     if before.job.run_at_ms is not None and request.run_at is None:
         return before.since_ms(now_ms, 0)  # A `run_at` in the past lowers `ticks_after_ms` below ticks that have run.

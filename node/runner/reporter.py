@@ -27,8 +27,6 @@ from statemachine.protocol.commands import (
     AnyReply,
     Detach,
     Finish,
-    FinishUnavailable,
-    FinishUnconfirmed,
     ReportStall,
     Start,
     Withdraw,
@@ -253,11 +251,7 @@ class Reporter:
             for (report, command, on_response), result in zip(items, results, strict=True):
                 if isinstance(result, bytes):
                     self._failing = False
-                    reply = decode_reply(result)
-                    if reply.code == "upgrade_required" and isinstance(report, FinishUnavailable | FinishUnconfirmed):
-                        self.report(report.as_version_5(), on_response)
-                    else:
-                        on_response(report, reply)
+                    on_response(report, decode_reply(result))
                 elif not isinstance(result, LogClosed):
                     self._warn_once(report, result)
                     failed.append((report, command, on_response))

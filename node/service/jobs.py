@@ -109,7 +109,6 @@ from statemachine.protocol.commands import (
     RunReply,
 )
 from statemachine.queries.read_view import ReadView
-from statemachine.runs.supersede import follows_edits
 from statemachine.store.keys import job_id_of
 
 T = TypeVar("T")
@@ -578,7 +577,7 @@ class Jobs(BaseService):
                 expected_version=before.job.version if expected_version is None else expected_version,
                 first_due_ms=first_due_ms,
                 skip=skip,
-                keeps_backlog=since == "paused_at" and before.can_keep_ticks,
+                keeps_backlog=since == "paused_at",
                 idempotency_key=idempotency_key,
                 body_digest=request_digest("resume", job_id=job_id, since=None if since == "now" else since),
             )
@@ -707,7 +706,7 @@ class Jobs(BaseService):
         async with self._reads.scan_at(index) as (view, _):
             for number, run_id in enumerate(view.claims_of_jobs(versions), start=1):
                 run = None if run_id is None else view.run(run_id)
-                if run is not None and _is_unstarted(run) and _is_affected(view, run, versions[run.job_id]):
+                if run is not None and _is_unstarted(run) and _is_affected(run, versions[run.job_id]):
                     claims[run.run_id] = run.token
                 if number % SLICE_MAX == 0:
                     await asyncio.sleep(0)
@@ -759,8 +758,8 @@ def _is_unstarted(run: Run) -> bool:
     return run.state is RunState.CLAIMED and run.session != DISCONNECTED
 
 
-def _is_affected(view: ReadView, run: Run, version: int) -> bool:
-    return version == EVERY_VERSION or (run.job_version < version and follows_edits(run, view.cluster_version()))
+def _is_affected(run: Run, version: int) -> bool:
+    return version == EVERY_VERSION or run.job_version < version
 
 
 def _check_preconditions(put: JobPut, stored: Job | None) -> None:

@@ -225,7 +225,7 @@ class SessionClient(BaseSessionClient):
             takes_buckets=self.config.takes_buckets,
             keys=self.config.keys.report(),
             timeout_scale=self.config.timeout_scale,
-            started_until_ms=started_until_ms.get(previous.incarnation) if previous and current >= 6 else None,
+            started_until_ms=started_until_ms.get(previous.incarnation) if previous else None,
         )
 
     async def _request_renewal(self, action: Renew) -> str | None:

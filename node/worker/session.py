@@ -16,7 +16,7 @@ from node.worker.link import Link
 from raftlog.base.errors import LogError
 from raftlog.base.interface import DELAY_PER_SCALE_S, Lane, Proposer
 from raftlog.base.load import Load
-from statemachine.model.cluster_version import OLDER_REMEDY, VERSION_MAX, VERSION_MIN
+from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.protocol.codec import decode_command, decode_reply
 from statemachine.protocol.commands import ERROR_CODES, Detach, Finish
 
@@ -75,7 +75,6 @@ class WorkerSessionClient(BaseSessionClient):
     random: Callable[[], float]
     error: str | None = field(default=None, init=False)
     """The reason why the cluster rejected the last request to open a session."""
-    cluster_version: int = field(default=VERSION_MIN, init=False)
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -96,9 +95,9 @@ class WorkerSessionClient(BaseSessionClient):
         started_until_ms = await self.flush_reports()
         incarnation, sent_s = self._latest + 1, self.clock.boottime()
         command = self._open_command(action, incarnation, VERSION_MIN, VERSION_MAX)
-        command = replace(command, timeout_scale=self.link.timeout_scale)
-        if self.cluster_version >= 6:
-            command = replace(command, started_until_ms=started_until_ms.get(self._latest))
+        command = replace(
+            command, timeout_scale=self.link.timeout_scale, started_until_ms=started_until_ms.get(self._latest)
+        )
         try:
             reply = await self._propose(command)
         except LogError as error:
@@ -111,8 +110,6 @@ class WorkerSessionClient(BaseSessionClient):
             self.observe_incarnation(incarnation)
             self.error = None
             self._short_sessions = min(self._short_sessions + (reply.code == "ok"), 10)
-        elif reply.code == "upgrade_required" and reply.detail is None:
-            self._set_error(f"the cluster has not reached cluster version {VERSION_MIN}; {OLDER_REMEDY}")
         else:
             self._set_error(reply.detail or ERROR_CODES.get(reply.code, reply.code))
         notify(opened(action, command, reply.code, sent_s))

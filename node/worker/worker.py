@@ -157,7 +157,6 @@ class Worker:
         runner = self.runner
         for run_id in self._claims.apply(update):
             self.link.output.release(run_id)
-        self._session.cluster_version = update.cluster_version
         self._session.observe_incarnation(update.incarnation)
         if runner.session is not None and (update.incarnation, not update.live) > (runner.session, False):
             runner.on_session_ended(runner.session)

@@ -494,7 +494,9 @@ MUTANTS: dict[str, Mutant] = {
         "is not RunState.QUEUED and run.session",
         GROUPS,
     ),
-    "lock-freed-unconfirmed": Mutant("statemachine.runs.locks:holds_lock", "ctx.version < 6", "True", GROUPS),
+    "lock-freed-unconfirmed": Mutant(
+        "statemachine.runs.locks:holds_lock", "if run.turn is not None and", "return False\n    if", GROUPS
+    ),
     "group-rate-too-high": Mutant("statemachine.model.groups:Group.interval_us", "1_000_000", "750_000", GROUPS),
     "group-starts-late-claims": Mutant(
         "statemachine.dispatch.groups:take_turn", "+ window_ms", "+ 60_000", GROUP_PAUSES

@@ -48,7 +48,7 @@ from statemachine.store.keys import (
     split_waiting_key,
     waiting_key,
 )
-from statemachine.store.schedule_cursor import newest_run_ids, rows_before
+from statemachine.store.schedule_cursor import rows_before
 from statemachine.store.sessions import NodeState
 from statemachine.successes import previous_success_ms
 
@@ -147,7 +147,7 @@ class _Dispatcher:
                 self._add_queues(batch)
                 self._serve()
         # A run that followed an edit may have changed its lane, and an idle cluster's next apply is seconds away.
-        if self._has_discarded and self._runs_left > 0 and self._ctx.version >= 6:
+        if self._has_discarded and self._runs_left > 0:
             self._queues.clear()
             self._add_queues(self._ctx.waiting.new_queues())
             self._serve()
@@ -357,9 +357,6 @@ class _Dispatcher:
 
 def _recent_run_ids(ctx: ApplyContext, job_id: str) -> Iterator[str]:
     """Yield a job's newest runs, and its older ones while they are queued, so that they change lanes together."""
-    if ctx.version < 6:
-        yield from newest_run_ids(ctx, job_id, REDEFINED_ROWS_MAX)
-        return
     for scheduled in (True, False):
         others = 0
         for key, _ in rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=scheduled), None):
@@ -378,7 +375,7 @@ def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:
         skip(ctx, run, SkipReason.PAUSED.value)
     elif missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
-    elif is_past_run_timeout(run, ctx.now_ms) and ctx.version >= 6 and not ctx.is_clock_skewed(ctx.now_ms):
+    elif is_past_run_timeout(run, ctx.now_ms) and not ctx.is_clock_skewed(ctx.now_ms):
         stop(ctx, run, RUN_TIMEOUT)  # After an outage, dispatch can come before the Deadline command.
     elif run.due_ms < ctx.now_ms and run.fan_out is None:
         job = ctx.job(run.job_id)

@@ -172,7 +172,7 @@ def _create(ctx: ApplyContext, job: Job, parent: Run, node: str) -> None:
     run = Run(
         run_id=run_id,
         job_id=job.job_id,
-        job_version=job.version if ctx.version < 6 else parent.job_version,  # The job may have been paused since.
+        job_version=parent.job_version,  # The job may have been paused since.
         team=job.team,
         kind=RunKind.NODE,
         due_ms=parent.due_ms,

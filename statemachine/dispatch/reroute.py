@@ -51,8 +51,6 @@ def reroute(ctx: ApplyContext, run: Run, command: Finish) -> None:
 
 def may_reroute(ctx: ApplyContext, run: Run, failed: Collection[str] = ()) -> bool:
     """Return whether another node should try the run. The nodes `failed` could not connect for other runs."""
-    if ctx.version < 6 and run.stop is not None:
-        return False
     if run.kind is RunKind.NODE or run.lease is not None or is_past_run_timeout(run, ctx.now_ms):
         return False
     if missed_start_deadline_at(ctx, run, ctx.now_ms):  # A skip would hide the error, and forgo the retries.

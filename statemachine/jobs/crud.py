@@ -340,8 +340,6 @@ def _may_have_started(ctx: ApplyContext, job: Job) -> bool:
 
 def _skip_moved_run(ctx: ApplyContext, before: Job, job: Job) -> None:
     """End the waiting run of a one-off job that has a new time, so that it cannot block the new run."""
-    if ctx.version < 6:
-        return
     run = None if before.run_at_ms is None else ctx.run(run_id_of(job.job_id, before.run_at_ms))
     if run and run.state in (RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING) and has_moved(ctx, job, run):
         supersede(ctx, run)

@@ -187,7 +187,7 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> No
         else:
             early = replace(run, state=RunState.QUEUED, lane=lane_of(ctx, job), rearm_release_ms=run.release_ms)
             activate(ctx, create(ctx, early))
-    elif is_rearmed_by(ctx, before, job):
+    elif is_rearmed_by(before, job):
         rearmed = rearm(ctx, before, run)
         if run.state is RunState.QUEUED:
             change(ctx, rearmed, Transition.RELEASE)

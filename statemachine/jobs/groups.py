@@ -56,8 +56,6 @@ def delete_group(ctx: ApplyContext, command: DeleteGroup) -> GroupReply:
 
 def count_attempts_in_group(ctx: ApplyContext, job: Job) -> None:
     """Count the job's attempts in the group that it has joined. An attempt in another group keeps its place there."""
-    if ctx.version < 6:
-        return
     for run in newest_runs(ctx, job, OVERLAP_SCAN_MIN if is_over_budget(ctx, job.team) else OVERLAP_SCAN_MAX):
         if run.state in (RunState.CLAIMED, RunState.RUNNING) and run.turn is None and run.fan_out is None:
             turn = GroupTurn(group=str(job.group), job_version=job.version, ready_ms=run.release_ms, is_waiting=False)

@@ -16,7 +16,6 @@ from statemachine.jobs.versions import archive, replay_idempotent, store_idempot
 from statemachine.model.records import PAUSE_FIELDS, Job, JobChange
 from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
 from statemachine.protocol.events import JobUpdated
-from statemachine.runs import supersede_v5
 from statemachine.runs.cutoffs import next_cutoffs
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
@@ -81,8 +80,6 @@ def pause(
     """Pause an active job, on request or automatically, and return its new version."""
     next_ms = next_tick(ctx.transaction, ctx.tables, job)
     clear_next_due(ctx, job)
-    if ctx.version < 6:
-        next_ms = supersede_v5.next_tick_at_pause(ctx, job, next_ms)
     fields: dict[str, Any] = {
         "paused_ms": ctx.now_ms,
         "pause_reason": reason,

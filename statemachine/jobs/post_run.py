@@ -70,8 +70,6 @@ def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats
 
 def _is_repaired(ctx: ApplyContext, job: Job, stats: JobStats) -> bool:
     """Return whether the job's target or args were edited after the last attempt of its last dead run began."""
-    if ctx.version < 6:
-        return False
     run = ctx.run(str(stats.last_failure_run_id))
     failed = None if run is None else definition_at(ctx, job.job_id, run.job_version)
     return failed is not None and (failed.target, failed.args) != (job.target, job.args)

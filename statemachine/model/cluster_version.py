@@ -15,14 +15,12 @@ from msgspec.structs import astuple, replace
 
 from statemachine.model.defaults import FieldReader, non_default_reader
 
-VERSION_FIRST = 5
+VERSION_FIRST = 7
 """The version of everything that has no `since`."""
-VERSION_MIN = 5
+VERSION_MIN = 7
 """The oldest cluster version whose behaviour this build reproduces."""
-VERSION_MAX = 6
+VERSION_MAX = 7
 """The newest cluster version that this build supports. A new cluster starts at this version."""
-OLDER_REMEDY = "run release 0.5.0 first, without --hold-cluster-version, until every member reports cluster version 5"
-"""The way to reach VERSION_MIN from an older version."""
 
 Class = TypeVar("Class", bound=type)
 
@@ -34,7 +32,7 @@ class UnsupportedVersion(Exception):
 def check_supported(version: int, source: str) -> None:
     """Raise UnsupportedVersion unless this build supports `version`. `source` names the data, as in "the snapshot"."""
     if not VERSION_MIN <= version <= VERSION_MAX:
-        remedy = "install a newer release" if version > VERSION_MAX else OLDER_REMEDY
+        remedy = "install a newer release" if version > VERSION_MAX else "upgrade all members to this release"
         raise UnsupportedVersion(
             f"{source} requires cluster version {version}, but this release supports "
             f"{format_range(VERSION_MIN, VERSION_MAX)}; {remedy} (docs/runbooks/upgrade.md)"
@@ -48,13 +46,13 @@ def format_range(lowest: int, highest: int) -> str:
 class since:  # noqa: N801  (reads like `doc` in annotations)
     """A declaration that something exists only from a cluster version on.
 
-        owner: Annotated[str | None, since(6)] = None            # a field
-        mode: Annotated[Literal["a", "b"], since(6, "b")] = "a"  # a value of a Literal
+        owner: Annotated[str | None, since(8)] = None            # a field
+        mode: Annotated[Literal["a", "b"], since(8, "b")] = "a"  # a value of a Literal
 
-        @since(6)                                                # a command, reply, record or target type
+        @since(8)                                                # a command, reply, record or target type
         class Rename(Command): ...
 
-        @since(6, "parked")                                      # a value of an enum
+        @since(8, "parked")                                      # a value of an enum
         class RunState(StrEnum): ...
 
     Until then, commands that use it are rejected, and the field is not stored.

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import msgspec
 
-from statemachine.model.cluster_version import since
+from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.fields import doc
 from statemachine.model.limits import GROUP_BACKOFF_STEP_MS, GROUP_NAME_LENGTH_MAX, GROUP_WINDOW_MS
 
@@ -55,9 +55,9 @@ class Group(GroupSpec, frozen=True, kw_only=True, omit_defaults=True):
     backoff: int = 0
     backoff_ms: int = 0
     """The backoff level, and when a missed start window last raised it."""
-    backoff_without_lead: Annotated[int, since(6)] = 0
+    backoff_without_lead: Annotated[int, OMIT_DEFAULT] = 0
     """The levels that are due to claims that reached their node in time. Earlier offers would not have helped them."""
-    punctual_ms: Annotated[int, since(6)] = 0
+    punctual_ms: Annotated[int, OMIT_DEFAULT] = 0
     """When a run last turned out not to need its longer window. The misses before that are forgotten."""
     wake_ms: int | None = None
     """The time of its row in `group_timers`: when the next run can leave its queue."""

@@ -12,7 +12,7 @@ from typing import Annotated, Literal, NamedTuple, get_args
 
 import msgspec
 
-from statemachine.model.cluster_version import OMIT_DEFAULT, since
+from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
 from statemachine.model.limits import CAUSE_LENGTH_MAX, RUN_ID_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX, WORD_LENGTH_MAX
@@ -170,16 +170,16 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The version whose definition this edit restored, if it was a rollback."""
     paused_until_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The time at which the pause ends by itself."""
-    cutoffs: Annotated[tuple[Cutoff, ...] | None, since(6)] = None
+    cutoffs: Annotated[tuple[Cutoff, ...] | None, OMIT_DEFAULT] = None
     """The latest changes that withdrew fired ticks, oldest first (runs/cutoffs.py)."""
-    earlier_schedules: Annotated[tuple[EarlierSchedule, ...] | None, since(6)] = None
+    earlier_schedules: Annotated[tuple[EarlierSchedule, ...] | None, OMIT_DEFAULT] = None
     """The ticks to fire before those of the job's own schedule, oldest first."""
-    calendars_added: Annotated[tuple[tuple[str, int], ...] | None, since(6)] = None
+    calendars_added: Annotated[tuple[tuple[str, int], ...] | None, OMIT_DEFAULT] = None
     """The calendars that were added while due ticks had no run, each with the time from which it excludes ticks."""
-    earlier_max_runs: Annotated[tuple[tuple[int, int | None], ...] | None, since(6)] = None
+    earlier_max_runs: Annotated[tuple[tuple[int, int | None], ...] | None, OMIT_DEFAULT] = None
     """The more generous limits that were replaced while due ticks had no run, oldest first, each after the time up to
     which it applies. None is no limit."""
-    is_completed: Annotated[bool | None, since(6)] = None
+    is_completed: Annotated[bool | None, OMIT_DEFAULT] = None
     """In a deleted job, whether `after_completion` deleted it rather than a request. None before cluster version 6."""
 
     @property
@@ -289,7 +289,6 @@ class AttemptClaim(NamedTuple):
     token: int
 
 
-@since(6)
 class Ending(Record, frozen=True, kw_only=True):
     """The end of an attempt that holds a lock, while its target has not confirmed it (runs/locks.py)."""
 
@@ -314,7 +313,7 @@ class Lease(Record, frozen=True, kw_only=True):
     """Progress text from the last heartbeat."""
     holder: Annotated[str | None, OMIT_DEFAULT] = None
     """The first of the target's processes that named itself in a heartbeat."""
-    ending: Annotated[Ending | None, since(6)] = None
+    ending: Annotated[Ending | None, OMIT_DEFAULT] = None
     """Set once the attempt is over for Horae. Heartbeats are then fenced."""
 
 
@@ -347,7 +346,6 @@ class GroupTurn(Record, frozen=True, kw_only=True):
     """Claims that were withdrawn because `until_ms` had passed."""
 
 
-@since(6)
 class DestinationWait(Record, frozen=True, kw_only=True):
     """A run's wait for an unavailable destination (dispatch/destinations.py)."""
 
@@ -367,7 +365,6 @@ class DestinationWait(Record, frozen=True, kw_only=True):
     """The concurrency group whose later runs wait behind this one."""
 
 
-@since(6)
 class Pull(Record, frozen=True, kw_only=True):
     """The worker that last took a task's run and, if it succeeded, the JSON text that the task returned."""
 
@@ -430,9 +427,7 @@ WaitCause = Literal[
 class Wait(Record, frozen=True, kw_only=True):
     """An obstacle that kept a due run from starting, as it was seen at `at_ms` (dispatch/obstacles.py)."""
 
-    cause: Annotated[
-        WaitCause, since(6, "destination_unavailable", "no_task_worker", "task_workers_busy", "task_concurrency")
-    ]
+    cause: WaitCause
     at_ms: int
     about: str = ""
     """The id of the blocking run, the required tags, the group, the destination, the task, or the nodes concerned."""
@@ -562,13 +557,13 @@ class Run(Record, frozen=True, kw_only=True):
     """Set in a run of a concurrency group, from when it is queued and not parked until its attempt ends."""
     earlier_claims: Annotated[tuple[AttemptClaim, ...] | None, OMIT_DEFAULT] = None
     """The claims of the attempts before the current one, from which their requests can be rebuilt."""
-    destination_wait: Annotated[DestinationWait | None, since(6)] = None
+    destination_wait: Annotated[DestinationWait | None, OMIT_DEFAULT] = None
     """Set from when the run first waits for its destination until an attempt has a result."""
-    passed_over: Annotated[int, since(6)] = 0
+    passed_over: Annotated[int, OMIT_DEFAULT] = 0
     """Refusals in a row between which the destination served other calls, but none that it had refused."""
-    pull: Annotated[Pull | None, since(6)] = None
+    pull: Annotated[Pull | None, OMIT_DEFAULT] = None
     """Set once a task's worker has taken the run. `node` is then the member that answered its poll."""
-    jitter_until_ms: Annotated[int | None, since(6)] = None
+    jitter_until_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The tick's `first_release_ms`. An edit stores it, because the new definition may no longer tell."""
 
     @property
@@ -801,7 +796,6 @@ class FailedCall(NamedTuple):
     retry_ms: int
 
 
-@since(6)
 class Destination(Record, frozen=True, kw_only=True):
     """A host that has recently been unavailable for one team (dispatch/destinations.py)."""
 

@@ -427,7 +427,6 @@ TASK_NAME = NameRule(
 )
 
 
-@since(6)
 class TaskTarget(BaseTarget, frozen=True, kw_only=True, tag="task"):
     """A function of an application, whose workers poll for its runs."""
 

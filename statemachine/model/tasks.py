@@ -5,7 +5,6 @@ from zlib import crc32
 
 from msgspec import Meta
 
-from statemachine.model.cluster_version import since
 from statemachine.model.records import Record, Team
 from statemachine.model.targets import APPLICATION_NAME, TASK_NAME, NameRule
 
@@ -24,7 +23,6 @@ class SeenRelease(NamedTuple):
     seen_ms: int
 
 
-@since(6)
 class Application(Record, frozen=True, kw_only=True):
     """An application that has registered a release or has had a worker."""
 
@@ -46,7 +44,6 @@ class Application(Record, frozen=True, kw_only=True):
         return release in names and any(one.seen_ms > cutoff_ms for one in self.releases[names.index(release) + 1 :])
 
 
-@since(6)
 class Task(Record, frozen=True, kw_only=True):
     """The limit and the counts of a task. It is stored while it is declared, or has a job or an unfinished run."""
 
@@ -65,7 +62,6 @@ class Task(Record, frozen=True, kw_only=True):
         return self.max_concurrent is not None and self.running >= self.max_concurrent
 
 
-@since(6)
 class TaskWorker(Record, frozen=True, kw_only=True):
     """A process that polls for an application's runs. It has no session: each of its runs has a lease."""
 

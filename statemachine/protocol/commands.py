@@ -11,7 +11,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from statemachine.model.cluster_version import OMIT_DEFAULT, since
+from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.groups import GroupSpec
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
@@ -267,7 +267,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     """The previous version's overdue ticks, to record as skipped. An update that would lose one gets `not_due`."""
     runs_used: Annotated[Count, OMIT_DEFAULT] = 0
     """The part of `max_runs` that a new job has already used elsewhere. An update ignores it."""
-    unless_started: Annotated[bool, since(6)] = False
+    unless_started: Annotated[bool, OMIT_DEFAULT] = False
     """Reject an update with `already_started` if the one-off job's run is claimed, is running or has succeeded."""
 
 
@@ -314,7 +314,7 @@ class ResumeJob(Command, frozen=True, kw_only=True, tag="resume_job"):
     skip: FireSkip | None = None
     idempotency_key: IdempotencyKey | None = None
     body_digest: Digest = b""
-    keeps_backlog: Annotated[bool, since(6)] = False
+    keeps_backlog: Annotated[bool, OMIT_DEFAULT] = False
     """True if the ticks that were waiting when the job was paused still run."""
 
 
@@ -587,7 +587,6 @@ class FinishUnsent(Finish, frozen=True, kw_only=True, tag="finish_unsent"):
     """
 
 
-@since(6)
 class FinishUnavailable(Finish, frozen=True, kw_only=True, tag="finish_unavailable"):
     """Report a call that could not be sent, or that its destination refused for now. The run may wait for it."""
 
@@ -596,11 +595,6 @@ class FinishUnavailable(Finish, frozen=True, kw_only=True, tag="finish_unavailab
     is_unconfirmed: bool = False
     """True if the connection broke during the call, as in FinishUnconfirmed."""
 
-    def as_version_5(self) -> Finish:
-        """Return the report for a cluster that cannot let runs wait yet."""
-        kind = FinishUnsent if self.is_unsent else Finish
-        return kind(**{name: getattr(self, name) for name in Finish.__struct_fields__})
-
 
 class FinishFinal(Finish, frozen=True, kw_only=True, tag="finish_final"):
     """Report a failed attempt whose target refused a retry, by a response header or a code in `no_retry_codes`."""
@@ -608,17 +602,11 @@ class FinishFinal(Finish, frozen=True, kw_only=True, tag="finish_final"):
     by: Literal["header", "code"]
 
 
-@since(6)
 class FinishUnconfirmed(Finish, frozen=True, kw_only=True, tag="finish_unconfirmed"):
     """Report an attempt whose target may still be working, as after a timeout. A run that holds a lock keeps it."""
 
     is_final: bool = False
     """True if `status` is in `no_retry_codes`."""
-
-    def as_version_5(self) -> Finish:
-        """Return the report for a cluster that frees every lock at once."""
-        fields = {name: getattr(self, name) for name in Finish.__struct_fields__}
-        return FinishFinal(**fields, by="code") if self.is_final else Finish(**fields)
 
 
 class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
@@ -698,7 +686,6 @@ class LeaseReply(Reply, frozen=True, kw_only=True, tag="lease"):
 TaskOutcome = Literal["succeeded", "failed", "timed_out", "interrupted", "lost"]
 
 
-@since(6)
 class TaskResult(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """The end of a worker's attempt. The fields are those of Complete, and the proposer stores the log."""
 
@@ -712,7 +699,6 @@ class TaskResult(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     retry: bool = True
 
 
-@since(6)
 class PollTasks(Command, frozen=True, kw_only=True, tag="poll_tasks"):
     """Apply a worker's reports, and give it up to `capacity` runs if `sequence` is higher than in its earlier polls.
 
@@ -733,7 +719,6 @@ class PollTasks(Command, frozen=True, kw_only=True, tag="poll_tasks"):
     is_leaving: bool = False
 
 
-@since(6)
 class PulledRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """All that a worker needs for an attempt, so that the proposer can answer before it has applied the entry."""
 
@@ -750,7 +735,6 @@ class PulledRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     holds_lock: bool
 
 
-@since(6)
 class PollReply(Reply, frozen=True, kw_only=True, tag="poll"):
     """The runs that a poll took, and the fate of its reports."""
 
@@ -761,7 +745,6 @@ class PollReply(Reply, frozen=True, kw_only=True, tag="poll"):
     """For each heartbeat: False if it was fenced."""
 
 
-@since(6)
 class RegisterRelease(Command, frozen=True, kw_only=True, tag="register_release"):
     """Change an application's schedules, and make a release its current one. `tasks` has each task's limit.
 
@@ -780,7 +763,6 @@ class RegisterRelease(Command, frozen=True, kw_only=True, tag="register_release"
     force: bool = False
 
 
-@since(6)
 class DeleteApplication(Command, frozen=True, kw_only=True, tag="delete_application"):
     """Forget an application's releases and workers. Its jobs and runs are not affected."""
 
@@ -817,7 +799,7 @@ class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
     """A token to create if this command turns authentication on. Revoking it is therefore permanent."""
     timeout_scale: Annotated[int, Meta(ge=1, le=TIMEOUT_SCALE_MAX), OMIT_DEFAULT] = 1
     """The factor by which the node extends this session's timeouts, and so the leader must too."""
-    started_until_ms: Annotated[TimeMs | None, since(6)] = None
+    started_until_ms: Annotated[TimeMs | None, OMIT_DEFAULT] = None
     """The node's word that it started no remaining claim of session `incarnation` - 1 with a later release time."""
 
 

@@ -56,7 +56,6 @@ from statemachine.protocol.commands import (
     Start,
     Withdraw,
 )
-from statemachine.runs import supersede_v5
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, ended_before_stop, stop_detached
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.early_release import release_next_tick
@@ -222,10 +221,10 @@ def end_attempt(
     """
     fields["attempts"] = with_attempt(run, attempt)
     fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
-    if uses_no_retry and ctx.version >= 6:  # Like the attempts of a waiting run, it is no result (max_runs.py).
+    if uses_no_retry:  # Like the attempts of a waiting run, it is no result (max_runs.py).
         record_refused_start(ctx, run, attempt.started_ms)
         run = msgspec.structs.replace(run, attempts=fields["attempts"])
-    if run.stop is not None and not ended_before_stop(ctx, run, attempt):
+    if run.stop is not None and not ended_before_stop(run, attempt):
         end_stopped(ctx, run, **fields)
     elif run.stop is not None and uses_no_retry:
         end_stopped(ctx, run, **fields | {"finished_ms": ctx.now_ms})
@@ -261,8 +260,6 @@ def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:
     elif command.reason is None or _may_still_run(ctx, run, command):
         if command.reason is None:
             ctx.returned_by[run.run_id] = run.node
-        if ctx.version < 6:
-            run = supersede_v5.with_kept_definition(ctx, run)
         requeue(ctx, run, Transition.WITHDRAW)
     elif command.reason == SkipReason.SUPERSEDED:
         supersede(ctx, run)

@@ -76,10 +76,8 @@ def stop_detached(ctx: ApplyContext, run: Run, lease: Lease) -> None:
         end_stopped(ctx, run, attempts=with_attempt(run, ending.attempt), finished_ms=ctx.now_ms)
 
 
-def ended_before_stop(ctx: ApplyContext, run: Run, attempt: Attempt) -> bool:
+def ended_before_stop(run: Run, attempt: Attempt) -> bool:
     """Return whether the attempt had ended by itself before the run's replacement or timeout was due."""
-    if ctx.version < 6:
-        return False
     code, _, run_id = str(run.stop).partition(": ")
     successor = parse_run_id(run_id) if code == REPLACED else None
     stop_ms = successor.due_ms if successor else run.end_by_ms if code == RUN_TIMEOUT else None

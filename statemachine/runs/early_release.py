@@ -50,10 +50,9 @@ def release_next_tick(ctx: ApplyContext, job_id: str) -> None:
 
 
 def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    is_in_order = run.catch_up or (ctx.version < 6 and job.misfire_policy == "catch_up")
     # Only a long jitter rules a tick out, not the early firing of a burst.
     from_ms = max(ctx.now_ms, run.due_ms)
-    if is_in_order or job.all_nodes or run.release_ms - from_ms > FIRE_AHEAD_MAX_MS:
+    if run.catch_up or job.all_nodes or run.release_ms - from_ms > FIRE_AHEAD_MAX_MS:
         return False
     if job.group is not None and is_queue_full(ctx, job):
         return False

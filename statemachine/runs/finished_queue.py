@@ -32,7 +32,7 @@ def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
     if before.late_noted:
         _record_start_delay(ctx, run, _late_ms(replace(before, late_noted=False), run))
     if run.state in FINAL_STATES:
-        if run.reason is not None and run.reason.startswith(_GAVE_UP) and ctx.version >= 6:
+        if run.reason is not None and run.reason.startswith(_GAVE_UP):
             _record_never_started(ctx, run)
         _record(ctx, run, "node_ended" if run.kind is _NODE else "ended", late_ms=_late_ms(before, run))
     elif run.state is RunState.RETRYING:

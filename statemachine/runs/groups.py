@@ -80,7 +80,7 @@ def return_start_time(ctx: ApplyContext, run: Run, command: Withdraw) -> Run:
         lead = group.lead_at(ctx.now_ms)
         # If the claim was not early despite a lead, its node takes no early claims, and a longer lead only delays.
         may_help = command.reason is not None and (not lead or (run.claimed_ms or 0) < run.release_ms)
-        lead = min(lead + (ctx.version < 6 or may_help), level)
+        lead = min(lead + may_help, level)
         ctx.groups.update(key, backoff=level, backoff_without_lead=level - lead, backoff_ms=ctx.now_ms)
     return replace(run, turn=replace(turn, misses=turn.misses + 1))
 
@@ -88,7 +88,5 @@ def return_start_time(ctx: ApplyContext, run: Run, command: Withdraw) -> Run:
 def _note_start(ctx: ApplyContext, run: Run) -> None:
     """Note if a run of a group did not need its longer window: whatever made the runs miss theirs has passed."""
     assert run.turn is not None
-    if ctx.version < 6:
-        return
     if run.started_ms is not None and run.started_ms < run.release_ms + GROUP_WINDOW_MS:
         ctx.groups.update(group_key(run.team, run.turn.group), punctual_ms=run.started_ms)

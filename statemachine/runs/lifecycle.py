@@ -128,7 +128,7 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         new = msgspec.structs.replace(new, destination_wait=None)
     if run.turn is not None or (state is _QUEUED and ctx.groups.has_any):
         new = with_turn(ctx, new)
-    if new.budget_id is not None and state in FINAL_STATES and not has_executed(ctx, run, new):
+    if new.budget_id is not None and state in FINAL_STATES and not has_executed(run, new):
         refund(ctx, new)
         new = msgspec.structs.replace(new, budget_id=None)
     if state is _DEAD:

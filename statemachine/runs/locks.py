@@ -29,8 +29,6 @@ from statemachine.store.tasks import is_task_run, task_key_of
 
 def holds_lock(ctx: ApplyContext, run: Run) -> bool:
     """Return whether other attempts must wait for the run's current one."""
-    if ctx.version < 6:
-        return False
     if run.turn is not None and ctx.groups[group_key(run.team, run.turn.group)].max_concurrent is not None:
         return True
     if is_task_run(run) and ctx.tasks[task_key_of(run)].max_concurrent is not None:
@@ -60,8 +58,6 @@ def _lease_ms(ctx: ApplyContext, run: Run) -> int:
 
 def outage_grace_until_ms(ctx: ApplyContext, run: Run, lease: Lease) -> int:
     """Return the time until which a target may report because the cluster was down during its attempt, or 0."""
-    if ctx.version < 6:
-        return 0
     back_ms = max((outage.until_ms or 0 for outage in read_outages(ctx.transaction, ctx.tables)), default=0)
     if back_ms <= (run.claimed_ms or 0):
         return 0

@@ -71,12 +71,12 @@ def _limit_at(job: Job, due_ms: int) -> float:
     return next(earlier, job.max_runs) or inf
 
 
-def has_executed(ctx: ApplyContext, before: Run | None, run: Run) -> bool:
+def has_executed(before: Run | None, run: Run) -> bool:
     """Return whether the target may have worked on a run that has just finished. A wait for its destination is no work.
 
     Before a run's first retry, each of its earlier attempts was either lost or found the destination unavailable.
     """
-    if ctx.version < 6 or before is None or run.fan_out is not None:
+    if before is None or run.fan_out is not None:
         return run.has_executed
     has_result = run.attempts != before.attempts or before.state is RunState.RETRYING or run.retries > 0
     was_lost = run.losses > 0 or any(attempt.outcome is AttemptOutcome.LOST for attempt in run.attempts)

@@ -110,7 +110,7 @@ def count_node_run(ctx: ApplyContext, before: Run | None, run: Run) -> None:
     if run.state is RunState.DEAD and len(failures) < NODE_FAILURES_KEPT_MAX:
         failures[str(run.node)] = error_of(run)[:NODE_FAILURE_LENGTH_MAX]
     skip_reason = run.reason if run.state is RunState.SKIPPED else parent.fan_out.skip_reason
-    executed = parent.fan_out.has_executed or has_executed(ctx, before, run)
+    executed = parent.fan_out.has_executed or has_executed(before, run)
     fan_out = replace(parent.fan_out, **counts, failures=failures, skip_reason=skip_reason, has_executed=executed)
     update_parent(ctx, parent, fan_out)
 

@@ -79,6 +79,9 @@ from statemachine.store.keys import (
 from statemachine.store.schedule_cursor import is_over_budget, newest_runs
 from statemachine.store.tables import POSTPONED_KEY, Tables
 
+_PARKED_SCAN_MAX = 2 * PARKED_MAX
+"""The number of parked runs that one run may visit. An edit that adds a limit parks any number of waiting runs."""
+
 USUAL_FACTOR = 2
 """A run may take this many times as long as the last successful one, so that routine overlaps are not reported."""
 
@@ -136,8 +139,6 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
 
 def _is_overlap_uncertain(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> bool:
     """Return whether a tick may be blocked only by Horae's delay: it is late, or its blocker has yet to report."""
-    if ctx.version < 6:
-        return False
     # Under `max_runs` a skip loses no run, while a parked tick could hold the last unit and stop the schedule.
     if job.overlap_policy != "skip" or job.max_runs is not None or not is_tick(run) or len(blockers.active) != 1:
         return False
@@ -178,15 +179,13 @@ def _follow_missed_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
 
 def _is_behind_missed_tick(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether the active tick was released early and then missed. Only its next dispatch would notice."""
-    active_id = None if ctx.version < 6 else _first_active_id(ctx, run)
+    active_id = _first_active_id(ctx, run)
     active = None if active_id is None else ctx.listed_run(active_id)
     return active is not None and not active.catch_up and active.started_ms is None and is_missed(ctx, job, active)
 
 
 def _is_held_by_cluster_pause(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether a cluster pause, however short, has delayed a tick that an overlap policy could then drop."""
-    if ctx.version < 6:
-        return False
     ends_ms = (pause.until_ms or 0 for pause in read_cluster_pauses(ctx.transaction, ctx.tables))
     # An end in the future is from before the clock was set back.
     was_paused = any(run.ready_ms < end_ms <= ctx.now_ms + CLOCK_SKEW_MAX_MS for end_ms in ends_ms)
@@ -281,7 +280,7 @@ def _node_scopes(ctx: ApplyContext, job_id: str) -> Iterator[str]:
 
 def abort_parked(ctx: ApplyContext, job_id: str) -> None:
     """Abort the parked runs of a quarantined job."""
-    for key in list(islice(parked_keys_of_job(ctx, job_id), _scan_limit(ctx))):
+    for key in list(islice(parked_keys_of_job(ctx, job_id), _PARKED_SCAN_MAX)):
         run_id = key.partition(SEPARATOR)[2][U64.size :].decode()
         if (run := ctx.run(run_id)) is not None:
             if not ctx.has_bulk_budget(run.team):
@@ -375,12 +374,7 @@ def _is_in_order(ctx: ApplyContext, run: Run, job: Job, blockers: _Blockers) -> 
 def awaits_catching_up(ctx: ApplyContext, run: Run) -> bool:
     """Return whether any parked run in the run's scope, not only the first, is a catch-up run."""
     rows = _scan_prefix(ctx, ctx.tables.parked, parked_prefix(overlap_scope(run)))
-    return any(value == CATCHING_UP for _, value in islice(rows, _scan_limit(ctx)))
-
-
-def _scan_limit(ctx: ApplyContext) -> int | None:
-    """Return how many parked runs one run may visit. An edit that adds a limit parks any number of waiting runs."""
-    return None if ctx.version < 6 else 2 * PARKED_MAX
+    return any(value == CATCHING_UP for _, value in islice(rows, _PARKED_SCAN_MAX))
 
 
 def _may_start(run: Run, limit: int | None, blockers: _Blockers) -> bool:
@@ -402,8 +396,6 @@ def _may_park(ctx: ApplyContext, run: Run, policy: OverlapPolicy, blockers: _Blo
 
 def _is_behind_moved_run(ctx: ApplyContext, run: Run, blockers: _Blockers) -> bool:
     """Return whether a one-off job's run is blocked by that of its old time, which will not be retried if it fails."""
-    if ctx.version < 6:
-        return False
     job = ctx.job(run.job_id)
     if job is None or job.run_at_ms != run.due_ms or blockers.active_id is None:
         return False
@@ -428,11 +420,11 @@ def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: _Blockers) -> None
     """
 
     def is_replaced(run_id: str) -> bool:
-        return ctx.version < 6 or is_backfill_id(run.run_id) or not is_backfill_id(run_id)
+        return is_backfill_id(run.run_id) or not is_backfill_id(run_id)
 
-    for run_id in list(filter(is_replaced, islice(parked_ids(ctx, overlap_scope(run)), _scan_limit(ctx)))):
+    for run_id in list(filter(is_replaced, islice(parked_ids(ctx, overlap_scope(run)), _PARKED_SCAN_MAX))):
         ctx.charge_bulk(job.team, parked := ctx.listed_run(run_id))
-        if parked.attempts and ctx.version >= 6:  # A retry or a redrive. `skipped` would deny that the work ran.
+        if parked.attempts:  # A retry or a redrive. `skipped` would deny that the work ran.
             stop(ctx, parked, f"{REPLACED}: {run.run_id}")
         else:
             skip(ctx, parked, f"{SkipReason.OVERLAP.value}: {run.run_id}")

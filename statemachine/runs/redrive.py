@@ -38,7 +38,7 @@ def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
         return PlainReply(code="unknown_job")
     if denial := missing_grant(ctx.transaction, ctx.tables, job):
         return PlainReply(code="target_not_granted", detail=denial)
-    if ctx.version >= 6 and has_moved(ctx, job, run):
+    if has_moved(ctx, job, run):
         return PlainReply(code="illegal_state", detail=MOVED)
     if is_backlog_full(ctx, overlap_scope(run)):
         return PlainReply(code="backlog")

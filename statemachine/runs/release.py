@@ -67,8 +67,6 @@ def deadline(ctx: ApplyContext, command: Deadline) -> Reply:
 
 def _with_current_limits(ctx: ApplyContext, run: Run) -> Run:
     """Update a queued run that no scan has reached since an edit, which may have extended its deadline."""
-    if ctx.version < 6:
-        return run
     if run.state is RunState.QUEUED and is_superseded(ctx, run):
         supersede(ctx, run)
     return ctx.listed_run(run.run_id)

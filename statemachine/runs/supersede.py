@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from statemachine.model.limits import RESERVED_SCAN_MAX
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, has_concurrency_limit
 from statemachine.model.transitions import Transition
-from statemachine.runs import supersede_v5
 from statemachine.runs.cutoffs import cutoff_reason
 from statemachine.runs.deadlines import end_by_ms, start_by_ms
 from statemachine.runs.groups import with_turn
@@ -47,19 +46,11 @@ _limits = attrgetter("overlap_policy", "max_concurrent", "uses_previous_success"
 def is_superseded(ctx: ApplyContext, run: Run) -> bool:
     """Return whether the run's job was changed or deleted, so that the run must not start as it is."""
     job = ctx.job(run.job_id)
-    return job is None or (job.version != run.job_version and follows_edits(run, ctx.version))
-
-
-def follows_edits(run: Run, cluster_version: int) -> bool:
-    """Return whether the run's next attempt uses the current definition. At cluster version 5, a retry does not."""
-    return cluster_version >= 6 or not run.retries
+    return job is None or job.version != run.job_version
 
 
 def supersede(ctx: ApplyContext, run: Run) -> bool:
     """Move a waiting or withdrawn run to its job's version, or skip it. Return whether it has kept its place."""
-    if ctx.version < 6:
-        supersede_v5.supersede(ctx, run)
-        return False
     job = ctx.job(run.job_id)
     if job is None or has_moved(ctx, job, run) or not _has_node(ctx, job, run):
         skip(ctx, run, SkipReason.SUPERSEDED.value)
@@ -153,13 +144,11 @@ def supersede_reserved(ctx: ApplyContext, job: Job) -> None:
             supersede(ctx, run)
 
 
-def is_rearmed_by(ctx: ApplyContext, run: Run, job: Job) -> bool:
+def is_rearmed_by(run: Run, job: Job) -> bool:
     """Return whether this existing run starts afresh when version `job` fires its tick. False while a node holds it."""
     if run.job_version == job.version or run.retries or is_range(run):
         return False
     if run.state is RunState.SKIPPED:
         return run.reason in (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
     is_waiting = run.state in (RunState.SCHEDULED, RunState.QUEUED)
-    if ctx.version < 6:
-        return is_waiting
     return is_waiting and cutoff_reason(job, run, run.job_version) is not None

@@ -169,7 +169,7 @@ def request_completion_check(ctx: ApplyContext, job_id: str) -> None:
     ctx.add_rollup_entry(RollupEntry(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=ctx.now_ms))
 
 
-def newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
+def _newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
     """Yield up to `limit` scheduled runs, then up to `limit` other runs, newest first."""
     for scheduled in (True, False):
         rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=scheduled), None)
@@ -180,8 +180,8 @@ def newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
 
 
 def newest_runs(ctx: ApplyContext, job: Job, limit: int) -> Iterator[Run]:
-    """Load the runs of `newest_run_ids`."""
-    return load_runs(ctx, job, newest_run_ids(ctx, job.job_id, limit))
+    """Load the runs of `_newest_run_ids`."""
+    return load_runs(ctx, job, _newest_run_ids(ctx, job.job_id, limit))
 
 
 def load_runs(ctx: ApplyContext, job: Job, run_ids: Iterable[str]) -> Iterator[Run]:

@@ -32,10 +32,3 @@ def write_version(transaction: Transaction, tables: Tables, version: int, *, ind
     """Set the cluster version for the entries after `index`. Raise UnsupportedVersion if this build lacks it."""
     cluster_version.check_supported(version, f"Raft log entry {index}")
     transaction.put(VERSIONS_KEY, encode([*read_history(transaction, tables), (version, index)]), db=tables.meta)
-
-
-def last_unsupported_index(transaction: Transaction, tables: Tables) -> int:
-    """Return the index of the last entry that was applied under a version too old for this build, or 0."""
-    history = read_history(transaction, tables)
-    supported = [index for version, index in history if version >= cluster_version.VERSION_MIN]
-    return supported[0] if len(supported) < len(history) else 0

@@ -5,19 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from statemachine.model.cluster_version import VERSION_MAX
 from tests.support.statemachine.driver import Driver
 
 
 @pytest.fixture
-def cluster_version() -> int:
-    return VERSION_MAX
-
-
-@pytest.fixture
-def driver(tmp_path: Path, cluster_version: int) -> Iterator[Driver]:
+def driver(tmp_path: Path) -> Iterator[Driver]:
     """An empty state machine."""
-    driver = Driver(tmp_path, cluster_version)
+    driver = Driver(tmp_path)
     yield driver
     driver.environment.close()
 

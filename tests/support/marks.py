@@ -7,9 +7,6 @@ from typing import Any
 import pytest
 from hypothesis import settings
 
-at_version_5 = pytest.mark.parametrize("cluster_version", [5])
-"""Gives a test of the state machine a `driver` at cluster version 5."""
-
 
 def long_cases(*cases: Any) -> list[Any]:
     """Return cases that only `make test-long` runs. A tuple holds the values of several parameters."""

@@ -25,7 +25,7 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_run, encode_command
 from statemachine.protocol.commands import CancelRun, PutGroup
 from tests.support.node.memory_cluster import EPOCH_MS
-from tests.support.statemachine.driver import put_job, set_version
+from tests.support.statemachine.driver import put_job
 from tests.support.statemachine.runs import run_now
 
 OK = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
@@ -199,16 +199,6 @@ def test_recurring_jobs_only_probe_and_keep_their_recent_ticks(site: Site) -> No
     site.cluster.run(30)
     assert site.calls.total() <= 12
     assert sum(run.waits_for_destination for run in site.runs()) == 8
-
-
-@pytest.mark.parametrize("failure", [DOWN, refusal(503)])
-def test_failures_use_retries_at_cluster_version_5(site: Site, failure: Outcome) -> None:
-    site.cluster.settings["hold_cluster_version"] = True
-    set_version(site.cluster.machine, 5)
-    site.answer = lambda _: failure
-    site.create(1)
-    site.cluster.run(4)
-    assert [(run.state, run.attempt) for run in site.runs()] == [("dead", 3 if failure.is_unsent else 1)]
 
 
 @pytest.mark.parametrize("address", ["169.254.0.1", "100.100.100.200", "127.0.0.1", "10.0.0.1"])

@@ -26,7 +26,7 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from tests.support.node.memory_cluster import EPOCH_MS
-from tests.support.statemachine.driver import put_job, set_version
+from tests.support.statemachine.driver import put_job
 from tests.support.statemachine.runs import run_now
 
 pytestmark = pytest.mark.slow
@@ -52,12 +52,10 @@ class Receiver:
     stops a second after a heartbeat is fenced.
     """
 
-    def __init__(self, root: Path, version: int) -> None:
+    def __init__(self, root: Path) -> None:
         self.work: list[Work] = []
         self.async_s, self.confirms = 20.0, True
-        settings = {"shutdown_timeout_s": 1, "hold_cluster_version": version == 5}
-        self.cluster = MemoryCluster(root, self._executors, epoch_ms=EPOCH_MS, **settings)
-        set_version(self.cluster.machine, version)
+        self.cluster = MemoryCluster(root, self._executors, epoch_ms=EPOCH_MS, shutdown_timeout_s=1)
 
     def _executors(self, node: str) -> dict[str, HttpExecutor]:
         executor = HttpExecutor()
@@ -107,8 +105,8 @@ class Receiver:
 
 
 @contextmanager
-def started(root: Path, version: int = 6) -> Iterator[Receiver]:
-    receiver = Receiver(root, version)
+def started(root: Path) -> Iterator[Receiver]:
+    receiver = Receiver(root)
     with closing(receiver.cluster) as cluster:
         cluster.run(5)
         yield receiver
@@ -154,14 +152,6 @@ def test_a_holder_that_obeys_its_lease_never_overlaps_the_next(
     rng = random.Random(f"{kind} {ending} {seed}")
     with started(tmp_path) as receiver:
         assert overlap_s(receiver, kind, ending, rng, rng.uniform(0.05, 2.5) if seed else 0.5) <= 0
-
-
-@pytest.mark.parametrize(
-    ("kind", "ending"), [CASES[0], *(pytest.param(*one, marks=pytest.mark.long) for one in CASES[1:])]
-)
-def test_holders_overlap_at_cluster_version_5(tmp_path: Path, kind: str, ending: str) -> None:
-    with started(tmp_path, version=5) as receiver:
-        assert overlap_s(receiver, kind, ending, random.Random(f"{kind} {ending} 0"), 0.5) > 0
 
 
 @pytest.mark.parametrize(

@@ -433,8 +433,8 @@ async def deliveries(site: Site, seed: int, is_edited: bool) -> list[tuple[bool,
     return [(is_ordered, list(dict.fromkeys(due_times(site, job)))) for job, is_ordered in jobs.items()]
 
 
-def compare(root: Path, seed: int, version: int) -> None:
-    plain, edited = (play(root / str(one), partial(deliveries, seed=seed, is_edited=one), version) for one in (0, 1))
+def compare(root: Path, seed: int) -> None:
+    plain, edited = (play(root / str(one), partial(deliveries, seed=seed, is_edited=one)) for one in (0, 1))
     for (is_ordered, expected), (_, found) in zip(plain, edited, strict=True):
         assert sorted(found) == sorted(expected), "a delivery was lost or added"
         assert found == expected or not is_ordered
@@ -443,13 +443,7 @@ def compare(root: Path, seed: int, version: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(3), *long_cases(*range(3, 200))])
 def test_harmless_edits_lose_no_delivery(tmp_path: Path, seed: int) -> None:
-    compare(tmp_path, seed, 6)
-
-
-@pytest.mark.slow
-def test_harmless_edits_lose_deliveries_at_cluster_version_5(tmp_path: Path) -> None:
-    with pytest.raises(AssertionError, match="a delivery was lost"):
-        compare(tmp_path, 1, 5)
+    compare(tmp_path, seed)
 
 
 async def edit_between_pauses(site: Site, seed: int, since: str) -> None:

@@ -243,18 +243,6 @@ def test_scenario(tmp_path: Path, scenario: Callable[[Site], Awaitable[None]]) -
     play(tmp_path, scenario)
 
 
-def test_tasks_wait_for_the_upgrade(tmp_path: Path) -> None:
-    async def scenario(site: Site) -> None:
-        for method, path, body in (
-            ("PUT", "/v1/jobs/a", {"run_in": 1, "target": target()}),
-            ("PUT", SHOP, {"release": "1", "tasks": [{"name": "a"}]}),
-            ("POST", f"{SHOP}:poll", {"worker": "w", "tasks": ["a"], "capacity": 1, "sequence": 1}),
-        ):
-            assert "upgrade" in (await site.send(method, path, body, status=409))["type"]
-
-    play(tmp_path, scenario, version=5)
-
-
 def test_the_open_poll_of_a_dead_worker_takes_no_run(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         await schedule(site, 1, 3)

@@ -20,7 +20,7 @@ MEMBERS = ("n1", "n2")
 
 
 class NewerRedrive(c.Redrive, frozen=True, kw_only=True, tag="redrive"):
-    force: Annotated[bool, since(6)] = False
+    force: Annotated[bool, since(8)] = False
 
 
 @pytest.fixture
@@ -32,19 +32,19 @@ def driver() -> Iterator[Driver]:
 
 @pytest.fixture(autouse=True)
 def install(monkeypatch: pytest.MonkeyPatch) -> Install:
-    """Return a function that sets the versions that the build supports. They start as 5 to 6."""
+    """Return a function that sets the versions that the build supports. They start as 7 to 8."""
 
     def supports(lowest: int, highest: int) -> None:
         monkeypatch.setattr(cluster_version, "VERSION_MIN", lowest)
         monkeypatch.setattr(cluster_version, "VERSION_MAX", highest)
 
-    supports(5, 6)
+    supports(7, 8)
     return supports
 
 
-def start(driver: Driver, *nodes: str, newest: int = 6, incarnation: int = 1) -> None:
+def start(driver: Driver, *nodes: str, newest: int = 8, incarnation: int = 1) -> None:
     for node in nodes:
-        driver.apply(replace(open_session(node, incarnation, slots=1, ahead=1), version_min=5, version_max=newest))
+        driver.apply(replace(open_session(node, incarnation, slots=1, ahead=1), version_min=7, version_max=newest))
 
 
 def stop(driver: Driver, node: str) -> None:
@@ -69,47 +69,39 @@ def audited(command: bytes) -> bytes:
 
 def test_version_waits_for_every_member_even_if_it_is_down(driver: Driver) -> None:
     start(driver, "n1")
-    assert raise_to(driver, 6) == ("upgrade_required", 5)
-    start(driver, "n2", newest=5)
+    assert raise_to(driver, 8) == ("upgrade_required", 7)
+    start(driver, "n2", newest=7)
     stop(driver, "n2")
-    assert raise_to(driver, 6) == ("upgrade_required", 5)
+    assert raise_to(driver, 8) == ("upgrade_required", 7)
     start(driver, "n2", incarnation=2)
-    assert raise_to(driver, 6) == ("ok", 6)
-    assert raise_to(driver, 5) == ("ok", 6)
+    assert raise_to(driver, 8) == ("ok", 8)
+    assert raise_to(driver, 7) == ("ok", 8)
 
 
 def test_version_waits_for_a_worker_only_while_it_is_live(driver: Driver) -> None:
     start(driver, *MEMBERS)
-    start(driver, "w1", newest=5)
-    assert raise_to(driver, 6) == ("upgrade_required", 5)
+    start(driver, "w1", newest=7)
+    assert raise_to(driver, 8) == ("upgrade_required", 7)
     stop(driver, "w1")
-    assert raise_to(driver, 6) == ("ok", 6)
+    assert raise_to(driver, 8) == ("ok", 8)
 
 
 def test_new_cluster_rejects_commands_until_its_first_session_sets_the_version(driver: Driver) -> None:
     assert codes(driver, encode_command(put_job()), b"junk") == ["upgrade_required"] * 2
-    assert driver.machine.versions() == (5, 6, 0)
-    driver.apply(replace(open_session("n1", 1, slots=1, ahead=1), version_min=6, version_max=6))
+    assert driver.machine.versions() == (7, 8, 0)
+    driver.apply(replace(open_session("n1", 1, slots=1, ahead=1), version_min=8, version_max=8))
     start(driver, "n2")
-    assert driver.machine.versions() == (5, 6, 6)
+    assert driver.machine.versions() == (7, 8, 8)
     assert driver.put().code == "ok"
-
-
-def test_log_that_starts_at_a_dropped_version_is_not_replayed(driver: Driver) -> None:
-    before = driver.digest()
-    proposal = Proposal(seq=1, commands=[encode_command(open_session("n1", 1, slots=1, ahead=1))])
-    with driver.environment.begin(write=True) as transaction:
-        assert driver.machine.apply(transaction, index=1, proposal=proposal).needs_snapshot
-    assert driver.digest() == before
 
 
 def test_first_version_does_not_depend_on_the_build(install: Install) -> None:
     digests = set()
-    for supported in ((5, 5), (5, 6)):
+    for supported in ((7, 7), (7, 8)):
         install(*supported)
         with scratch_driver(None) as driver:
             driver.put("A")
-            driver.apply(put_job("B"), replace(open_session("n1", 1, slots=1, ahead=1), version_min=5, version_max=5))
+            driver.apply(put_job("B"), replace(open_session("n1", 1, slots=1, ahead=1), version_min=7, version_max=7))
             digests.add(driver.digest())
     assert len(digests) == 1
 
@@ -117,14 +109,14 @@ def test_first_version_does_not_depend_on_the_build(install: Install) -> None:
 def test_newer_command_is_rejected_until_the_version_rises(driver: Driver) -> None:
     unused, used = (encode_command(NewerRedrive(now_ms=NOW_MS, run_id="r", force=force)) for force in (False, True))
     assert unused == encode_command(c.Redrive(now_ms=NOW_MS, run_id="r"))
-    assert (command_version(unused), command_version(used)) == (VERSION_FIRST, 6)
+    assert (command_version(unused), command_version(used)) == (VERSION_FIRST, 8)
     # An old build cannot decode a newer command, and must reply like a new build that can.
     unknown = used.replace(b"redrive", b"unknown")
     commands = (used, audited(used), unknown, audited(unknown))
     start(driver, *MEMBERS)
     assert codes(driver, *commands) == ["upgrade_required"] * 4
     assert not driver.table("audit")
-    raise_to(driver, 6)
+    raise_to(driver, 8)
     assert codes(driver, *commands) == ["unknown_run", "unknown_run", "malformed", "malformed"]
 
 
@@ -136,25 +128,25 @@ def test_no_invalid_command_halts_the_node(driver: Driver) -> None:
         "malformed",
         "malformed",
     ]
-    assert raise_to(driver, 99) == ("upgrade_required", 5)
+    assert raise_to(driver, 99) == ("upgrade_required", 7)
 
 
 def test_rolled_back_node_halts_before_the_rise_and_resumes_once_upgraded(driver: Driver, install: Install) -> None:
     start(driver, *MEMBERS)
     before = driver.digest()
-    install(5, 5)
-    with pytest.raises(UnsupportedVersion, match="entry 3 requires cluster version 6, but this release supports 5;"):
-        raise_to(driver, 6)
+    install(7, 7)
+    with pytest.raises(UnsupportedVersion, match="entry 3 requires cluster version 8, but this release supports 7;"):
+        raise_to(driver, 8)
     assert driver.digest() == before
-    install(5, 6)
+    install(7, 8)
     driver.index -= 1
-    assert raise_to(driver, 6) == ("ok", 6)
+    assert raise_to(driver, 8) == ("ok", 8)
 
 
-@pytest.mark.parametrize("supported", [(5, 5), (7, 8)])
+@pytest.mark.parametrize("supported", [(7, 7), (9, 10)])
 def test_unsupported_data_directory_is_refused(driver: Driver, install: Install, supported: tuple[int, int]) -> None:
     start(driver, *MEMBERS)
-    raise_to(driver, 6)
+    raise_to(driver, 8)
     install(*supported)
     for use in (lambda: Machine(driver.environment), driver.reader.verify, driver.reader.open_snapshot):
         with pytest.raises(UnsupportedVersion, match="data directory"):
@@ -163,11 +155,11 @@ def test_unsupported_data_directory_is_refused(driver: Driver, install: Install,
 
 def test_newer_snapshot_is_refused_although_it_has_unknown_tables(driver: Driver, install: Install) -> None:
     start(driver, *MEMBERS)
-    raise_to(driver, 6)
+    raise_to(driver, 8)
     snapshot = driver.machine.open_snapshot()
     first, *others = msgspec.msgpack.decode(snapshot.read(b"", 1 << 20).data)
     snapshot.close()
-    install(5, 5)
+    install(7, 7)
     chunk = msgspec.msgpack.encode([first, ["a_new_table", [b"key", b"value"]], *others])
     with (
         scratch_driver(None) as old,
@@ -177,18 +169,8 @@ def test_newer_snapshot_is_refused_although_it_has_unknown_tables(driver: Driver
         old.machine.receive(transaction, chunk)
 
 
-def test_entries_of_a_dropped_version_are_not_replayed(driver: Driver, install: Install) -> None:
-    start(driver, *MEMBERS)
-    raise_to(driver, 6)
-    with driver.environment.begin() as transaction:
-        assert driver.machine.unreplayable_index(transaction, 1) is None
-        install(6, 7)
-        assert driver.machine.unreplayable_index(transaction, 1) == driver.index
-        assert driver.machine.unreplayable_index(transaction, driver.index) is None
-
-
-@pytest.mark.parametrize("version", [3, 4])
-def test_state_from_before_the_baseline_is_refused(driver: Driver, version: int) -> None:
+@pytest.mark.parametrize("version", [6, 9])
+def test_state_of_another_version_is_refused(driver: Driver, version: int) -> None:
     with driver.machine.begin(write=True) as state:
         state.put(VERSIONS_KEY, encode([(version, 0)]), db=state.tables.meta)
     snapshot = driver.machine.open_snapshot()
@@ -202,6 +184,6 @@ def test_state_from_before_the_baseline_is_refused(driver: Driver, version: int)
 
     commit_id = driver.reader.commit_id()
     for use in (lambda: Machine(driver.environment), driver.reader.verify, install_snapshot):
-        with pytest.raises(UnsupportedVersion, match=r"run release 0\.5\.0 first"):
+        with pytest.raises(UnsupportedVersion, match=f"requires cluster version {version}"):
             use()
     assert driver.reader.commit_id() == commit_id

@@ -32,7 +32,7 @@ REMOTE = c.Start(**REPORT, lease=AttemptLease(length_ms=30_000, remote="shop/a-1
 @pytest.fixture
 def cluster(driver: Driver) -> Iterator[Driver]:
     """A member without slots, the token W without a team, and the tokens A and V of the teams a and v."""
-    open_node(driver, slots=0, version_max=5)
+    open_node(driver, slots=0)
     driver.apply(worker_token(), worker_token("A", team="a"), worker_token("V", team="v"))
     yield driver
     invariants.check(driver)

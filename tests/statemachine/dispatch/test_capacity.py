@@ -8,13 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from statemachine.dispatch.capacity import spare_fraction
-from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState
+from statemachine.model.records import Run, RunKind, RunState
 from statemachine.model.targets import HttpTarget, NoopTarget
-from statemachine.protocol.commands import DeleteJob, Release, RenewSession, Withdraw
+from statemachine.protocol.commands import Release, RenewSession, Withdraw
 from statemachine.runs.lifecycle import create
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import kind_of_lane, run_id_of
-from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 from tests.support.statemachine.runs import SECOND, claims, finish, manual, open_node, run_now
 
@@ -96,22 +95,6 @@ def test_an_unmatched_run_waits_for_a_node_and_blocks_no_other(driver: Driver) -
     outcome = driver.apply(fire(tick(NOW_MS + SECOND, job_id="B")))
     assert claims(outcome) == [("n1", run_id_of("B", NOW_MS + SECOND))]
     assert claims(open_node(driver, "n2", tags={"zone": "mars"})) == [("n2", manual("A", "a"))]
-
-
-@at_version_5
-def test_a_retry_keeps_the_requirements_of_its_job_version(driver: Driver) -> None:
-    open_node(driver, "n1", tags={"zone": "eu"})
-    driver.own_all()
-    driver.put("A", run_on={"zone": "eu"}, target=HTTP)
-    driver.apply(run_now("A", "a"))
-    driver.apply(finish(manual("A", "a"), AttemptOutcome.FAILED))
-    driver.put("A", version=2, run_on={"zone": "us"})
-    outcome = driver.apply(release_of("A", "a"))
-    assert claims(outcome) == [("n1", manual("A", "a"))]
-    driver.apply(finish(manual("A", "a"), AttemptOutcome.FAILED, token=2))
-    driver.apply(DeleteJob(now_ms=NOW_MS, job_id="A"))
-    driver.apply(release_of("A", "a", token=2))
-    assert driver.run(manual("A", "a")).run_on == {"zone": "eu"}
 
 
 def release_of(job_id: str, nonce: str, token: int = 1) -> Any:

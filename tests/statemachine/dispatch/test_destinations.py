@@ -519,13 +519,6 @@ def test_wait_continues_after_the_clock_is_set_back(outage: Outage) -> None:
     assert outage.recover() == [run_id]
 
 
-@pytest.mark.parametrize(("is_unsent", "kind"), [(True, c.FinishUnsent), (False, c.Finish)])
-def test_report_for_cluster_version_5(is_unsent: bool, kind: type[c.Finish]) -> None:
-    fields: dict[str, Any] = dict.fromkeys(("now_ms", "token", "started_ms", "finished_ms", "retry_at_ms"), 7)
-    fields |= {"run_id": "r", "outcome": AttemptOutcome.FAILED}
-    assert c.FinishUnavailable(**fields, is_unsent=is_unsent).as_version_5() == kind(**fields)
-
-
 def test_short_outage_sends_no_alert(outage: Outage) -> None:
     [run_id] = outage.add("A", max_retries=1, notify=Notify(url="http://alerts.test/", on=("dead",)))
     outage.fail()

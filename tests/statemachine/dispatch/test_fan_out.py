@@ -456,14 +456,12 @@ def test_args_of_manual_runs_and_backfills_reach_the_node_runs(cluster: Cluster)
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("cluster_version", "change", "result"),
+    ("change", "result"),
     [
-        (5, put_job(**JOB, version=2, timeout_s=1.0), ("scheduled", None)),
-        (6, put_job(**JOB, version=2, timeout_s=1.0, overlap_policy="queue_all"), ("queued", None)),
-        (6, put_job(**JOB, version=2, run_on={"a": "b"}), ("skipped", "superseded")),
-        (5, c.PauseJob(now_ms=NOW_MS, job_id="A"), ("skipped", "paused")),
-        (6, c.PauseJob(now_ms=NOW_MS, job_id="A"), ("queued", "paused")),
-        (6, c.DeleteJob(now_ms=NOW_MS, job_id="A"), ("skipped", "superseded")),
+        (put_job(**JOB, version=2, timeout_s=1.0, overlap_policy="queue_all"), ("queued", None)),
+        (put_job(**JOB, version=2, run_on={"a": "b"}), ("skipped", "superseded")),
+        (c.PauseJob(now_ms=NOW_MS, job_id="A"), ("queued", "paused")),
+        (c.DeleteJob(now_ms=NOW_MS, job_id="A"), ("skipped", "superseded")),
     ],
 )
 @pytest.mark.parametrize("is_parked", [False, True])

@@ -17,7 +17,6 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import run_id_of
-from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, put_job, tick
 from tests.support.statemachine.notation import parse_command
 from tests.support.statemachine.runs import finish, manual, open_node, run_now
@@ -146,15 +145,6 @@ def test_misses_are_forgotten_once_a_longer_window_was_not_needed(
     assert other.turn.until_ms - other.release_ms == (500 if is_forgotten else 1000)
 
 
-@at_version_5
-def test_version_5_offers_earlier_after_any_miss(driver: Driver) -> None:
-    driver.apply(put(max_per_s=0.01))
-    [claim] = submit(driver, "A")
-    for _ in range(3):
-        [claim] = claimed(driver.apply(miss(claim)))
-    assert group(driver).lead_at(claim.release_ms) == 3
-
-
 @pytest.mark.parametrize(("reason", "first_ms"), [("deadline", 1500), (None, 1000)])
 def test_missed_windows_slow_a_group_down_for_a_while(driver: Driver, reason: str | None, first_ms: int) -> None:
     """Only a claim that reached its node late makes the next ones earlier."""
@@ -195,17 +185,6 @@ def test_the_rate_follows_a_step_of_the_clock(driver: Driver, step_ms: int) -> N
     assert group(driver).next_offer_us // 1000 == NOW_MS + step_ms + 10_000
 
 
-@at_version_5
-def test_an_edit_keeps_a_tick_whose_start_time_is_ahead(driver: Driver) -> None:
-    driver.apply(put(max_per_s=1), put_job("A", group="g", first_due_ms=NOW_MS))
-    submit(driver, "B")
-    [claim] = claimed(driver.apply(fire(tick(NOW_MS))))
-    driver.put("A", version=2, group="g", first_due_ms=None, timeout_s=5)
-    driver.apply(c.Withdraw(now_ms=NOW_MS, run_id=claim.run_id, token=claim.token, reason="superseded"))
-    run = driver.run(claim.run_id)
-    assert (claim.release_ms, run.state, run.release_ms) == (NOW_MS + 1000, RunState.SCHEDULED, NOW_MS)
-
-
 @pytest.mark.parametrize(
     ("change", "state"),
     [
@@ -227,7 +206,6 @@ def test_a_job_change_reaches_all_runs_in_a_paused_group(driver: Driver, change:
 
 @pytest.mark.parametrize("first", ["waits for the group", "waits for a node", "is claimed"])
 @pytest.mark.parametrize("edit", [{"description": "new"}, {"group": "h"}, {"group": None}])
-@pytest.mark.parametrize("cluster_version", [5, 6])
 def test_a_jobs_line_keeps_its_order_through_an_edit(driver: Driver, edit: dict[str, Any], first: str) -> None:
     fields: dict[str, Any] = {"group": "g", "overlap_policy": "queue_all", "run_on": {"gpu": "yes"}}
     driver.apply(put(paused=first == "waits for the group"), put("h"))
@@ -242,28 +220,6 @@ def test_a_jobs_line_keeps_its_order_through_an_edit(driver: Driver, edit: dict[
         claims = claimed(driver.apply(finish(claims[0].run_id, token=claims[0].token)))
 
 
-@at_version_5
-def test_a_tick_that_kept_its_place_survives_an_edit_after_its_promotion(driver: Driver) -> None:
-    fields: dict[str, Any] = {"group": "g", "overlap_policy": "queue_all"}
-    driver.apply(put(), put_job("A", first_due_ms=NOW_MS, **fields), run_now("A", "0"))
-    driver.apply(put(paused=True), fire(tick(NOW_MS)), c.Release(now_ms=NOW_MS, run_id=run_id_of("A", NOW_MS), token=0))
-    driver.put("A", version=2, first_due_ms=None, description="new", **fields)
-    driver.apply(replace(finish(manual("A", "0")), now_ms=NOW_MS + 500))
-    driver.apply(put_job("A", version=3, now_ms=NOW_MS + 900, updated_ms=NOW_MS + 900, jitter_s=5, **fields))
-    assert driver.run(run_id_of("A", NOW_MS)).state is RunState.SCHEDULED
-
-
-@pytest.mark.parametrize("has_run", [False, True])
-@at_version_5
-def test_a_pause_gives_back_the_tick_of_a_waiting_one_off_job(driver: Driver, has_run: bool) -> None:
-    job = put_job("A", group="g", expressions=(), run_at_ms=NOW_MS, first_due_ms=NOW_MS)
-    for claim in claimed(driver.apply(put(paused=not has_run), job, fire(tick(NOW_MS)))):
-        driver.apply(finish(claim.run_id))
-    driver.apply(c.PauseJob(now_ms=NOW_MS + 500, job_id="A"))
-    with driver.read_view() as view:
-        assert view.first_unrecorded_ms("A") == (None if has_run else NOW_MS)
-
-
 def test_a_group_offers_no_run_of_a_deleted_job(driver: Driver) -> None:
     driver.apply(put(paused=True))
     submit(driver, "A", GROUP_RUNS_MAX + 10)
@@ -275,7 +231,6 @@ def test_a_group_offers_no_run_of_a_deleted_job(driver: Driver) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("is_offered", [False, True])
 @pytest.mark.parametrize(("before", "after"), [("g", "h"), ("g", None), (None, "h")])
-@pytest.mark.parametrize("cluster_version", [5, 6])
 def test_a_waiting_retry_follows_its_job_to_another_group(
     driver: Driver, before: str | None, after: str | None, is_offered: bool
 ) -> None:

@@ -19,7 +19,6 @@ from statemachine.model.limits import (
 from statemachine.model.records import AttemptOutcome, Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
-from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, open_session
 from tests.support.statemachine.runs import claims, manual, run_now
 from tests.support.statemachine.workers import open_worker, worker_token
@@ -269,18 +268,6 @@ def test_each_worker_of_the_only_pool_tries_once(driver: Driver) -> None:
     driver.apply(worker_token(), open_worker("w1"), open_worker("w2"))
     cluster.put()
     assert cluster.nodes_tried({"w1", "w2"}) == ["w1", "w2"]
-
-
-@at_version_5
-def test_retry_of_an_earlier_version_ignores_the_current_target(cluster: Cluster) -> None:
-    cluster.put(max_retries=1)
-    run_id = cluster.trigger()
-    cluster.report(run_id, c.Finish, FAILED, status=500)
-    cluster.put(host="b", version=2)
-    cluster.nodes_tried({"n1", "n2"})
-    cluster.driver.apply(c.Release(now_ms=NOW_MS, run_id=run_id, token=1))
-    assert cluster.play(run_id, ()).node == "n2"
-    assert cluster.reported() == [("n1", "host b"), ("n2", "host b")]
 
 
 @pytest.mark.slow

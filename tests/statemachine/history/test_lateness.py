@@ -129,7 +129,6 @@ def test_the_scan_skips_a_lane_whose_oldest_run_is_not_late(full: Driver, monkey
     assert full.run(late).late_noted
 
 
-@pytest.mark.parametrize("cluster_version", [5, 6])
 def test_a_retry_that_no_node_can_run_follows_a_change_of_run_on(driver: Driver) -> None:
     driver.apply(replace(open_session("n1", 1, slots=9, ahead=9), tags={"host": "old"}))
     driver.own_all()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from statemachine.history.retention import RetentionRule
 from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX, OLDER_EDITS_KEPT_MAX
 from statemachine.model.records import AttemptOutcome, RunKind, RunState
@@ -12,15 +10,13 @@ from statemachine.protocol.commands import (
     DeleteJob,
     Finish,
     PauseJob,
-    PutJob,
     Release,
     ResumeJob,
     RunNow,
     Withdraw,
 )
 from statemachine.store.keys import run_id_of
-from tests.support.marks import at_version_5
-from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, missed, skipped, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, missed, skipped, tick
 
 SECOND = 1000
 YEAR_MS = 365 * 24 * 3600 * SECOND
@@ -50,21 +46,6 @@ def test_a_scheduled_run_is_skipped_as_paused_at_release(owned: Driver) -> None:
     assert owned.run(run_id).reason == "paused"
 
 
-@at_version_5
-def test_the_skip_reason_stays_paused_while_the_paused_version_is_kept(owned: Driver) -> None:
-    owned.put("A", misfire_policy="catch_up")
-    owned.apply(fire(tick(NOW_MS + SECOND, None, runs=(*tick(NOW_MS + SECOND).runs, *tick(NOW_MS + 2 * SECOND).runs))))
-    pause(owned)
-    owned.apply(ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=None))
-    first, second = (run_id_of("A", NOW_MS + number * SECOND) for number in (1, 2))
-    owned.apply(Release(now_ms=NOW_MS + SECOND, run_id=first, token=0))
-    for version in range(4, 6 + JOB_VERSIONS_KEPT_MAX + OLDER_EDITS_KEPT_MAX):
-        owned.apply(PutJob(now_ms=NOW_MS, job=a_job(version=version), expected_version=version - 1))
-    owned.apply(Release(now_ms=NOW_MS + SECOND, run_id=second, token=0))
-    assert (owned.run(first).reason, owned.run(second).reason) == ("paused", "superseded")
-
-
-@pytest.mark.parametrize("cluster_version", [5, 6])
 def test_a_retry_whose_definition_is_no_longer_kept_uses_the_current_one(owned: Driver) -> None:
     owned.put("A")
     run_id = owned.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).reply.run_id
@@ -141,16 +122,6 @@ def test_claims_of_job_ignores_similar_ids(owned: Driver) -> None:
     assert len(found) == 4
     mine = {run_id_of("foo", NOW_MS, RunKind.MANUAL, "foo"), run_id_of("foo", NOW_MS + SECOND)}
     assert {run_id for run_id in found if run_id is not None} == mine
-
-
-@at_version_5
-def test_a_current_run_withdrawn_as_superseded_is_skipped(owned: Driver) -> None:
-    """A holder reports this when it cannot find the job version."""
-    owned.put("A")
-    owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
-    run_id = run_id_of("A", NOW_MS + SECOND)
-    owned.apply(Withdraw(now_ms=NOW_MS, run_id=run_id, token=1, reason="superseded"))
-    assert (owned.run(run_id).state, owned.run(run_id).reason) == (RunState.SKIPPED, "superseded")
 
 
 def test_a_pause_and_a_resume_drop_a_backlog(owned: Driver) -> None:

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from statemachine.jobs.skips import is_skip_from
 from statemachine.protocol.commands import FireRun, PauseJob, RenewSession, ResumeJob
 from statemachine.runs.supersede import is_rearmed_by
-from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
 from statemachine.store.schedule_cursor import skipped_until
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, skipped, tick
@@ -94,9 +93,7 @@ def test_a_range_is_never_rearmed(owned: Driver) -> None:
     owned.put("A")
     closed = skipped(NOW_MS + SECOND, NOW_MS + 3 * SECOND, 3, "paused")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=(), skips=(closed,))))
-    with owned.machine.begin() as transaction:
-        ctx = ApplyContext(transaction, transaction.tables, "n1")
-    assert not is_rearmed_by(ctx, owned.run(run_id_of("A", NOW_MS + SECOND)), a_job(version=2))
+    assert not is_rearmed_by(owned.run(run_id_of("A", NOW_MS + SECOND)), a_job(version=2))
 
 
 @pytest.mark.parametrize(

@@ -6,16 +6,13 @@ from typing import Any
 
 import pytest
 
-from chaos.fuzz import invariants
 from statemachine.jobs.versions import JobHistory
 from statemachine.model import limits
 from statemachine.model.records import Team
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
-from statemachine.store.keys import run_id_of
-from tests.support.marks import at_version_5
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, put_job
 
 RECENT = limits.JOB_VERSIONS_KEPT_MAX + 1
 LARGE = b'"' + b"x" * 60_000 + b'"'
@@ -87,23 +84,6 @@ def test_large_versions_are_limited_by_size(owned: Driver, monkeypatch: pytest.M
     monkeypatch.setattr("statemachine.jobs.versions.OLDER_VERSIONS_BYTES_MAX", 1)
     toggle(owned, 41, 42)
     assert numbers(owned)[:-RECENT] == [9, 10]
-
-
-@pytest.mark.parametrize(("other", "is_kept"), [({}, True), ({"priority": 9}, False)])
-@at_version_5
-def test_parked_runs_survive_only_new_descriptions(owned: Driver, other: dict[str, Any], is_kept: bool) -> None:
-    owned.put(overlap_policy="queue_all", first_due_ms=NOW_MS - 3)
-    first, *parked = (run_id_of("A", NOW_MS - n) for n in (3, 2, 1))
-    for n in (3, 2, 1):
-        owned.apply(fire(tick(NOW_MS - n, NOW_MS - n + 1)))
-    owned.apply(*(c.Release(now_ms=NOW_MS, run_id=run_id, token=0) for run_id in parked))
-    owned.put(version=2, overlap_policy="queue_all", description="new", **other)
-    owned.put(version=3, overlap_policy="queue_all", **other)
-    for ended, following in zip([first, *parked], parked, strict=False):
-        times = {"now_ms": NOW_MS, "started_ms": NOW_MS, "finished_ms": NOW_MS}
-        owned.apply(c.Finish(run_id=ended, token=1, outcome=c.AttemptOutcome.SUCCEEDED, **times))
-        assert owned.run(following).state == ("claimed" if is_kept else "skipped")
-        invariants.check(owned)
 
 
 def test_the_end_of_a_pause_is_indexed_through_every_change(owned: Driver) -> None:

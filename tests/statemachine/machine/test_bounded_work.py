@@ -109,14 +109,13 @@ def has_maintenance(driver: Driver) -> bool:
 
 RELEASES_OF_PARKED_RUNS = {
     "delete": lambda job_id: c.DeleteJob(now_ms=NOW_MS, job_id=job_id),
-    "pause": lambda job_id: c.PauseJob(now_ms=NOW_MS, job_id=job_id),
     "update": lambda job_id: put_job(job_id, team=job_id[0], version=2),
     "quarantine": lambda job_id: c.ReportStall(now_ms=NOW_MS, run_id=job_id, reason="stalled"),
 }
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("cluster_version", "change"), [(5, "pause"), (6, "delete"), (6, "update"), (6, "quarantine")])
+@pytest.mark.parametrize("change", RELEASES_OF_PARKED_RUNS)
 def test_parked_runs_beyond_a_team_s_budget_wait_for_maintenance(large: Driver, change: str) -> None:
     for job_id in ("a1", "a2"):
         add_large_runs(large, job_id, team="a", overlap_policy="queue_all")

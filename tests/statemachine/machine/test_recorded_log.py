@@ -23,12 +23,6 @@ def test_behaviour_and_schema_match_the_recording(version: int) -> None:
     assert list(recorded_log.differences(recorded_log.load(version))) == [], recorded_log.REMEDY
 
 
-@pytest.mark.slow
-def test_records_of_retired_versions_are_handled_as_recorded() -> None:
-    """Release 0.5.0 recorded these logs. Each starts just after the rise to 5, with records of versions 1 to 4."""
-    assert list(recorded_log.differences(recorded_log.load("5-upgraded"))) == [], recorded_log.REMEDY
-
-
 @versions
 def test_recording_has_every_command(version: int) -> None:
     assert recorded_log.missing_commands(recorded_log.load(version)) == set(), recorded_log.REMEDY

@@ -11,7 +11,7 @@ from statemachine.model.fields import doc, field_doc, limit_errors
 from statemachine.protocol.codec import APPLYING_VERSION, decoder_of, encode
 
 
-@since(7, "blue")
+@since(9, "blue")
 class Colour(StrEnum):
     RED = "red"
     BLUE = "blue"
@@ -22,15 +22,15 @@ class OldPart(msgspec.Struct, array_like=True):
 
 
 class Part(OldPart):
-    weight: Annotated[float, since(6)] = 1.5
-    tags: Annotated[dict[str, str], since(7)] = {}
+    weight: Annotated[float, since(8)] = 1.5
+    tags: Annotated[dict[str, str], since(9)] = {}
 
 
 class Plain(msgspec.Struct, tag=True):
     pass
 
 
-@since(6)
+@since(8)
 class Fancy(msgspec.Struct, tag=True):
     pass
 
@@ -41,7 +41,7 @@ class OldRow(msgspec.Struct, array_like=True, tag="row"):
 
 class Row(msgspec.Struct, array_like=True, tag="row"):
     parts: tuple[Part, ...] = ()
-    note: Annotated[str, since(6)] = ""
+    note: Annotated[str, since(8)] = ""
 
 
 class OldSpec(msgspec.Struct):
@@ -52,10 +52,10 @@ class OldSpec(msgspec.Struct):
 
 
 class Spec(msgspec.Struct):
-    mode: Annotated[Literal["a", "b", "c"], since(6, "c")] = "a"
+    mode: Annotated[Literal["a", "b", "c"], since(8, "c")] = "a"
     colours: tuple[Colour, ...] = ()
     style: Plain | Fancy | None = None
-    rate: Annotated[float, since(6), doc("Rate.", ge=0, le=9)] = 0.5
+    rate: Annotated[float, since(8), doc("Rate.", ge=0, le=9)] = 0.5
     rows: dict[str, Row] = {}
 
 
@@ -70,25 +70,25 @@ def encode_at(version: int, value: Any) -> bytes:
 @pytest.mark.parametrize(
     ("value", "feature"),
     [
-        (Spec(mode="b", colours=(Colour.RED,), style=Plain(), rows={"r": Row((Part(size=1),))}), Feature(5)),
-        (Spec(rate=float("0.5")), Feature(5)),
-        (Spec(rate=0.0), Feature(6, "rate")),
-        (Spec(mode="c"), Feature(6, "mode")),
-        (Spec(style=Fancy()), Feature(6, "style")),
-        (Spec(mode="c", colours=(Colour.RED, Colour.BLUE)), Feature(7, "colours")),
-        (Spec(rows={"r": Row((Part(), Part(weight=2)))}), Feature(6, "rows.parts.weight")),
-        (Fancy(), Feature(6)),
-        (Spec(mode="c", rate=0.0), Feature(6, "mode")),
-        (Spec(mode="c", style=Fancy()), Feature(6, "mode")),
-        (Part(weight=2, tags={"a": "b"}), Feature(7, "tags")),
+        (Spec(mode="b", colours=(Colour.RED,), style=Plain(), rows={"r": Row((Part(size=1),))}), Feature(7)),
+        (Spec(rate=float("0.5")), Feature(7)),
+        (Spec(rate=0.0), Feature(8, "rate")),
+        (Spec(mode="c"), Feature(8, "mode")),
+        (Spec(style=Fancy()), Feature(8, "style")),
+        (Spec(mode="c", colours=(Colour.RED, Colour.BLUE)), Feature(9, "colours")),
+        (Spec(rows={"r": Row((Part(), Part(weight=2)))}), Feature(8, "rows.parts.weight")),
+        (Fancy(), Feature(8)),
+        (Spec(mode="c", rate=0.0), Feature(8, "mode")),
+        (Spec(mode="c", style=Fancy()), Feature(8, "mode")),
+        (Part(weight=2, tags={"a": "b"}), Feature(9, "tags")),
     ],
 )
 def test_newest_feature(value: Any, feature: Feature, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("statemachine.model.cluster_version.VERSION_MAX", 7)
+    monkeypatch.setattr("statemachine.model.cluster_version.VERSION_MAX", 9)
     assert newest_feature(value) == feature
 
 
-@pytest.mark.parametrize("version", [5, 7])
+@pytest.mark.parametrize("version", [7, 9])
 def test_unused_fields_leave_the_bytes_unchanged(version: int) -> None:
     new = Spec(mode="b", rate=float("0.5"), rows={"r": Row((Part(size=7, weight=float("1.5")),))})
     assert encode_at(version, new) == encode(OldSpec(mode="b", rows={"r": OldRow((OldPart(size=7),))}))
@@ -96,20 +96,20 @@ def test_unused_fields_leave_the_bytes_unchanged(version: int) -> None:
 
 def test_fields_are_stored_only_from_their_version_on() -> None:
     part = Part(size=7, weight=2.0, tags={"a": "b"})
-    assert encode_at(5, part) == encode(OldPart(size=7))
-    assert decoder_of(Part)(encode_at(6, part)) == Part(size=7, weight=2.0)
-    assert encode_at(5, Spec(rate=2.0)) == encode(OldSpec())
+    assert encode_at(7, part) == encode(OldPart(size=7))
+    assert decoder_of(Part)(encode_at(8, part)) == Part(size=7, weight=2.0)
+    assert encode_at(7, Spec(rate=2.0)) == encode(OldSpec())
     spec = Spec(rate=2.0, rows={"r": Row((part, Part(tags={"a": "b"})), note="n")})
-    assert decoder_of(Spec)(encode_at(7, spec)) == spec
+    assert decoder_of(Spec)(encode_at(9, spec)) == spec
 
 
 def test_omitted_default_needs_no_newer_version() -> None:
     class Sized(OldPart):
         unit: Annotated[str, OMIT_DEFAULT] = "m"
 
-    assert encode_at(5, Sized(size=7)) == encode(OldPart(size=7))
-    assert decoder_of(Sized)(encode_at(5, Sized(unit="s"))) == Sized(unit="s")
-    assert newest_feature(Sized(unit="s")) == Feature(5)
+    assert encode_at(7, Sized(size=7)) == encode(OldPart(size=7))
+    assert decoder_of(Sized)(encode_at(7, Sized(unit="s"))) == Sized(unit="s")
+    assert newest_feature(Sized(unit="s")) == Feature(7)
 
 
 def test_since_combines_with_doc() -> None:
@@ -118,4 +118,4 @@ def test_since_combines_with_doc() -> None:
 
 
 def test_items_of_different_classes_are_each_converted() -> None:
-    assert as_of_version([Part(size=7, weight=2.0), None, Plain()], 5) == [[7], None, Plain()]
+    assert as_of_version([Part(size=7, weight=2.0), None, Plain()], 7) == [[7], None, Plain()]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from statemachine.model.limits import LATE_ROWS_MAX
 from statemachine.model.targets import HttpTarget
@@ -19,7 +18,7 @@ BOTH = pytest.mark.parametrize("node", ["n1", "w1"])
 
 
 def start(driver: Driver) -> Driver:
-    member = replace(open_session("n1", 1, slots=0, ahead=0), version_max=5)
+    member = open_session("n1", 1, slots=0, ahead=0)
     driver.apply(member, worker_token(), open_worker("w1", slots=1, ahead=0))
     return driver
 

@@ -35,12 +35,11 @@ def test_a_late_start_is_notified_once(
     assert notified_delays_ms(line) == expected
 
 
-@pytest.mark.parametrize(("cluster_version", "expected"), [(5, []), (6, [10_000])])
 @pytest.mark.parametrize("limit", ["start_deadline_s", "misfire_grace_s"])
-def test_a_run_that_gives_up_before_late_s_is_late(owned: Driver, limit: str, expected: list[int]) -> None:
+def test_a_run_that_gives_up_before_late_s_is_late(owned: Driver, limit: str) -> None:
     (line := Timeline(owned)).create(notify=LATE, run_on={"no": "node"}, misfire_policy="skip", **{limit: 2})
     run_id = line.tick()
     line.wait(8)
     if at_ms := owned.run(run_id).start_by_ms:
         owned.apply(c.Deadline(now_ms=line.now_ms, run_id=run_id, at_ms=at_ms))
-    assert (owned.run(run_id).state, notified_delays_ms(line)) == ("skipped", expected)
+    assert (owned.run(run_id).state, notified_delays_ms(line)) == ("skipped", [10_000])

@@ -14,7 +14,6 @@ from statemachine.model.records import AttemptLease, AttemptOutcome, Run
 from statemachine.model.targets import CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.store.apply_context import ApplyContext
-from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, tick
 from tests.support.statemachine.runs import claims, finish, manual, run_now
 
@@ -145,11 +144,6 @@ def test_a_lease_is_extended_once_after_an_outage_or_restore(owned: Driver, repo
     assert states == ["running", "running", "running", "retrying"]
 
 
-def test_version_5_gets_the_report_that_it_knows() -> None:
-    assert c.FinishUnconfirmed(**FAILED).as_version_5() == c.Finish(**FAILED)
-    assert c.FinishUnconfirmed(**FAILED, is_final=True).as_version_5() == c.FinishFinal(**FAILED, by="code")
-
-
 @pytest.mark.parametrize(
     ("started_until_ms", "is_kept"),
     [(None, True), (NOW_MS, True), (NOW_MS - 1, False)],
@@ -214,10 +208,3 @@ def test_an_attempt_counts_in_the_group_that_its_job_joins(owned: Driver, report
     assert not claims(owned.apply(run_now("B", "1")))
     check(owned)
     assert claims(owned.apply(finish(RUN))) == [("n1", manual("B", "1"))]
-
-
-@at_version_5
-def test_version_5_counts_no_attempt_in_a_new_group(owned: Driver) -> None:
-    begin(owned, group=None)
-    owned.put(version=2, group="g", first_due_ms=None)
-    assert owned.run(RUN).turn is None

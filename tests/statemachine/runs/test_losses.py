@@ -12,7 +12,6 @@ from statemachine.model.records import AttemptOutcome, Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
-from tests.support.marks import at_version_5
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 RUN_ID = run_id_of("A", NOW_MS)
@@ -123,28 +122,6 @@ def test_a_start_is_rejected_once_the_session_has_ended(owned: Driver) -> None:
     assert start(owned, intent=True) == "unknown_session"
 
 
-@pytest.mark.parametrize("started", [True, False])
-@pytest.mark.parametrize(
-    ("commands", "reason"),
-    [
-        ([PAUSE], "paused"),
-        ([PAUSE, RESUME], "paused"),
-        ([put_job(version=2), PAUSE], "paused"),
-        ([DELETE], "superseded"),
-    ],
-)
-@at_version_5
-def test_a_pause_or_delete_stops_a_redelivery(
-    owned: Driver, commands: list[c.Command], reason: str, started: bool
-) -> None:
-    claim(owned)
-    if started:
-        start(owned)
-    run = lose(owned, *commands)
-    assert (run.state, run.reason, run.token) == ("skipped", reason, 1)
-    assert fail(owned, token=1) == "fenced"
-
-
 @pytest.mark.parametrize(("delivery", "attempt"), [("at_least_once", 2), ("at_most_once", 1)])
 def test_an_update_moves_a_redelivery_to_the_new_definition(owned: Driver, delivery: str, attempt: int) -> None:
     claim(owned, delivery=delivery)
@@ -154,20 +131,6 @@ def test_an_update_moves_a_redelivery_to_the_new_definition(owned: Driver, deliv
     assert (run.state, run.job_version, run.token, run.attempt) == ("claimed", 3, 2, attempt)
     fail(owned, token=2)
     assert owned.run(RUN_ID).state == "retrying"
-
-
-@pytest.mark.parametrize(
-    ("update", "expected"),
-    [(put_job(version=2, args=b"2"), ("claimed", 2)), (put_job(version=2, expressions=("@every 7h",)), ("skipped", 1))],
-)
-@at_version_5
-def test_a_due_claim_survives_an_update_that_keeps_the_schedule(
-    owned: Driver, update: c.PutJob, expected: tuple[str, int]
-) -> None:
-    claim(owned, delivery="at_most_once")
-    owned.apply(update, c.Withdraw(now_ms=NOW_MS, run_id=RUN_ID, token=1, reason="superseded"))
-    owned.apply(c.Release(now_ms=NOW_MS, run_id=RUN_ID, token=1))
-    assert (owned.run(RUN_ID).state, owned.run(RUN_ID).job_version) == expected
 
 
 def test_a_waiting_tick_runs_after_its_selector_is_corrected(owned: Driver) -> None:
@@ -181,15 +144,6 @@ def test_a_waiting_tick_runs_after_its_selector_is_corrected(owned: Driver) -> N
 def test_an_update_drops_a_later_tick_that_the_new_schedule_lacks(owned: Driver) -> None:
     claim(owned)
     assert lose(owned, put_job(version=2, updated_ms=NOW_MS - 1, expressions=("@daily",))).reason == "superseded"
-
-
-@at_version_5
-def test_a_retry_withdrawn_because_of_an_update_still_runs(owned: Driver) -> None:
-    claim(owned, max_retries=1)
-    fail(owned, token=1)
-    owned.apply(c.Release(now_ms=NOW_MS, run_id=RUN_ID, token=1))
-    owned.apply(put_job(version=2), c.Withdraw(now_ms=NOW_MS, run_id=RUN_ID, token=2, reason="superseded"))
-    assert (owned.run(RUN_ID).state, owned.run(RUN_ID).job_version) == ("claimed", 1)
 
 
 @pytest.mark.parametrize(("started", "reason"), [(True, None), (False, "deadline")])
@@ -256,10 +210,3 @@ def test_an_attempt_with_the_whole_timeout_blames_a_silent_destination(owned: Dr
     )
     invariants.check(owned)
     assert owned.run(RUN_ID).reason == "unavailable: silent"
-
-
-@at_version_5
-def test_dispatch_at_version_5_repeats_a_lost_run_like_the_previous_release(owned: Driver) -> None:
-    claim(owned, run_timeout_s=3)
-    start(owned)
-    assert lose(owned, now_ms=LATER_MS).state == "claimed"

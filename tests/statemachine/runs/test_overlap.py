@@ -15,8 +15,7 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification
 from statemachine.store.keys import run_id_of
-from tests.support.marks import at_version_5
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 from tests.support.statemachine.reference.histories import PROPOSALS, SLOW, commands, initial_commands
 from tests.support.statemachine.reference.model import Model
 from tests.support.statemachine.timeline import Timeline
@@ -215,13 +214,6 @@ def test_a_replaced_run_that_had_timed_out_is_dead_once_its_lock_is_free(owned: 
     assert ending(owned) == ("dead", "timed_out")
 
 
-@at_version_5
-@pytest.mark.parametrize("kind", [c.Finish, c.FinishUnsent])
-def test_a_failure_that_is_reported_late_is_cancelled_at_version_5(owned: Driver, kind: Any) -> None:
-    owned.put("A", overlap_policy="replace", max_retries=0)
-    assert report_after_stop(owned, "replace", kind) == REPLACED
-
-
 @pytest.mark.parametrize("waits_after", ["redrive", "edit"])
 def test_a_waiting_run_that_has_run_before_is_replaced_and_not_skipped(owned: Driver, waits_after: str) -> None:
     owned.put("A", overlap_policy="replace" if waits_after == "redrive" else "allow", max_retries=0)
@@ -313,16 +305,6 @@ def test_parked_runs_per_job_are_limited(owned: Driver, monkeypatch: pytest.Monk
     for nonce in "abcd":
         owned.apply(run_now(nonce))
     assert owned.run(manual("d")).reason == f"overlap: {manual('a')}"
-
-
-@at_version_5
-def test_an_update_or_delete_removes_parked_runs(owned: Driver) -> None:
-    for change in (put_job("A", version=2), c.DeleteJob(now_ms=NOW_MS, job_id="A")):
-        owned.put("A", overlap_policy="queue_all") if isinstance(change, c.PutJob) else None
-        owned.apply(run_now(f"x{change.__struct_config__.tag}", overlap_policy="queue_all"))
-        owned.apply(run_now(f"y{change.__struct_config__.tag}", overlap_policy="queue_all"))
-        owned.apply(change)
-        assert owned.table("parked") == {}
 
 
 def test_a_raised_limit_promotes_parked_runs(owned: Driver) -> None:

@@ -15,8 +15,6 @@ from statemachine.model.records import AttemptOutcome, Run
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
-from statemachine.store.version_history import write_version
-from tests.support.marks import at_version_5
 from tests.support.statemachine.damage import find_stuck
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 from tests.support.statemachine.runs import finish, manual, run_now
@@ -131,7 +129,6 @@ def test_a_removed_deadline_ends_no_parked_run(backlog: Backlog) -> None:
     assert backlog.drain() == [(due_ms, 2) for due_ms in ticks]
 
 
-@pytest.mark.parametrize("cluster_version", [5, 6])
 def test_an_edit_passes_over_archived_ticks(owned: Driver) -> None:
     backlog = Backlog(owned)
     ticks = backlog.fill(2, run_on={"zone": "typo"})
@@ -142,16 +139,15 @@ def test_an_edit_passes_over_archived_ticks(owned: Driver) -> None:
     assert backlog.drain() == [(ticks[1], 2)]
 
 
-@pytest.mark.parametrize("cluster_version", [5, 6])
 @pytest.mark.parametrize("is_fired_late", [False, True])
-def test_ticks_of_a_short_cluster_pause_catch_up(backlog: Backlog, cluster_version: int, is_fired_late: bool) -> None:
+def test_ticks_of_a_short_cluster_pause_catch_up(backlog: Backlog, is_fired_late: bool) -> None:
     ticks, pause, resume = [FIRST_MS, FIRST_MS + 1], c.PauseCluster(now_ms=NOW_MS), c.ResumeCluster(now_ms=NOW_MS)
     fires = [fire(tick(due_ms, due_ms + 1)) for due_ms in ticks]
     releases = [c.Release(now_ms=NOW_MS, run_id=run_id_of("A", due_ms), token=0) for due_ms in ticks]
     backlog.driver.put("A", first_due_ms=FIRST_MS, misfire_policy="catch_up", overlap_policy="skip")
     for command in (pause, resume, *fires, *releases) if is_fired_late else (*fires, pause, *releases, resume):
         backlog.driver.apply(command)
-    assert [due_ms for due_ms, _ in backlog.drain()] == (ticks if cluster_version >= 6 else ticks[:1])
+    assert [due_ms for due_ms, _ in backlog.drain()] == ticks
 
 
 def test_waiting_ticks_follow_all_nodes(backlog: Backlog) -> None:
@@ -252,17 +248,6 @@ def test_a_moved_one_off_is_not_skipped_for_its_old_run(backlog: Backlog) -> Non
     )
     backlog.driver.apply(finish(FIRST, FAILED))
     assert backlog.drain() == [(NOW_MS, 2)]
-
-
-@at_version_5
-def test_a_tick_that_version_5_withdrew_stays_withdrawn(backlog: Backlog) -> None:
-    backlog.driver.put("A", misfire_policy="catch_up")
-    backlog.driver.apply(fire(tick(NOW_MS + 1000)))
-    backlog.edit(expressions=("@daily",))
-    with backlog.driver.machine.begin(write=True) as transaction:
-        write_version(transaction, transaction.tables, 6, index=backlog.driver.index)
-    backlog.edit(priority=1)
-    assert backlog.drain() == []
 
 
 def test_a_delete_counts_a_node_run_that_was_requeued_after_it(backlog: Backlog) -> None:

@@ -9,11 +9,9 @@ from msgspec import structs
 
 from statemachine.model.records import AttemptOutcome
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget
-from statemachine.protocol.commands import DeleteJob, Finish, Release, RenewSession
-from statemachine.store.keys import LANE_SLOW
-from tests.support.marks import at_version_5
+from statemachine.protocol.commands import DeleteJob, Finish, RenewSession
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome
-from tests.support.statemachine.runs import claims, finish, manual, run_now
+from tests.support.statemachine.runs import claims, manual, run_now
 
 SLOW_URL = "http://slow.example/hook"
 
@@ -159,19 +157,6 @@ def test_a_slow_target_gets_at_least_one_slot(driver: Driver) -> None:
     assert len(claims(driver.apply(run_now("A", "a")))) == 1
     assert len(claims(driver.apply(run_now("A", "b")))) == 0
     assert len(claims(driver.apply(ended("a", AttemptOutcome.TIMED_OUT)))) == 1
-
-
-@at_version_5
-def test_a_retry_of_a_changed_job_stays_in_the_slow_lane(driver: Driver) -> None:
-    set_up(driver)
-    make_slow(driver)
-    driver.put("A", version=2, target=HttpTarget(url=SLOW_URL), max_retries=1)
-    driver.apply(run_now("A", "a"))
-    driver.apply(finish(manual("A", "a"), AttemptOutcome.FAILED))
-    driver.put("A", version=3, target=NoopTarget())
-    outcome = driver.apply(Release(now_ms=NOW_MS, run_id=manual("A", "a"), token=1))
-    assert claims(outcome) == [("n1", manual("A", "a"))]
-    assert driver.run(manual("A", "a")).lane[1] & LANE_SLOW
 
 
 def test_the_target_of_a_deleted_job_is_not_scored(driver: Driver) -> None:

@@ -14,9 +14,7 @@ from chaos.fuzz.api import Api
 from chaos.fuzz.cluster import MemoryCluster
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.base.clock import unix_ms
-from statemachine.model.cluster_version import VERSION_MAX
 from tests.support.node.memory_cluster import EPOCH_MS
-from tests.support.statemachine.driver import set_version
 
 T = TypeVar("T")
 
@@ -79,17 +77,15 @@ class Site:
         """Do nothing."""
 
 
-def play(root: Path, scenario: Callable[[Site], Awaitable[T]], version: int = VERSION_MAX) -> T:
+def play(root: Path, scenario: Callable[[Site], Awaitable[T]]) -> T:
     """Run a scenario in virtual time, and check the state that it leaves."""
     site, results = Site(), list[asyncio.Future[T]]()
-    settings = {"epoch_ms": EPOCH_MS, "hold_cluster_version": version < VERSION_MAX}
     root.mkdir(exist_ok=True)
 
     async def start() -> None:
         results.append(asyncio.ensure_future(scenario(site)))
 
-    with closing(MemoryCluster(root, lambda _: {"http": site}, **settings)) as cluster:
-        set_version(cluster.machine, version)
+    with closing(MemoryCluster(root, lambda _: {"http": site}, epoch_ms=EPOCH_MS)) as cluster:
         cluster.run(4.3)
         site.cluster, site.api = cluster, Api(cluster.serving[0].node.service, "n1")
         cluster.wait_for(start())
@@ -97,6 +93,5 @@ def play(root: Path, scenario: Callable[[Site], Awaitable[T]], version: int = VE
             cluster.run(0.5)
         invariants.check(cluster)
         with cluster.read_view() as view:
-            assert view.cluster_version() == version
             assert not view.counters().commands_failed and not view.counters().next_ticks_corrected
         return results[0].result()

@@ -50,9 +50,6 @@ class State:
     def add_outage(self, since_ms: int, until_ms: int) -> None:
         self.past_outages.append(Interruption(kind="outage", since_ms=since_ms, until_ms=until_ms))
 
-    def cluster_version(self) -> int:
-        return 5
-
     def cluster_pauses(self) -> list[Interruption]:
         return []
 
