@@ -21,6 +21,10 @@ from statemachine.model.records import KeyReport
 KEY_BYTES = 32
 FILE_BYTES_MAX = 64 * 1024
 RELOAD_EVERY_S = 0.25
+NO_FINGERPRINT = ""
+"""The `key` of a converted secret from before there were keyrings, which the cluster secret itself encrypts. The leader
+re-encrypts it like any secret under an old key.
+"""
 
 Key = Annotated[bytes, msgspec.Meta(min_length=SECRET_BYTES_MIN)]
 
@@ -149,6 +153,7 @@ class KeyStore:
     def use(self, keyring: Keyring) -> None:
         self._keyring = keyring
         self.decryption_keys |= {fingerprint(key): key for key in keyring.encryption_key.newest_first}
+        self.decryption_keys.setdefault(NO_FINGERPRINT, keyring.cluster_secret.newest_first[-1])
 
     def cluster_secrets(self) -> tuple[bytes, ...]:
         """Return the accepted cluster secrets, newest first."""
@@ -158,7 +163,7 @@ class KeyStore:
     def missing(self, secrets_by_key: Mapping[str, int]) -> dict[str, int]:
         """Return the entries for the encryption keys that are not in the keyring."""
         keyring = self.keyring
-        own = () if keyring is None else keyring.encryption_key.fingerprints
+        own = () if keyring is None else (*keyring.encryption_key.fingerprints, NO_FINGERPRINT)
         return {key: count for key, count in secrets_by_key.items() if key not in own}
 
     def report(self) -> KeyReport | None:
