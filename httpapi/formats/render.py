@@ -224,7 +224,7 @@ def dead_run_groups(groups: DeadGroups) -> Json:
         for group in groups.page.items
     ]
     page = {"items": items, "next_cursor": groups.page.next_cursor, "total_runs": groups.total}
-    return _fill(responses.DeadRunGroupPageResponse, groups, complete=True, **page)
+    return _fill(responses.DeadRunGroupPageResponse, groups, **page)
 
 
 def heartbeat(run_id: str, beat: Heartbeat) -> Json:

@@ -471,7 +471,6 @@ class DeadRunGroupPageResponse(PageResponse[DeadRunGroupResponse], frozen=True, 
 
     total_runs: Annotated[Count, doc("Number of runs in the groups of all pages.")]
     as_of: Annotated[Count, doc("Marks the moment of this read. Send it to dismiss only the runs that were dead then.")]
-    complete: Annotated[bool, doc("Always true. Clients of release 0.4.0 require it.")]
 
 
 class HeartbeatResponse(ResponseBody, frozen=True, kw_only=True):

@@ -33,6 +33,7 @@ _SCALARS: dict[type, str] = {
     inspect.EnumType: "string",
 }
 _DECLARATION = re.compile(r"^message (\w+) \{|^ +(\w[\w<>,. ]*) (\w+) = (\d+);", re.MULTILINE)
+_RESERVED = re.compile(r"^ +reserved (\d+);", re.MULTILINE)
 _PARTS: dict[Any, str] = {JobResponse: "job", RunResponse: "run"}
 """Types that other responses extend, and the field that holds them there."""
 
@@ -145,6 +146,12 @@ def declarations(proto: str) -> Iterator[tuple[str, str, str, int]]:
             yield message, kind, name, int(number)
 
 
+def reserved_numbers(message: Message, recorded: str) -> list[int]:
+    """Return the numbers of a message's deleted fields. A client may still know them, so no new field may get one."""
+    body = recorded.partition(f"message {message.name} {{")[2].partition("\n}")[0]
+    return [int(number) for number in _RESERVED.findall(body)]
+
+
 def numbered(message: Message, recorded: str) -> list[tuple[int, Field]]:
     """Return the fields in the order of their numbers, which are those in the .proto text `recorded` or the next."""
     names: dict[int, str] = {}
@@ -152,8 +159,9 @@ def numbered(message: Message, recorded: str) -> list[tuple[int, Field]]:
         if owner == message.name:
             names.setdefault(number, name)  # After a merge, two new fields may have the same number.
     numbers = {name: number for number, name in names.items()}
+    reserved = reserved_numbers(message, recorded)
     for member in message.fields:
-        numbers.setdefault(member.name, max([*names, *numbers.values()], default=0) + 1)
+        numbers.setdefault(member.name, max([*names, *reserved, *numbers.values()], default=0) + 1)
     return sorted(((numbers[member.name], member) for member in message.fields), key=lambda pair: pair[0])
 
 

@@ -16,7 +16,6 @@ let page = null;
 function showPage({ focus }) {
   pageController.abort();
   pageController = new AbortController();
-  redirectOldJobList();
   const route = routeOf(withoutPrefix(location.pathname));
   workInTeam(new URLSearchParams(location.search).get("team"));
   updateHeader(route?.name);
@@ -46,13 +45,6 @@ function showPage({ focus }) {
   }
   refreshBanners();
   if (focus && !main.contains(document.activeElement)) heading.focus({ preventScroll: true });
-}
-
-/** Until release 0.4.0, the job list was at /ui. Keep bookmarks of its filters working. */
-function redirectOldJobList() {
-  const query = new URLSearchParams(location.search);
-  const isOld = /^\/ui\/?$/.test(withoutPrefix(location.pathname)) && ["q", "state", "sort"].some((name) => query.has(name));
-  if (isOld) history.replaceState(null, "", withPrefix(`/ui/jobs${location.search}`));
 }
 
 /** Navigate to a dashboard URL. */

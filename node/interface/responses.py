@@ -53,9 +53,7 @@ class VerificationResponse(ResponseBody, frozen=True, kw_only=True):
     to_at: Annotated[Instant, doc("End of the whole check, exclusive.")]
     jobs: Annotated[Count, doc("Jobs whose check ended in this page.")]
     due: Annotated[Count, doc("Ticks that were due.")]
-    results: Annotated[
-        TickResultsResponse, doc("The ticks of `ran`, `skipped` and `pending`, by result. Release 0.5.0 omits it.")
-    ]
+    results: Annotated[TickResultsResponse, doc("The ticks of `ran`, `skipped` and `pending`, by result.")]
     ran: Annotated[Count, doc("Ticks whose run is running, or has ended after an attempt, whatever its result.")]
     skipped: Annotated[
         dict[str, Count], doc("Ticks that are recorded as not run, by skip reason, `dead` or `cancelled`.")

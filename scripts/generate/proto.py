@@ -5,7 +5,7 @@ from __future__ import annotations
 import textwrap
 
 from httpapi.grpc.methods import MESSAGES, METHODS, SERVICE
-from httpapi.grpc.schema import PACKAGE, Message, has_optional_label, numbered
+from httpapi.grpc.schema import PACKAGE, Message, has_optional_label, numbered, reserved_numbers
 
 LINE_LENGTH = 120
 _HEADER = f"""\
@@ -42,6 +42,7 @@ def message_text(message: Message, recorded: str) -> str:
         label = "optional " if has_optional_label(message, member) else ""
         lines.append(f"{comment(member.doc, indent)}{indent}{label}{kind} {member.name} = {number};\n")
     body = "".join(lines) if message.tag is None else f"  oneof {message.tag} {{\n{''.join(lines)}  }}\n"
+    body += "".join(f"  reserved {number};\n" for number in reserved_numbers(message, recorded))
     return f"{comment(message.doc, '')}message {message.name} {{\n{body}}}\n"
 
 

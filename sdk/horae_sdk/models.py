@@ -685,8 +685,6 @@ class DeadRunGroupPageResponse(TypedDict):
     """Number of runs in the groups of all pages."""
     as_of: int
     """Marks the moment of this read. Send it to dismiss only the runs that were dead then."""
-    complete: bool
-    """Always true. Clients of release 0.4.0 require it."""
 
 
 class DeliveryResultResponse(TypedDict):
@@ -2746,7 +2744,7 @@ class VerificationResponse(TypedDict):
     due: int
     """Ticks that were due."""
     results: TickResultsResponse
-    """The ticks of `ran`, `skipped` and `pending`, by result. Release 0.5.0 omits it."""
+    """The ticks of `ran`, `skipped` and `pending`, by result."""
     ran: int
     """Ticks whose run is running, or has ended after an attempt, whatever its result."""
     skipped: dict[str, int]

@@ -36,7 +36,7 @@ def test_filters_are_kept_in_the_url_and_the_history(site: Guarded) -> None:
     site.backend.create_job(name="charge", team="billing", labels={"regions": "eu,us"})
     site.backend.create_job(name="refund", team="billing")
     site.backend.create_job(name="reindex", team="search", labels={"regions": "eu,us"})
-    screen.open("/ui?q=re")  # A bookmark from release 0.3.0.
+    screen.open("/ui/jobs?q=re")
     expect_list(screen, "?q=re", "refund", "reindex")
     screen.press("Clear filters")
     screen.press("regions=eu,us")

@@ -48,12 +48,10 @@ HOST_NAME = re.compile(
 Settings = dict[str, object]
 
 
-class NodeEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class NodeEntry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     host: str
     http_port: int
     raft_port: int
-    worker: bool = False
-    """True for a worker of release 0.1. Such entries are dropped when the file is read."""
 
     def address(self, port: int) -> str:
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
@@ -249,11 +247,9 @@ def update_secret_copies(file: Path, keyring: Keyring) -> None:
 def read_inventory(directory: Path) -> Inventory:
     """Read cluster.json. Raises CommandFailed."""
     try:
-        inventory = msgspec.json.decode(_read(directory / INVENTORY), type=Inventory)
+        return msgspec.json.decode(_read(directory / INVENTORY), type=Inventory)
     except msgspec.DecodeError as error:
         raise CommandFailed(f"{directory / INVENTORY} is invalid: {error}") from None
-    inventory.nodes = {name: node for name, node in inventory.nodes.items() if not node.worker}
-    return inventory
 
 
 def _generated(inventory: Inventory, name: str) -> Settings:

@@ -11,7 +11,7 @@ import click
 from horae.cli.cluster.nodes import describe_workers
 from horae.cli.cluster.offline import mib
 from horae.cli.support.api import ClusterUnavailable, call, client_options
-from horae.cli.support.findings import NO_QUORUM, describe_findings, read_verdict
+from horae.cli.support.findings import NO_QUORUM, describe_findings
 from horae.cli.support.output import Json, fields, format_time, show, table
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.wording import plural
@@ -56,7 +56,7 @@ async def _read_status(client: AsyncClient, *, local: bool = False) -> Json:
 
 
 async def _read_with_findings(client: AsyncClient, *, local: bool) -> Json:
-    status, verdict = await _read_status(client, local=local), await read_verdict(client)
+    status, verdict = await _read_status(client, local=local), await client.findings()
     return {**status, "severity": verdict["severity"], "findings": verdict["findings"]}
 
 
@@ -65,7 +65,7 @@ _NOT_LISTED = ("nodes", "keys", "alarms", "unreachable", "pause", "clock_jump", 
 
 
 def _disk(node: Json) -> str:
-    return ", ".join(["low"] * node["disk_low"] + ["slow"] * bool(node.get("slow_commit_s"))) or "ok"
+    return ", ".join(["low"] * node["disk_low"] + ["slow"] * bool(node["slow_commit_s"])) or "ok"
 
 
 def _supported_versions(node: Json) -> str | None:
@@ -99,7 +99,7 @@ def _cluster(view: Json) -> str:
     view["workers"] = describe_workers(view["workers"])
     if view["database"] is not None:
         view |= {"database": _database(view["database"]), "backups": _backups(view["backups"])}
-    if view.get("archive"):
+    if view["archive"]:
         view["archive"] = _archive(view["archive"])
     head = fields([(name, value) for name, value in view.items() if name not in _NOT_LISTED])
     columns = (

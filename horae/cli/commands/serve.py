@@ -42,16 +42,6 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     return peers
 
 
-def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bool) -> None:
-    """Reject the setting of release 0.1, whose configuration files may still contain `worker = false`."""
-    if is_set:
-        raise click.UsageError(
-            "worker: `horae serve --worker` was removed in 0.2.0. Run `horae worker --join URL --token-file FILE` "
-            "instead, with a new node ID, and delete this machine's data directory and cluster secret "
-            "(docs/runbooks/workers.md)."
-        )
-
-
 @click.command()
 @config_options
 @setting(
@@ -112,7 +102,6 @@ def reject_worker(context: click.Context, parameter: click.Parameter, is_set: bo
     type=Duration(click.IntRange(0, 600)),
     help="Time for the members of an existing cluster to connect before --bootstrap starts a new one.",
 )
-@setting("--worker", is_flag=True, hidden=True, expose_value=False, callback=reject_worker)
 @setting(
     "--insecure", is_flag=True, help="Allow listening on non-loopback addresses without TLS or without API tokens."
 )

@@ -142,7 +142,7 @@ def _table(page: Json) -> str:
             role,
             "all" if team == "*" else team,
             item["expires_at"] or "never",
-            item.get("owner"),
+            item["owner"],
         ]
         for item in page["items"]
         for team, role in (item.get("roles") or {item["team"] or "*": item["role"]}).items()

@@ -13,7 +13,7 @@ import click
 
 from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, CommandFailed, client_options, connect
 from horae.cli.support.connection import current_cluster_id, current_tls, current_token
-from horae.cli.support.findings import describe_findings, read_verdict
+from horae.cli.support.findings import describe_findings
 from horae.cli.support.output import Json, show
 from node.interface.explanations import Finding, error, warning
 
@@ -99,7 +99,7 @@ async def _collect(server: str, jobs_max: int) -> tuple[list[Json], bool]:
         async with open_client(address) as client:
             names[address] = client.address
             try:
-                verdicts[address] = await read_verdict(client)
+                verdicts[address] = await client.findings()
                 del failures[address]
                 if deadline.when() is None:
                     deadline.reschedule(asyncio.get_running_loop().time() + STRAGGLERS_S)

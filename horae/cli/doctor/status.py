@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.support.api import ClusterUnavailable, client_options, optional
-from horae.cli.support.findings import NO_QUORUM, describe_findings, read_verdict
+from horae.cli.support.findings import NO_QUORUM, describe_findings
 from horae.cli.support.output import Json, cell, fields, fitted_table, format_error, sanitize
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.shell import job_arguments
@@ -54,7 +54,7 @@ def status(server: str, output: str | None, team: str | None, period: str, watch
         with suppress(NoQuorum):
             overview = await client.overview(team=team, period=period)
         overview = overview or await client.overview(team=team, period=period, consistency="local")
-        verdict = await read_verdict(client, team)
+        verdict = await client.findings(team=team)
         forecast = await optional(client.forecast(team=team, consistency="local"))
         return {**overview, "forecast": forecast, "severity": verdict["severity"], "findings": verdict["findings"]}
 
@@ -88,7 +88,7 @@ def _unhealthy(view: Json) -> str:
     if not view["jobs"]["total"]:
         return f"{f'Team {team} has no' if team else 'There are no'} jobs. Create one with `horae job create`."
     if not jobs:
-        is_stopped = view["cluster"]["pause"] or not view["cluster"]["quorum"] or view.get("unavailable_destinations")
+        is_stopped = view["cluster"]["pause"] or not view["cluster"]["quorum"] or view["unavailable_destinations"]
         return "" if is_stopped else click.style("Nothing is failing or late.", fg="green")
     rows = [(job["health"], cell(job["name"]), job["team"], _cause(job)) for job in jobs]
     lines = [fitted_table(("HEALTH", "JOB", "TEAM", "CAUSE"), rows)]

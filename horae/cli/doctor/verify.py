@@ -23,7 +23,6 @@ UNVERIFIABLE_SHOWN_MAX = 20
 _BY_REASON = ("skipped", "pending", "unverifiable")
 _MISSED = ("misfire", "deadline")
 """The skip reasons of ticks that should have run, but could not start in time."""
-_NO_RESULTS = "a node of release 0.5.0 answered, which does not count results; upgrade it, or use another --server"
 _MEANINGS = {
     "lost": "the tick has neither a run nor a recorded skip",
     "doubled": "the tick has more than one record",
@@ -108,11 +107,8 @@ def _add(total: dict[str, Any], page: Json) -> None:
     total |= {name: page[name] for name in ("from_at", "to_at")}
     for name in ("jobs", "due", "ran", "unaccounted"):
         total[name] = total.get(name, 0) + page[name]
-    before, results = total.get("results", {}), page.get("results")
-    is_known = before is not None and results  # During an upgrade, any page can come from an old node.
-    total["results"] = (
-        {name: before.get(name, 0) + ticks for name, ticks in page["results"].items()} if is_known else None
-    )
+    before = total.get("results", {})
+    total["results"] = {name: before.get(name, 0) + ticks for name, ticks in page["results"].items()}
     for name in _BY_REASON:
         total[name] = dict(Counter(total.get(name, {})) + Counter(page[name]))
     for name in ("unaccounted_ranges", "unverifiable_ranges"):
@@ -122,7 +118,7 @@ def _add(total: dict[str, Any], page: Json) -> None:
 
 def _failures(total: Json) -> Iterator[str]:
     """Describe the work that has ended without success."""
-    counts = Counter(total["skipped"] | (total["results"] or {}))
+    counts = Counter(total["skipped"] | total["results"])
     for state in ("dead", "cancelled"):
         if counts[state]:
             yield f"{plural(counts[state], f'{state} run')}; see `horae run list --state {state}`"
@@ -132,18 +128,16 @@ def _failures(total: Json) -> Iterator[str]:
 
 def _doubts(total: Json) -> Iterator[str]:
     """Describe the evidence of success that is missing."""
-    if total["results"] is None:
-        yield _NO_RESULTS
-    elif not total["results"]["succeeded"]:
+    if not total["results"]["succeeded"]:
         yield "no run of this period has succeeded; see `horae status`, or use an earlier --since"
     if total["unverifiable_ranges"]:  # The counts leave out a range whose schedule is unknown.
         yield "the results of unverifiable ticks are unknown; use a later --since, or keep the history for longer"
 
 
 def _summary(total: Json) -> str:
-    parts, results = [f"{total['due']:,} due"], total["results"] or {}
-    parts.append(f"{results['succeeded']:,} succeeded" if results else f"{total['ran']:,} ran (results unknown)")
-    parts += (f"{results[name]:,} {name}" for name in ("dead", "cancelled", "running") if results.get(name))
+    results = total["results"]
+    parts = [f"{total['due']:,} due", f"{results['succeeded']:,} succeeded"]
+    parts += (f"{results[name]:,} {name}" for name in ("dead", "cancelled", "running") if results[name])
     skipped = {reason: ticks for reason, ticks in total["skipped"].items() if reason not in results}
     for name, by_reason in (
         ("waiting", total["pending"]),

@@ -91,7 +91,6 @@ def convert_crontab(crontab: Crontab, settings: Mapping[str, Any]) -> list[Impor
         item.key = key if seen[key] == 1 else f"{key}-{seen[key]}"
         # If the source is shared, only the same command suggests that two entries are related.
         item.aliases, item.update_error = aliases[:2] if crontab.update_error else aliases, crontab.update_error
-        item.former_name = main_program(entry.command).stem
         item.errors += _errors(entry, crontab, users)
         item.body = _job(entry, name, entry.user or crontab.user, settings)
         item.notes += _notes(entry, crontab, item.body)

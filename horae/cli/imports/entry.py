@@ -43,8 +43,6 @@ class Imported:
     """Set if unrelated inputs can share the source. The entry is rejected with it instead of updating a job."""
     origin: str | None = None
     """The absolute path of its file. Despite `update_error`, a file may update or prune the jobs that came from it."""
-    former_name: str | None = None
-    """Start of the name that release 0.2.0, which recorded no source, gave to the entry's job."""
     description: str = ""
     ticks: Sequence[str] = ()
 

@@ -10,7 +10,6 @@ from typing import Any
 from horae.cli.apply.command import COMPLETED, NEW_TEAM
 from horae.cli.apply.diff import DesiredJob, diff_job, read_desired
 from horae.cli.apply.execute import CONCURRENT_REQUESTS, VERSION_CONFLICT, check_teams
-from horae.cli.apply.file_set import is_from_files
 from horae.cli.apply.writes import (
     DryRun,
     create_job,
@@ -29,7 +28,7 @@ from horae.cli.support.api import for_each
 from horae.cli.support.effects import effects_of
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, NoQuorum, Refused
-from node.interface.errors import FieldError, Invalid
+from node.interface.errors import Invalid
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NAME_LENGTH_MAX
 
@@ -173,19 +172,10 @@ class Reconciler:
                 entry.body["notify"] = notify | {"to": [], "on": [name for name in events if name != "output"]}
             await save(item)
 
-    async def _check_former_import(self, item: Outcome, prefix: str, desired: DesiredJob) -> None:
-        """Raise Invalid if release 0.2.0 has imported the entry, which would then run twice."""
-        for job in (await self.client.jobs(team=item.team, prefix=prefix, label="source=crontab"))["items"]:
-            if (job["source"] is None or is_from_files(job["source"])) and _is_same_work(job, desired):
-                message = f"an earlier release imported this as {job['name']}; delete that job, then import again"
-                raise Invalid(errors=[FieldError(path="", message=message)])
-
     async def _create(self, item: Outcome) -> None:
         entry, number = item.entry, 0
         assert entry is not None
         desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=0)
-        if entry.former_name is not None:
-            await self._check_former_import(item, entry.former_name, desired)
         while taken := (await self.client.jobs(team=item.team, name=item.name))["items"]:
             if digest(taken[0]["source"]) == digest(desired.definition["source"]):  # A concurrent import created it.
                 item.job, item.result = taken[0], "unchanged"

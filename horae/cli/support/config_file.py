@@ -34,7 +34,7 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
     if path is None:
         return None
     values = read_toml(path, f"--config {path}")
-    options = {option.name: option for option in settings_of(context.command, hidden=True)}
+    options = {option.name: option for option in settings_of(context.command)}
     found = {}
     for name, value in values.items():
         key = name.replace("-", "_")
@@ -76,10 +76,9 @@ def config_options(command: Command) -> Command:
     )(click.option("--print-config", is_flag=True, help=text)(command))
 
 
-def settings_of(command: click.Command, *, hidden: bool = False) -> list[click.Option]:
-    """Return the command's options that are node settings. Removed settings are `hidden`."""
-    options = (item for item in command.params if isinstance(item, click.Option) and item.name not in NOT_SETTINGS)
-    return [option for option in options if hidden or not option.hidden]
+def settings_of(command: click.Command) -> list[click.Option]:
+    """Return the command's options that are node settings."""
+    return [item for item in command.params if isinstance(item, click.Option) and item.name not in NOT_SETTINGS]
 
 
 def _checked(where: str, key: str, option: click.Option, value: Any) -> Any:

@@ -1,40 +1,19 @@
-"""Read and print findings. The node decides what is a problem."""
+"""Print findings. The node decides what is a problem."""
 
 from __future__ import annotations
 
 import shutil
 import textwrap
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
-from typing import TYPE_CHECKING
 
 import click
 
 from horae.cli.support.output import INSTANT, Json, readable_time, sanitize
 
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
-
 WIDTH_MAX = 120
 COLORS = {"ok": "green", "info": "cyan", "warning": "yellow", "error": "red"}
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 NO_QUORUM = "No quorum: this data may be out of date. Run `horae doctor` with the addresses of all members."
-
-
-async def read_verdict(client: AsyncClient, team: str | None = None) -> Json:
-    """Return the cluster's findings. A node of release 0.5.0 has none, which must not look like good health."""
-    from horae_sdk import NotFound
-
-    try:
-        return await client.findings(team=team)
-    except NotFound:
-        from node.interface.explanations import warning
-
-        status: Json = await client.cluster(consistency="local")
-        message = "A node runs a release before 0.6.0, which reports no findings."
-        found = warning("upgrade_unfinished", message, "Ask an upgraded node, or use that release's `horae doctor`.")
-        known = {name: status[name] for name in ("node", "cluster_id", "quorum")}
-        return known | {"severity": found.severity, "findings": [asdict(found)]}
 
 
 def describe_findings(findings: Sequence[Json]) -> str:

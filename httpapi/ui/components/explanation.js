@@ -34,14 +34,9 @@ export function explanationOf(explanation, { logs = true, omitRun = null, button
   );
 }
 
-/** Read the cluster's findings. A node of release 0.5.0 has none, and the severity is then null. */
+/** Read the cluster's findings. */
 export async function readVerdict(query, signal) {
-  try {
-    return await (await request("GET", "/v1/cluster/findings", { query, signal })).json();
-  } catch (problem) {
-    if (problem.status === 404) return { severity: null, findings: [] };
-    throw problem;
-  }
+  return (await request("GET", "/v1/cluster/findings", { query, signal })).json();
 }
 
 /** Render a finding about the cluster. */

@@ -22,7 +22,7 @@ export function verificationPanel(page, filter) {
   async function verify() {
     const id = ++latest;
     const query = { ...filter(), from: new Date(now() - days.value * DAY_MS).toISOString() };
-    const total = { due: 0, results: {}, ran: 0, unaccounted: 0, skipped: {}, pending: {}, unverifiable: {}, unaccounted_ranges: [], unverifiable_ranges: [] };
+    const total = { due: 0, results: {}, unaccounted: 0, skipped: {}, pending: {}, unverifiable: {}, unaccounted_ranges: [], unverifiable_ranges: [] };
     const bar = element("progress", { "aria-label": "Progress of the check" });
     result.hidden = false;
     result.replaceChildren(bar);
@@ -52,25 +52,24 @@ export function verificationPanel(page, filter) {
 }
 
 function add(total, body) {
-  for (const name of ["due", "ran", "unaccounted"]) total[name] += body[name];
-  if (!body.results) total.results = null; // A node of release 0.5.0 answered.
-  for (const name of total.results ? ["results", ...BY_REASON] : BY_REASON) {
+  for (const name of ["due", "unaccounted"]) total[name] += body[name];
+  for (const name of ["results", ...BY_REASON]) {
     for (const [reason, ticks] of Object.entries(body[name])) total[name][reason] = (total[name][reason] ?? 0) + ticks;
   }
   for (const key of LISTED.map((name) => `${name}_ranges`)) total[key] = [...total[key], ...body[key]].slice(0, RANGES_SHOWN_MAX + 1);
 }
 
 function hasFailures({ unaccounted, results, skipped }) {
-  return Boolean(unaccounted || results?.dead || results?.cancelled || skipped.misfire || skipped.deadline);
+  return Boolean(unaccounted || results.dead || results.cancelled || skipped.misfire || skipped.deadline);
 }
 
 function summaryOf(total) {
   const part = (ticks, name) => `${ticks.toLocaleString("en")} ${name}`;
   const byReason = (name, counts) => counts.map(([reason, ticks]) => part(ticks, reason === name ? name : `${name} (${reason})`));
-  const results = total.results ?? {};
+  const { results } = total;
   return [
     part(total.due, "due"),
-    total.results ? part(results.succeeded, "succeeded") : part(total.ran, "ran (results unknown)"),
+    part(results.succeeded, "succeeded"),
     ...["dead", "cancelled", "running"].filter((name) => results[name]).map((name) => part(results[name], name)),
     ...byReason("waiting", Object.entries(total.pending)),
     ...byReason("skipped", Object.entries(total.skipped).filter(([reason]) => !(reason in results))),

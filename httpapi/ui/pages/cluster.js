@@ -38,7 +38,7 @@ export function showCluster(page) {
   const fetchData = async (signal) => {
     const cluster = (await read("/v1/cluster", { signal })).body;
     const { findings } = await readVerdict({}, signal);
-    return { cluster, findings, workers: cluster.workers?.known ? await readWorkers(cursor, signal) : null };
+    return { cluster, findings, workers: cluster.workers.known ? await readWorkers(cursor, signal) : null };
   };
   showPolled(page, { subject: "cluster status", intervalMs: POLL_MS, fetchData, draw: render });
 }
@@ -60,7 +60,7 @@ function render({ cluster, findings, workers }) {
   nodes.body.append(...cluster.nodes.map((node) => nodeRow(node, cluster, findings, maxIndex)));
   const facts = [
     ["Leader", cluster.leader ?? "none"],
-    ["Cluster version", cluster.cluster_version + (cluster.cluster_version_held_by?.length ? `, held by ${cluster.cluster_version_held_by.join(", ")}` : "")],
+    ["Cluster version", cluster.cluster_version + (cluster.cluster_version_held_by.length ? `, held by ${cluster.cluster_version_held_by.join(", ")}` : "")],
     ["Workers", describeWorkers(cluster.workers)],
     ["Term", String(cluster.term)],
     ["Applied index", cluster.applied_index.toLocaleString("en-GB")],

@@ -116,12 +116,12 @@ function tilesOf(overview, forecast, team) {
 
 function clusterTile({ cluster: { nodes }, verdict: { severity, findings } }) {
   const live = nodes.filter((node) => node.live).length;
-  const status = severity === "ok" ? "Healthy" : severity ? count(findings.filter((one) => one.severity === severity).length, severity) : "Unknown";
+  const status = severity === "ok" ? "Healthy" : count(findings.filter((one) => one.severity === severity).length, severity);
   const tone = { error: "bad", warning: "warn" }[severity];
   return tile("Cluster", status, `${live}/${count(nodes.length, "node")} up`, "/ui/cluster", tone);
 }
 
-function attentionOf({ jobs, unhealthy_jobs: unhealthy, unavailable_destinations: outages = [], dead, cluster }, team) {
+function attentionOf({ jobs, unhealthy_jobs: unhealthy, unavailable_destinations: outages, dead, cluster }, team) {
   const link = (health, text) => element("a", { href: pageUrl("/ui/jobs", { health, team, finished: "any" }), "data-key": `jobs ${health}` }, text);
   const others = ["quarantined", "paused", "new", "healthy"].filter((health) => jobs[health]);
   const counts = element(

@@ -8,7 +8,6 @@ from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import Unpack
 
-import msgspec
 from msgspec.structs import replace
 
 from node.base.clock import rfc3339
@@ -174,9 +173,8 @@ class Applications(BaseService):
                 with _about_schedule(number, schedule.name):
                     job_name = JobName(team, schedule.name)
                     if (stored := find_job(view, job_name)) is not None and not _is_schedule_of(name, stored):
-                        raise Conflict.of_field(
-                            "name", "this application did not create the job; rename it or the task"
-                        )
+                        message = "the job is not a schedule of this application; delete it, or rename it or the task"
+                        raise Conflict.of_field("name", message)
                     labelled = replace(schedule, labels=schedule.labels | {SCHEDULE_LABEL: name})
                     if isinstance(plan := self._jobs.plan(view, JobPut(job=job_name, request=labelled)), PutJob):
                         puts[number] = plan
@@ -246,12 +244,10 @@ async def _dead_counts(view: ReadView, team: str) -> Counter[TaskTarget]:
 
 
 def _is_schedule_of(application: str, job: Job) -> bool:
-    """Check the name too, because a copy of a schedule has its labels. The SDK 0.5 named the task in `args`."""
-    if isinstance(job.target, TaskTarget):
-        task = job.target.task
-    else:
-        task = str(args.get("task")) if isinstance(args := msgspec.json.decode(job.args), dict) else ""
-    return job.labels.get(SCHEDULE_LABEL) == application and job.name == task_job_name(application, task)
+    """Check the name too, because a copy of a schedule has its labels."""
+    if not isinstance(job.target, TaskTarget):
+        return False
+    return job.labels.get(SCHEDULE_LABEL) == application and job.name == task_job_name(application, job.target.task)
 
 
 def _check_registration(team: str, puts: dict[int, PutJob], reply: AnyReply) -> None:

@@ -13,7 +13,6 @@ from horae_sdk._sync.client import Client
 from horae_sdk.errors import BadArgument
 from horae_sdk.models import ReleaseRequest
 from horae_sdk.tasks.jobs import Jobs, log
-from horae_sdk.tasks.migration import pushed_one_offs
 from horae_sdk.tasks.task import Task
 
 
@@ -44,8 +43,6 @@ class Release:
             for task in self._tasks:
                 if task.options or task.name in self.jobs.schedules:
                     self.jobs.check_options(client, task.name, task.options)
-            if next(pushed_one_offs(self.jobs, client), None):
-                log.warning("One-offs of SDK 0.5 still call the endpoint. Move them with `python -m horae_sdk migrate`")
         body = self.jobs.scope | self._declarations | {"release": self.name, "force": force}
         response = client.register_release(self.jobs.application, cast(ReleaseRequest, body))
         for name in response["saved"]:

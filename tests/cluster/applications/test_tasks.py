@@ -8,7 +8,6 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +17,6 @@ import yaml
 
 from horae_sdk import Client, Invalid, Unreachable
 from horae_sdk.tasks import DoNotRetry, Status, Task, Tasks, attempts, current_run
-from horae_sdk.tasks.migration import migrate
 from tests.support import worker_tasks
 from tests.support.applications import Nodes, eventually, running_nodes, working
 from tests.support.examples import example_file
@@ -227,31 +225,6 @@ def test_caller_is_told_of_a_start_during_a_move(tasks: Tasks, monkeypatch: pyte
     with working(tasks):
         reaches(remind, "k", "running")
         assert (remind.reschedule("k", "3d"), remind.cancel("k")) == (False, False), "nothing is left to cancel"
-
-
-def test_jobs_of_sdk_05_are_moved(nodes: Nodes, application: Application, caplog: pytest.LogCaptureFixture) -> None:
-    tasks, later = application("legacy"), datetime(2035, 1, 1, tzinfo=UTC)
-    remind = tasks.cron("@every 365d", name="remind")(lambda text="": text)
-    nodes.client.put_secret("legacy.signing-key", "a signing secret for tests")
-    target = {"type": "http", "url": "http://127.0.0.1:9/horae", "signing_secret": "${secret:legacy.signing-key}"}
-    labels = {"app": "legacy", "task": "remind"}
-    job = {"target": target, "labels": labels, "args": {"task": "remind", "arguments": {"text": "a"}}, "max_retries": 7}
-    schedule = {"schedule": "@every 365d", "labels": labels | {"horae/schedule-of": "legacy"}}
-    nodes.client.put_job(job | schedule | {"name": "legacy.remind"})
-    for name, when in {
-        "legacy.remind.1": {"run_at": later},
-        "legacy.remind.2": {"run_in": 0},
-        "copy": {"run_at": later},
-    }.items():
-        nodes.client.put_job(job | when | {"name": name, "after_completion": "delete"})
-    eventually(lambda: nodes.run_of("legacy.remind.2", "queued")["attempts"])
-    with working(tasks):
-        assert "horae_sdk migrate" in caplog.text
-        assert (migrate(tasks.jobs), migrate(tasks.jobs)) == (2, 0)
-        assert reaches(remind, 2, "succeeded").result == "a"
-    pending = remind.status(1)
-    assert (pending.due_at, pending.arguments, pending.job["max_retries"]) == (later, {"text": "a"}, 7)
-    assert [nodes.client.get_job(name)["target"]["type"] for name in ("legacy.remind", "copy")] == ["task", "http"]
 
 
 def test_example_job_runs_its_task(application: Application, nodes: Nodes, tmp_path: Path) -> None:

@@ -39,15 +39,19 @@ async def test_a_run_keeps_its_output_and_result(api: TestClient, client: AsyncC
 
 
 async def test_a_release_owns_only_its_schedules(api: TestClient, client: AsyncClient) -> None:
-    of_sdk_05 = {"labels": {"horae/schedule-of": "shop"}, "args": {"task": "old"}}
-    old = await create_job(api, name="shop.old", **of_sdk_05)
+    labels, target = {"horae/schedule-of": "shop"}, TARGET | {"task": "old"}
+    old = await create_job(api, name="shop.old", labels=labels, target=target)
     await api.post(f"/v1/jobs/{old['job_id']}:run")
-    await create_job(api, name="shop.old-copy", **of_sdk_05)
+    copy = await create_job(api, name="shop.old-copy", labels=labels, target=target)
+    await create_job(api, name="shop.no-task", labels=labels)
     foreign = await create_job(api, name=SCHEDULE["name"])
     assert (await send(api, "PUT", SHOP, RELEASE, status=409))["errors"][0]["path"] == "schedules[0].name"
     await client.delete_job_by_id(foreign["job_id"])
     done = await client.register_release("shop", RELEASE)
-    assert (done["saved"], done["deleted"], len(done["warnings"])) == ([SCHEDULE["name"]], ["shop.old"], 1)
+    assert (done["saved"], done["deleted"]) == ([SCHEDULE["name"]], ["shop.old"])
+    missing_task, dropped_run = done["warnings"]
+    assert "task old" in missing_task and "shop.old " in dropped_run
+    await client.delete_job_by_id(copy["job_id"])
     assert [one async for one in client.all_applications()] == [await client.application("shop")]
     await send(api, "DELETE", SHOP, status=409)
     await client.register_release("shop", RELEASE | {"schedules": []})

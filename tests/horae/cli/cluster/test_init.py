@@ -150,13 +150,13 @@ def test_replacement_gets_the_common_settings_and_enters_the_context() -> None:
     assert read_contexts(contexts_path()).known["horae"].servers[2:] == ("https://10.0.0.4:8101",)
 
 
-def test_a_worker_in_the_inventory_of_release_0_1_does_not_become_a_peer() -> None:
+def test_inventory_with_an_unknown_field_is_refused() -> None:
     cluster(*INIT)
     inventory = json.loads((DIRECTORY / "cluster.json").read_text())
     inventory["nodes"]["n5"]["worker"] = True
     (DIRECTORY / "cluster.json").write_text(json.dumps(inventory))
-    cluster("init-node", "n4=10.0.0.4")
-    assert list(settings(DIRECTORY / "n4")["peers"]) == ["n1", "n2", "n3", "n4"]
+    assert "unknown field `worker`" in cluster("init-node", "n4=10.0.0.4", exit_code=1)
+    assert not (DIRECTORY / "n4").exists()
 
 
 def test_setting_below_a_peers_table_is_named(tmp_path: Path) -> None:

@@ -117,14 +117,6 @@ def test_settings_are_read_from_the_environment(served: list[ServeSettings]) -> 
     assert (by_environment.log_level, by_environment.log_format) == ("error", "json")
 
 
-def test_the_removed_worker_setting_names_its_replacement(served: list[ServeSettings], tmp_path: Path) -> None:
-    usual = ("--data-dir", "/d", "--node-id", "n1", "--peers", PEERS, "--cluster-secret-file", "/s")
-    for value, exit_code in (("false", 7), ("true", 2)):
-        (tmp_path / "horae.toml").write_text(f"worker = {value}")
-        result = horae("serve", *usual, "--config", str(tmp_path / "horae.toml"))
-        assert (result.exit_code, "horae worker --join" in result.output) == (exit_code, value == "true")
-
-
 def test_flag_defaults_match_the_settings_defaults(served: list[ServeSettings]) -> None:
     horae("serve", "--data-dir", "/d", "--node-id", "n1", "--peers", PEERS, "--cluster-secret-file", "/s")
     assert served == [

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from node.interface.errors import NotFound, Unavailable
+from node.interface.errors import Unavailable
 from node.interface.explanations import Verdict, error
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
@@ -89,14 +89,6 @@ def test_node_that_is_asked_knows_best_whether_it_is_ready(
     server.backend.intercept("diagnosis.get", on_two_nodes)
     both = f"{server.address},{server.address.replace('127.0.0.1', 'localhost')}"
     horae("doctor", "--server", both, exit_code=exit_code)
-
-
-def test_node_without_findings_does_not_look_healthy(horae: Horae, server: Server) -> None:
-    def as_in_the_previous_release(*_: Any, **__: Any) -> None:
-        raise NotFound
-
-    server.backend.intercept("diagnosis.get", as_in_the_previous_release)
-    assert list(findings(horae, "doctor", exit_code=4)) == ["upgrade_unfinished"]
 
 
 def test_jobs_are_checked_in_pages_up_to_a_limit(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:

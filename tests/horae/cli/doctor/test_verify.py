@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 import pytest
 from click.testing import CliRunner
 
 from horae.cli.main import main
-from horae_sdk import AsyncClient
 from httpapi.middleware.authorization import Access
 from statemachine.model.limits import PRUNE_AFTER_MS
 from statemachine.protocol.commands import PruneItem, PruneRuns
@@ -96,21 +94,9 @@ def test_require_success_fails_for_pruned_history(horae: Horae, server: Server) 
     assert {"1 succeeded", "1 unverifiable (keep_runs)"} <= set(receipt(horae, server, 1).split(", "))
 
 
-@pytest.mark.parametrize("is_first", [True, False])
-def test_require_success_fails_if_any_page_is_from_an_old_node(
-    horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, is_first: bool
-) -> None:
-    backend, verify_ticks = server.backend, AsyncClient.verify_ticks
-
-    async def during_upgrade(client: AsyncClient, **query: Any) -> dict[str, Any]:
-        page = dict(await verify_ticks(client, **query))
-        if (query["cursor"] is None) == is_first:
-            del page["results"]
-        return page
-
+def test_results_of_all_pages_are_added_up(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    backend = server.backend
     monkeypatch.setattr("node.service.search.verification.PAGE_TICKS_MAX", 1)
     for job_id in [backend.create_job(name=name) for name in "ab"]:
         backend.finish(backend.fire(job_id))
     assert receipt(horae, server, 0) == "2 due, 2 succeeded, 0 unaccounted"
-    monkeypatch.setattr(AsyncClient, "verify_ticks", during_upgrade)
-    assert receipt(horae, server, 1) == "2 due, 2 ran (results unknown), 0 unaccounted"

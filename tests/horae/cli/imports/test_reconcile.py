@@ -118,13 +118,6 @@ def test_job_made_by_hand_is_never_replaced(cluster: Cluster) -> None:
     assert (len(cluster.jobs()), cluster.jobs()["backup"]["version"]) == (2, 1)
 
 
-def test_entry_that_an_earlier_release_imported_is_not_duplicated(cluster: Cluster) -> None:
-    target = {"type": "command", "argv": ["/bin/sh", "-c", SHOP.split(" ", 5)[5]]}
-    old = {"name": "artisan-2", "schedule": "0 1 * * *", "tz": "UTC", "target": target, "labels": {"source": "crontab"}}
-    cluster.horae("job", "apply", "-f", "-", input=json.dumps(old))
-    assert list(results(cluster.load(SHOP, BLOG, exit_code=1)).values()) == ["refused", "created"]
-
-
 def test_entry_is_imported_without_mail_if_the_nodes_cannot_send_any(cluster: Cluster) -> None:
     for result in ("created", "unchanged"):
         item = cluster.load("MAILTO=ops@example.org", "@daily a")["a"]

@@ -136,6 +136,7 @@ def test_precedence_is_flag_then_environment_then_file(served: list[ServeSetting
     [
         ("slts = 1", "setting slts; did you mean 'slots'?"),
         ("zzzzz = 1", "--print-config"),
+        ("worker = false", "unknown setting worker"),
         ("config = 'x'", "unknown setting config"),
         ("node-id = 'n1'", "duplicate setting node-id"),
         ("bootstrap = 'yes'", "bootstrap must be true or false"),

@@ -43,7 +43,7 @@ async def test_groups_count_both_tiers_and_list_their_runs(backend: Backend, api
     backend.archive([single, *many[:2]])
     page = await get(api, "/v1/dead-run-groups", limit=1)
     [group] = page["items"]
-    assert (page["total_runs"], page["complete"]) == (4, True)
+    assert page["total_runs"] == 4
     assert (group["job_name"], group["cause"], group["count"]) == ("busy", "HTTP 503", 3)
     assert (group["sample_run_id"], group["sample_error"]) == (many[2], "HTTP 503 request 2")
     rest = await get(api, "/v1/dead-run-groups", cursor=page["next_cursor"])
