@@ -87,8 +87,6 @@ class Applied:
 
     replies: Sequence[bytes]
     events: Sequence[Event] = field(default=())
-    needs_snapshot: bool = False
-    """True if this release cannot replay the entry and has changed nothing. The node then requests a snapshot."""
 
 
 class Lease(NamedTuple):

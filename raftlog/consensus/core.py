@@ -10,9 +10,7 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-from msgspec.structs import replace
-
-from raftlog.base.errors import LogFatalError, LogHalted, MessageRejected
+from raftlog.base.errors import LogFatalError, MessageRejected
 from raftlog.base.interface import STUCK_COMMIT_S, Role
 from raftlog.base.messages import (
     AppendEntries,
@@ -79,7 +77,7 @@ class Core(ConfChanges):
             self.snapshots_out.has_more or self._snapshots_in.has_pending_offer() or self._pending_change is not None
         )
         commits = alone and self.commit_index < self.durable_index
-        return waits or commits or (self.last_applied < self.commit_index and not self._wants_snapshot())
+        return waits or commits or self.last_applied < self.commit_index
 
     # Read index.
 
@@ -130,25 +128,17 @@ class Core(ConfChanges):
         self._sync_membership()
 
     def tick(self) -> None:
-        """Run the election timer, advance the commit index, apply entries and append queued proposals.
-
-        Raises LogHalted on a leader that cannot replay an entry, because it would block the cluster.
-        """
+        """Run the election timer, advance the commit index, apply entries and append queued proposals."""
         before = self.commit_index
         self._start_forced_campaign()
         self._run_tick()
         self._clear_forced_campaign()
-        if self._wants_snapshot() and self.is_leader():
-            raise LogHalted(
-                f"this release cannot replay Raft log entry {self._unreplayable_index}, and a leader cannot request a "
-                "snapshot; run the previous release on this node until it has caught up (docs/runbooks/upgrade.md)"
-            )
         if self.commit_index > before and not guards.is_durable(self.commit_index, self.durable_index):
             raise LogFatalError(
                 f"entry {self.commit_index} was committed before it was durable (durable index {self.durable_index})"
             )
         self._advance_transfer()
-        self._snapshots_in.step(self._snapshot_floor())
+        self._snapshots_in.step(self.commit_index)
 
     # During a commit. These methods write nothing.
 
@@ -216,8 +206,6 @@ class Core(ConfChanges):
         self._assert_committed_prefix(peer, message)
         if message.initial_members is not None and not self._joining.has_joined():
             self._journal.membership.adopt_initial_members(message.initial_members)
-        if self._wants_snapshot():  # The commit index must not overtake the snapshot.
-            message = replace(message, entries=[], leader_commit=self.commit_index)
         self._handle_append(peer, message)
         self._pre_votes.reset()
         self._heard_leader_at = self._clock()
@@ -245,12 +233,9 @@ class Core(ConfChanges):
         """Queue the response to the current request. On success, `next_index` follows its last entry.
 
         A rejection asks for the entry after the commit index, which always matches the leader's log. PySyncObj steps
-        back one entry per round trip ("slow log backtracking"). Every leader responds to a request for entry 1 with a
-        snapshot.
+        back one entry per round trip ("slow log backtracking").
         """
-        if self._wants_snapshot():
-            success, next_index = False, 1
-        elif not success:
+        if not success:
             next_index = self.commit_index + 1
         joined = self._may_count()
         if not joined:
@@ -368,16 +353,14 @@ class Core(ConfChanges):
         Exceptions propagate and no callbacks run. In PySyncObj, a callback that raises makes one node apply the same
         entry again ("double apply").
         """
-        if self.last_applied == self.commit_index or self._wants_snapshot():
+        if self.last_applied == self.commit_index:
             return
         slice_s = min(max(self._config.apply_slice_s, self.last_commit_s), self._config.apply_slice_max_s)
         slice_end = self._clock() + slice_s
         while self.last_applied < self.commit_index:
             index = self.last_applied + 1
             entry = self._journal.entry(index)
-            if not self._apply(entry):
-                self._unreplayable_index = index
-                return
+            self._apply(entry)
             self.last_applied = index
             self._joining.applied(entry[2], index)
             if self._clock() >= slice_end:

@@ -40,8 +40,8 @@ class Dependencies:
     disk: Disk
     applier: Applier
     outbox: Outbox
-    apply: Callable[[Entry], bool]
-    """Applies the next committed entry, or returns False if only a snapshot can take the state past it."""
+    apply: Callable[[Entry], None]
+    """Applies the next committed entry."""
     take_envelopes: Callable[[], Iterable[bytes]]
     """Returns the envelopes that this node, as leader, should append."""
 

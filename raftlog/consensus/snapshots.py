@@ -89,33 +89,17 @@ class Snapshots(Elections):
         self._snapshots_in = SnapshotReceiver(disk=disk, meta=dependencies.meta, applier=applier)
         self.snapshots_received = 0
         self.durable_applied_index = 0
-        self._unreplayable_index = 0
 
     def log_bytes(self) -> int:
         return self._compactor.log_bytes
 
     def waiting_reason(self) -> str:
-        """Return why this node applies nothing until it gets a snapshot, or "" if it can replay the log."""
-        if self.is_receiving_snapshot():
-            return self._snapshots_in.progress()
-        if not self._wants_snapshot():
-            return ""
-        return f"this release cannot replay Raft log entry {self._unreplayable_index}; waiting for a leader's snapshot"
+        """Return the progress of the snapshot that this node is receiving, or ""."""
+        return self._snapshots_in.progress() if self.is_receiving_snapshot() else ""
 
     def is_receiving_snapshot(self) -> bool:
         """Return True if a transfer is under way. Without a leader it is not, even if a part has been received."""
         return self.leader is not None and not self.is_leader() and bool(self._snapshots_in.progress())
-
-    def _wants_snapshot(self) -> bool:
-        """Return True if the applier cannot replay the next entry."""
-        return self.last_applied < self._unreplayable_index
-
-    def _snapshot_floor(self) -> int:
-        """Return the index that a snapshot must be past.
-
-        A node that wants a snapshot accepts one at its commit index, because the leader may need it to commit more.
-        """
-        return self.commit_index - 1 if self._wants_snapshot() else self.commit_index
 
     # Tick.
 
@@ -149,12 +133,12 @@ class Snapshots(Elections):
 
     def _on_snapshot_offer(self, peer: str, message: SnapshotOffer) -> None:
         if self._is_from_leader(peer, message):
-            self._snapshots_in.offered(peer, message, self._snapshot_floor())
+            self._snapshots_in.offered(peer, message, self.commit_index)
 
     def _on_snapshot_chunk(self, peer: str, message: SnapshotChunk) -> None:
         if not self._is_from_leader(peer, message):
             return
-        installed = self._snapshots_in.received(peer, message, self._snapshot_floor())
+        installed = self._snapshots_in.received(peer, message, self.commit_index)
         if installed is not None:
             self._install(peer, message, installed.index, installed.index_term)
             self._journal.membership.installed(installed.index, installed.members)
@@ -172,8 +156,7 @@ class Snapshots(Elections):
 
     def _install(self, peer: str, message: SnapshotChunk, index: int, term: int) -> None:
         """Update the log and indexes to match the installed snapshot, in the same commit."""
-        if index != self.commit_index or not self._wants_snapshot():  # Otherwise the log already fits the snapshot.
-            self._journal.install(index, term)
+        self._journal.install(index, term)
         self.commit_index = self.last_applied = index
         self._joining.applied(term, index)
         self.snapshots_received += 1

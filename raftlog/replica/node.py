@@ -629,18 +629,14 @@ class RaftNode:
 
     # Applying.
 
-    def _apply_entry(self, entry: Entry) -> bool:
+    def _apply_entry(self, entry: Entry) -> None:
         payload, index, _ = entry
         proposal = proposal_in(payload)
         with self._step_suspended() as transaction, self._applying:
             applied = self._applier.apply(transaction, index=index, proposal=proposal)
-        if applied.needs_snapshot:
-            logger.info("this release cannot replay entry %d; requesting a snapshot", index)
-            return False
         self._events.extend(grouped(index, applied.events))
         if proposal is not None:
             self._settle(proposal, applied)
-        return True
 
     @contextmanager
     def _step_suspended(self) -> Iterator[Any]:

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from raftlog.base.errors import LogCorrupted, LogHalted, MessageRejected
-from raftlog.base.interface import Applied, Proposal, Role
+from raftlog.base.errors import LogCorrupted, MessageRejected
+from raftlog.base.interface import Role
 from raftlog.consensus import guards
 from raftlog.consensus.snapshot_sender import SnapshotSender
 from raftlog.replica.node import RaftNode
@@ -53,71 +53,6 @@ def test_follower_behind_the_compacted_log_receives_a_snapshot(bench: Bench) -> 
     assert installed(bench) == 1
     write(bench, "n1", 1000, 3)
     assert all_equal(bench)
-
-
-def refuse_next_entry(bench: Bench, monkeypatch: pytest.MonkeyPatch, name: str) -> int:
-    """Make a node unable to replay the entry that n1 appends next, and return its index."""
-    apply, refused = bench.appliers[name].apply, bench.nodes["n1"].status.last_index + 1
-
-    def apply_others(transaction: object, *, index: int, proposal: Proposal | None) -> Any:
-        if index == refused:
-            return Applied(replies=(), needs_snapshot=True)
-        return apply(transaction, index=index, proposal=proposal)
-
-    monkeypatch.setattr(bench.appliers[name], "apply", apply_others)
-    return refused
-
-
-@pytest.mark.parametrize("followers", [("n3",), ("n2", "n3")], ids=["minority", "majority"])
-def test_follower_that_cannot_replay_an_entry_requests_a_snapshot(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch, followers: tuple[str, ...]
-) -> None:
-    """Without a quorum that accepts entries, the snapshot cannot be ahead of the followers' commit index."""
-    bench.elect("n1")
-    [refused] = {refuse_next_entry(bench, monkeypatch, name) for name in followers}
-    write(bench, "n1", 1, 1)
-    status = bench.nodes["n3"].status
-    assert status.applied_index == refused - 1
-    assert f"cannot replay Raft log entry {refused}" in status.waiting_reason
-    for name in followers:
-        until_installed(bench, name)
-    assert not bench.nodes["n3"].status.waiting_reason
-    write(bench, "n1", 2, 1)
-    assert bench.nodes["n1"].status.first_index == 1
-    assert all_equal(bench)
-    assert bench.nodes["n3"].status.applied_index == refused + 1
-
-
-def test_follower_that_waits_for_a_snapshot_does_not_help_to_commit(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    bench.elect("n1")
-    refused = refuse_next_entry(bench, monkeypatch, "n3")
-    monkeypatch.setattr(SnapshotSender, "step", lambda *_, **__: None)
-    write(bench, "n1", 1, 1)
-    cut_off(bench, "n2")
-    write(bench, "n1", 2, 1)
-    bench.run(1)
-    assert bench.nodes["n1"].status.commit_index == refused
-
-
-def test_leader_that_cannot_replay_an_entry_halts(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise it would keep its followers with heartbeats, and never apply anything."""
-    bench.elect("n1")
-    refused = refuse_next_entry(bench, monkeypatch, "n1")
-    with pytest.raises(LogHalted, match=f"cannot replay Raft log entry {refused}"):
-        write(bench, "n1", 1, 1)
-
-
-def test_follower_that_waits_for_a_snapshot_halts_if_it_is_elected(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    bench.elect("n1")
-    refuse_next_entry(bench, monkeypatch, "n3")
-    write(bench, "n1", 1, 1)
-    bench.crash("n1")
-    with pytest.raises(LogHalted):
-        bench.elect("n3")
 
 
 def test_snapshot_installation_is_reported_immediately(bench: Bench) -> None:
