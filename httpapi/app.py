@@ -43,7 +43,7 @@ from httpapi.routes import (
 )
 from httpapi.sso.sign_on import SIGN_ON, SignOn
 from node.base.config import REQUESTS_PER_S_DEFAULT
-from node.interface.errors import Rebuilding
+from node.interface.errors import Unavailable
 from node.interface.shared_limit import SharedLimit
 from node.service.scheduler import Scheduler
 
@@ -75,10 +75,12 @@ ROUTE_TABLES = (
 """The route tables, in the order in which the OpenAPI document lists them."""
 
 
-def build_rebuilding_app(metrics_text: Callable[[], tuple[bytes, str]]) -> web.Application:
-    """Build the API of a node that is rebuilding its database: every path but /healthz and /metrics fails with 503.
+def build_unavailable_app(
+    error_for: Callable[[str], Unavailable], metrics_text: Callable[[], tuple[bytes, str]]
+) -> web.Application:
+    """Build the API of a node that has no usable database yet: every path but /healthz and /metrics fails with 503.
 
-    Tokens cannot be verified without the database, so no response contains more than the fact of the rebuild.
+    `error_for` gives the error for a path. Tokens cannot be verified without the database, so anybody can read it.
     """
 
     async def respond(request: web.Request) -> web.Response:
@@ -87,7 +89,7 @@ def build_rebuilding_app(metrics_text: Callable[[], tuple[bytes, str]]) -> web.A
         if request.path == "/metrics":
             body, content_type = metrics_text()
             return web.Response(body=body, headers={"Content-Type": content_type})
-        return problem_response(Rebuilding(), method=request.method)
+        return problem_response(error_for(request.path), method=request.method)
 
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", respond)

@@ -17,9 +17,9 @@ from typing import Final
 import lmdb
 
 from raftlog.base.config import MIB, Identity
-from raftlog.base.errors import LogCorrupted, LogStartError
+from raftlog.base.errors import LogCorrupted, LogHalted, LogStartError
 from raftlog.base.interface import Applier
-from raftlog.process import LOCK_NAME, data_dir_locked, database_path
+from raftlog.process import LOCK_NAME, data_dir_locked, database_path, has_old_format
 from raftlog.replica.disk_pressure import used_pages
 from raftlog.storage.corruption import DATA_NAME, LOCKS_NAME, damage_reason, describe_storage_error
 from raftlog.storage.damage import forget_damage, pending_damage, select_database
@@ -28,6 +28,7 @@ from raftlog.storage.envelope import proposal_in
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import STORE_ID_BYTES, MetaStore
 from raftlog.storage.restore import init_from_state
+from raftlog.upgrade.interface import Converter
 
 COPY_NAME: Final = "db.defrag"
 """The directory, within the data directory, that receives the compacted copy."""
@@ -97,8 +98,7 @@ class StoppedStore:
         meta, journal = self._open_log()
         transaction = self._disk.transaction
         for index in range(applier.applied_index(transaction) + 1, journal.last_index + 1):
-            if applier.apply(transaction, index=index, proposal=proposal_in(journal.entry(index)[0])).needs_snapshot:
-                raise StoreUnusable(f"this release cannot replay log entry {index}; use another node's directory")
+            applier.apply(transaction, index=index, proposal=proposal_in(journal.entry(index)[0]))
         node, cluster_id = meta.node(), secrets.token_hex(STORE_ID_BYTES)
         identity = Identity(
             node=node, members=(node,), cluster_id=cluster_id, keyring_id=meta.keyring_id(), bootstrap=True
@@ -148,15 +148,23 @@ class StoppedStore:
 
 
 @contextmanager
-def open_stopped(data_dir: Path, *, ignore_alarm: bool = False) -> Iterator[StoppedStore]:
+def open_stopped(
+    data_dir: Path, converter: Converter | None = None, *, ignore_alarm: bool = False
+) -> Iterator[StoppedStore]:
     """Lock and open a stopped node's store. Storage errors, also from the `with` block, raise StoreUnusable.
 
-    So does a store that its node has reported as damaged, unless `ignore_alarm` is set.
+    So does a store that its node has reported as damaged, unless `ignore_alarm` is set, and one that `converter`
+    takes for old. Only the members together can convert that, and only its own release can apply its log.
     """
     database = database_path(data_dir)
     try:
         if not (database / DATA_NAME).is_file():
             raise StoreUnusable(f"{data_dir} is not a Horae data directory: it has no {database.name}/{DATA_NAME}")
+        if converter is not None and has_old_format(data_dir, converter):
+            raise StoreUnusable(
+                f"{data_dir} has the format of an earlier release; run this command with that release, or upgrade "
+                "the cluster first (docs/runbooks/upgrade.md)"
+            )
         with ExitStack() as stack:
             stack.callback(_keep_owner, data_dir)
             stack.enter_context(data_dir_locked(data_dir))
@@ -170,7 +178,7 @@ def open_stopped(data_dir: Path, *, ignore_alarm: bool = False) -> Iterator[Stop
             disk = LmdbDisk(database)
             stack.callback(disk.close)
             yield StoppedStore(data_dir, disk)
-    except LogStartError as error:
+    except (LogStartError, LogHalted) as error:
         raise StoreUnusable(f"{error}; stop the node first" if "in use" in str(error) else str(error)) from None
     except (LogCorrupted, OSError, lmdb.Error) as error:
         remedy = "" if damage_reason(error) is None else "; use another node or a backup"

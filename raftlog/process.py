@@ -34,11 +34,23 @@ from raftlog.storage.corruption import (
     describe_storage_error,
 )
 from raftlog.storage.crash_handler import on_database_crash
-from raftlog.storage.damage import DATABASE_NAME, database_in_use, pending_damage, report_damage, select_database
+from raftlog.storage.damage import (
+    DATABASE_NAME,
+    database_in_use,
+    pending_damage,
+    report_damage,
+    select_database,
+    selected_database,
+)
 from raftlog.storage.disk import LmdbDisk
 from raftlog.transport.auth import Credentials
+from raftlog.transport.connection import Versions
 from raftlog.transport.peers import PeerInput, Peers
 from raftlog.transport.tls import RaftTls, RaftTlsFiles
+from raftlog.upgrade.interface import Converter
+from raftlog.upgrade.loop import run_upgrade
+from raftlog.upgrade.member import UpgradingMember
+from raftlog.upgrade.probe import needs_upgrade
 
 logger = logging.getLogger(__name__)
 
@@ -46,7 +58,9 @@ LOCK_NAME: Final = "lock"
 STDOUT: Final = 1
 READY: Final = b"ready"
 START_FAILED: Final = b"refused: "
-"""The child writes one line to standard output: READY, or this prefix followed by the reason."""
+"""The child's last line on standard output is READY, or this prefix followed by the reason."""
+UPGRADING: Final = b"upgrading: "
+"""Starts each earlier line, which says what an upgrade is doing. An upgrade may wait for any length of time."""
 
 EXIT_DONE: Final = 0
 EXIT_START_FAILED: Final = 3
@@ -108,6 +122,7 @@ def run_raft_process(
     settings: RaftProcessSettings,
     applier_factory: ApplierFactory,
     *,
+    converter: Converter | None = None,
     monotonic: Callable[[], float],
     version_errors: ErrorTypes = (),
     damage_errors: ErrorTypes = (),
@@ -116,7 +131,8 @@ def run_raft_process(
 
     Call this in a dedicated child process after setting up logging. It takes over signal handling and standard output.
     `monotonic` is a clock in seconds. `version_errors` are the exceptions by which the applier reports a cluster
-    version that it does not support, and `damage_errors` those by which it reports damaged state.
+    version that it does not support, and `damage_errors` those by which it reports damaged state. `converter` is needed
+    if the state may have an old format.
     """
     _ignore_termination_signals()
     on_database_crash(settings.data_dir, lambda reason: _report_damage(settings, reason))
@@ -126,6 +142,10 @@ def run_raft_process(
         ExitStack() as stack
     ):  # A failure is recorded first: once the socket closes, the node process may kill this one.
         try:
+            is_old = converter is not None and has_old_format(settings.data_dir, converter)
+            stack.enter_context(data_dir_locked(settings.data_dir))
+            if converter is not None and is_old:
+                _upgrade(settings, converter, monotonic)
             driver = _started(settings, applier_factory, monotonic, stack)
             _notify_parent(READY)
             logger.info("Raft process of %s is exiting: %s", settings.node, driver.run())
@@ -143,12 +163,46 @@ def run_raft_process(
             return _broken(settings, error)
 
 
+def has_old_format(data_dir: Path, converter: Converter) -> bool:
+    """Return whether the data directory needs an upgrade. Nothing is written, so a refused format stays untouched.
+
+    Raises LogHalted, or the converter's error, for a format that this release cannot open.
+    """
+    with ExitStack() as stack:
+        try:
+            with suppress(FileNotFoundError):
+                lock = stack.enter_context((data_dir / LOCK_NAME).open("rb"))
+                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise _in_use(data_dir, lock.fileno()) from None
+        except OSError:  # `data_dir_locked` reports it.
+            return False
+        return needs_upgrade(selected_database(data_dir), converter)
+
+
+def _upgrade(settings: RaftProcessSettings, converter: Converter, monotonic: Callable[[], float]) -> None:
+    """Convert the data directory together with the other members."""
+    logger.info("the data directory has the format of an earlier release; converting it")
+    _report_upgrade("converting the data directory")
+    with ExitStack() as stack:
+        selector = stack.enter_context(selectors.DefaultSelector())
+        disk = LmdbDisk(select_database(settings.data_dir), map_bytes=settings.map_bytes)
+        stack.callback(disk.close)
+        member = UpgradingMember(identity=settings.identity, disk=disk, converter=converter)
+        peers = _peers(settings, member, converter.versions, selector, monotonic)
+        stack.callback(peers.close)
+        run_upgrade(member, peers, selector, monotonic, _report_upgrade)
+
+
+def _report_upgrade(activity: str) -> None:
+    _notify_parent(UPGRADING + activity.replace("\n", " ").encode())
+
+
 def _started(
     settings: RaftProcessSettings, applier_factory: ApplierFactory, monotonic: Callable[[], float], stack: ExitStack
 ) -> Driver:
     """Open all components and register them on `stack`, which closes them in reverse order."""
     selector = stack.enter_context(selectors.DefaultSelector())
-    stack.enter_context(data_dir_locked(settings.data_dir))
     damage = pending_damage(settings.data_dir)
     disk = LmdbDisk(select_database(settings.data_dir), map_bytes=settings.map_bytes)
     stack.callback(disk.close)
@@ -167,7 +221,7 @@ def _started(
     stack.callback(node.close)
     gauge = DiskGauge(disk.environment, clock=monotonic, limits=settings.disk_limits)
     disk_monitor = DiskMonitor(node, measure=gauge, clock=monotonic, limits=settings.disk_limits)
-    peers = _peers(settings, disk_monitor, applier, selector, monotonic)
+    peers = _peers(settings, disk_monitor, applier.versions, selector, monotonic)
     server = LogServer(socket_path(settings.data_dir), node=disk_monitor, selector=selector, clock=monotonic)
     stack.callback(peers.close)
     stack.callback(server.close)
@@ -182,7 +236,7 @@ def _started(
 def _peers(
     settings: RaftProcessSettings,
     node: PeerInput,
-    applier: Applier,
+    versions: Callable[[], Versions],
     selector: selectors.BaseSelector,
     monotonic: Callable[[], float],
 ) -> Peers:
@@ -199,7 +253,7 @@ def _peers(
             random=random.random,
             timeout_s=settings.raft.connection_timeout_s,
             tls=tls,
-            versions=applier.versions,
+            versions=versions,
         )
     except OSError as error:
         raise LogStartError(f"cannot listen for peers on {listen}: {error.strerror}") from error
@@ -218,14 +272,18 @@ def data_dir_locked(data_dir: Path) -> Iterator[None]:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            holder = os.read(descriptor, 32).decode(errors="replace").strip()
-            raise LogStartError(f"the data directory {data_dir} is in use by process {holder}") from None
+            raise _in_use(data_dir, descriptor) from None
         holder_line = b"%d\n" % os.getpid()
         os.pwrite(descriptor, holder_line, 0)  # overwrite in place, because the disk may be full
         os.ftruncate(descriptor, len(holder_line))
         yield
     finally:
         os.close(descriptor)
+
+
+def _in_use(data_dir: Path, lock_descriptor: int) -> LogStartError:
+    holder = os.read(lock_descriptor, 32).decode(errors="replace").strip()
+    return LogStartError(f"the data directory {data_dir} is in use by process {holder}")
 
 
 def _report_damage(settings: RaftProcessSettings, reason: str) -> None:

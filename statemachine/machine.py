@@ -188,7 +188,6 @@ class Applied(NamedTuple):
 
     replies: Sequence[bytes]
     events: Sequence[Event] = ()
-    needs_snapshot: bool = False
 
 
 class Machine:
@@ -197,8 +196,8 @@ class Machine:
     def __init__(self, environment: Any, on_failure: Callable[[ApplyFailure], None] = lambda _: None) -> None:
         """Open or create the tables; must not be called inside a write transaction of the environment.
 
-        `on_failure` receives each exception that was rolled back. Raises ValueError for an unknown state format,
-        UnsupportedVersion, and CorruptState if one of the smaller tables, which are verified now, is damaged."""
+        `on_failure` receives each exception that was rolled back. Raises UnsupportedVersion for another format, and
+        CorruptState if one of the smaller tables, which are verified now, is damaged."""
         self._on_failure = on_failure
         self._environment = environment
         self._state = create_state(environment, lambda state: check_state(state, state.tables, "the data directory"))

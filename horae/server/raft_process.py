@@ -11,7 +11,7 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -32,6 +32,7 @@ from raftlog.process import (
     EXIT_UNSUPPORTED_VERSION,
     READY,
     START_FAILED,
+    UPGRADING,
     RaftProcessSettings,
     reject_start,
     run_raft_process,
@@ -41,6 +42,7 @@ from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.recovery.rollback import ApplyFailure
 from statemachine.store.errors import CorruptState
+from statemachine.upgrade.member import StateConverter
 
 if TYPE_CHECKING:  # It imports the executors and aiohttp, which would double the Raft process's start-up time.
     from horae.server.settings import ServeSettings
@@ -50,7 +52,7 @@ START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 5.0
 """Time between closing the socket and killing the child: enough for one tick and its commit."""
 START_LINE_BYTES_MAX = 64 * 1024
-"""Limit of the line that the child sends, in a single write, when it is ready or has failed."""
+"""Limit of one read of the lines that the child sends while it starts."""
 CHECK_EVERY_S = 1.0
 FROZEN_CHECKS = 20
 """Consecutive checks without a new status after which the child is killed."""
@@ -101,7 +103,13 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
     return (*IGNORE_SIGINT, *module_command(__name__, msgspec.json.encode(child).decode()))
 
 
-async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftConfig) -> LogClient:
+OnUpgrade = Callable[[str], Awaitable[None]]
+"""A function that is told what the upgrade of an old data directory is doing, each time that this changes."""
+
+
+async def start_raft_process(
+    argv: Sequence[str], data_dir: Path, config: RaftConfig, on_upgrade: OnUpgrade | None = None
+) -> LogClient:
     """Run `argv`, which must call `run_raft_process` for `data_dir`, and return a connected client.
 
     Closing the client stops the child, and `client.closed` completes when the child exits. A frozen child is
@@ -112,7 +120,7 @@ async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftCo
     """
     process = HelperProcess(argv, stdout=CHANNEL)
     try:
-        await _wait_ready(process)
+        await _wait_ready(process, on_upgrade)
         client = await LogClient.connect(data_dir, config)
     except (LogStartError, LogClosed):
         check_halted(await process.stop(STOP_TIMEOUT_S))  # it reported the reason and is exiting
@@ -151,23 +159,36 @@ async def _kill_if_frozen(process: HelperProcess, client: LogClient, checks_max:
 def check_halted(exit_code: int | None) -> None:
     """Raise LogHalted if the exit code of a Raft process says that it does not support the cluster version."""
     if exit_code == EXIT_UNSUPPORTED_VERSION:
-        raise LogHalted("this release does not support the cluster version; its data is intact (see the message above)")
+        raise LogHalted("this release does not support the version of the data, which is intact (see above)")
 
 
-async def _wait_ready(process: HelperProcess) -> None:
-    """Wait until the child reports that it is ready. Raises LogStartError."""
+async def _wait_ready(process: HelperProcess, on_upgrade: OnUpgrade | None) -> None:
+    """Wait until the child reports that it is ready. An upgrade has no time limit. Raises LogStartError."""
+    unread = bytearray()
     try:
-        async with asyncio.timeout(START_TIMEOUT_S):
-            output = await asyncio.get_running_loop().sock_recv(process.channel, START_LINE_BYTES_MAX)
+        line = await asyncio.wait_for(_read_line(process, unread), START_TIMEOUT_S)
     except TimeoutError:
         raise LogStartError(f"the Raft process was not ready within {START_TIMEOUT_S:g} s") from None
-    line = output.partition(b"\n")[0]
+    while line.startswith(UPGRADING):
+        if on_upgrade is not None:
+            await on_upgrade(line.removeprefix(UPGRADING).decode(errors="replace"))
+        line = await _read_line(process, unread)
     if line == READY:
         return
     if line.startswith(START_FAILED):
         raise LogStartError(line.removeprefix(START_FAILED).decode(errors="replace"))
     how = _described(await process.wait())
     raise LogStartError(f"the Raft process exited before it was ready ({how}); see its log for the cause")
+
+
+async def _read_line(process: HelperProcess, unread: bytearray) -> bytes:
+    """Return the child's next line, or b"" if it has exited. `unread` keeps what was received beyond that line."""
+    while b"\n" not in unread:
+        if not (received := await asyncio.get_running_loop().sock_recv(process.channel, START_LINE_BYTES_MAX)):
+            return b""
+        unread += received
+    line, _, unread[:] = unread.partition(b"\n")
+    return bytes(line)
 
 
 def _described(code: int) -> str:
@@ -201,6 +222,7 @@ def main(text: str) -> int:
     return run_raft_process(
         log_settings,
         _applier,
+        converter=StateConverter(),
         monotonic=SystemClock().monotonic,
         damage_errors=(CorruptState,),
         version_errors=(UnsupportedVersion,),

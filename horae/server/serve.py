@@ -16,9 +16,10 @@ import os
 import random
 import signal
 import socket
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from importlib.metadata import version
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -43,13 +44,14 @@ from horae.server.execution import (
     set_up_process,
 )
 from horae.server.local_workers import LocalWorkers
-from horae.server.raft_process import check_halted, command_line, start_raft_process
+from horae.server.raft_process import OnUpgrade, check_halted, command_line, start_raft_process
 from horae.server.rebuild import DamageHandler, DatabaseDamaged, record_alarms, wait_for_rebuild
 from horae.server.sd_notify import Notifier
 from horae.server.settings import ServeSettings
 from horae.server.tls import NodeTls
+from horae.server.upgrade import UpgradeStatus
 from httpapi.aiohttp_adapter import verify_aiohttp
-from httpapi.app import build_app, build_rebuilding_app
+from httpapi.app import build_app, build_unavailable_app
 from httpapi.framework.forwarding import PEERS, Peers
 from httpapi.middleware.authorization import Access
 from httpapi.server import BACKLOG, serving
@@ -75,7 +77,7 @@ from node.service.backups.scheduled import BackupSchedule
 from node.service.backups.stores import open_backup_store
 from node.service.core.base import Identity
 from node.session.lag import CpuWaits
-from node.telemetry.metrics import rebuilding_metrics
+from node.telemetry.metrics import unavailable_metrics
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.cpu_wait import CpuWait
 from raftlog.base.errors import LogError, LogHalted
@@ -159,7 +161,8 @@ async def _serve(
         stack.enter_context(damage.watching())
         if damage.pending is not None:
             await _rebuild(settings, damage, listening, tls, notifier, stop_requested)
-        log = await stack.enter_async_context(_raft_process(settings, stop_requested))
+        async with UpgradeStatus(settings, listening, tls, notifier) as upgrade:
+            log = await stack.enter_async_context(_raft_process(settings, stop_requested, upgrade.report))
         damage.raft_pid = log.process_id
         reader = StateReader(str(database_path(settings.data_dir)), map_bytes=settings.map_bytes)
         stack.callback(reader.close)
@@ -277,7 +280,7 @@ async def _rebuild(
     """Run only the Raft process, and reject all requests, until the new database has joined the cluster."""
     assert damage.pending is not None
     async with AsyncExitStack() as stack:
-        app = build_rebuilding_app(rebuilding_metrics)
+        app = build_unavailable_app(lambda _: Rebuilding(), partial(unavailable_metrics, is_rebuilding=True))
         await stack.enter_async_context(serving(app, listening.dup(), close_s=API_CLOSE_S, tls=tls.listener))
         log = await stack.enter_async_context(_raft_process(settings, stop_requested))
         notifying = asyncio.create_task(notifier.run(lambda: str(Rebuilding())))
@@ -409,14 +412,17 @@ def _backup_schedule(settings: ServeSettings) -> BackupSchedule | None:
 
 
 @asynccontextmanager
-async def _raft_process(settings: ServeSettings, stop_requested: asyncio.Event) -> AsyncIterator[LogClient]:
+async def _raft_process(
+    settings: ServeSettings, stop_requested: asyncio.Event, on_upgrade: OnUpgrade | None = None
+) -> AsyncIterator[LogClient]:
     """Start the Raft process and yield its client. Raises StartError, StoppedEarly or LogHalted.
 
     A failure after a stop request counts as StoppedEarly: the same signal may have killed the starting Raft process.
     """
+    config = RaftConfig().scaled(settings.timeout_scale)
     try:
-        config = RaftConfig().scaled(settings.timeout_scale)
-        log = await start_raft_process(command_line(settings), settings.data_dir, config)
+        starting = start_raft_process(command_line(settings), settings.data_dir, config, on_upgrade)
+        log = await _unless_stopped(starting, stop_requested)
     except LogHalted:
         raise
     except (LogError, OSError) as error:
@@ -430,3 +436,17 @@ async def _raft_process(settings: ServeSettings, stop_requested: asyncio.Event) 
     finally:
         await log.close()
         check_halted(log.exit_code)
+
+
+async def _unless_stopped(starting: Coroutine[None, None, LogClient], stop_requested: asyncio.Event) -> LogClient:
+    """Wait for the Raft process, but raise StoppedEarly on a stop request, because an upgrade may wait for ever."""
+    start, stop = asyncio.create_task(starting), asyncio.create_task(stop_requested.wait())
+    stop.add_done_callback(lambda _: start.cancel())
+    try:
+        return await start
+    except asyncio.CancelledError:
+        if stop_requested.is_set():
+            raise StoppedEarly from None
+        raise
+    finally:
+        stop.cancel()

@@ -364,10 +364,10 @@ def findings_text(findings: Iterable[Finding]) -> bytes:
     return generate_latest(registry)
 
 
-def rebuilding_metrics() -> tuple[bytes, str]:
-    """Return the metrics of a node that is rebuilding, in Prometheus text format, and the content type."""
+def unavailable_metrics(*, is_rebuilding: bool) -> tuple[bytes, str]:
+    """Return the metrics of a node without a usable database, in Prometheus text format, and the content type."""
     registry = CollectorRegistry()
-    Gauge(*REBUILDING, registry=registry).set(1)
+    Gauge(*REBUILDING, registry=registry).set(is_rebuilding)
     return generate_latest(registry), CONTENT_TYPE_LATEST
 
 

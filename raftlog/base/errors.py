@@ -56,7 +56,7 @@ class LogStartError(LogError):
 
 
 class LogHalted(LogError):
-    """The Raft process exits because its release does not support the cluster version. Its data is intact."""
+    """The Raft process exits because its release does not support the data's version. The data is intact."""
 
 
 class MessageRejected(LogError):

@@ -186,6 +186,27 @@ class LeaseVotes(Message, tag="lease_votes"):
 # Reports about the sender's store.
 
 
+class StatePoint(NamedTuple):
+    """A state that was converted from an old format."""
+
+    applied_index: Number
+    digest: bytes
+
+
+class UpgradeReport(Struct, frozen=True):
+    """A store whose conversion is not committed yet; see upgrade/plan.py."""
+
+    point: StatePoint
+    has_joined: bool
+    """False if the store replaces a lost one and has not caught up, so that the lost one may have been further."""
+    members: tuple[Name, ...]
+    """The members at `point`."""
+    added: tuple[Name, ...]
+    """The nodes that become members in later entries of the log."""
+    changed_members: Members | None
+    """`members` with their addresses, or None if they are the initial members."""
+
+
 class StoreReport(Message, tag="cluster"):
     """The sender's cluster and store; see replica/founding.py."""
 
@@ -201,6 +222,20 @@ class StoreReport(Message, tag="cluster"):
     """The stores that the founder saw. Sent only before the first election, after which they may have voted."""
     is_rebuilding: bool = False
     """True if the store replaces a damaged one, which shows that a cluster already exists."""
+    upgrade: UpgradeReport | None = None
+    """Set while the store has an old format. Its node then takes no part in Raft."""
+    upgraded_at: StatePoint | None = None
+    """The state with which the store left an old format, if it ever had one."""
+
+
+class StateRequest(Message, tag="state_request"):
+    """A request for a part of the recipient's converted state, during an upgrade. The state machine encodes it."""
+
+    data: bytes
+
+
+class StateResponse(Message, tag="state_response"):
+    data: bytes
 
 
 class Position(NamedTuple):

@@ -61,6 +61,7 @@ class Founding:
             members=tuple(sorted(meta.initial_members())),
             founding_stores=meta.founding_stores(),
             is_rebuilding=identity.damage is not None,
+            upgraded_at=meta.upgraded_at(),
         )
         self._founding_term = meta.founding_term()
         self._is_fixed = bool(identity.cluster_id)

@@ -61,11 +61,12 @@ def check_files(database: Path) -> None:
                 "its file system is read-only; change the owner or remount it read-write"
             )
     if data.exists():
-        _check_header(data)
+        check_header(data)
     _preallocate_locks(locks)
 
 
-def _check_header(data: Path) -> None:
+def check_header(data: Path) -> None:
+    """Check the first pages of the data file. Raises LogCorrupted or OSError."""
     try:
         with data.open("rb") as file:
             header = file.read(_HEADER_BYTES)

@@ -56,6 +56,13 @@ def database_in_use(data_dir: Path) -> Path:
     return data_dir / (REBUILD_NAME if os.path.exists(data_dir / DAMAGED_MARKER) else DATABASE_NAME)  # noqa: PTH110
 
 
+def selected_database(data_dir: Path) -> Path:
+    """Return the LMDB directory with the data that `select_database` will choose, without changing anything."""
+    rebuild = data_dir / REBUILD_NAME
+    is_rebuilt = repaired_damage(data_dir) is not None and rebuild.exists()
+    return rebuild if is_rebuilt else database_in_use(data_dir)
+
+
 def select_database(data_dir: Path) -> Path:
     """Return the LMDB directory to open, after activating a completed rebuild. Hold the data directory's lock."""
     database, rebuild, replaced = (data_dir / name for name in (DATABASE_NAME, REBUILD_NAME, REPLACED_NAME))

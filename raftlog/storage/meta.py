@@ -12,11 +12,12 @@ import msgpack
 from raftlog.base.config import Identity
 from raftlog.base.errors import LogCorrupted, LogStartError
 from raftlog.base.members import Members
+from raftlog.base.messages import StatePoint
 from raftlog.storage.disk import Disk
 
 FORMAT_VERSION = 3
-"""The storage format version of the `raft/log` and `raft/meta` databases. A later format must keep `encode_value`, or
-this release would take it for damage.
+"""The storage format version of the `raft/log` and `raft/meta` databases. A later format must start the value of
+`format` with its number, which is read before any checksum (upgrade/probe.py).
 """
 STORE_ID_BYTES = 8
 INCARNATIONS_SKIPPED = 1000
@@ -40,6 +41,7 @@ _RECEIVING = b"receiving"
 _STARTS = b"starts"
 _WRITES = b"writes"
 _PEER_POSITIONS = b"peer_positions"
+_UPGRADED_AT = b"upgraded_at"
 _CHECKSUM_BYTES = 4
 
 
@@ -166,6 +168,14 @@ class MetaStore:
     def put_peer_positions(self, positions: Mapping[str, Sequence[int]]) -> None:
         self._put(_PEER_POSITIONS, positions)
 
+    def upgraded_at(self) -> StatePoint | None:
+        """Return the state with which the store left an old format, if it ever had one."""
+        stored = self._get(_UPGRADED_AT, None)
+        return None if stored is None else StatePoint(*stored)
+
+    def put_upgraded_at(self, point: StatePoint) -> None:
+        self._put(_UPGRADED_AT, point)
+
     def verify(self) -> None:
         """Raise LogCorrupted unless every record is intact and can be found. A lost one would read as its default."""
         transaction = self._disk.transaction
@@ -181,8 +191,6 @@ class MetaStore:
 
         Raises LogStartError for a store of another format, cluster or node, and LogCorrupted for a damaged one.
         """
-        if len(unchecked := self._disk.transaction.get(_FORMAT, b"", db=self._database)) == 1:
-            self._check(unchecked[0], identity)  # a format without checksums, which is not damage
         self.verify()
         stored_format = self._get(_FORMAT, None)
         if stored_format is None:

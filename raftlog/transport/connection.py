@@ -32,7 +32,7 @@ def check_versions(own: Versions, peer: str, message: Any) -> None:
     `message` holds the peer's versions. Both sides reach the same verdict, so both log the reason.
     """
     if type(message) is not list or len(message) != len(own) or any(type(number) is not int for number in message):
-        raise WireError("expected the peer's cluster versions")
+        raise WireError(f"node {peer} sent no cluster versions; upgrade it (docs/runbooks/upgrade.md)")
     (own_min, own_max, own_state), (peer_min, peer_max, peer_state) = own, message
     if max(own_min, peer_min, own_state, peer_state) > min(own_max, peer_max):
         current = max(own_state, peer_state) or "not set"

@@ -28,10 +28,10 @@ CLEARED_ENTRIES_MAX = 10_000
 _LENGTHS = Struct(">II")
 _POSITION = Struct(">BQQ")
 """The table's number, and the sum and the number of its rows so far. The last key read follows."""
-_DIGEST = "#digest"
-_Chunk = list[tuple[str, list[bytes]]]
+DIGEST_NAME = "#digest"
+Chunk = list[tuple[str, list[bytes]]]
 _ENCODER = msgspec.msgpack.Encoder()
-_DECODER = msgspec.msgpack.Decoder(_Chunk)
+decode_chunk = msgspec.msgpack.Decoder(Chunk).decode
 
 
 class ChunkRead(NamedTuple):
@@ -64,7 +64,7 @@ class StateCopy:
         """
         number, total, count = _POSITION.unpack_from(position) if position else (0, 0, 0)
         after = position[_POSITION.size :]
-        chunk: _Chunk = []
+        chunk: Chunk = []
         with self._state.recording_damage():
             for name in TABLE_NAMES[number:]:
                 table = getattr(self._transaction.tables, name)
@@ -77,7 +77,7 @@ class StateCopy:
                     return ChunkRead(_ENCODER.encode(chunk), position)
                 self._transaction.ledger.check(table, total)
                 number, total, count, after = number + 1, 0, 0, b""
-        return ChunkRead(_ENCODER.encode([*chunk, (_DIGEST, [self._transaction.ledger.digest()])]), None)
+        return ChunkRead(_ENCODER.encode([*chunk, (DIGEST_NAME, [self._transaction.ledger.digest()])]), None)
 
     def percent_before(self, position: bytes) -> int:
         """Estimate the share of the snapshot's pages that precedes a position, from 0 to 100."""
@@ -99,11 +99,11 @@ class StateCopy:
 def write_chunk(standby: Transaction, data: bytes) -> bool:
     """Append a chunk to the tables. Return False if it is invalid or out of order; the tables must then be cleared."""
     try:
-        chunk = _DECODER.decode(data)
+        chunk = decode_chunk(data)
     except msgspec.DecodeError:
         return False
     for name, pairs in chunk:
-        if name == _DIGEST:
+        if name == DIGEST_NAME:
             standby.ledger.expected_digest = b"".join(pairs)
         elif name not in TABLE_NAMES or len(pairs) % 2 or not _append(standby, getattr(standby.tables, name), pairs):
             return False

@@ -127,6 +127,12 @@ class Ledger(msgspec.Struct, array_like=True):
         if total:
             self.sums[table] = total
 
+    def forget(self, table: str) -> None:
+        """Remove a table that no longer exists."""
+        self.sums.pop(table, None)
+        if self.scrub_table == table:
+            self.scrub_table, self.scrub_key, self.scrub_sum = "", b"", 0
+
     def check(self, table: Table, total: int) -> None:
         """Raise CorruptState unless `total`, the sum of all rows found in the table, is the sum of those written."""
         if total % SUM_MODULUS != self.sums.get(table.name, 0):

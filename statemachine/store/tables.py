@@ -14,6 +14,7 @@ from typing import Any
 
 import lmdb
 
+from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.model.records import FORMAT_VERSION
 from statemachine.store.checksums import Table, Transaction
 from statemachine.store.errors import CorruptState
@@ -25,9 +26,11 @@ DATABASES_MAX = 256
 """Both sets of state tables, the Raft log's tables, and spare capacity."""
 READERS_MAX = 512
 
+META_NAME = b"state/meta"
+LEDGER_NAME = "ledger"
 FIRST_GENERATION = 1
-_GENERATION = b"generation"
-_FORMAT = b"format"
+GENERATION_KEY = b"generation"
+FORMAT_KEY = b"format"
 APPLIED_KEY = b"applied_index"
 COUNTERS_KEY = b"counters"
 DEPTH_KEY = b"queue_depth"
@@ -195,6 +198,11 @@ def open_environment(path: Any, *, readonly: bool = False, map_bytes: int = MAP_
     )
 
 
+def slot_prefix(generation: int) -> str:
+    """Return the start of the LMDB names of the tables that are active in a generation."""
+    return "state/00000001/" if generation % 2 else "state/00000002/"
+
+
 class State:
     """Handles of both sets of tables. Each transaction determines which set is active.
 
@@ -206,19 +214,18 @@ class State:
         self.damage: list[CorruptState] = []
         create = transaction is not None
 
-        def table(prefix: str, name: str) -> Table:
-            handle = environment.open_db(f"state/{prefix}{name}".encode(), txn=transaction, create=create)
-            return Table(name, handle, self.damage)
+        def table(stored_name: bytes, name: str) -> Table:
+            return Table(name, environment.open_db(stored_name, txn=transaction, create=create), self.damage)
 
         def slot(prefix: str) -> tuple[Tables, Table]:
-            tables = {name: table(prefix, name) for name in sorted((*TABLE_NAMES, "ledger"))}
-            ledger = tables.pop("ledger")
+            tables = {name: table(f"{prefix}{name}".encode(), name) for name in sorted((*TABLE_NAMES, LEDGER_NAME))}
+            ledger = tables.pop(LEDGER_NAME)
             return Tables(**tables), ledger
 
         # Tables that are created in order of name fill the pages of LMDB's catalog, so a commit rewrites fewer of them.
-        odd, even = slot("00000001/"), slot("00000002/")
+        odd, even = slot(slot_prefix(1)), slot(slot_prefix(2))
         self._slots = [even, odd]
-        self.meta = table("", "meta")
+        self.meta = table(META_NAME, "meta")
 
     def raise_if_damaged(self) -> None:
         if self.damage:
@@ -227,15 +234,15 @@ class State:
     def active(self, transaction: Any) -> Transaction:
         """Wrap an LMDB transaction for access to the active tables."""
         self.raise_if_damaged()
-        return Transaction(transaction, *self._slots[self.read(transaction, _GENERATION) % 2])
+        return Transaction(transaction, *self._slots[self.read(transaction, GENERATION_KEY) % 2])
 
     def standby(self, transaction: Any) -> Transaction:
         """Wrap an LMDB transaction for the standby tables: an incoming snapshot, or the previous generation."""
-        return Transaction(transaction, *self._slots[(self.read(transaction, _GENERATION) + 1) % 2])
+        return Transaction(transaction, *self._slots[(self.read(transaction, GENERATION_KEY) + 1) % 2])
 
     def flip(self, transaction: Any) -> None:
         """Make the standby tables active."""
-        self.write(transaction, _GENERATION, self.read(transaction, _GENERATION) + 1)
+        self.write(transaction, GENERATION_KEY, self.read(transaction, GENERATION_KEY) + 1)
 
     def read(self, transaction: Any, key: bytes) -> int:
         """Return a number from `state/meta`. Raise CorruptState if it is missing or damaged."""
@@ -264,14 +271,10 @@ def create_state(environment: Any, check: Callable[[Transaction], None]) -> Stat
         is_new = not any(name.startswith(b"state/") for name, _ in transaction.cursor())
         state = State(environment, transaction)
         if is_new:
-            state.write(transaction, _FORMAT, FORMAT_VERSION)
-            state.write(transaction, _GENERATION, FIRST_GENERATION)
-        stored = state.read(transaction, _FORMAT)
-        if stored != FORMAT_VERSION:
-            raise ValueError(
-                f"the data directory has state format {stored} and this version requires {FORMAT_VERSION}; "
-                "run the version that wrote it, or start with an empty directory"
-            )
+            state.write(transaction, FORMAT_KEY, FORMAT_VERSION)
+            state.write(transaction, GENERATION_KEY, FIRST_GENERATION)
+        if state.read(transaction, FORMAT_KEY) != FORMAT_VERSION:
+            raise UnsupportedVersion("the data directory has the format of another release")
         check(state.active(transaction))
         return state
 

@@ -36,5 +36,9 @@ class OldTables:
     def drop(self, name: str) -> None:
         self._raw.drop(self._handle(name), delete=True)
 
+    def drop_all(self) -> None:
+        for name in self.names:
+            self.drop(name)
+
     def _handle(self, name: str) -> Any:
         return self._environment.open_db(f"{self._prefix}{name}".encode(), txn=self._raw, create=False)

@@ -42,6 +42,9 @@ from statemachine.model.limits import BACKUP_MS_MAX
 from statemachine.model.records import FORMAT_VERSION
 from statemachine.reader import StateReader
 from statemachine.recovery.snapshot import StateCopy
+from statemachine.store.errors import CorruptState
+from statemachine.upgrade import backups
+from statemachine.upgrade.formats import check_layout
 
 MAGIC = b"HORAE BACKUP 1\n"
 CHUNK_BYTES = 128 * 1024
@@ -50,7 +53,6 @@ CHUNK_BYTES_MAX = 64 * 1024 * 1024
 BACKUP_S_MAX = BACKUP_MS_MAX / 1000
 """Time limit for a download, because LMDB cannot reuse freed pages while the read transaction is open."""
 DIGEST_BYTES = 32
-CHUNKS_PER_COMMIT = 64
 STAGING_NAME = "db.restoring"
 _SCHEDULED_NAME = re.compile(r"horae-(?P<cluster>\w+)-(?P<time>\d{8}T\d{6}Z)\.backup")
 _LENGTH = struct.Struct(">I")
@@ -75,6 +77,12 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
     history: tuple[HistoryFile, ...] = ()
     settings: dict[str, str | int] = {}
     """The `horae serve` settings for storing backups, logs and history. Empty in an offline backup."""
+
+
+class _Format(msgspec.Struct):
+    """The one field that the header has in every format."""
+
+    format: int
 
 
 ReadHistory = Callable[[BackupHeader, HistoryFile], Iterable[bytes]]
@@ -164,12 +172,14 @@ def read_backup(file: BinaryIO) -> tuple[BackupHeader, Iterator[bytes]]:
     frames = _Frames(file, check)
     if frames.take(len(MAGIC)) != MAGIC:
         raise BadBackup("not a Horae backup, or from an incompatible version")
+    text = frames.frame()
     try:
-        header = msgspec.json.decode(frames.frame(), type=BackupHeader)
+        check_layout(msgspec.json.decode(text, type=_Format).format, "the backup")
+        header = msgspec.json.decode(text, type=BackupHeader)
     except msgspec.DecodeError as error:
         raise BadBackup(f"the header is invalid: {error}") from None
-    if header.format != FORMAT_VERSION:
-        raise BadBackup(f"the backup has format {header.format}, but this version reads {FORMAT_VERSION}")
+    except UnsupportedVersion as error:
+        raise BadBackup(str(error)) from None
     return header, frames.chunks()
 
 
@@ -264,9 +274,14 @@ def needed_keys(data_dir: Path) -> list[str]:
 
 
 def check(backup: Path) -> BackupHeader:
-    """Verify a backup file and return its header. Raise BadBackup or OSError."""
+    """Verify a backup file and its cluster version, and return its header. Raise BadBackup or OSError."""
     with backup.open("rb") as file:
         header, chunks = read_backup(file)
+        first = next(chunks, b"")
+        try:
+            backups.check_version(header.format, first)
+        except UnsupportedVersion as error:
+            raise BadBackup(str(error)) from None
         for _ in chunks:
             pass
     return header
@@ -285,15 +300,11 @@ def _checksum_of(backup: Path) -> str:
 def _write_state(backup: Path, database: Path) -> BackupHeader:
     disk = LmdbDisk(database)
     try:
-        machine = Machine(disk.environment)
         with backup.open("rb") as file:
             header, chunks = read_backup(file)
-            for number, chunk in enumerate(chunks, 1):
-                if not machine.receive(disk.transaction, chunk):
-                    raise BadBackup("the state was written by an incompatible version")
-                if number % CHUNKS_PER_COMMIT == 0:
-                    disk.commit()
-        if not machine.install(disk.transaction, index=header.applied_index):
+            backups.load(disk.environment, header.format, chunks)
+        machine = Machine(disk.environment)
+        if machine.applied_index(disk.transaction) != header.applied_index:
             raise BadBackup(f"the file is corrupt: its data is not at Raft index {header.applied_index}")
         machine.skip_fencing_tokens(disk.transaction)
         machine.forget_old_cluster(disk.transaction)
@@ -303,8 +314,8 @@ def _write_state(backup: Path, database: Path) -> BackupHeader:
         origin = _checksum_of(backup)
         init_from_state(disk, index=header.applied_index, term=header.term, incarnation=incarnation, origin=origin)
         disk.commit()
-    except UnsupportedVersion as error:
-        raise BadBackup(str(error)) from None
+    except (backups.InvalidChunk, CorruptState) as error:
+        raise BadBackup(f"the file is corrupt: {error}") from None
     except STORAGE_ERRORS as error:
         raise OSError(None, str(error), str(database)) from None
     finally:

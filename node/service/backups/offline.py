@@ -16,6 +16,7 @@ from raftlog.offline import StoppedStore, StorePosition, StoreUnusable, open_sto
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.reader import StateReader
+from statemachine.upgrade.member import StateConverter
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -70,11 +71,11 @@ def defragment(data_dir: Path) -> tuple[int, int]:
 
 @contextmanager
 def _opened(data_dir: Path, ignore_alarm: bool = False) -> Iterator[tuple[StoppedStore, Machine]]:
-    with open_stopped(data_dir, ignore_alarm=ignore_alarm) as store:
-        try:
+    try:
+        with open_stopped(data_dir, StateConverter(), ignore_alarm=ignore_alarm) as store:
             yield store, Machine(store.environment)
-        except (UnsupportedVersion, ValueError) as error:  # written by another release
-            raise StoreUnusable(str(error)) from None
+    except UnsupportedVersion as error:
+        raise StoreUnusable(str(error)) from None
 
 
 def _verified(store: StoppedStore, machine: Machine) -> Survivor:
