@@ -31,7 +31,6 @@ from statemachine.model.records import (
     BucketOwner,
     Calendar,
     Death,
-    IdempotencyEntry,
     Job,
     JobError,
     JobStats,
@@ -58,7 +57,14 @@ from statemachine.store.schedule_cursor import next_tick, set_next_due
 from statemachine.store.tables import APPLIED_KEY, CLOCK_KEY, COUNTERS_KEY, DEAD_LIST_KEY, OUTBOX_KEY
 from statemachine.store.usage import add_to_count
 from statemachine.upgrade.old_tables import OldTables
-from statemachine.upgrade.unversioned_records import decode_counters, decode_job, decode_run, decode_session, decoder_of
+from statemachine.upgrade.unversioned_records import (
+    decode_counters,
+    decode_idempotency,
+    decode_job,
+    decode_run,
+    decode_session,
+    decoder_of,
+)
 
 T = TypeVar("T")
 
@@ -72,7 +78,7 @@ _SAME_KEYS: dict[str, Callable[[bytes], object]] = {
     "calendars": decoder_of(Calendar),
     "buckets": decoder_of(BucketOwner),
     "proposers": decoder_of(Proposer),
-    "idempotency": decoder_of(IdempotencyEntry),
+    "idempotency": decode_idempotency,
     # The entries join no series, whose daily allowance would remove some. They expire by age.
     "audit": decoder_of(AuditEntry),
 }
@@ -187,7 +193,7 @@ def _add_jobs(ctx: ApplyContext, by_key: dict[bytes, Job]) -> None:
 
 
 def _grant_target(ctx: ApplyContext, job: Job) -> None:
-    """Grant a team the target type of its job. There were no grants, and the job would fail once tokens are required."""
+    """Grant a team the target type of its job. There were no grants, and a cluster with tokens now needs them."""
     if job.target_type in ("noop", *DEFAULT_TARGET_TYPES):
         return
     team = ctx.team_record(job.team) or Team(team=job.team, updated_ms=job.created_ms)

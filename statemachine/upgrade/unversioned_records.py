@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from statemachine.model.records import Counters, Cutoff, Job, Run, Session, SkipReason
+from statemachine.model.records import Counters, Cutoff, IdempotencyEntry, Job, Run, Session, SkipReason
 from statemachine.model.targets import CommandTarget
 from statemachine.store.errors import CorruptState
 
@@ -25,25 +25,25 @@ _JOB_FIELDS = """
     starts_at_ms ends_at_ms labels version created_ms updated_ms deleted_ms first_due_ms run_on paused_ms pause_reason
     max_runs misfire_window_s exclude_calendars max_concurrent start_deadline_s run_timeout_s notify pause_on_failure
     after_completion keep_runs keep_days
-""".split()
+"""
 _RUN_FIELDS = """
     run_id job_id job_version team kind due_ms release_ms priority state reason attempt attempts_max token node session
     ahead args created_ms claimed_ms started_ms finished_ms retry_at_ms until_ms count log_bytes attempts exclusive
     lease lane run_on stop parked catch_up overlap_policy start_by_ms end_by_ms late_noted
-""".split()
+"""
 _SESSION_FIELDS = """
     node incarnation live http raft slots ahead held_due held_ahead renewal wall_ms opened_ms version tzdata draining
     applied_index running suspect alone takes_buckets kind_slots tags kinds_due kinds_ahead down
-""".split()
+"""
 _COUNTERS_FIELDS = """
     fenced_writes sessions_expired runs_succeeded runs_dead runs_skipped runs_cancelled attempts_retried jobs
     ticks_skipped dead_by_team runs_pruned notifications_sent notifications_failed healed
-""".split()
+"""
 
 
-def decoder_of(kind: type[T], old_fields: list[str] | None = None) -> Callable[[bytes], T]:
+def decoder_of(kind: type[T], old_fields: str | None = None) -> Callable[[bytes], T]:
     """Return a function that decodes an old row, or raises CorruptState. Pass `old_fields` if the order differs."""
-    decode = msgspec.msgpack.Decoder(kind if old_fields is None else _old_layout(kind, old_fields)).decode
+    decode = msgspec.msgpack.Decoder(kind if old_fields is None else _old_layout(kind, old_fields.split())).decode
 
     def decode_old(data: bytes) -> T:
         if data[:1] != _FORMAT:
@@ -67,6 +67,7 @@ def _old_layout(kind: Any, names: list[str]) -> type:
 
 _decode_job = decoder_of(Job, _JOB_FIELDS)
 _decode_run = decoder_of(Run, _RUN_FIELDS)
+_decode_idempotency = decoder_of(IdempotencyEntry)
 decode_session = decoder_of(Session, _SESSION_FIELDS)
 decode_counters = decoder_of(Counters, _COUNTERS_FIELDS)
 
@@ -101,3 +102,8 @@ def decode_run(data: bytes) -> Run:
     lane = run.lane and bytes((9 - run.priority, run.lane[1] & _OLD_KIND_MASK))
     # Every earlier attempt counted towards the retries and the backoff, even a lost one.
     return replace(run, lane=lane, retries=run.attempt - 1)
+
+
+def decode_idempotency(data: bytes) -> IdempotencyEntry:
+    """Decode an idempotency key without the digest of its request, which today's nodes compute differently."""
+    return replace(_decode_idempotency(data), digest=b"")
