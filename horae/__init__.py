@@ -1,46 +1,4 @@
 """Horae, a distributed cron: the `horae` command and process start-up.
 
-Every way to start Horae imports this module first, so it sets up the module search path. It may import only modules
-that the interpreter has already loaded: any other, even `__future__`, could come from the working directory.
+This module runs before `__main__` has set up the module search path, so it must import nothing.
 """
-
-# ruff: noqa: PTH112, PTH117, PTH118, PTH120
-
-import os
-import sys
-
-_ROOT = os.path.dirname(os.path.dirname(__file__))
-
-
-def _exclude_working_directory() -> None:
-    """Stop this process and its children from importing from the working directory, unless Horae itself is there.
-
-    Python searches it for `python -m`, and for an empty or relative entry in PYTHONPATH. The common line
-    `export PYTHONPATH=$PYTHONPATH:/lib` creates such an entry.
-    """
-    variable = os.environ.pop("PYTHONPATH", "")
-    entries = variable.split(os.pathsep) if variable else []
-    absolute = [entry for entry in entries if os.path.isabs(entry)]
-    if sys.argv[:1] == ["-m"] and not sys.flags.safe_path:
-        entries.append(os.curdir)
-    try:
-        implicit = set(map(os.path.abspath, entries)) - set(map(os.path.abspath, absolute))
-    except FileNotFoundError:  # The working directory was deleted.
-        implicit = set()
-    if _ROOT in implicit:  # Helpers must run the same build.
-        implicit.remove(_ROOT)
-        absolute.insert(0, _ROOT)
-    sys.path[:] = [entry for entry in sys.path if entry not in implicit]
-    if absolute:
-        os.environ["PYTHONPATH"] = os.pathsep.join(absolute)
-
-
-def _prefer_own_sdk() -> None:
-    """Make `horae_sdk` the copy in this wheel or source tree, whichever version is installed beside it."""
-    for directory in (os.path.join(_ROOT, "horae", "_vendor"), os.path.join(_ROOT, "sdk")):
-        if os.path.isdir(os.path.join(directory, "horae_sdk")):
-            sys.path.insert(0, directory)
-
-
-_exclude_working_directory()
-_prefer_own_sdk()

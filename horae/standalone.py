@@ -32,7 +32,7 @@ def main(arguments: Sequence[str]) -> None:
         sys.argv = ["-c", *arguments[2:]]
         exec(compile(arguments[1], "<string>", "exec"), {"__name__": "__main__"})
     else:
-        from horae.cli.main import main as command
+        from horae.__main__ import main as command
 
         command()
 

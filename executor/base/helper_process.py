@@ -36,7 +36,7 @@ logger = logging.getLogger(__name__)
 def module_command(module: str, *arguments: str) -> list[str]:
     """Return the command that runs a module. Use it for every Python process.
 
-    `-P` keeps the working directory off the module search path; horae/__init__.py has removed it from PYTHONPATH.
+    `-P` keeps the working directory off the module search path; horae/__main__.py has removed it from PYTHONPATH.
     The standalone binary accepts the same options (horae/standalone.py).
     """
     return [sys.executable, "-P", "-m", module, *arguments]

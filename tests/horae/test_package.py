@@ -5,6 +5,20 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
+IMPORT = """
+import importlib, os, sys
+before = list(sys.path), dict(os.environ)
+importlib.import_module(sys.argv[1])
+assert (sys.path, dict(os.environ)) == before
+"""
+
+
+@pytest.mark.parametrize("module", ["horae", "horae.__main__"])
+def test_import_leaves_the_search_path_and_the_environment_alone(module: str) -> None:
+    subprocess.run([sys.executable, "-c", IMPORT, module], env={"PYTHONPATH": "lib"}, check=True)
+
 
 def test_raft_process_does_not_import_aiohttp() -> None:
     script = "import sys, horae.server.raft_process; assert 'aiohttp' not in sys.modules"

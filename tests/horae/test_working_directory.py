@@ -67,9 +67,10 @@ def test_deleted_working_directory(tmp_path: Path) -> None:
 
 
 def test_children_keep_absolute_entries_and_the_source_tree_that_started_them(tmp_path: Path) -> None:
-    (tmp_path / "horae").mkdir()
-    (tmp_path / "horae/__init__.py").write_text((ROOT / "horae/__init__.py").read_text())
-    (tmp_path / "horae/__main__.py").write_text("import os; os.system('echo $PYTHONPATH')")
+    (tmp_path / "horae/cli").mkdir(parents=True)
+    for name in ("horae/__init__.py", "horae/__main__.py"):
+        (tmp_path / name).write_text((ROOT / name).read_text())
+    (tmp_path / "horae/cli/main.py").write_text("import os\ndef main(prog_name): os.system('echo $PYTHONPATH')")
     command = [sys.executable, "-m", "horae"]
     printed = subprocess.check_output(command, cwd=tmp_path, env={"PYTHONPATH": "/a:lib:/b"}, text=True)
     assert printed == f"{tmp_path}:/a:/b\n"

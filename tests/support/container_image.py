@@ -89,7 +89,7 @@ def _add_python(tar: tarfile.TarFile) -> None:
         tar.add(path.resolve(), name)
     _add(tar, "opt/horae/pyvenv.cfg", "home = /usr/local/bin\n")
     _add(tar, "opt/horae/bin/python", type=tarfile.SYMTYPE, linkname=f"/usr/local/bin/{PYTHON}")
-    _add(tar, "opt/horae/bin/horae", "#!/opt/horae/bin/python\nfrom horae.cli.main import main\nmain()\n")
+    _add(tar, "opt/horae/bin/horae", "#!/opt/horae/bin/python\nfrom horae.__main__ import main\nmain()\n")
     _add(tar, f"{SITE}/horae-0.dist-info/METADATA", f"Name: horae\nVersion: {PROJECT['project']['version']}\n")
 
 
