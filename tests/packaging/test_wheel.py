@@ -122,6 +122,4 @@ def test_upgrade_from_the_previous_wheels(wheel: Path, sdk_wheel: Path, tmp_path
     for new in (wheel, sdk_wheel)[::order]:
         environment.install(new)
     assert environment.has_cli()
-    if order == -1:  # The server wheel of 0.5.0 takes the SDK's files with it.
-        environment.install("--force-reinstall", "--no-deps", sdk_wheel)
     assert environment.has_sdk()

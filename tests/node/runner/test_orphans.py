@@ -17,6 +17,8 @@ from statemachine.model.records import RunState
 from statemachine.model.targets import ContainerTarget
 from tests.support.node.fixtures import CONFIG, open_node
 
+WAIT_S = 10
+
 
 class DockerClient:
     """A fake container executor with `left` orphans. It is unavailable while `away` is set."""
@@ -25,10 +27,8 @@ class DockerClient:
         self.left = 0
         self.away: str | None = None
         self.hangs = False
-        self.calls = 0
         self.called = asyncio.Event()
         self.may_go_on = asyncio.Event()
-        self.called_thrice = asyncio.Event()
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         return SUCCEEDED
@@ -37,9 +37,6 @@ class DockerClient:
         """Do nothing."""
 
     async def reap(self) -> int:
-        self.calls += 1
-        if self.calls == 3:
-            self.called_thrice.set()
         self.called.set()
         if self.hangs:
             await self.may_go_on.wait()
@@ -93,7 +90,7 @@ async def test_hanging_executor_is_marked_unavailable(
 ) -> None:
     monkeypatch.setattr("node.runner.orphans.REAP_TIMEOUT_S", 0.01)
     engine.hangs = True
-    await reaper.reap()
+    await asyncio.wait_for(reaper.reap(), WAIT_S)
     assert "0.01 s" in reaper.unavailable["container"]
 
 
@@ -102,12 +99,19 @@ async def test_reaping_repeats_periodically(
 ) -> None:
     monkeypatch.setattr("node.runner.orphans.REAP_EVERY_S", 0.0)
     running = asyncio.create_task(reaper.run())
-    await engine.called_thrice.wait()
+    for _ in range(3):
+        engine.left = 1
+        engine.called.clear()
+        await asyncio.wait_for(engine.called.wait(), WAIT_S)
+        assert engine.left == 0
+    assert not running.done()
     running.cancel()
 
 
 async def test_loop_exits_if_no_executor_needs_reaping() -> None:
-    await Reaper({"noop": NoopExecutor()}).run()
+    running = asyncio.create_task(Reaper({"noop": NoopExecutor()}).run())
+    done, _ = await asyncio.wait([running], timeout=WAIT_S)
+    assert [task.result() for task in done] == [None]
 
 
 async def test_runs_wait_while_their_executor_is_unavailable(
@@ -143,7 +147,7 @@ async def test_session_opens_only_after_orphans_are_reaped(engine: DockerClient,
     engine.hangs = True
     async with open_node(tmp_path, executors={"container": engine}) as live:
         running = asyncio.create_task(live.node.runtime.run())
-        await engine.called.wait()
+        await asyncio.wait_for(engine.called.wait(), WAIT_S)
         for _ in range(20):
             await asyncio.sleep(0)
         with live.read_view() as view:

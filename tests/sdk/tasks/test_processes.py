@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
+import re
 import select
 import time
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +23,7 @@ from tests.support.applications import eventually
 from tests.support.worker_tasks import is_held
 
 LOCATOR = "tests.support.worker_tasks:tasks"
+WAIT_S = 20
 
 
 @pytest.fixture
@@ -98,12 +102,27 @@ def test_output_that_nobody_reads_is_dropped_and_counted(monkeypatch: pytest.Mon
     monkeypatch.setattr(output, "BUFFER_BYTES_MAX", 2**16)
     monkeypatch.setattr(output, "FLUSH_S", 0)
     source, sink = os.pipe()
-    with output.never_blocking(sink):
-        os.write(sink, b"line\n" * 10**6)
-        received = b""
-        while b"[dropped " not in received:
-            os.write(sink, b"more\n")
-            if select.select([source], [], [], 0.01)[0]:
-                received += os.read(source, 2**16)
-    os.close(sink)
-    os.close(source)
+    lines = 10**6
+    # Closing the pipe ends a blocked write, so that the thread can be joined.
+    with ThreadPoolExecutor() as threads, os.fdopen(source), os.fdopen(sink, "w"), output.never_blocking(sink):
+        writing = threads.submit(os.write, sink, b"line\n" * lines)
+        assert wait([writing], timeout=WAIT_S).done, "the write waits for a reader"
+        received, probes = read_until_a_probe_arrives(source, sink)
+    dropped = [int(count) for count in re.findall(rb"\n\[dropped (\d+) lines", received)]
+    assert len(received) < 2**20 and dropped
+    kept = received.count(b"\n") - 2 * len(dropped)  # A notice has a line break on each side.
+    assert kept + sum(dropped) == lines + probes
+
+
+def read_until_a_probe_arrives(source: int, sink: int) -> tuple[bytes, int]:
+    """Write numbered lines while reading. Return the output before the first that arrives, and how many preceded it."""
+    received, deadline_s = b"", time.monotonic() + WAIT_S
+    for number in itertools.count():
+        if time.monotonic() > deadline_s:
+            break
+        os.write(sink, b"probe %d\n" % number)
+        if select.select([source], [], [], 0.01)[0]:
+            received += os.read(source, 2**16)
+        if probe := re.search(rb"probe (\d+)\n", received):
+            return received[: probe.start()], int(probe[1])
+    pytest.fail("the output did not resume")
