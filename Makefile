@@ -5,6 +5,10 @@ DEV := $(VENV)/.installed-dev
 DIST := $(VENV)/.installed-dist
 NEWEST_PYTHON := 3.14
 NEWEST := $(VENV)/python$(NEWEST_PYTHON)
+BIOME := 2.4.10
+SHELLCHECK := 0.11.0
+# The versions are in the path, so that changing one installs it.
+LINTERS := $(VENV)/biome-$(BIOME)-shellcheck-$(SHELLCHECK)
 PEER := build/peers
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
 # Without --use-pep517, the pip of Debian 12 prints a deprecation warning for PySyncObj.
@@ -37,7 +41,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
+.PHONY: help install demo check check-scripts test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
 	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-hostile chaos-short mutants mutation-score fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
@@ -54,20 +58,22 @@ check: $(DEV) site  ## Check lint rules, formatting, types and import layers, an
 	$(VENV)/bin/mypy
 	$(VENV)/bin/lint-imports
 
+check-scripts: $(LINTERS)/.installed  ## Lint new JavaScript files and shell scripts (needs micromamba)
+	$(VENV)/bin/python -m scripts.lint_scripts $(LINTERS)/bin
+
 test: $(DEV)  ## Run the fast tests and a real three-node failover (3 to 5 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
-test-all: test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
+test-all: check-scripts test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
 # Two of the three processes mostly wait for their clusters.
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests
-	$(PYTEST) -n 3 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)' --ignore=tests/statemachine
+	$(PYTEST) -n 3 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)'
 
 # Before Python 3.14, measuring branch coverage makes these tests several times slower.
-test-coverage: newest-python  ## Run the state machine's tests and require full branch coverage (needs micromamba)
+test-coverage: newest-python  ## Repeat the state machine's tests on the newest Python and require full branch coverage (needs micromamba)
 	$(PYTEST_NEWEST) tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
 		--cov-report=term-missing:skip-covered
-	$(PYTEST) tests/statemachine/machine/test_recorded_log.py -k match_the_recording # both Pythons must store the same bytes
 
 test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 	$(PYTEST) -m 'dist and not long' tests/packaging
@@ -235,6 +241,11 @@ $(DEV): pyproject.toml requirements.lock | $(VENV)/bin/python
 
 $(DIST): $(RUNTIME)
 	$(INSTALL) -e '.[dist]'
+	@touch $@
+
+$(LINTERS)/.installed: | $(DEV)
+	micromamba create --quiet --yes --prefix $(abspath $(LINTERS)) --override-channels --channel conda-forge \
+		biome=$(BIOME) shellcheck=$(SHELLCHECK)
 	@touch $@
 
 $(NEWEST)/bin/python: | $(DEV)
