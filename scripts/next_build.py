@@ -119,7 +119,7 @@ def install_build(folder: Path, release: str) -> dict[str, str]:
     metadata = folder / f"horae-{release}.dist-info" / "METADATA"
     metadata.parent.mkdir()
     metadata.write_text(f"Metadata-Version: 2.1\nName: horae\nVersion: {release}\n")
-    # Without PYTHONSAFEPATH, the helpers of 0.5.0 would import a source tree in the working directory.
+    # Without PYTHONSAFEPATH, Python would import a source tree in the working directory.
     return {"PYTHONPATH": os.pathsep.join(map(str, (folder, folder / "sdk", ROOT))), "PYTHONSAFEPATH": "1"}
 
 

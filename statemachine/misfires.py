@@ -109,8 +109,7 @@ def _absences(ctx: ApplyContext, job: Job, kind: str) -> Iterator[_Absence | Non
     for node, node_state in ctx.nodes.items():
         session = node_state.session
         if session.slots and session.kind_slots.get(kind) != 0 and job.run_on.items() <= session.tags.items():
-            # A member that was already down when the cluster reached version 5 has no row.
-            yield _last_absence(ctx, node, kind) or (None if session.live else _Absence(0, None))
+            yield _last_absence(ctx, node, kind)
     for pool_id, pool in ctx.workers.pools.items():
         if pool.team in (None, job.team) and pool.kind_slots.get(kind) != 0 and pool.matches(job.run_on):
             yield _last_absence(ctx, pool_id, kind)

@@ -52,7 +52,6 @@ from statemachine.store.keys import (
 from statemachine.store.rollup_queue import entries_in
 from statemachine.store.run_filters import INDEXED_STATES, PERIOD_DIGITS
 from statemachine.store.sessions import free_keys, pool_key
-from statemachine.store.tables import VERSIONS_KEY
 from statemachine.store.tasks import (
     application_key,
     decode_application,
@@ -183,10 +182,7 @@ def check_workers(driver: Driver, runs: dict[str, Run]) -> None:
         workers, pools = list(view.workers()), view.worker_pools()
     assert not set(driver.table("sessions")) & set(driver.table("workers"))
     assert set(driver.table("free_workers")) == {key for worker in workers for key in free_keys(worker)}
-    listed, pool_keys = set(driver.table("pool_workers")), set(map(pool_key, workers))
-    if listed != pool_keys:  # Workers from version 4 are listed only when the table is first read.
-        (first_version, _), *_ = decoder_of(list[tuple[int, int]])(driver.table("meta")[VERSIONS_KEY])
-        assert listed < pool_keys and first_version < 5
+    assert set(driver.table("pool_workers")) == set(map(pool_key, workers))
     assert {key.decode() for key in driver.table("worker_pools")} == {worker.pool_id for worker in workers}
     for key, pool in zip(driver.table("worker_pools"), pools, strict=True):
         parts = [worker.totals() for worker in workers if worker.pool_id == key.decode()]
@@ -246,9 +242,8 @@ def check_run_filters(driver: Driver, runs: dict[str, Run]) -> None:
     assert {key.decode() for key in driver.table("run_nodes")} <= {run_id[:PERIOD_DIGITS] for run_id in runs}
     with driver.read_view() as view:
         index = view.run_index()
-        last_id = index.last_unindexed_id()
         periods_of = cache(lambda node: dict(index.periods_of_node(node, "~")))
-        for run in (run for run_id, run in runs.items() if last_id is not None and run_id > last_id):
+        for run in runs.values():
             assert run.state not in INDEXED_STATES or (run.state, run.run_id) in rows
             for node in {run.node, *(attempt.node for attempt in run.attempts)} - {None}:
                 assert periods_of(node)[run.run_id[:PERIOD_DIGITS]]

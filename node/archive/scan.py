@@ -81,7 +81,7 @@ class ArchiveScan:
     """The position of the scan. It is only a hint: a new leader starts with a new one.
 
     Each pass reads the runs that have just become old enough. It then continues a sweep of the older ones, for runs
-    that ended late, backfills and history from before the upgrade.
+    that ended late and for backfills.
     """
 
     def __init__(self, reader: StateReader, settings: ArchiveSettings) -> None:

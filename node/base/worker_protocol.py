@@ -18,7 +18,6 @@ from typing import Annotated, Any, Protocol
 import msgspec
 from msgspec import Meta
 
-from statemachine.model.cluster_version import VERSION_FIRST
 from statemachine.model.records import Backfill, Job, Run
 from statemachine.protocol.commands import Count, Down, NodeId, RunId, Slots, TimeMs
 
@@ -137,8 +136,6 @@ class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
     """True if the operator chose `api_url` for targets, so that they must not be given the addresses in `Members`."""
     timeout_scale: int = 1
     """The member's timeout scale, which the worker uses for its next session."""
-    answers_pings: bool = False
-    """False before release 0.6.0."""
 
 
 class Pong(Message, frozen=True, kw_only=True, tag="pong"):
@@ -200,8 +197,8 @@ class Update(Message, frozen=True, kw_only=True, tag="update"):
     incarnation: int
     """The worker's latest session, or 0."""
     live: bool
-    cluster_version: int = VERSION_FIRST
-    """Workers of release 0.5.0 assume version 4 without it."""
+    cluster_version: int
+    """A worker that is newer than the cluster must not use what this version lacks."""
 
 
 class Drain(Message, frozen=True, kw_only=True, tag="drain"):

@@ -130,8 +130,7 @@ def _configuration(view: ClusterView, reports: Mapping[str, Report], heard: set[
         message = describe_hold(view.cluster_version, view.cluster_version_held_by)
         yield warning("upgrade_unfinished", f"{message}.", HOLD_REMEDY)
     if releases := _differences([(node.node, node.version) for node in nodes]):
-        message = f"The releases differ: {releases}. Members before 0.6.0 do not report their local problems."
-        yield warning("upgrade_unfinished", message, remedy)
+        yield warning("upgrade_unfinished", f"The releases differ: {releases}.", remedy)
     elif not view.cluster_version_held_by and any(
         (one.cluster_version_max or 0) > view.cluster_version for one in nodes
     ):

@@ -72,9 +72,7 @@ def _claim_of(run: Run, attempt: int | None) -> AttemptClaim:
     for claim in (*(run.earlier_claims or ()), AttemptClaim(run.attempt, run.job_version, run.token)):
         if claim.attempt == attempt:
             return claim
-    raise NotFound(
-        f"The request of attempt {attempt} is not known: before release 0.5, only the last one was recorded."
-    )
+    raise NotFound(f"The request of attempt {attempt} was not recorded; choose the last attempt.")
 
 
 def _args_override(view: ReadView, origin: Run | None) -> bytes | None:

@@ -49,7 +49,7 @@ TIME_POLL_S = 0.05
 MOVING_WORKERS_MAX = 16
 """Workers that a busy member leaves to look for a less busy one at a time. Their handshakes add load to all members."""
 LOCAL_WORKER_ID = re.compile(r"[^/]+-w[0-9]+")
-"""The IDs that `serve --local-workers` uses on any present or future member. A team could take them at version 4."""
+"""The IDs that `serve --local-workers` uses on any present or future member. No team may keep one."""
 
 logger = logging.getLogger(__name__)
 
@@ -154,7 +154,6 @@ class Gateway(NodePart):
             api_url=config.api_url,
             is_shared=config.callback_url is not None,
             timeout_scale=config.timeout_scale,
-            answers_pings=True,
         )
 
     def _valid_token(self, view: ReadView, token_id: str) -> Token | None:
@@ -290,7 +289,7 @@ class Gateway(NodePart):
 
 
 def _has_lost_id(connection: Connection, view: ReadView) -> bool:
-    """Return whether a team's worker has a plain ID from before version 5, and must reconnect to get TEAM/NAME."""
+    """Return whether a team's worker has lost the session of its plain ID, and must reconnect to get TEAM/NAME."""
     node, token = connection.node, connection.token
     if token.team is None or team_of(node):
         return False

@@ -25,13 +25,11 @@ class Step(NamedTuple):
 
     @property
     def kind(self) -> ChangeKind:
-        before, job = self
+        job = self.job
         if job.version == 1:
             return "create"
         if job.restored_version is not None:
             return "rollback"
-        if job.change is None and before is not None and before.paused_ms != job.paused_ms:  # Cluster version 4.
-            return "resume" if job.paused_ms is None else "pause"
         return "edit" if job.change is None or job.change == "describe" else job.change
 
 

@@ -93,7 +93,7 @@ class TickScan:
         checked = view.tick_index().last_check()
         if basis != self._basis:
             # All ticks of a new cluster are computed under its first basis. A pass would only follow the new jobs.
-            is_new = checked is None and not basis.epoch and not view.tick_index().predates_checks()
+            is_new = checked is None and not basis.epoch
             self._start(now_ms, basis, basis if is_new else checked, timekeeping)
         items = self._check(now_ms, view, rules_agree=basis.tzdata != MIXED)
         if items:

@@ -110,7 +110,7 @@ def admit(
     errors = _name_errors(request, dict(over_limit) if over_limit else ())
     target, run_texts = msgspec.to_builtins(request.target), texts_with_run_values(request.target)
     if run_texts and before and not before.job.has_run_values and run_texts == texts_with_run_values(before.job.target):
-        run_texts = {}  # The job predates run values, and this text stays literal until it is edited.
+        run_texts = {}  # The stored text is literal, and stays so until it is edited.
     errors += check_target(target, allow_link_local=allow_link_local, has_run_values=bool(run_texts))
     if request.notify is not None:
         errors += notify_errors(request.notify, allow_link_local=allow_link_local)
@@ -164,7 +164,7 @@ def admit(
 
 
 def with_no_retry_default(job: Job, before: Job | None) -> Job:
-    """Return the admitted job with the default `no_retry_codes`, unless it replaces an HTTP job that predates them."""
+    """Return the admitted job with the default `no_retry_codes`, unless it replaces an HTTP job that has none."""
     target = job.target
     if not isinstance(target, HttpTarget) or target.no_retry_codes is not None:
         return job
@@ -346,7 +346,7 @@ def with_interval_mode(spec: ScheduleSpec, requested: IntervalMode | None, repla
         return spec
     default: IntervalMode = "anchored"
     if replaced is not None and _interval_inputs(replaced) == _interval_inputs(spec):
-        default = replaced.interval_mode  # A definition that predates the field must keep its ticks.
+        default = replaced.interval_mode  # A definition that omits the field must keep its ticks.
     return msgspec.structs.replace(spec, interval_mode=requested or default)
 
 

@@ -787,7 +787,7 @@ def _repeated(view: ReadView, job_id: str, *, has_completed: bool = False) -> Jo
     job = view.job(job_id)
     if job is None and has_completed:
         raise AlreadyDeleted("A job of this name has already run at this time and was deleted. Use another run_at.")
-    if job is None or not (job.deleted_ms is None or has_completed or view.has_completed(job)):
+    if job is None or not (job.deleted_ms is None or has_completed or job.is_completed):
         raise AlreadyDeleted
     return _unchanged(view, job)
 

@@ -101,7 +101,7 @@ class Reconciliation:
             yield None
 
     def _cover_untracked(self) -> None:
-        """Allow for cluster version 4, which recorded neither an earlier retention nor the ticks lost in a delete."""
+        """Allow for the time in which neither an earlier retention nor the ticks lost in a delete were recorded."""
         until_ms, deleted_ms = self._timeline.untracked_until_ms, self._timeline.job.deleted_ms
         self._covers.append(Cover(0, min([until_ms, *self._times_ms[:1]]), "unverifiable", "before_upgrade"))
         if deleted_ms is not None and deleted_ms <= until_ms and self._times_ms:

@@ -157,7 +157,7 @@ def _stops(view: ReadView, versions: Sequence[Job], untracked_until_ms: int) -> 
                 yield Cover(stopped_ms, end_ms, "skipped", "deleted")
         elif successor is None and not view.tick_index().is_used_up(version):
             continue
-        elif stopped_ms is None:  # The job was created with no runs left, or stopped at cluster version 4.
+        elif stopped_ms is None:  # The job was created with no runs left, or stopped in the untracked time.
             yield Cover(max(version.updated_ms, untracked_until_ms), end_ms, "not_due", "max_runs")
         elif successor is None or (successor.change != "pause" and successor.first_due_ms != stopped_ms):
             # Otherwise the successor takes the stop over.

@@ -140,8 +140,8 @@ class Link:
         self._urgent: deque[int] = deque()
         self._queue: deque[int | AttemptOutput] = deque()
         """Reports and output in order, so that a log is complete on the member before its attempt is reported."""
-        self._unread_bytes: deque[int] = deque()
-        """The bytes before each unanswered Ping, and then those after the last. Empty if the member knows no Ping."""
+        self._unread_bytes: deque[int] = deque([0])
+        """The bytes before each unanswered Ping, and then those after the last."""
         self._wakeup = Wakeup()
         self._is_slow = asyncio.Event()
         self._slow_timer: asyncio.TimerHandle | None = None
@@ -251,7 +251,7 @@ class Link:
         self._urgent = deque(key for key, (_, batch) in self._requests.items() if batch.is_urgent)
         reports = (key for key, (_, batch) in self._requests.items() if not batch.is_urgent)
         self._queue = deque([*self.output.rewind(), *reports])
-        self._unread_bytes = deque([0] if current.welcome.answers_pings else [])
+        self._unread_bytes = deque([0])
         replacement = asyncio.create_task(self._replace_when_slow(current))
         tasks = [asyncio.create_task(self._send(current.channel)), asyncio.create_task(self._receive(current.channel))]
         try:
@@ -422,11 +422,10 @@ class Link:
             if message is not None:
                 messages.append(message)
                 size += _size_max(message)
-        if self._unread_bytes:
-            self._unread_bytes[-1] += size
-            if self._unread_bytes[-1] >= WINDOW_BYTES // 4:
-                self._unread_bytes.append(0)
-                messages.append(Ping())
+        self._unread_bytes[-1] += size
+        if self._unread_bytes[-1] >= WINDOW_BYTES // 4:
+            self._unread_bytes.append(0)
+            messages.append(Ping())
         return messages
 
     def _next_queue(self) -> deque[int] | deque[int | AttemptOutput] | None:

@@ -25,8 +25,7 @@ from statemachine.model.limits import (
 from statemachine.model.records import AuditEntry
 from statemachine.protocol.codec import decode_audit_entry, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import U64, pair_key, team_prefix
-from statemachine.store.usage import add_to_count
+from statemachine.store.keys import U64, pair_key
 
 
 class AuditSeries(msgspec.Struct, array_like=True):
@@ -117,8 +116,6 @@ def _expire(ctx: ApplyContext, entry: AuditEntry) -> None:
     """Remove an entry and every row that refers to it."""
     transaction, tables, number, key = ctx.transaction, ctx.tables, U64.pack(entry.number), _series_key(entry)
     transaction.delete(number, db=tables.audit)
-    if transaction.delete(team_prefix(entry.caller_team or "") + number, db=tables.audit_by_team):
-        add_to_count(transaction, tables.audit_counts, entry.caller_team, -1)
     transaction.delete(number, db=tables.audit_removed)
     series = transaction.read(key, tables.audit_series, _decode_series) or AuditSeries()
     was_overflow = transaction.delete(key + number, db=tables.audit_overflow)

@@ -170,7 +170,7 @@ def _has_left(ctx: ApplyContext, node_state: NodeState) -> bool:
 
 
 def _is_idle_worker(ctx: ApplyContext, node_state: NodeState) -> bool:
-    """Return whether this is a worker, stateless or of release 0.1, that has neither a live session nor a claim."""
+    """Return whether this is a node without a Raft address that has neither a live session nor a claim."""
     session = node_state.session
     if session.live or session.raft or session.takes_buckets:
         return False
@@ -246,7 +246,7 @@ def forget_workers(ctx: ApplyContext, command: c.ForgetWorkers) -> c.PlainReply:
         if node_state is None or node_state.session.incarnation != incarnation or not _is_idle_worker(ctx, node_state):
             continue
         ctx.remove_node(node)
-        # Only a worker of release 0.1 has proposed anything itself, or has reported a digest.
+        # A worker proposes nothing itself, but it may have taken over the id of a node that did.
         for table in (tables.proposers, tables.replica_checks):
             transaction.delete(node.encode(), db=table)
         for table in (tables.results, tables.ended_sessions):

@@ -77,7 +77,7 @@ def is_summary(run: Run) -> bool:
 
 
 def dead_run_of(run: Run) -> DeadRun:
-    """Return the dead list's view of a dead run. One that died before cluster version 4 is stamped with its end."""
+    """Return the dead list's view of a dead run. One without a `death` is stamped with its end."""
     stamp = (run.finished_ms or 0) * 1000 if run.death is None else run.death.stamp
     error = error_of(run)[:SAMPLE_LENGTH_MAX]
     return DeadRun(run_id=run.run_id, team=run.team, cause=cause_of(run), stamp=stamp, error=error)

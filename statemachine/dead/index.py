@@ -46,8 +46,6 @@ class DeadListStatus(Record, frozen=True, kw_only=True):
 
     stamp: int = 0
     """The highest stamp so far."""
-    indexed_from: str = ""
-    """Always empty. It remains because it is part of the stored format."""
 
 
 decode_slice = decoder_of(DeadSlice)

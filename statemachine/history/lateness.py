@@ -21,8 +21,7 @@ from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS
 from statemachine.model.records import Job, JobError, Run, RunKind, Wait
 from statemachine.runs.abort import abort_run
 from statemachine.runs.finished_queue import record_late_wait
-from statemachine.runs.lanes import lane_of
-from statemachine.runs.lifecycle import move_lane, with_wait
+from statemachine.runs.lifecycle import with_wait
 from statemachine.runs.overlap import apply_misfire_policy
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
@@ -104,14 +103,6 @@ def _scan(ctx: ApplyContext, position: bytes, end: bytes, recorder: _WaitRecorde
     return position
 
 
-def _has_live_node(ctx: ApplyContext, run: Run) -> bool:
-    pools = (pool for pool in ctx.workers.pools.values() if pool.team in (None, run.team))
-    return any(pool.totals.live and pool.matches(run.run_on) for pool in pools) or any(
-        node_state.session.live and run.run_on.items() <= node_state.session.tags.items()
-        for node_state in ctx.nodes.values()
-    )
-
-
 def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _WaitRecorder) -> None:
     if ctx.is_quarantined(run_id):
         ctx.waiting.discard(key)
@@ -122,13 +113,7 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
     if job is None or is_superseded(ctx, run):
         supersede(ctx, run)
         return
-    if run.kind is RunKind.NODE:
-        if end_if_unmatched(ctx, run) or end_if_unavailable(ctx, job, run):
-            return
-    elif run.run_on != job.run_on and not _has_live_node(ctx, run):
-        # At cluster version 5, a retry keeps its job version, but no live node has that version's tags.
-        moved = replace(run, job_version=job.version, run_on=job.run_on)
-        move_lane(ctx, moved, lane_of(ctx, replace(job, priority=run.priority)))
+    if run.kind is RunKind.NODE and (end_if_unmatched(ctx, run) or end_if_unavailable(ctx, job, run)):
         return
     run = recorder.record(key, run)
     # Under `skip`, the node run of a node that stays down ends as dead instead, which may take a few seconds longer.

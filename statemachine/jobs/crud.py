@@ -179,7 +179,7 @@ def restore_job(ctx: ApplyContext, job: Job) -> bool:
         return False
     if job.max_runs is not None:
         start_budget(ctx, job, runs_used_before_deletion(ctx.transaction, ctx.tables, job))
-    ctx.put_job(job := msgspec.structs.replace(job, deleted_ms=None, is_completed=None))
+    ctx.put_job(job := msgspec.structs.replace(job, deleted_ms=None, is_completed=False))
     index_jobs(ctx, [job])
     add_calendar_refs(ctx, job)
     index_health(ctx, [(job, "new", read_health(ctx.transaction, ctx.tables, job))])

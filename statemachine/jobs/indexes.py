@@ -55,8 +55,12 @@ def index_jobs(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
         ctx.transaction.put(key, b"", db=tables.source_jobs)
     if grouped := [(group_key(job.team, job.group) + job.job_id.encode(), b"") for job in jobs if job.group]:
         ctx.transaction.put_all(grouped, db=tables.group_jobs)
-    if label_keys := _label_keys(jobs):
-        insert_all(label_keys, [b""] * len(label_keys), db=tables.label_jobs)
+    index_labels(ctx, jobs)
+
+
+def index_labels(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
+    if keys := _label_keys(jobs):
+        ctx.transaction.insert_all(keys, [b""] * len(keys), db=ctx.tables.label_jobs)
 
 
 def unindex_job(ctx: ApplyContext, job: Job) -> None:

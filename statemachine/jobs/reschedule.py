@@ -68,7 +68,7 @@ def _apply(ctx: ApplyContext, item: RescheduleItem) -> str:
             return "unknown_job"
         if not restore_job(ctx, job):
             return "name_taken"
-        job = replace(job, deleted_ms=None, is_completed=None)
+        job = replace(job, deleted_ms=None, is_completed=False)
     if item.action in ("move", "rewind"):
         job, stored_ms = _correct(ctx, job, item), item.next_ms
     _redate_runs(ctx, job, item, stored_ms)

@@ -159,13 +159,13 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     is_put_by_name: Annotated[bool, OMIT_DEFAULT] = False
     """True for a one-off job that deletes itself and must not run again if its PUT is repeated (jobs/completed.py)."""
     has_run_values: Annotated[bool, OMIT_DEFAULT] = False
-    """True if run values in the target are expanded. In a job from cluster version 4, such text is literal."""
+    """True if run values in the target are expanded. Otherwise such text is literal."""
     uses_previous_success: Annotated[bool, OMIT_DEFAULT] = False
     """True if the target contains `${run:previous_success_due_at}` (statemachine/successes.py)."""
     updated_by: Annotated[str | None, OMIT_DEFAULT] = None
     """The caller who made this version. None if the cluster did, or if it was not recorded."""
     change: Annotated[JobChange | None, OMIT_DEFAULT] = None
-    """What made this version. None for a new job, and before cluster version 5."""
+    """What made this version. None for a new job, or if it was not recorded."""
     restored_version: Annotated[int | None, OMIT_DEFAULT] = None
     """The version whose definition this edit restored, if it was a rollback."""
     paused_until_ms: Annotated[int | None, OMIT_DEFAULT] = None
@@ -179,8 +179,8 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     earlier_max_runs: Annotated[tuple[tuple[int, int | None], ...] | None, OMIT_DEFAULT] = None
     """The more generous limits that were replaced while due ticks had no run, oldest first, each after the time up to
     which it applies. None is no limit."""
-    is_completed: Annotated[bool | None, OMIT_DEFAULT] = None
-    """In a deleted job, whether `after_completion` deleted it rather than a request. None before cluster version 6."""
+    is_completed: Annotated[bool, OMIT_DEFAULT] = False
+    """True if `after_completion` has deleted the job, rather than a request."""
 
     @property
     def target_type(self) -> str:
@@ -550,7 +550,8 @@ class Run(Record, frozen=True, kw_only=True):
     waits: Annotated[tuple[Wait, ...], OMIT_DEFAULT] = ()
     """The obstacles to its first start, one per cause. Empty for a run that started on time."""
     death: Annotated[Death | None, OMIT_DEFAULT] = None
-    """Set while the run is dead, unless it is a parent with dead node runs."""
+    """A dead run's place in the dead list. Without it, the place follows from its end and its error, except that a
+    parent with dead node runs has none."""
     previous_success_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The value of `${run:previous_success_due_at}`, if the job uses it (statemachine/successes.py)."""
     turn: Annotated[GroupTurn | None, OMIT_DEFAULT] = None
@@ -887,6 +888,8 @@ class Token(Record, frozen=True, kw_only=True):
     """For a login token, the caller ID that all of the person's sign-ins share."""
     roles: Annotated[dict[str, Role], OMIT_DEFAULT] = {}
     """For a login token, the role in each team. It replaces `role` and `team`."""
+    owner_key: Annotated[str | None, OMIT_DEFAULT] = None
+    """The key of an API token's owner, if `token_id` does not contain it (node/service/core/token_owners.py)."""
 
     def admits_workers(self, now_ms: int) -> bool:
         return self.role == "worker" and (self.expires_ms is None or now_ms < self.expires_ms)

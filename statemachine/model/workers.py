@@ -76,8 +76,8 @@ class WorkerPool(Record, frozen=True, kw_only=True):
 def worker_id(name: str, token: Token, session_of: Callable[[str], Session | None]) -> str:
     """Return the node id of the worker that calls itself `name`.
 
-    It is TEAM/NAME for a team's token, so no team can name a member or a worker of another team. A worker from before
-    version 5 keeps its plain id, and so its attempts, until it is forgotten.
+    It is TEAM/NAME for a team's token, so no team can name a member or a worker of another team. If the token already
+    has a session under the plain name, the worker keeps that id, and so its attempts, until it is forgotten.
     """
     if token.team is None:
         return name

@@ -311,14 +311,6 @@ class ReadView(TableReader):
         """Return the record of a job that `after_completion: delete` removed, if it is remembered."""
         return read_completed(self._transaction, self._tables, team, name)
 
-    def has_completed(self, job: Job) -> bool:
-        """Return whether `after_completion` deleted the job. Cluster version 5 did not record it, so it is inferred."""
-        if job.is_completed is not None:
-            return job.is_completed
-        is_ending = job.after_completion == "delete" and (job.run_at_ms or 0) <= (job.deleted_ms or 0)
-        # The tombstone has the next tick, whose row goes when the run is archived.
-        return is_ending and (job.stopped_ms is None or job.first_due_ms is None)
-
     def tick_index(self) -> TickIndex:
         return TickIndex(self._transaction, self._tables)
 
@@ -839,7 +831,7 @@ class ReadView(TableReader):
         error = read_error(self._transaction, table, job_id)
         if error is not None or stats.last_failure_run_id is None or stats.last_failure_ms is None:
             return error
-        run = self.run(stats.last_failure_run_id)  # It failed before cluster version 4.
+        run = self.run(stats.last_failure_run_id)  # Deleting a job removes its row.
         detail = run.attempts[-1].detail if run and run.state is RunState.DEAD and run.attempts else None
         return job_error_of(stats.last_failure_run_id, stats.last_failure_ms, run.reason if run else None, detail)
 

@@ -51,10 +51,6 @@ class RunIndex(TableReader):
         """Yield the id and the encoded record of every run under a prefix and before `before_id`, newest first."""
         return self._transaction.rows_before(prefix.encode(), before_id.encode(), db=self._tables.runs)
 
-    def last_unindexed_id(self) -> str | None:
-        """Return the id after which `finished` and `periods_of_node` cover every run. None if they cover none."""
-        return run_filters.last_unindexed_id(self._transaction, self._tables)
-
     def periods_of_node(self, node: str, before_id: str) -> Iterator[tuple[str, bool]]:
         """Yield, newest first, prefixes of run ids before `before_id`, and whether the node may have such a run."""
         return run_filters.periods_of_node(self._transaction, self._tables, node, before_id)

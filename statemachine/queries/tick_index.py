@@ -28,7 +28,6 @@ from statemachine.store.keys import (
 )
 from statemachine.store.schedule_cursor import first_unrecorded, rows_before
 from statemachine.store.tables import TICK_CHECK_KEY, TableReader
-from statemachine.store.version_history import read_history
 
 ScannedTable = Literal[
     "jobs",
@@ -63,10 +62,6 @@ class TickIndex(TableReader):
     def last_check(self) -> TickCheck | None:
         """Return the conditions under which all jobs were last checked, or None if they never were."""
         return self._transaction.read(TICK_CHECK_KEY, self._tables.meta, _decode_check)
-
-    def predates_checks(self) -> bool:
-        """Return whether the cluster once had a version at which next ticks were not checked."""
-        return any(version < 5 for version, _ in read_history(self._transaction, self._tables))
 
     def stored_ms(self, job: Job) -> int | None:
         """Return the job's stored next tick, also if it is paused or deleted."""

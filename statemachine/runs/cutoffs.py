@@ -21,8 +21,8 @@ def next_cutoffs(before: Job, job: Job, *, drops_backlog: bool = False) -> tuple
     elif job.change == "reschedule" or (_times(before), _bounds(before)) != (_times(job), _bounds(job)):
         new = Cutoff(job.version, SkipReason.SUPERSEDED.value, job.updated_ms, _kept_until_ms(job))
     else:
-        return _cutoffs(before)
-    return (*_cutoffs(before), new)[-CUTOFFS_KEPT_MAX:]
+        return before.cutoffs or ()
+    return (*(before.cutoffs or ()), new)[-CUTOFFS_KEPT_MAX:]
 
 
 def _kept_until_ms(job: Job) -> int:
@@ -35,7 +35,9 @@ def _kept_until_ms(job: Job) -> int:
 
 def cutoff_reason(job: Job, run: Run, version: int) -> str | None:
     """Return the skip reason if a change after `version` has withdrawn the run's tick, or else None."""
-    for cutoff in _cutoffs(job) if is_tick(run) and not run.retries else ():
+    if run.retries or not is_tick(run):
+        return None
+    for cutoff in job.cutoffs or ():
         if (
             version < cutoff.version
             and not run.was_due_at(cutoff.released_after_ms)
@@ -43,10 +45,3 @@ def cutoff_reason(job: Job, run: Run, version: int) -> str | None:
         ):
             return cutoff.reason
     return None
-
-
-def _cutoffs(job: Job) -> tuple[Cutoff, ...]:
-    if job.cutoffs is None and job.version > 1:  # At cluster version 5, every change withdrew the future ticks.
-        reason = SkipReason.SUPERSEDED if job.paused_ms is None else SkipReason.PAUSED
-        return (Cutoff(job.version, reason.value, job.paused_ms or job.updated_ms),)
-    return job.cutoffs or ()

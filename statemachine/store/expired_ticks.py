@@ -15,7 +15,7 @@ from statemachine.store.tables import HISTORY_KEY, Tables
 Span = tuple[int, int]
 """The first and the last time, inclusive."""
 UNTRACKED = "\0untracked"
-"""The scope whose span ends with the upgrade to cluster version 5. The scope of a job's pruned runs is its id."""
+"""The scope of the time in which deletions left no trace. The scope of a job's pruned runs is its id."""
 _decode = decoder_of(list[Span])
 
 

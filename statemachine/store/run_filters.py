@@ -2,8 +2,6 @@
 
 `runs_by_state` has a row for each cancelled or skipped run. A row per run and node would slow every run down, so
 `run_nodes` has one row per *period* of due times, which says whether a node may have had a run in it.
-
-Runs that were stored before cluster version 4 are not indexed; see `last_unindexed_id`.
 """
 
 from __future__ import annotations
@@ -15,24 +13,15 @@ from zlib import crc32
 from statemachine.model.records import Run, RunState
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import SEPARATOR
-from statemachine.store.tables import UNINDEXED_RUN_KEY, Tables
+from statemachine.store.tables import Tables
 
 INDEXED_STATES = frozenset({RunState.CANCELLED, RunState.SKIPPED})
 PERIOD_DIGITS = 8
 """A period is the runs whose ids start with the same 8 characters: 65.5 s of due times."""
 
 
-def last_unindexed_id(transaction: Transaction, tables: Tables) -> str | None:
-    """Return the id after which every run is indexed, or None if no run is."""
-    value = transaction.get(UNINDEXED_RUN_KEY, db=tables.meta)
-    return None if value is None else str(value.decode())
-
-
 def index_runs(transaction: Transaction, tables: Tables, runs: Iterable[Run]) -> None:
     """Index runs that are about to be written."""
-    if last_unindexed_id(transaction, tables) is None:
-        cursor = transaction.cursor(db=tables.runs)
-        transaction.put(UNINDEXED_RUN_KEY, cursor.key() if cursor.last() else b"", db=tables.meta)
     nodes: defaultdict[str, set[str | None]] = defaultdict(set)
     for run in runs:
         if run.state in INDEXED_STATES:
@@ -60,7 +49,7 @@ def drop_empty_periods(transaction: Transaction, tables: Tables, periods: Iterab
 
 
 def run_ids_in_state(transaction: Transaction, tables: Tables, state: RunState, before_id: str) -> Iterator[str]:
-    """Yield the ids of the indexed runs in one of INDEXED_STATES before `before_id`, newest first."""
+    """Yield the ids of the runs in one of INDEXED_STATES before `before_id`, newest first."""
     prefix = _state_prefix(state)
     rows = transaction.rows_before(prefix, prefix + before_id.encode(), db=tables.runs_by_state)
     return (key[len(prefix) :].decode() for key, _ in rows)

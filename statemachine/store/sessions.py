@@ -164,9 +164,6 @@ class Workers:
     def ids_in_pools(self, pool_ids: Collection[str], after: str) -> Iterator[str]:
         """Yield the ids of these pools' workers that follow `after`, in order."""
         transaction, tables = self._transaction, self._tables
-        if transaction.count(tables.pool_workers) < transaction.count(tables.workers):  # Version 4 did not fill it.
-            sessions = (decode_worker(value) for _, value in transaction.cursor(db=tables.workers))
-            transaction.put_all([(key, b"") for key in sorted(map(pool_key, sessions))], db=tables.pool_workers)
         start = after.encode() + b"\0"
         pools = (transaction.rows(one, one + start, db=tables.pool_workers) for one in map(str.encode, pool_ids))
         stored = ((key[POOL_ID_LENGTH:].decode() for key, _ in rows) for rows in pools)

@@ -56,7 +56,6 @@ LATE_PINNED_KEY = b"late_pinned"
 LATE_TASKS_KEY = b"late_tasks/"
 """The team at which history/task_queues.py continues or, followed by a team, the key."""
 TASKS_SCANNED_KEY = b"tasks_scanned"
-UNINDEXED_RUN_KEY = b"unindexed_run"
 VERSIONS_KEY = b"cluster_versions"
 QUEUE_SAMPLED_KEY = b"queue_sampled"
 POSTPONED_KEY = b"postponed/"
@@ -172,8 +171,6 @@ class Tables:
     audit_series: Any  # digests of owner, kind → AuditSeries (access/audit_retention.py)
     audit_overflow: Any  # key of audit_series, number → number of the caller's last entry within the allowance, or 0
     audit_removed: Any  # that last number → how many of those overflow entries were removed
-    audit_by_team: Any  # caller's team \0 number → nothing: entries written at cluster version 4
-    audit_counts: Any  # caller's team \0 → number of its rows in audit_by_team
     rotation: Any  # need → the key of `waiting` at which its scan resumes (queue_scan.py); see also worker_ring.py
 
 

@@ -19,15 +19,23 @@ from statemachine.store.tables import (
     read_applied_index,
     slot_prefix,
 )
-from statemachine.store.version_history import write_version
-from statemachine.upgrade import unversioned
+from statemachine.store.version_history import read_history, write_version
+from statemachine.upgrade import unversioned, version_3, version_4, version_5, version_6
 from statemachine.upgrade.formats import UNVERSIONED
 from statemachine.upgrade.old_tables import OldTables
 
 Step = Callable[[OldTables, Transaction], None]
 
-STEPS: Final[dict[int, Step]] = {}
-"""For each old cluster version, the function that turns its rows into those of the next version, in place."""
+STEPS: Final[dict[int, Step]] = {
+    3: version_3.convert,
+    4: version_4.convert,
+    5: version_5.convert,
+    6: version_6.convert,
+}
+"""For each old cluster version, the function that converts in place the rows that it and earlier ones wrote.
+
+Rows outlive their version, so a step applies to every state that has ever had such a version.
+"""
 
 
 def convert(environment: Any, raw: Any, version: int) -> Transaction:
@@ -47,11 +55,13 @@ def convert(environment: Any, raw: Any, version: int) -> Transaction:
         unversioned.convert(active, state)
         for name in active.names:
             active.clear(name)
+        oldest_version = 4  # The rows are now indexed, but lack what versions 5 and 6 added.
     else:
         state = tables.active(raw)
-        for from_version in sorted(STEPS):
-            if from_version >= version:
-                STEPS[from_version](active, state)
+        oldest_version = min((past for past, _ in read_history(state, state.tables)), default=version)
+    for step_version, step in STEPS.items():
+        if oldest_version <= step_version:
+            step(active, state)
     write_version(state, state.tables, VERSION_FIRST, index=read_applied_index(state, state.tables))
     _drop_retired_tables(active, state)
     state.save()

@@ -47,7 +47,7 @@ class RowGroup(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The position of the Bloom filter, in bytes before the directory."""
     filter_blocks: int
     has_teams_and_nodes: bool = False
-    """False in files that releases before 0.4.0 wrote. Those releases ignore this field."""
+    """Whether the filter has all teams and nodes. Without them, only jobs and the teams with dead runs are in it."""
 
     def selected_jobs(self, selection: Selection) -> tuple[str, ...] | None:
         """Return the selection's job ids that are in this group's range, or None if it selects any job."""

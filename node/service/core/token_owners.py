@@ -1,8 +1,7 @@
 """The owners of tokens: the people and JWT subjects who created them, directly or through other tokens.
 
 The ID of an owned API token is `ULID-KEY`, where the *owner key* is the start of the hash in the owner's caller ID.
-Ownership thus outlasts the creating token and the audit log. The audit log supplies the owners' names, and the owners
-of the tokens that release 0.5.0 created, whose IDs have no key.
+Ownership thus outlasts the creating token and the audit log. The audit log supplies the owners' names.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from itertools import islice
 
 from node.interface.access import JWT_PREFIX, PERSON_PREFIX
 from node.service.core.reads import Reads
-from statemachine.model.records import LOGIN_ID_PREFIX, AuditEntry, Token
+from statemachine.model.records import AuditEntry, Token
 
 KEY_LENGTH = 13
 """The room that a ULID and a hyphen leave in a token ID."""
@@ -21,6 +20,17 @@ ENTRIES_PER_TURN = 1_000
 BLOCKED_MINUTES = 5
 """How long an owner cannot create API tokens once their removal starts. It must outlast the revocations."""
 _ULID_LENGTH = 26
+
+
+def _key_in(caller_id: str) -> str | None:
+    if caller_id.startswith((PERSON_PREFIX, JWT_PREFIX)):
+        return caller_id.partition(":")[2][:KEY_LENGTH]
+    ulid, _, key = caller_id.partition("-")
+    return key if key and len(ulid) == _ULID_LENGTH else None
+
+
+def _key_of_token(token: Token) -> str | None:
+    return token.owner_key or _key_in(token.person or token.token_id)
 
 
 class TokenOwners:
@@ -32,7 +42,6 @@ class TokenOwners:
         self._names_by_key: dict[str, str] = {}
         self._used_names: set[tuple[str, str]] = set()
         self._blocked_until_ms: dict[str, int] = {}
-        self._keys_by_old_id: dict[str, str] = {}
 
     async def refresh(self, index: int = 0) -> None:
         """Read the audit entries that are new since the last call, at least up to the log index `index`."""
@@ -50,27 +59,24 @@ class TokenOwners:
             await asyncio.sleep(0)
 
     def _add(self, entry: AuditEntry) -> None:
-        if (key := self.key_of(entry.caller_id)) is None:
+        if not entry.caller_id.startswith((PERSON_PREFIX, JWT_PREFIX)):
             return
-        if entry.caller_id.startswith((PERSON_PREFIX, JWT_PREFIX)):
-            self._used_names.add((key, entry.caller.lower()))
+        key = str(_key_in(entry.caller_id))
+        self._used_names.add((key, entry.caller.lower()))
         if entry.caller_id.startswith(PERSON_PREFIX):
             self._names_by_key[key] = entry.caller
-        elif entry.caller_id.startswith(JWT_PREFIX):  # A person's JWT has the same key, but may lack their address.
+        else:  # A person's JWT has the same key, but may lack their address.
             self._names_by_key.setdefault(key, entry.caller)
-        if not entry.about.startswith(LOGIN_ID_PREFIX) and self.key_of(entry.about) is None:
-            self._keys_by_old_id[entry.about] = key
 
     def key_of(self, caller_id: str) -> str | None:
         """Return the owner key of a person, a JWT subject or an API token, or None if the caller has no owner."""
-        if caller_id.startswith((PERSON_PREFIX, JWT_PREFIX)):
-            return caller_id.partition(":")[2][:KEY_LENGTH]
-        ulid, _, key = caller_id.partition("-")
-        return key if key and len(ulid) == _ULID_LENGTH else self._keys_by_old_id.get(caller_id)
+        with self._reads.open_at(0) as (view, _):
+            token = view.token(caller_id)
+        return _key_in(caller_id) if token is None else _key_of_token(token)
 
     def name_of(self, token: Token) -> str | None:
         """Return the latest name of a token's owner, the owner key if the audit log has no name, or None."""
-        key = self.key_of(token.person or token.token_id)
+        key = _key_of_token(token)
         return key and self._names_by_key.get(key, key)
 
     def find(self, tokens: Iterable[Token], owner: str) -> dict[str, list[Token]]:
@@ -81,7 +87,7 @@ class TokenOwners:
         """
         owned: dict[str, list[Token]] = {}
         for token in tokens:
-            if key := self.key_of(token.person or token.token_id):
+            if key := _key_of_token(token):
                 owned.setdefault(key, []).append(token)
         if owner in owned:
             return {owner: owned[owner]}

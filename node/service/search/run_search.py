@@ -16,7 +16,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from functools import cache
 from heapq import merge
-from itertools import chain, cycle, takewhile
+from itertools import chain, cycle
 from operator import attrgetter
 
 from node.archive.selection import FIRST, Newest, Selection
@@ -28,7 +28,6 @@ from statemachine.model.records import FINAL_STATES, Run, RunState
 from statemachine.protocol.codec import decode_run
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import job_id_of
-from statemachine.store.run_filters import INDEXED_STATES
 
 EMPTY_SEARCH_S = 3.0
 """SEARCH_S for a search that has found nothing yet."""
@@ -117,8 +116,7 @@ def _live_jobs(view: ReadView, selection: Selection) -> Iterator[str | None]:
 
 def _plans(view: ReadView, selection: Selection) -> Iterator[Iterator[Step]]:
     if selection.states and RunState.SUCCEEDED not in selection.states:
-        steps = _by_state(view, selection)
-        yield _while_indexed(view, selection, steps) if selection.states & INDEXED_STATES else steps
+        yield _by_state(view, selection)
     if selection.job_id is not None:
         yield _by_job(view, selection, [selection.job_id])
         return
@@ -130,16 +128,7 @@ def _plans(view: ReadView, selection: Selection) -> Iterator[Iterator[Step]]:
     if selection.node is None:
         yield _by_time(view, selection)
     else:
-        yield _while_indexed(view, selection, _by_node(view, selection, selection.node))
-
-
-def _while_indexed(view: ReadView, selection: Selection, steps: Iterator[Step]) -> Iterator[Step]:
-    """Follow a plan that needs the indexes of cluster version 4, and then read the older runs from `runs`."""
-    last_id = view.run_index().last_unindexed_id()
-    if last_id is not None:
-        yield from takewhile(lambda step: step is None or _id_of(step) > last_id, steps)
-        selection = replace(selection, before_id=min(selection.before_id, last_id + "\0"))
-    yield from _by_time(view, selection)
+        yield _by_node(view, selection, selection.node)
 
 
 def _id_of(step: str | Run) -> str:

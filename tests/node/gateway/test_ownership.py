@@ -38,7 +38,7 @@ async def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterat
 
 @contextmanager
 def plain_ids() -> Iterator[None]:
-    """Give the workers of teams plain IDs, as cluster version 4 did."""
+    """Give the workers of teams plain IDs, which a converted state can have."""
     with pytest.MonkeyPatch.context() as patch:
         for module in (gateway, worker_sessions):
             patch.setattr(module, "worker_id", lambda name, *_: name)
@@ -134,7 +134,7 @@ async def test_more_tokens_do_not_give_a_team_more_requests_in_flight(
     assert (await asyncio.gather(*(worker.open() for worker in workers)))[-1] == "ok"
 
 
-async def test_a_team_cannot_keep_the_id_of_a_local_worker_from_version_4(member: Member) -> None:
+async def test_a_team_cannot_keep_the_id_of_a_local_worker(member: Member) -> None:
     token_id = await token_of(member, "a")
     with plain_ids():
         member.live.log.apply([encode_command(open_worker("n4-w12", token_id=token_id))])

@@ -498,7 +498,7 @@ def test_an_unreadable_file_fails_the_check_until_it_is_forgotten(cluster: Clust
     assert cluster.verify() == {"due": 1, "unverifiable file_removed": 1}
 
 
-def test_jobs_from_cluster_version_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_jobs_from_the_untracked_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.jobs.versions._within_limits", lambda _: [])  # It kept only recent definitions.
     with closing(Cluster(tmp_path)) as cluster:
         plain, edited, limited = cluster.create("a"), cluster.create("b"), cluster.create("c", max_runs=2)
@@ -510,7 +510,7 @@ def test_jobs_from_cluster_version_4(tmp_path: Path, monkeypatch: pytest.MonkeyP
         monkeypatch.undo()
         with cluster.read_view() as view:
             stopped = replace(view.job(limited), stopped_ms=None)
-        with cluster.machine.begin(write=True) as state:  # The rows as release 0.5.0 leaves them at the rise.
+        with cluster.machine.begin(write=True) as state:  # The rows of a converted state.
             state.put(limited.encode(), encode(stopped), db=state.tables.jobs)
             state.put(UNTRACKED.encode(), encode([(0, EPOCH_MS + 21_000)]), db=state.tables.expired_ticks)
         cluster.until(41)

@@ -31,7 +31,9 @@ def update(values: dict[str, str], removed: list[str]) -> Update:
         )
         for run_id, value in values.items()
     ]
-    return Update(assigned=assigned, removed=removed, paused=False, complete=False, incarnation=1, live=True)
+    return Update(
+        assigned=assigned, removed=removed, paused=False, complete=False, incarnation=1, live=True, cluster_version=7
+    )
 
 
 def test_a_secret_has_its_latest_value_until_its_last_claim_ends() -> None:

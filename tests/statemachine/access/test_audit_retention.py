@@ -12,8 +12,6 @@ from statemachine.model.history_files import DAY_MS
 from statemachine.model.records import AuditEntry
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
-from statemachine.store.keys import U64, team_prefix
-from statemachine.store.usage import add_to_count
 from tests.support.marks import long_cases
 from tests.support.statemachine.driver import NOW_MS, Driver, put_job
 
@@ -30,13 +28,11 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def old(driver: Driver) -> Driver:
-    """A state with two entries of cluster version 4, which counted them by team instead of by series."""
+    """A state with two entries that belong to no series, as after a conversion."""
     send(driver, NOTE, NOTE)
     [series] = driver.table("audit_series")
     with driver.machine.begin(write=True) as state:
         state.delete(series, db=state.tables.audit_series)
-        state.put_all([(team_prefix("t") + U64.pack(number), b"") for number in (1, 2)], db=state.tables.audit_by_team)
-        add_to_count(state, state.tables.audit_counts, "t", 2)
     return driver
 
 
@@ -158,7 +154,7 @@ def test_expiry_leaves_no_rows_behind(old: Driver, small: None) -> None:
     assert sizes == [1, 0, 0, 0, 0]
 
 
-def test_entries_of_version_4_survive_a_flood_after_the_upgrade(old: Driver, small: None) -> None:
+def test_entries_without_a_series_survive_a_flood(old: Driver, small: None) -> None:
     send(old, *[NOTE] * 100)
     assert numbers(old)[:2] == [1, 2]
 

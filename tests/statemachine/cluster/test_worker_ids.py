@@ -1,4 +1,4 @@
-"""The ids of teams' workers, including those from cluster version 4, and the reach of their reports."""
+"""The ids of teams' workers, including plain ones, and the reach of their reports."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ from tests.support.node.rogue_worker import every_report
 from tests.support.statemachine.driver import (
     NOW_MS,
     Driver,
-    mark_as_upgraded,
     put_job,
 )
 from tests.support.statemachine.runs import claims, finish, manual, open_node, run_now
@@ -40,14 +39,10 @@ def cluster(driver: Driver) -> Iterator[Driver]:
 
 @pytest.fixture
 def old(cluster: Driver) -> Driver:
-    """The same with two workers as cluster version 4 left them: with plain ids, and not in `pool_workers`."""
+    """The same with two workers of teams that have plain ids, as after a conversion."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("statemachine.cluster.worker_sessions.worker_id", lambda name, *_: name)
         cluster.apply(open_worker("w1", token_id="V"), open_worker("w2", token_id="A"))
-    listed = cluster.table("pool_workers")
-    with cluster.machine.begin(write=True) as state:
-        state.delete_all(listed, db=state.tables.pool_workers)
-    mark_as_upgraded(cluster.machine)
     return cluster
 
 
@@ -117,7 +112,7 @@ def test_one_team_cannot_use_up_the_workers_of_the_cluster(cluster: Driver, monk
     assert codes(cluster, open_worker("v/w1", token_id="V"), open_worker("w1")) == ["ok", "ok"]
 
 
-def test_a_worker_from_version_4_keeps_its_id_and_attempts_until_it_is_forgotten(old: Driver) -> None:
+def test_a_worker_keeps_its_plain_id_and_attempts_until_it_is_forgotten(old: Driver) -> None:
     old.apply(put_job(team="v"), run_now("A", "1"))
     assert codes(old, from_worker("w1", LEASED, "V"), expire("w1")) == ["ok"] * 2
     assert codes(old, open_worker("v/w1", token_id="V"), open_worker("w1", 2, token_id="A")) == ["node_taken"] * 2
@@ -127,6 +122,6 @@ def test_a_worker_from_version_4_keeps_its_id_and_attempts_until_it_is_forgotten
     assert codes(old, open_worker("w1", 3, token_id="V"), open_worker("v/w1", token_id="V")) == ["node_taken", "ok"]
 
 
-def test_workers_from_version_4_get_node_runs(old: Driver) -> None:
+def test_workers_with_plain_ids_get_node_runs(old: Driver) -> None:
     old.apply(put_job(team="v", all_nodes=True), open_worker("w3"), open_worker("v/w4", token_id="V"))
     assert sorted(node for node, _ in claims(old.apply(run_now("A", "2")))) == ["v/w4", "w1", "w3"]

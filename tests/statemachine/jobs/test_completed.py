@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from statemachine.jobs import completed
 from statemachine.machine import apply_to_overlay
@@ -76,8 +75,7 @@ def test_deleted_one_off_has_completed_only_if_it_ran(owned: Driver, has_run: bo
     else:
         owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
     with owned.read_view() as view:
-        assert view.has_completed(job := view.job("A")) is has_run
-        assert view.has_completed(replace(job, is_completed=None)) is (at_ms < NOW_MS)  # as cluster version 5 stored it
+        assert view.job("A").is_completed is has_run
 
 
 @pytest.mark.parametrize(

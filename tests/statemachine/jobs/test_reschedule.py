@@ -12,7 +12,7 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, run_id_of
 from statemachine.store.tables import CLOCK_KEY
 from tests.support.statemachine.damage import drop
-from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, mark_as_upgraded
+from tests.support.statemachine.driver import NOW_MS, Driver, Outcome
 from tests.support.statemachine.notation import parse_command
 
 HOUR_MS = 3_600_000
@@ -93,14 +93,6 @@ def test_leader_reads_ticks_reports_and_the_last_check(owned: Driver) -> None:
         assert [subject for table in ("due", "jobs") for _, subject in index.scan(table, b"")] == ["A", "A"]
         assert [record[:2] for record in index.records_after("A", NOW_MS)] == [(WRONG_MS, 1)]
         assert (list(index.records_until("A", NOW_MS)), index.is_used_up(job)) == ([], False)
-
-
-def test_only_a_cluster_from_version_4_predates_the_checks(driver: Driver) -> None:
-    with driver.read_view() as view:
-        assert not view.tick_index().predates_checks()
-    mark_as_upgraded(driver.machine)
-    with driver.read_view() as view:
-        assert view.tick_index().predates_checks()
 
 
 def test_running_attempt_keeps_its_claim_and_the_length_of_its_timeout(owned: Driver) -> None:

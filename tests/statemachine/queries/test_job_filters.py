@@ -100,15 +100,14 @@ def test_random_changes(seed: int) -> None:
                     compare_with_recount(view, random.choice((None, "J05")))
 
 
-def test_a_failure_before_the_upgrade_is_read_from_its_run() -> None:
+def test_the_failure_of_a_deleted_job_is_read_from_its_run() -> None:
     with scratch_driver() as driver:
         start(driver)
         driver.put(max_retries=0)
         driver.apply(run_now("A", "x"))
         driver.apply(replace(finish(manual("A", "x"), AttemptOutcome.FAILED), detail="HTTP 503"))
         driver.renew(renewal=1)
-        with driver.machine.begin(write=True) as state:  # Cluster version 3 did not write this row.
-            assert state.delete(b"A", db=state.tables.last_failures)
+        driver.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
         with driver.read_view() as view:
             error = view.last_error("A", "failing", view.job_stats("A"))
     assert error is not None and (error.run_id, error.reason, error.detail) == (manual("A", "x"), "failed", "HTTP 503")

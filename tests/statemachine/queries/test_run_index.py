@@ -5,7 +5,6 @@ from __future__ import annotations
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol.commands import CancelRun, DeleteJob
 from statemachine.store.keys import node_run_id
-from statemachine.store.tables import UNINDEXED_RUN_KEY
 from tests.support.statemachine.driver import NOW_MS, Driver, scratch_driver
 from tests.support.statemachine.runs import finish, manual, run_now
 
@@ -37,7 +36,7 @@ def test_dead_and_unfinished_runs_are_found_by_state(owned: Driver) -> None:
         assert list(index.unfinished([RunState.QUEUED])) == [manual("B", "waits")]
 
 
-def test_runs_are_found_by_node_and_rare_state_from_version_4() -> None:
+def test_runs_are_found_by_node_and_rare_state() -> None:
     def cancelled(nonce: str, due_ms: int) -> str:
         driver.apply(run_now("B", nonce, due_ms))
         run_id = max(driver.table("runs")).decode()
@@ -49,17 +48,11 @@ def test_runs_are_found_by_node_and_rare_state_from_version_4() -> None:
         driver.put("A")
         driver.put("B", run_on={"zone": "moon"})
         old = cancelled("old", NOW_MS)
-        with driver.machine.begin(write=True) as state:  # Cluster version 3 did not write these rows.
-            state.delete(UNINDEXED_RUN_KEY, db=state.tables.meta)
-            state.delete(f"cancelled\0{old}".encode(), db=state.tables.runs_by_state)
-        with driver.read_view() as view:
-            assert view.run_index().last_unindexed_id() is None
         new = cancelled("new", NOW_MS + 1)
         driver.apply(run_now("A", "held"))
         with driver.read_view() as view:
             index = view.run_index()
-            assert index.last_unindexed_id() == old
-            assert list(index.finished(RunState.CANCELLED, None, END)) == [new]
+            assert list(index.finished(RunState.CANCELLED, None, END)) == [new, old]
             assert list(index.finished(RunState.SKIPPED, None, END)) == []
             assert list(index.periods_of_node("n1", END)) == [(new[:8], True)]
             assert list(index.periods_of_node("n2", END)) == [(new[:8], False)]

@@ -17,7 +17,7 @@ from statemachine.machine import Applied, Machine
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.records import BUCKETS, FORMAT_VERSION, Job, Run
 from statemachine.model.targets import NoopTarget
-from statemachine.protocol.codec import decode_event, decode_reply, encode, encode_command
+from statemachine.protocol.codec import decode_event, decode_reply, encode_command
 from statemachine.protocol.commands import (
     AnyEvent,
     AnyReply,
@@ -37,8 +37,8 @@ from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 from statemachine.store.apply_context import WATCHERS
 from statemachine.store.checksums import Ledger
-from statemachine.store.tables import DATABASES_MAX, VERSIONS_KEY
-from statemachine.store.version_history import read_history, write_version
+from statemachine.store.tables import DATABASES_MAX
+from statemachine.store.version_history import write_version
 
 NOW_MS = 1_000_000
 VERSION = bytes((FORMAT_VERSION,))
@@ -83,12 +83,6 @@ def set_version(machine: Machine, version: int = VERSION_MAX) -> None:
     """Put an empty state at a cluster version, without a log entry."""
     with machine.begin(write=True) as transaction:
         write_version(transaction, transaction.tables, version, index=0)
-
-
-def mark_as_upgraded(machine: Machine) -> None:
-    """Give a state the version history of a cluster that release 0.5.0 raised from version 4."""
-    with machine.begin(write=True) as state:
-        state.put(VERSIONS_KEY, encode([(4, 0), *read_history(state, state.tables)]), db=state.tables.meta)
 
 
 def versioned_machine(environment: Any) -> Machine:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 
 from httpapi.middleware.authorization import Access
+from node.base.access_keys import SECRET_BYTES, new_token, token_digest
 from node.service.core import token_owners
-from node.service.core.token_owners import TokenOwners
+from statemachine.model.records import Token
+from statemachine.protocol.commands import CreateToken
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server, serve_in_thread
 
@@ -49,16 +50,13 @@ def test_removal_revokes_sessions_tokens_and_their_descendants(horae: Horae, ali
         assert "revoked" in horae("whoami", env={"HORAE_TOKEN": token}, exit_code=1).stderr
 
 
-def test_tokens_of_release_0_5_get_their_owner_from_the_audit_log(horae: Horae, alice: str) -> None:
-    async def skip(*_: Any) -> None: ...
-
-    with pytest.MonkeyPatch.context() as old_release:
-        old_release.setattr(TokenOwners, "refresh", skip)
-        old_release.setattr(TokenOwners, "key_of", lambda *_: None)
-        first = create(horae, alice, "first")
-        second = create(horae, first, "second")
-    horae("token", "revoke", first.split("_")[1])
-    assert ["-" in token.split("_")[1] for token in (second, create(horae, second, "third"))] == [False, True]
+def test_a_token_whose_id_has_no_key_keeps_its_stored_owner(horae: Horae, server: Server, alice: str) -> None:
+    owner_key = create(horae, alice, "first").split("_")[1].partition("-")[2]
+    token_id = "0" * 26
+    text = new_token(token_id, bytes(SECRET_BYTES))
+    token = Token(token_id=token_id, name="stored", role="admin", digest=token_digest(text), owner_key=owner_key)
+    server.backend.apply(CreateToken(now_ms=0, token=token))
+    assert create(horae, text, "child").split("_")[1].endswith(f"-{owner_key}")
     horae("token", "revoke", "--owner", "sso:alice")
     assert owners(horae) == [None]
 

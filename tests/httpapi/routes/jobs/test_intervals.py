@@ -1,4 +1,4 @@
-"""`interval_mode`: new jobs count from their start, and jobs from cluster version 4 keep their ticks."""
+"""`interval_mode`: new jobs count from their start, and jobs with `epoch` keep their ticks."""
 
 from __future__ import annotations
 

@@ -12,7 +12,6 @@ import pytest
 from node.interface.runs import RunFilter
 from node.service.search import run_search
 from statemachine.model.records import Run, RunState
-from statemachine.queries.run_index import RunIndex
 from tests.support.httpapi.backend import NOW_MS, Backend, open_backend
 
 FOREVER_MS = 2 * NOW_MS
@@ -128,9 +127,6 @@ async def test_every_plan_agrees_with_a_naive_filter(backend: Backend, seed: int
         with pytest.MonkeyPatch.context() as patch:
             if number % 4 < 2:  # The scan would always win on so few runs.
                 patch.setattr(run_search, "_plans", lambda *given, n=number % 4: list(plans(*given))[: n + 1][-1:])
-                if number % 8 < 2:  # As if the older runs predated the indexes.
-                    last_id = rng.choice(runs).run_id
-                    patch.setattr(RunIndex, "last_unindexed_id", lambda _, last_id=last_id: last_id)
             elif number % 4 == 2:  # As if there were too many of everything.
                 limits = {"IDS_SORTED_MAX": 1, "JOB_IDS_MAX": 1, "QUICK_STEPS": 40, "SEARCH_S": 0, "EMPTY_SEARCH_S": 0}
                 for name, value in limits.items():
