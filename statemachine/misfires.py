@@ -160,7 +160,7 @@ def may_misfire(run: Run) -> bool:
 
 def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether an unclaimed run has waited for longer than its job's grace during an absence."""
-    grace_ms = job.misfire_grace_s * 1000
+    grace_ms = ctx.grace_ms(job, run.first_release_ms(job))
     if ctx.now_ms - run.due_ms <= grace_ms or not may_misfire(run) or run.waits_for_group or run.destination_wait:
         return False
     ready_ms = max(run.first_release_ms(job), run.created_ms, 0 if run.turn is None else run.release_ms)
@@ -187,7 +187,8 @@ def misfire_reason(ctx: ApplyContext, job: Job, run: Run) -> str | None:
 
 def is_outdated(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether the misfire policy skips a run that waits for its destination. The newest tick keeps waiting."""
-    late_ms, grace_ms = ctx.now_ms - run.first_release_ms(job), round(job.misfire_grace_s * 1000)
+    release_ms = run.first_release_ms(job)
+    late_ms, grace_ms = ctx.now_ms - release_ms, ctx.grace_ms(job, release_ms)
     if late_ms <= grace_ms or run.retries or not is_tick(run):
         return False
     if job.misfire_window_s is not None and late_ms > job.misfire_window_s * 1000:
@@ -219,7 +220,8 @@ def _is_next_tick_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     if later is None:
         return False
     # The ticker has already applied the policy to a tick that it fired late.
-    is_fired_late = later.created_ms - later.first_release_ms(job) > job.misfire_grace_s * 1000
+    release_ms = later.first_release_ms(job)
+    is_fired_late = later.created_ms - release_ms > ctx.grace_ms(job, release_ms)
     return later.state is RunState.SKIPPED or is_fired_late or is_missed(ctx, job, later)
 
 

@@ -36,6 +36,7 @@ from node.scheduling.look_ahead import LookAhead
 from node.scheduling.releases import ReleaseResult, Releases
 from raftlog.base.load import BATCHES_MAX, Load
 from statemachine.model.clock import is_clock_skewed
+from statemachine.model.grace import grace_ms
 from statemachine.model.limits import OUTAGE_MIN_MS
 from statemachine.model.records import BUCKETS, Interruption, Scheduling, SkipReason
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
@@ -404,7 +405,7 @@ class Ticker:
             self._postpone((tick.job_id, tick.version, tick.due_ms), now_ms + delay_ms)
             self._on_deferred()
             return None
-        elif self._is_late_from_backlog(view, plan, tick.due_ms):
+        elif self._is_excused(view, plan, tick.due_ms):
             # Fire only this tick, as if it were on time. The job's later ticks then have a run before them.
             account = _account(plan, tick.due_ms, tick.due_ms, tick.due_ms, 1, memo)
         else:
@@ -435,11 +436,13 @@ class Ticker:
         """
         return self._has_backlog and view.is_tick_waiting(plan.job.job_id, self._past_ms - WAITED_MS - plan.jitter_ms)
 
-    def _is_late_from_backlog(self, view: ReadView, plan: Plan, due_ms: int) -> bool:
-        """Return whether a tick is beyond its grace period, but must run because it has only waited for the ticker."""
+    def _is_excused(self, view: ReadView, plan: Plan, due_ms: int) -> bool:
+        """Return whether a tick is beyond its grace period, but must run because only Horae has delayed it."""
         job, now_ms, release_ms = plan.job, self._past_ms, due_ms + plan.jitter_ms
         if now_ms - release_ms <= job.misfire_grace_s * 1000:
             return False
+        if now_ms - release_ms <= grace_ms(job, release_ms, self.scheduling.downtime):
+            return True
         if self._interruptions is None:
             self._interruptions = _interruptions(view, now_ms)
         previous = view.last_tick_run(job.job_id, due_ms - 1)

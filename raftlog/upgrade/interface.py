@@ -30,7 +30,7 @@ class Converter(Protocol):
     """The state machine's knowledge of old formats. `environment` is an lmdb.Environment."""
 
     def versions(self) -> tuple[int, int, int]:
-        """Return the oldest and newest cluster version supported, and that of a converted state."""
+        """Like `Applier.versions`. The state has no version that this release supports yet, so that one is 0."""
         ...
 
     def is_old(self, environment: Any, transaction: Any) -> bool:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from statemachine.model.grace import DOWNTIME_MS_MAX
 from statemachine.model.limits import FENCING_TOKENS_SKIPPED, GROUP_TOKENS_SKIPPED
-from statemachine.model.records import ClusterPause, Scheduling
+from statemachine.model.records import ClusterPause, Downtime, Scheduling
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import PauseCluster, PlainReply, Reply, ResumeCluster
 from statemachine.protocol.events import ClusterPaused
@@ -44,6 +45,22 @@ def resume_cluster(ctx: ApplyContext, command: ResumeCluster) -> Reply:
     skip_until_ms = ctx.now_ms if command.skip_missed else ctx.scheduling.skip_until_ms
     _put(ctx, replace(ctx.scheduling, pause=None, skip_until_ms=skip_until_ms))
     return PlainReply()
+
+
+def begin_downtime(transaction: Transaction, tables: Tables) -> None:
+    """Note that the cluster was stopped for a conversion. A paused cluster would not have fired its ticks anyway."""
+    scheduling = read_scheduling(transaction, tables)
+    if scheduling.pause is None:
+        downtime = Downtime(since_ms=read_clock_ms(transaction, tables) or 0)
+        transaction.put(SCHEDULING_KEY, encode(replace(scheduling, downtime=downtime)), db=tables.meta)
+
+
+def end_downtime(ctx: ApplyContext, now_ms: int) -> None:
+    """Note that a member is back, if it is the first since a conversion."""
+    downtime = ctx.scheduling.downtime
+    if downtime is not None and downtime.until_ms is None:
+        is_outage = now_ms - downtime.since_ms > DOWNTIME_MS_MAX
+        _put(ctx, replace(ctx.scheduling, downtime=None if is_outage else replace(downtime, until_ms=now_ms)))
 
 
 def rewind_pause(ctx: ApplyContext, now_ms: int) -> None:

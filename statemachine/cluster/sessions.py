@@ -14,6 +14,7 @@ from statemachine.access.grants import require_tokens, requires_tokens
 from statemachine.access.tokens import create_token
 from statemachine.cluster.integrity import record_report
 from statemachine.cluster.leases import adopt, claimed_run_ids, claimed_runs, keep_with_node
+from statemachine.cluster.pause import end_downtime
 from statemachine.history.activity import sample_queue
 from statemachine.history.alerts import check_alerts
 from statemachine.history.lateness import scan_late_runs
@@ -51,6 +52,7 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
     if command.incarnation <= latest:
         return PlainReply(code="stale_incarnation", detail=f"latest incarnation is {latest}")
     end_previous_session(ctx, node_state, command)
+    end_downtime(ctx, command.now_ms)
     if command.requires_tokens:
         if command.first_token is not None and not requires_tokens(ctx.transaction, ctx.tables):
             create_token(ctx, CreateToken(now_ms=command.now_ms, token=command.first_token))

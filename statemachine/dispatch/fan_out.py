@@ -112,7 +112,7 @@ def _skip_if_missed(ctx: ApplyContext, parent: Run) -> bool:
     if parent.state is not RunState.QUEUED or parent.kind is not RunKind.SCHEDULED or parent.catch_up or parent.retries:
         return False
     assert job is not None, "the run is not superseded"
-    if job.misfire_policy != "skip" or ctx.now_ms - parent.release_ms <= job.misfire_grace_s * 1000:
+    if job.misfire_policy != "skip" or ctx.now_ms - parent.release_ms <= ctx.grace_ms(job, parent.release_ms):
         return False
     skip(ctx, parent, f"{SkipReason.MISFIRE.value}: team {parent.team} has reached its limit on node runs")
     return True

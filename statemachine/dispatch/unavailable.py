@@ -51,7 +51,7 @@ def end_if_unavailable(ctx: ApplyContext, job: Job, run: Run) -> bool:
     else:
         since_ms = session.renewed_ms if isinstance(session, WorkerSession) else session.off_at_ms or session.wall_ms
     problem = unavailability(session, kind)
-    if problem is None or ctx.now_ms - since_ms <= job.misfire_grace_s * 1000:
+    if problem is None or ctx.now_ms - since_ms <= ctx.grace_ms(job, since_ms):
         return False
     if isinstance(session, WorkerSession) and session.draining:
         _end(ctx, run, Transition.CANCEL, f"{NODE_LEFT}: worker {node} was shut down")

@@ -929,6 +929,14 @@ class ClusterPause(Record, frozen=True, kw_only=True):
     """The name of the token that paused the cluster."""
 
 
+class Downtime(Record, frozen=True, kw_only=True):
+    """The time for which all members were stopped, to convert their data to a new format (model/grace.py)."""
+
+    since_ms: int
+    until_ms: int | None = None
+    """None until the first member has opened a session."""
+
+
 class Scheduling(Record, frozen=True, kw_only=True):
     """The cluster-wide scheduling state."""
 
@@ -937,6 +945,7 @@ class Scheduling(Record, frozen=True, kw_only=True):
     """Time of the last resume with `skip_missed`. Ticks that were due then and had not started are skipped."""
     token_floor: int = 0
     """New fencing tokens exceed this. It rises when history is lost, so that no token is issued twice."""
+    downtime: Annotated[Downtime | None, OMIT_DEFAULT] = None
 
     @property
     def is_restored(self) -> bool:

@@ -150,7 +150,7 @@ def _is_overlap_uncertain(ctx: ApplyContext, job: Job, run: Run, blockers: _Bloc
 def _has_overlapped(ctx: ApplyContext, job: Job, tick: Run) -> bool:
     """Return whether the run in a parked tick's `reason` spanned its due time, or the grace to find out has ended."""
     blocker = ctx.run(str(tick.reason).partition(": ")[2])
-    if blocker is None or ctx.now_ms - tick.ready_ms > job.misfire_grace_s * 1000:
+    if blocker is None or ctx.now_ms - tick.ready_ms > ctx.grace_ms(job, tick.ready_ms):
         return True
     starts_ms = filter(None, (blocker.claimed_ms, *(attempt.started_ms for attempt in blocker.attempts)))
     return any(start_ms <= tick.ready_ms < (blocker.finished_ms or 0) for start_ms in starts_ms)

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
+from statemachine.model.grace import grace_ms
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import BULK_RUNS_MAX, CLOCK_SKEW_MAX_MS, OUTAGE_MIN_MS, ROWS_PER_RUN, RUN_WEIGHT_BYTES
 from statemachine.model.records import (
@@ -215,6 +216,10 @@ class ApplyContext:
         cursor = self.transaction.cursor(db=self.tables.due)
         is_due = cursor.set_range(U64.pack(from_ms)) and cursor.key() < U64.pack(until_ms)
         return is_due and self.scheduling.pause is None
+
+    def grace_ms(self, job: Job, release_ms: int) -> int:
+        """Return how long the job's tick may wait after `release_ms` before it counts as missed."""
+        return grace_ms(job, release_ms, self.scheduling.downtime)
 
     def invalidate_clock(self) -> None:
         """Recompute the cluster clock on next use, after a session changed."""

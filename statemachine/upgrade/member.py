@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from statemachine.model.cluster_version import VERSION_FIRST, VERSION_MAX, VERSION_MIN
+from statemachine.cluster.pause import begin_downtime
+from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from statemachine.store.checksums import Transaction
 from statemachine.store.tables import read_applied_index
 from statemachine.upgrade import levelling
@@ -36,7 +37,7 @@ class StateConverter:
     """Implements raftlog's `Converter` protocol."""
 
     def versions(self) -> tuple[int, int, int]:
-        return VERSION_MIN, VERSION_MAX, VERSION_FIRST
+        return VERSION_MIN, VERSION_MAX, 0
 
     def is_old(self, environment: Any, transaction: Any) -> bool:
         """Raise UnsupportedVersion for a format that this release cannot open."""
@@ -45,4 +46,6 @@ class StateConverter:
     def convert(self, environment: Any, transaction: Any) -> ConvertedState:
         version = old_version(environment, transaction, _SOURCE)
         assert version is not None, "only an old state is converted"
-        return ConvertedState(convert(environment, transaction, version))
+        state = convert(environment, transaction, version)
+        begin_downtime(state, state.tables)
+        return ConvertedState(state)

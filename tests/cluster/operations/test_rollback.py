@@ -1,6 +1,6 @@
-"""`make test-upgrade`: upgrade from the previous release with the version held, roll back, and upgrade again.
+"""`make test-upgrade`: a rolling upgrade to the next build with the version held, a rollback, and a second upgrade.
 
-Load runs throughout. Each release must read what the other wrote: the database, the log, snapshots, backups, history
+Load runs throughout. Each build must read what the other wrote: the database, the log, snapshots, backups, history
 files, run logs and the state of running commands.
 """
 
@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import json
-import os
 import subprocess
 import time
 from collections import Counter, defaultdict
@@ -26,16 +25,17 @@ from bench.harness.api import Api, Json, Refused
 from node.launcher.cluster import LocalCluster
 from node.launcher.process import HORAE
 from raftlog.process import EXIT_UNSUPPORTED_VERSION
-from statemachine.model.cluster_version import VERSION_MIN
+from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.model.limits import ARCHIVE_AFTER_MS
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import RARE_SCHEDULE, api_time, create, final_runs_of, http_target, runs_of, until
-from tests.support.cluster.previous_release import PREVIOUS_RELEASE, check_out_previous_release
 from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.cluster.sink import RecordedRequest, Sink
 from tests.support.cluster.upgrades import (
     HOLD,
+    NEXT_RELEASE,
     NEXT_VERSION,
+    THIS_BUILD,
     make_next_build,
     restart_on,
     wait_cluster_version,
@@ -55,49 +55,39 @@ NEW_FEATURE: Json = {"schedule": RARE_SCHEDULE, "target": {"type": "noop"}, "own
 
 
 @pytest.fixture
-def previous(tmp_path: Path) -> dict[str, str]:
-    return check_out_previous_release(tmp_path / "previous")
-
-
-@pytest.fixture
-async def cluster(tmp_path: Path, previous: dict[str, str]) -> AsyncIterator[LocalCluster]:
+async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
     cluster = LocalCluster(tmp_path, flags=FLAGS)
-    cluster.node_environments = {"n1": previous | COMMANDS, "n2": previous, "n3": previous}
+    cluster.node_environments = {"n1": COMMANDS}
     async with cluster:
         yield cluster
 
 
 async def test_rollback_and_second_upgrade_lose_nothing(
-    cluster: LocalCluster, api: Api, sink: Sink, previous: dict[str, str], tmp_path: Path
+    cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path
 ) -> None:
     operator, load = Operator(cluster, api, tmp_path), Load(api, sink)
     token = await api.call("POST", "/v1/tokens", json={"name": "workers", "role": "worker"})
     (tmp_path / "token").write_text(token["token"])
-    await operator.restart_worker(previous)
+    newer = make_next_build(tmp_path / "next")
+    await operator.restart_worker(THIS_BUILD)
     for number in range(100):  # These overflow the log, so that an empty member needs a snapshot.
         await create(api, f"large-{number}", schedule=RARE_SCHEDULE, target={"type": "noop"}, args="x" * 15_000)
 
     async with load.running():
         await operator.wait_archived()
-        await operator.install(HOLD, version("horae"))
+        await operator.install(newer | HOLD, NEXT_RELEASE)
         await operator.wait_archived()
         await check_verification(cluster)
         backup = str(tmp_path / "held.backup")
         assert (await horae("cluster", "backup", backup, "--server", cluster.urls["n1"]))[0] == 0
 
-        await operator.install(previous | HOLD, PREVIOUS_RELEASE)
+        await operator.install(HOLD, version("horae"))
         await operator.wait_archived()
         await load.check()
         restore = [*HORAE, "cluster", "restore", backup, "--data-dir", str(tmp_path / "restored")]
-        await asyncio.to_thread(subprocess.run, restore, env=os.environ | previous, cwd=tmp_path, check=True)
+        await asyncio.to_thread(subprocess.run, restore, cwd=tmp_path, check=True)
 
-        await operator.install(HOLD, version("horae"))
-
-        # The next build has a newer cluster version even if this release has none.
-        newer = make_next_build(tmp_path / "next")
-        await operator.restart_worker(newer)
-        for name in MEMBERS:
-            await restart_on(cluster, name, newer | HOLD)
+        await operator.install(newer | HOLD, NEXT_RELEASE)
         await operator.check_held_under_each_leader()
         await cluster.stop("n3")
         for name in ("n1", "n2"):
@@ -108,7 +98,7 @@ async def test_rollback_and_second_upgrade_lose_nothing(
         await create(api, "new", **NEW_FEATURE)
 
         await wait_cluster_version(api, NEXT_VERSION, node="n2")
-        await restart_on(cluster, "n2", previous, wait=False)
+        await restart_on(cluster, "n2", THIS_BUILD, wait=False)
         assert await cluster.wait_exit("n2") == EXIT_UNSUPPORTED_VERSION
         assert f"the data directory requires cluster version {NEXT_VERSION}" in cluster.log_tail("n2")
         await restart_on(cluster, "n2", newer | HOLD)  # A hold that comes too late has no effect.
@@ -164,7 +154,7 @@ class Operator:
         await restart_on(cluster, "n2", build)
         status = await api.call("GET", "/v1/cluster")
         assert {node["version"] for node in status["nodes"]} == {release}
-        assert (status["cluster_version"], status["alarms"]) == (VERSION_MIN, [])
+        assert (status["cluster_version"], status["alarms"]) == (VERSION_MAX, [])
 
     async def check_held_under_each_leader(self) -> None:
         for name in MEMBERS:
@@ -174,7 +164,7 @@ class Operator:
     async def check_held(self, held_by: list[str]) -> None:
         status, problem = await self._api.once("POST", "/v1/jobs", json={"name": "new", **NEW_FEATURE}, node="n1")
         assert status == 409
-        message = f"held at {VERSION_MIN} by {', '.join(held_by)}"
+        message = f"held at {VERSION_MAX} by {', '.join(held_by)}"
         assert message in problem["detail"]
         for command in (("doctor",), ("cluster", "status")):
             assert message in (await horae(*command, "--server", self._cluster.urls["n1"], "-o", "table"))[1]

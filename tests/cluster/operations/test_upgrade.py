@@ -20,7 +20,7 @@ from scripts.next_build import DEFAULT_PAUSE_REASON
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
 from tests.support.cluster import docs_shell
 from tests.support.cluster.cli import horae
-from tests.support.cluster.conditions import create, runs_of, until
+from tests.support.cluster.conditions import create, runs_of
 from tests.support.cluster.upgrades import (
     NEXT_RELEASE,
     NEXT_VERSION,
@@ -29,6 +29,7 @@ from tests.support.cluster.upgrades import (
     restart_on,
     wait_cluster_version,
     wait_digests_match,
+    wait_logged,
 )
 from tests.support.paths import ROOT
 
@@ -139,10 +140,3 @@ async def check_rollback_is_refused(cluster: LocalCluster, folder: Path) -> None
     assert not list((folder / "restored").rglob("*.mdb"))
     await wait_logged(cluster, "n4", "upgrade this node")
     await wait_logged(cluster, "n1", "upgrade node n4")
-
-
-async def wait_logged(cluster: LocalCluster, name: str, text: str) -> None:
-    async def is_logged() -> bool:
-        return text in cluster.log_tail(name, 10_000)
-
-    await until(f"{name} to log {text!r}", is_logged, 60)

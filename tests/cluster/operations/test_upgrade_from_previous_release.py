@@ -1,40 +1,45 @@
-"""A rolling upgrade from the previous release's real code to this one, while jobs run."""
+"""The upgrade from the previous release's real code: all members stop under load, and start on this build."""
 
 from __future__ import annotations
 
+import asyncio
+import itertools
 import re
 import shutil
+import time
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from datetime import datetime
 from importlib.metadata import version
-from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from random import Random
 
 import pytest
 
-from bench.harness.api import Api
+from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
-from raftlog.process import EXIT_UNSUPPORTED_VERSION, database_path
-from statemachine.model.cluster_version import OLDER_REMEDY, VERSION_MAX, VERSION_MIN
+from statemachine.model.cluster_version import VERSION_MAX
 from tests.support.cluster.cli import horae
-from tests.support.cluster.conditions import RARE_SCHEDULE, create, final_runs_of, http_target, until
+from tests.support.cluster.conditions import RARE_SCHEDULE, api_time, create, final_runs_of, http_target, runs_of, until
 from tests.support.cluster.previous_release import PREVIOUS_RELEASE, check_out_previous_release
-from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.cluster.sink import Sink
-from tests.support.cluster.upgrades import (
-    HOLD,
-    THIS_BUILD,
-    restart_on,
-    wait_cluster_version,
-    wait_digests_match,
-    wipe_and_restart_on,
-)
+from tests.support.cluster.upgrades import THIS_BUILD, restart_on, wait_digests_match, wait_logged
 from tests.support.paths import ROOT
 
-OVERLAP_POLICIES = ("allow", "skip", "queue_all")
-ON_WORKER = {"target": {"type": "noop"}, "run_on": {"at": "w1"}}
+MEMBERS = ("n1", "n2", "n3")
+POLICIES = {
+    "allow": {"overlap_policy": "allow"},
+    "skip": {"overlap_policy": "skip", "lease_s": 10},
+    "queue-all": {"overlap_policy": "queue_all", "lease_s": 10},
+    "run-once": {"overlap_policy": "allow", "misfire_policy": "run_once"},
+    "catch-up": {"overlap_policy": "allow", "misfire_policy": "catch_up"},
+    "at-most-once": {"overlap_policy": "allow", "delivery": "at_most_once"},
+}
+GRACE_S = 3
+"""Shorter than any upgrade."""
+MILESTONES = ("converting it", "raftlog.transport.peers: connected", "upgraded the data directory")
+"""The log messages of a conversion, after which a member is killed."""
 
 
 @pytest.fixture
@@ -44,7 +49,7 @@ def previous(tmp_path: Path) -> dict[str, str]:
 
 @pytest.fixture
 async def cluster(tmp_path: Path, previous: dict[str, str]) -> AsyncIterator[LocalCluster]:
-    cluster = LocalCluster(tmp_path)
+    cluster = LocalCluster(tmp_path, environment={"HORAE_ALLOW_COMMANDS": "true"})
     cluster.node_environments = dict.fromkeys(cluster.places, previous)
     async with cluster:
         yield cluster
@@ -55,189 +60,177 @@ def test_previous_release_is_the_one_before_this_in_the_changelog() -> None:
     assert releases[:2] == [version("horae"), PREVIOUS_RELEASE]
 
 
-async def test_rolling_upgrade_keeps_every_job_and_tick(
+async def test_upgrade_under_load_loses_nothing(
     cluster: LocalCluster, api: Api, sink: Sink, previous: dict[str, str], tmp_path: Path
 ) -> None:
-    assert await releases_of(api) == {PREVIOUS_RELEASE: 3}
-    await start_worker(cluster, api, tmp_path, previous)
-    often = {"schedule": "@every 1s", "target": http_target(sink.url), "misfire_grace_s": 600, "lease_s": 10}
-    beats = {
-        policy: (await create(api, policy, **often, overlap_policy=policy))["job_id"] for policy in OVERLAP_POLICIES
-    }
-    failing = await create(
-        api, "failing", schedule="@every 1s", target=http_target("http://127.0.0.1:1/"), max_retries=0
-    )
+    # An operator who upgrades one node at a time is told why that does not work, and can go back.
+    await restart_on(cluster, "n3", THIS_BUILD, wait=False)
+    await wait_logged(cluster, "n3", "all members must run this release")
+    status, text = await api.text("/readyz", node="n3")
+    assert status == 503 and "upgrade node n1" in text
+    assert (await api.text("/healthz", node="n3"))[0] == 200
+    await restart_on(cluster, "n3", previous)
 
-    # The first node is also rolled back, which must work until the last one is upgraded.
-    steps = [("n1", THIS_BUILD), ("n1", previous), ("n1", THIS_BUILD), ("n2", THIS_BUILD), ("n3", THIS_BUILD)]
-    for number, (name, build) in enumerate(steps):
-        await restart_on(cluster, name, build)
-        job = {"name": f"step-{number}", "schedule": RARE_SCHEDULE, "target": http_target(sink.url)}
-        await api.call("POST", "/v1/jobs", json={**job, "idempotency_key": job["name"]}, node=name)
-    pinned = await run_new_job(api, "pinned", **ON_WORKER)
-    assert [run["state"] for run in await final_runs_of(api, pinned)] == ["succeeded"]
-    await cluster.stop("w1")  # It would hold a new cluster version back.
-    await wait_cluster_version(api, VERSION_MAX)
-    assert await releases_of(api) == {version("horae"): 3}
-    await sink.wait_count(len(sink.requests) + 8 * len(beats), 60)  # past the runs that were claimed ahead
-
-    names = [job["name"] for job in await api.pages("/v1/jobs?sort=name")]
-    assert names == sorted(["failing", "pinned", *beats, *(f"step-{number}" for number in range(len(steps)))])
-    new = [job["name"] for job in await api.pages("/v1/jobs?health=new")]
-    assert sorted(new) == [f"step-{number}" for number in range(len(steps))]
-    for policy, job_id in beats.items():
-        await check_every_tick_ran_once(api, sink, job_id, may_skip=policy != "allow")
-    assert {job["job_id"] for job in await api.pages("/v1/jobs?health=paused")} == set(beats.values())
-    await check_dismissal_covers_each_dead_run(api, failing["job_id"])
-    assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
+    async with under_load(api, sink, tmp_path):
+        await asyncio.gather(*map(cluster.stop, MEMBERS))
+        await asyncio.sleep(2 * GRACE_S)
+        await start_on_this_build(cluster, *MEMBERS)
+    await check_cluster(cluster, api)
 
 
 @pytest.mark.long
-async def test_cluster_from_0_4_is_refused_until_0_5_has_raised_it(
-    tmp_path: Path, sink: Sink, previous: dict[str, str]
+@pytest.mark.parametrize("seed", range(8))
+async def test_members_killed_during_the_conversion(
+    cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path, seed: int
 ) -> None:
-    oldest = check_out_previous_release(tmp_path / "oldest", "0.4.0", "137b605d6f1a51108ec83861f1c14f227c377229")
-    cluster = LocalCluster(tmp_path)
-    cluster.node_environments = dict.fromkeys(cluster.places, oldest)
-    async with cluster, Api(cluster.urls) as api:
-        await wait_cluster_version(api, 4)
-        target = http_target(sink.url)
-        beat = await create(
-            api, "beat", schedule="@every 1s", target=target, misfire_grace_s=600, overlap_policy="allow"
-        )
-        weekly = {"schedule": "@every 7d", "starts_at": "2099-01-06T18:00:00", "tz": "Europe/Berlin", "target": target}
-        weekly_at = (await create(api, "weekly", **weekly))["next_run_at"]
-        failing = await run_new_job(api, "failing", target=http_target("http://127.0.0.1:1/"), max_retries=0)
-        queued = await run_new_job(api, "queued", **ON_WORKER)
-        await final_runs_of(api, failing)
-        for name in cluster.places:
-            await wait_indexed(api, name)
-
-        await restart_on(cluster, "n1", previous | HOLD)
-        for name in ("n2", "n3"):
-            await restart_on(cluster, name, previous)
-        await start_worker(cluster, api, tmp_path, THIS_BUILD)
-        await wait_logged(cluster, "w1", OLDER_REMEDY)
-        await cluster.stop("w1")
-        await check_old_data_is_refused(cluster, "n3", await back_up(cluster, tmp_path / "held.backup"))
-        shutil.rmtree(cluster.places["n3"].data_dir)
-        # A leader keeps a snapshot open for a member that may resume it. The restart of n1 will close this one.
-        await api.call("POST", "/v1/cluster:transfer", node="n1", json={"to": "n1"})
-        cluster.start("n3")
-        assert await cluster.wait_exit("n3") == EXIT_UNSUPPORTED_VERSION
-        assert "the snapshot requires cluster version 4" in cluster.log_tail("n3", 50)
-        await restart_on(cluster, "n1", previous)
-        await wait_cluster_version(api, VERSION_MIN)
-
-        # The log still has entries of version 4. n3 has refused a snapshot of that version, and n2 starts empty.
-        await restart_on(cluster, "n3", HOLD)
-        await api.call("POST", "/v1/cluster:transfer", node="n1", json={"to": "n1"})
-        await wipe_and_restart_on(cluster, "n2", THIS_BUILD)
-        assert "from the leader; reloading" in cluster.log_tail("n2", 200)
-        await wait_digests_match(api)
-        backup = await back_up(cluster, tmp_path / "raised.backup")
-        assert (await horae("cluster", "restore", backup, "--data-dir", str(tmp_path / "restored")))[0] == 0
-
-        # n1 keeps its old log, and leads while an empty member of each release joins.
-        await restart_on(cluster, "n1", THIS_BUILD)
-        await api.call("POST", "/v1/cluster:transfer", node="n1", json={"to": "n1"})
-        for build in (previous, THIS_BUILD):
-            await wipe_and_restart_on(cluster, "n3", build)
-            await wait_digests_match(api)
-        await wait_cluster_version(api, VERSION_MAX)
-
-        await start_worker(cluster, api, tmp_path, THIS_BUILD)
-        assert [run["state"] for run in await final_runs_of(api, queued)] == ["succeeded"]
-        await cluster.stop("w1")
-        kept = await api.call("PUT", "/v1/jobs/weekly", json=weekly | {"priority": 1})
-        assert (kept["interval_mode"], kept["next_run_at"]) == ("epoch", weekly_at)
-        assert kept["target"]["no_retry_codes"] is None
-        await check_every_tick_ran_once(api, sink, beat["job_id"], may_skip=False)
-        await check_dismissal_covers_each_dead_run(api, failing)
-        assert (await horae("verify", "--server", cluster.urls["n1"]))[0] == 0
-        assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
-        for name in cluster.processes:
-            assert "Traceback" not in cluster.log_tail(name, 100_000), name
+    random = Random(seed)
+    async with under_load(api, sink, tmp_path):
+        first, *others = random.sample(MEMBERS, len(MEMBERS))
+        await cluster.stop(first)
+        await asyncio.sleep(1)
+        await cluster.kill(*others)
+        cluster.node_environments.clear()
+        await asyncio.gather(*(kill_while_converting(cluster, name, random) for name in MEMBERS))
+        await start_on_this_build(cluster, *MEMBERS)
+    await check_cluster(cluster, api)
 
 
-async def start_worker(cluster: LocalCluster, api: Api, folder: Path, build: Mapping[str, str]) -> None:
-    token_file = folder / "token"
-    if not token_file.exists():
-        token_file.write_text((await api.call("POST", "/v1/tokens", json={"name": "w", "role": "worker"}))["token"])
-    cluster.node_environments["w1"] = build
-    cluster.start_worker("w1", token_file, flags=["--tag", "at=w1"])
+@pytest.mark.long
+async def test_member_that_is_gone_is_removed_with_the_previous_release(
+    cluster: LocalCluster, api: Api, sink: Sink, previous: dict[str, str]
+) -> None:
+    job = await create(api, "last", schedule=RARE_SCHEDULE, target=http_target(sink.url))
+    await cluster.kill(*MEMBERS)
+    shutil.rmtree(cluster.places["n3"].data_dir)
+    for name in MEMBERS:
+        await restart_on(cluster, name, THIS_BUILD, wait=False)
+    await wait_logged(cluster, "n1", "the data directory of n3 is empty")
+    await asyncio.gather(*map(cluster.stop, MEMBERS))
+
+    for name in ("n1", "n2"):
+        await restart_on(cluster, name, previous, wait=False)
+    await cluster.wait_ready("n1", "n2")
+    code, output = await horae("cluster", "remove", "n3", "--yes", "--server", cluster.urls["n1"])
+    assert code == 0, output
+    await cluster.kill("n1", "n2")
+    await start_on_this_build(cluster, "n1", "n2")
+    assert (await api.call("GET", "/v1/jobs/last", node="n2"))["job_id"] == job["job_id"]
 
 
-async def run_new_job(api: Api, name: str, **fields: Any) -> str:
-    """Create a job, request one run, and return the job's ID."""
-    job_id: str = (await create(api, name, schedule=RARE_SCHEDULE, **fields))["job_id"]
-    await api.call("POST", f"/v1/jobs/{job_id}:run")
-    return job_id
+async def start_on_this_build(cluster: LocalCluster, *names: str) -> None:
+    cluster.node_environments.clear()
+    cluster.start(*(name for name in names if name not in cluster.running))
+    await cluster.wait_ready(*names, timeout_s=60)
 
 
-async def wait_indexed(api: Api, node: str) -> None:
-    """Wait until a node of release 0.4.0 has built its indexes, which 0.5.0 requires."""
-
-    async def is_indexed() -> bool:
-        labels, groups = [await api.call("GET", path, node=node) for path in ("/v1/labels", "/v1/dead-run-groups")]
-        return bool(groups["complete"] and not labels["has_more"])
-
-    await until("release 0.4.0 to finish indexing", is_indexed, 60)
-
-
-async def wait_logged(cluster: LocalCluster, name: str, text: str) -> None:
-    async def is_logged() -> bool:
-        return text in cluster.log_tail(name, 200)
-
-    await until(f"{name} to log {text!r}", is_logged, 60)
+async def kill_while_converting(cluster: LocalCluster, name: str, random: Random) -> None:
+    """Start a member twice, and kill it each time shortly after one of the next steps of its conversion."""
+    for _ in range(2):
+        milestone, before = random.choice(MILESTONES), cluster.log_tail(name, 100_000)
+        cluster.start(name)
+        until_s = time.monotonic() + 8  # A member that has already upgraded, or waits for another, logs no such step.
+        while time.monotonic() < until_s:
+            if milestone in cluster.log_tail(name, 100_000)[len(before) :]:
+                break
+            await asyncio.sleep(0.002)
+        await asyncio.sleep(random.uniform(0, 0.02))
+        await cluster.kill(name)
 
 
-async def back_up(cluster: LocalCluster, path: Path) -> str:
-    assert (await horae("cluster", "backup", str(path), "--server", cluster.urls["n1"]))[0] == 0
-    return str(path)
+async def check_cluster(cluster: LocalCluster, api: Api) -> None:
+    await wait_digests_match(api)
+    status = await api.call("GET", "/v1/cluster")
+    assert (status["cluster_version"], status["alarms"]) == (VERSION_MAX, [])
+    assert {node["version"] for node in status["nodes"]} == {version("horae")}
+    code, output = await horae("verify", "--server", cluster.urls["n1"])
+    assert code == 0, output
+    for name in MEMBERS:
+        assert "Traceback" not in cluster.log_tail(name, 100_000), name
 
 
-async def check_old_data_is_refused(cluster: LocalCluster, name: str, backup: str) -> None:
-    """Neither a node nor an offline tool uses or changes its data directory, and the backup is not restored."""
-    await cluster.stop(name)
-    data_dir = cluster.places[name].data_dir
-    database = database_path(data_dir) / "data.mdb"
-    before = database.read_bytes()
-    await restart_on(cluster, name, THIS_BUILD, wait=False)
-    assert await cluster.wait_exit(name) == EXIT_UNSUPPORTED_VERSION
-    outputs = [cluster.log_tail(name)]
-    for arguments in (("defrag", "--data-dir", str(data_dir)), ("restore", backup, "--data-dir", f"{backup}.restored")):
-        code, output = await horae("cluster", *arguments)
-        assert code == 1
-        outputs.append(output)
-    assert all(OLDER_REMEDY in output and "Traceback" not in output for output in outputs), outputs
-    assert database.read_bytes() == before
+@asynccontextmanager
+async def under_load(api: Api, sink: Sink, folder: Path) -> AsyncIterator[None]:
+    """Keep ticks, writes and a command going during the block, and then check that none of them was lost."""
+    often = {"schedule": "@every 1s", "target": http_target(sink.url), "misfire_grace_s": GRACE_S}
+    beats = [
+        await create(api, f"{name}-{team}", team=team, **often, **policy)
+        for name, policy in POLICIES.items()
+        for team in ("billing", "search")
+    ]
+    await api.call("POST", "/v1/tokens", json={"name": "ci", "role": "editor", "team": "billing"})
+    one_offs: list[Json] = []
+    async with running_command(api, folder), asyncio.TaskGroup() as tasks:
+        writing = tasks.create_task(write_one_offs(api, sink, one_offs))
+        await sink.wait_count(2 * len(beats), 30)
+        before = await stored_data(api, beats)
+        yield
+        writing.cancel()
+    until_s = int(time.time()) + GRACE_S
+    after = await stored_data(api, beats)
+    assert {key: after.get(key) for key in before} == before
+    assert {job["job_id"] for job in one_offs} <= {job["job_id"] for job in await api.pages("/v1/jobs?limit=500")}
+    for job in beats:
+        await check_ticks(api, sink, job["job_id"], set(range(seconds(job["next_run_at"]), until_s)))
+    for job in one_offs:
+        await check_ticks(api, sink, job["job_id"], {seconds(job["run_at"])})
 
 
-async def check_dismissal_covers_each_dead_run(api: Api, job_id: str) -> None:
-    groups = await api.call("GET", "/v1/dead-run-groups")
-    done = await api.call("POST", "/v1/runs:dismiss", json={"job_id": job_id, "as_of": groups["as_of"]})
-    dead = await api.pages(f"/v1/jobs/{job_id}/runs?state=dead")
-    assert dead[-1]["dismissed"]
-    assert done["dismissed"] == groups["total_runs"] == sum("dismissed" in run for run in dead)
+async def write_one_offs(api: Api, sink: Sink, acknowledged: list[Json]) -> None:
+    for number in itertools.count():
+        # The grace is so long that a create which is repeated across the upgrade is not refused as too late.
+        fields = {"run_at": api_time(int(time.time()) + 2), "target": http_target(sink.url), "misfire_grace_s": 600}
+        job = {"name": f"once-{number}", "idempotency_key": f"once-{number}", **fields}
+        created = await api.call("POST", "/v1/jobs", json=job, retry_for_s=180)
+        acknowledged.append(job | {"job_id": created["job_id"]})
+        await asyncio.sleep(0.05)
 
 
-async def releases_of(api: Api) -> Counter[str]:
-    async def poll() -> Counter[str] | None:
-        nodes = (await api.call("GET", "/v1/cluster"))["nodes"]
-        return Counter(node["version"] for node in nodes) if all(node["live"] for node in nodes) else None
+async def stored_data(api: Api, jobs: list[Json]) -> dict[str, object]:
+    """Return the API's answers that ticks do not change, by the ID of what they describe."""
+    answers: dict[str, object] = {"cluster": (await api.call("GET", "/v1/cluster"))["cluster_id"]}
+    answers |= {token["token_id"]: token for token in await api.pages("/v1/tokens")}
+    for job in jobs:
+        answers[job["job_id"]] = await api.pages(f"/v1/jobs/{job['job_id']}/versions")
+        answers |= {run["run_id"]: run for run in await runs_of(api, job["job_id"], "&state=succeeded")}
+    return answers
 
-    return await until("all nodes to be live", poll, 30)
+
+@asynccontextmanager
+async def running_command(api: Api, folder: Path) -> AsyncIterator[None]:
+    """Keep one attempt running during the block. It must start once, and keep its whole log."""
+    marker = folder / "running"
+    script = f"echo before; touch {marker}; while [ -e {marker} ]; do sleep 0.1; done; echo after"
+    target = {"type": "command", "argv": ["sh", "-c", script]}
+    job = await create(api, "command", run_at=api_time(time.time() + 1), target=target, timeout_s=600, lease_s=300)
+    await until("the command to start", lambda: asyncio.to_thread(marker.exists), 60)
+    try:
+        yield
+    finally:
+        marker.unlink()
+    [run] = await final_runs_of(api, job["job_id"])
+    assert (run["state"], run["attempt"]) == ("succeeded", 1)
+    assert await api.text(f"/v1/runs/{run['run_id']}/log", node="n1") == (200, "before\nafter\n")
 
 
-async def check_every_tick_ran_once(api: Api, sink: Sink, job_id: str, *, may_skip: bool) -> None:
-    received = {request.run_id for request in sink.requests if request.job_id == job_id}
-    await api.call("POST", f"/v1/jobs/{job_id}:pause")
-    runs = await final_runs_of(api, job_id)
-    runs = runs[: max(index for index, run in enumerate(runs) if run["run_id"] in received) + 1]  # before the pause
-    due = [datetime.fromisoformat(run["due_at"]) for run in runs]
-    assert {(later - earlier).total_seconds() for earlier, later in pairwise(due)} == {1}
-    assert {run["state"] for run in runs} <= ({"succeeded", "skipped"} if may_skip else {"succeeded"})
-    assert {run["run_id"] for run in runs if run["state"] == "succeeded"} >= received
-    attempts = Counter((request.run_id, request.attempt) for request in sink.requests)
-    assert set(attempts.values()) == {1}
+async def check_ticks(api: Api, sink: Sink, job_id: str, ticks: set[int]) -> None:
+    """Each tick reaches the receiver, unless the job's own policy rules that out. None is missed."""
+    job = await api.call("GET", f"/v1/jobs/{job_id}")
+
+    async def finished_runs() -> list[Json] | None:
+        runs = [run for run in await runs_of(api, job_id) if seconds(run["due_at"]) in ticks]
+        is_finished = all(run["finished_at"] for run in runs) and sum(run.get("count", 1) for run in runs) >= len(ticks)
+        return runs if is_finished else None
+
+    runs = await until(f"the ticks of {job['name']} to finish", finished_runs, 90)
+    calls = Counter(seconds(request.due_at) for request in sink.requests if request.job_id == job_id)
+    reasons = {run["reason"].partition(":")[0] for run in runs if seconds(run["due_at"]) not in calls}
+    if job["delivery"] == "at_most_once":
+        assert set(calls.values()) == {1}
+        assert reasons <= {"lost"}, job["name"]
+    else:
+        assert reasons <= ({"overlap"} if job["overlap_policy"] == "skip" else set()), job["name"]
+    assert {seconds(run["due_at"]) for run in runs} == ticks
+
+
+def seconds(instant: str) -> int:
+    return int(datetime.fromisoformat(instant).timestamp())

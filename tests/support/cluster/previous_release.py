@@ -10,18 +10,16 @@ import pytest
 from scripts.next_build import install_build
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "0.5.0"
-PREVIOUS_COMMIT = "4e14043d540ba59ba6d4160741dadc0abe27d0f5"
+PREVIOUS_RELEASE = "0.6.0"
+PREVIOUS_COMMIT = "ced83239cd41bb3c61310adb681ec3fe07be79ed"
 
 
-def check_out_previous_release(
-    folder: Path, release: str = PREVIOUS_RELEASE, commit: str = PREVIOUS_COMMIT
-) -> dict[str, str]:
-    """Write a release's source to `folder`, and return the environment variables that make Python import it."""
-    command = ["git", "-C", ROOT, "archive", commit, ":!tests", ":!docs"]
+def check_out_previous_release(folder: Path) -> dict[str, str]:
+    """Write the release's source to `folder`, and return the environment variables that make Python import it."""
+    command = ["git", "-C", ROOT, "archive", PREVIOUS_COMMIT, ":!tests", ":!docs"]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode != 0:
-        pytest.skip(f"the Git history does not contain release {release}; run `git fetch --unshallow`")
+        pytest.skip(f"the Git history does not contain release {PREVIOUS_RELEASE}; run `git fetch --unshallow`")
     folder.mkdir()
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-    return install_build(folder, release)
+    return install_build(folder, PREVIOUS_RELEASE)

@@ -20,6 +20,7 @@ __all__ = [
     "restart_on",
     "wait_cluster_version",
     "wait_digests_match",
+    "wait_logged",
     "wipe_and_restart_on",
 ]
 
@@ -55,6 +56,13 @@ async def wait_digests_match(api: Api) -> None:
         return others if all((node["digest_index"] or 0) >= index for node in others) else None
 
     assert all(node["digest_matches"] for node in await until("digests to be compared", compared, 60))
+
+
+async def wait_logged(cluster: LocalCluster, name: str, text: str) -> None:
+    async def is_logged() -> bool:
+        return text in cluster.log_tail(name, 10_000)
+
+    await until(f"{name} to log {text!r}", is_logged, 60)
 
 
 async def wipe_and_restart_on(cluster: LocalCluster, name: str, build: Mapping[str, str]) -> None:

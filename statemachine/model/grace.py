@@ -1,0 +1,28 @@
+"""The time for which a tick may wait before it counts as missed.
+
+A conversion of the data stops the whole cluster. That is Horae's own doing, so it must not cost a tick: the grace of
+the ticks that fall due meanwhile starts when the cluster is back.
+"""
+
+from __future__ import annotations
+
+from statemachine.model.records import Downtime, Job
+
+DOWNTIME_MS_MAX = 3_600_000
+"""A cluster that was stopped for longer had an ordinary outage. Running all its ticks would flood the targets."""
+DOWNTIME_MARGIN_MS = 60_000
+"""Added at both ends of a downtime. Members drain before the last one stops, and return after the first one."""
+
+
+def grace_ms(job: Job, release_ms: int, downtime: Downtime | None) -> int:
+    """Return the grace of the job's tick that was released at `release_ms`.
+
+    `catch_up` runs its missed ticks anyway, and needs to know them as missed to keep them in order.
+    """
+    own_ms = round(job.misfire_grace_s * 1000)
+    if downtime is None or job.misfire_policy == "catch_up":
+        return own_ms
+    if release_ms < downtime.since_ms - DOWNTIME_MARGIN_MS:
+        return own_ms
+    back_ms = (downtime.until_ms or downtime.since_ms) + DOWNTIME_MARGIN_MS
+    return own_ms + max(back_ms - release_ms, 0)
