@@ -22,7 +22,7 @@ class Build:
     """Its cluster version, or 0 before there were any."""
     stop_order: tuple[str, str, str]
     """The order in which its members stop. The last one leads."""
-    ending: Literal["stopped", "killed", "killed during writes"]
+    ending: Literal["stopped", "killed", "killed during a write"]
     """How the last two members end."""
     module: str = "horae"
     view_method: str = "read_view"
@@ -72,7 +72,7 @@ BUILDS = (
         release="0.5.0",
         version=5,
         stop_order=("n3", "n2", "n1"),
-        ending="killed during writes",
+        ending="killed during a write",
     ),
     Build(
         folder="version-6",

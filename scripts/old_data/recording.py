@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import json
 import lzma
 import os
 import shutil
-import signal
 import subprocess
 import time
 from pathlib import Path
@@ -27,7 +25,8 @@ from tests.support.cluster.conditions import until
 PORTS = range(17_901, 17_907)
 """The members' addresses are stored too. No test cluster uses these ports, so a converted node cannot reach one."""
 ARCHIVE_AFTER_S = 30
-BURST_WRITES, BURST_WRITERS = 12, 6
+MESSAGE_S = 0.12
+"""Time for a member to log an entry and pass it on. It is too short for an election to start."""
 SETTLE_S = 4.0
 """Time for the jobs' statistics and health to follow their runs."""
 
@@ -134,8 +133,8 @@ class Recording:
             await client.create("written-without-one-member")
             await client.run("written-without-one-member", "succeeded")
             await client.create("written-last")
-            if self._build.ending == "killed during writes":
-                await self._kill_during_writes(client, second)
+            if self._build.ending == "killed during a write":
+                await self._kill_during_write(client, second, last)
         if self._build.ending == "stopped":
             await cluster.stop(second)
             await cluster.stop(last)
@@ -144,21 +143,18 @@ class Recording:
         self._facts["stopped_s"] = time.time()
         self._facts["late_job_ids"] = client.job_ids
 
-    async def _kill_during_writes(self, client: Client, follower: str) -> None:
-        """Kill the last follower while writes commit, so that it has logged acknowledged writes but not applied them."""
-        names = (f"written-in-a-burst-{number}" for number in itertools.count())
-
-        async def write() -> None:
-            for name in names:
-                await client.create(name)
-                if len(client.job_ids) >= BURST_WRITES:
-                    self._cluster.processes[follower].signal_group(signal.SIGKILL)
-
-        writers = [asyncio.create_task(write()) for _ in range(BURST_WRITERS)]
-        await self._cluster.wait_exit(follower)
-        await asyncio.sleep(0.2)  # The leader still answers the writes that the follower had logged.
-        for writer in writers:
-            writer.cancel()
+    async def _kill_during_write(self, client: Client, follower: str, leader: str) -> None:
+        """Have a write acknowledged that `follower` has logged, but only `leader` has applied."""
+        cluster = self._cluster
+        cluster.pause(follower)
+        write = asyncio.create_task(client.create("written-during-a-kill"))
+        await asyncio.sleep(MESSAGE_S)
+        cluster.pause(leader)
+        cluster.resume(follower)
+        await asyncio.sleep(MESSAGE_S)
+        cluster.pause(follower)
+        cluster.resume(leader)
+        await write
 
     def _save(self, folder: Path) -> None:
         places = self._cluster.places
@@ -170,7 +166,7 @@ class Recording:
         }
         if facts["stopped_s"] >= facts["retry_due_s"]:
             raise RuntimeError("the retrying run became due before the stop; try again on an idle machine")
-        if self._build.ending == "killed during writes" and len(set(indexes.values())) < len(indexes):
+        if self._build.ending == "killed during a write" and len(set(indexes.values())) < len(indexes):
             raise RuntimeError(f"two members ended at the same index ({indexes}); try again")
         folder.mkdir(parents=True)
         (folder / "facts.json").write_text(json.dumps(facts, indent=2, sort_keys=True) + "\n")

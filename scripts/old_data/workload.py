@@ -76,7 +76,9 @@ class Workload:
         for name, fields in idle_jobs(self._version, self._address).items():
             await client.create(name, **fields)
         await client.create("paused", team="search", labels={"env": "test"})
-        pause = known_fields(self._version, {"reason": "reindexing"}, since_5={"until": "2099-01-01T00:00:00Z"})
+        pause = known_fields(
+            self._version, {"reason": "reindexing"}, since_5={"until": api_time(time.time() + 30 * DAY_S)}
+        )
         await client.post(f"{client.path('paused')}:pause", **pause)
 
     async def store_history(self, prefix: str) -> None:
@@ -225,7 +227,7 @@ class Workload:
             team="billing",
             release="v1",
             tasks=[{"name": "remind", "max_concurrent": 5}],
-            schedules=[{"name": "shop-digest", "target": task, **NEVER}],
+            schedules=[{"name": "shop.remind", "target": task, **NEVER}],
         )
         await client.create("live-task", target=task, timeout_s=DAY_S, lease_s=3600)
         finished = await self._take_task()
