@@ -67,6 +67,7 @@ def _store_unversioned(environment: Any, raw: Any, tables: Iterable[tuple[str, l
 
 def _store_checksummed(environment: Any, raw: Any, tables: Iterable[tuple[str, list[bytes]]]) -> None:
     state = Transaction(raw, None, _table(environment, raw, LEDGER_NAME))
+    _table(environment, raw, "meta")  # An empty state has no chunk for it.
     digest = None
     for name, pairs in tables:
         if name == DIGEST_NAME:
