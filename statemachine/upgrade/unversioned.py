@@ -50,12 +50,12 @@ from statemachine.runs.max_runs import start_budget
 from statemachine.runs.ticks import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
-from statemachine.store.expired_ticks import UNTRACKED, add_expired
 from statemachine.store.job_health import HealthChange, index_health, read_error, read_stats
 from statemachine.store.keys import U64, dead_key, pair_key
 from statemachine.store.schedule_cursor import next_tick, set_next_due
 from statemachine.store.tables import APPLIED_KEY, CLOCK_KEY, COUNTERS_KEY, DEAD_LIST_KEY, OUTBOX_KEY
 from statemachine.store.usage import add_to_count
+from statemachine.upgrade import version_4, version_5
 from statemachine.upgrade.old_tables import OldTables
 from statemachine.upgrade.unversioned_records import (
     decode_counters,
@@ -109,6 +109,9 @@ def convert(old: OldTables, state: Transaction) -> None:
     for ctx, runs in _in_batches(old, state, "runs", decode_run):
         for run in runs.values():
             _add_run(ctx, run)
+    # The rows now lack only what those of cluster versions 4 and 5 lack.
+    version_4.convert(old, state)
+    version_5.convert(old, state)
 
 
 def _in_batches(
@@ -130,8 +133,6 @@ def _convert_meta(old: OldTables, state: Transaction) -> None:
         state.put(COUNTERS_KEY, encode(replace(counters, dead_by_team={})), db=tables.meta)
         for team, count in counters.dead_by_team.items():
             state.put(team.encode(), U64.pack(count), db=tables.dead_counts)
-    if CLOCK_KEY in meta:  # That build did not record which runs it had pruned.
-        add_expired(ApplyContext(state, tables, ""), UNTRACKED, (0, int.from_bytes(meta[CLOCK_KEY])))
 
 
 def _copy_tables(old: OldTables, state: Transaction) -> None:

@@ -20,6 +20,7 @@ from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_job, decode_run, encode_command
 from statemachine.store.errors import CorruptState
+from statemachine.store.expired_ticks import UNTRACKED
 from statemachine.store.keys import U64, pack_row, pair_key, run_id_of, tick_row_key
 from statemachine.upgrade import unversioned
 from tests.support.paths import ROOT
@@ -90,6 +91,12 @@ def test_the_unfinished_runs_end(converted: Driver) -> None:
         ended = converted.run(run.run_id)
         assert ended.token >= run.token
         assert ended.state is RunState.SUCCEEDED or run.delivery == "at_most_once" or run.stop is not None
+
+
+def test_pauses_and_the_untracked_time_are_recorded(converted: Driver) -> None:
+    assert decode_job(converted.table("jobs")[FACTS["job_ids"]["paused"].encode()]).change == "pause"
+    with converted.read_view() as view:
+        assert view.tick_index().expired(UNTRACKED) == [(0, view.clock_ms())]
 
 
 def test_dead_runs_can_be_redriven(converted: Driver) -> None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from chaos.fuzz import invariants
+from statemachine.model.cluster_version import VERSION_FIRST
 from statemachine.model.records import FINAL_STATES, AttemptOutcome, Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run, encode_command
 from statemachine.recovery.scrub import verify_tables
 from statemachine.runs.lifecycle import is_held, timer_ms
-from statemachine.store.tables import read_applied_index
+from statemachine.store.tables import VERSIONS_KEY, read_applied_index
+from statemachine.store.version_history import write_version
 from statemachine.upgrade import unversioned
 from statemachine.upgrade.old_tables import OldTables
 from tests.support.statemachine.driver import NOW_MS, Driver, Proposal
@@ -28,7 +30,9 @@ def convert_rows(driver: Driver, rows: Rows) -> None:
     with driver.machine.begin(write=True) as state:
         for name, table in rows.items():
             state.raw.cursor(environment.open_db(f"old/{name}".encode(), txn=state.raw)).putmulti(table.items())
+        state.delete(VERSIONS_KEY, db=state.tables.meta)
         unversioned.convert(OldTables(environment, state.raw, "old/"), state)
+        write_version(state, state.tables, VERSION_FIRST, index=0)
         driver.index = read_applied_index(state, state.tables)
 
 
