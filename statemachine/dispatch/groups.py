@@ -125,14 +125,10 @@ def _current_run(ctx: ApplyContext, run_id: str, table: Any, row: bytes) -> Run 
         return None
     run = ctx.run(run_id)
     assert run is not None and run.turn is not None and run.turn.is_waiting, "a listed run must wait for its group"
-    job = ctx.job(run.job_id)
-    if job is None or is_superseded(ctx, run):
+    if is_superseded(ctx, run):
         supersede(ctx, run)
-    elif job.version != run.turn.job_version:
-        rejoin(ctx, run)
-    else:
-        return run
-    return None
+        return None
+    return run
 
 
 # Claims
@@ -146,7 +142,7 @@ def admits(ctx: ApplyContext, run: Run, *, by_ms: int | None = None) -> bool:
     job = ctx.job(run.job_id)
     assert job is not None, "the runs of a deleted job are superseded"
     if run.turn is None or run.turn.group != job.group:
-        return job.group is None
+        return run.turn is None and job.group is None
     group = ctx.groups[group_key(run.team, run.turn.group)]
     # Runs that have waited for a node come on top of the offers.
     last_ms = by_ms or group.first_start_ms(ctx.now_ms) + GROUP_AHEAD_MS + GROUP_WINDOW_MS
@@ -156,9 +152,6 @@ def admits(ctx: ApplyContext, run: Run, *, by_ms: int | None = None) -> bool:
 def take_turn(ctx: ApplyContext, run: Run, token: int) -> dict[str, Any]:
     """Give an admitted run its group's next start time, and return the fields that its claim sets."""
     assert run.turn is not None
-    job = ctx.job(run.job_id)
-    if job is None or job.group is None:  # The job of this retry has left the group since the offer.
-        return {"turn": None}
     key = group_key(run.team, run.turn.group)
     group = ctx.groups[key]
     turn = replace(run.turn, is_awaited=group.max_concurrent is not None)

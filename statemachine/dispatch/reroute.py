@@ -108,5 +108,6 @@ def choose_reachable(ctx: ApplyContext, run: Run, choose: Callable[[Set[str]], N
 
 def note_claim(ctx: ApplyContext, run: Run, node: str) -> None:
     """Count the claim as a probe if its node could not reach the run's target."""
-    if (job := current_job(ctx, run)) is not None:
-        ctx.reachability.note_claim(job, node, ctx.now_ms)
+    job = current_job(ctx, run)
+    assert job is not None, "a run is brought up to date before its claim"
+    ctx.reachability.note_claim(job, node, ctx.now_ms)

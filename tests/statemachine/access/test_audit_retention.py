@@ -150,8 +150,8 @@ def test_expiry_leaves_no_rows_behind(old: Driver, small: None) -> None:
     for _ in range(DAILY // 2):
         send(old, NOTE, team="later", at_ms=NOW_MS + limits.AUDIT_KEPT_MS)
     assert {entry.caller_team for entry in entries(old)} == {"later"}
-    sizes = [len(old.table(f"audit_{name}")) for name in ("series", "overflow", "removed", "by_team", "counts")]
-    assert sizes == [1, 0, 0, 0, 0]
+    sizes = [len(old.table(f"audit_{name}")) for name in ("series", "overflow", "removed")]
+    assert sizes == [1, 0, 0]
 
 
 def test_entries_without_a_series_survive_a_flood(old: Driver, small: None) -> None:

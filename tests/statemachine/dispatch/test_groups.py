@@ -204,6 +204,15 @@ def test_a_job_change_reaches_all_runs_in_a_paused_group(driver: Driver, change:
     assert driver.run(manual("A", f"{GROUP_RUNS_MAX + 9:04}")).state is state
 
 
+def test_a_claim_that_is_withdrawn_within_its_window_keeps_its_start_time(driver: Driver) -> None:
+    driver.apply(put(max_per_s=1))
+    [claim] = submit(driver, "A")
+    driver.put("A", version=2, group="g", first_due_ms=None, timeout_s=5)
+    withdrawal = c.Withdraw(now_ms=NOW_MS, run_id=claim.run_id, token=claim.token, reason="superseded")
+    [again] = claimed(driver.apply(withdrawal))
+    assert (again.release_ms, again.turn.misses, group(driver).backoff) == (claim.release_ms, 0, 0)
+
+
 @pytest.mark.parametrize("first", ["waits for the group", "waits for a node", "is claimed"])
 @pytest.mark.parametrize("edit", [{"description": "new"}, {"group": "h"}, {"group": None}])
 def test_a_jobs_line_keeps_its_order_through_an_edit(driver: Driver, edit: dict[str, Any], first: str) -> None:

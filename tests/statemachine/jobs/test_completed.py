@@ -61,7 +61,7 @@ def test_one_off_that_was_put_by_name_is_not_created_again(owned: Driver) -> Non
     owned.put("B", name="a", after_completion="delete")
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="B"))
     with owned.read_view() as view:
-        assert [view.has_completed(view.job(job_id)) for job_id in (first, "B")] == [True, False]
+        assert [view.job(job_id).is_completed for job_id in (first, "B")] == [True, False]
 
 
 @pytest.mark.parametrize("at_ms", [NOW_MS - 500, NOW_MS + 1500])
