@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from statemachine.machine import Machine
+from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.protocol.codec import encode, encode_command
 from statemachine.store.tables import TABLE_NAMES, create_state, open_environment
 from tests.support.paths import ROOT
@@ -139,7 +140,7 @@ def test_an_unknown_state_format_is_rejected(tmp_path: Path) -> None:
     state = create_state(environment, lambda _: None)
     with environment.begin(write=True) as transaction:
         state.write(transaction, b"format", 99)
-    with pytest.raises(ValueError, match="format 99"):
+    with pytest.raises(UnsupportedVersion):
         Machine(environment)
     environment.close()
 
