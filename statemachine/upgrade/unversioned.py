@@ -55,7 +55,6 @@ from statemachine.store.keys import U64, dead_key, pair_key
 from statemachine.store.schedule_cursor import next_tick, set_next_due
 from statemachine.store.tables import APPLIED_KEY, CLOCK_KEY, COUNTERS_KEY, DEAD_LIST_KEY, OUTBOX_KEY
 from statemachine.store.usage import add_to_count
-from statemachine.upgrade import version_4, version_5
 from statemachine.upgrade.old_tables import OldTables
 from statemachine.upgrade.unversioned_records import (
     decode_counters,
@@ -86,7 +85,7 @@ _FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
 
 
 def convert(old: OldTables, state: Transaction) -> None:
-    """Fill the empty tables of `state`. Raise CorruptState for a damaged record."""
+    """Fill the empty tables of `state`, for the steps from version 4 on to complete. Raise CorruptState."""
     _convert_meta(old, state)
     _copy_tables(old, state)
     _convert_sessions(old, state)
@@ -109,9 +108,6 @@ def convert(old: OldTables, state: Transaction) -> None:
     for ctx, runs in _in_batches(old, state, "runs", decode_run):
         for run in runs.values():
             _add_run(ctx, run)
-    # The rows now lack only what those of cluster versions 4 and 5 lack.
-    version_4.convert(old, state)
-    version_5.convert(old, state)
 
 
 def _in_batches(

@@ -14,13 +14,14 @@ from statemachine.runs.lifecycle import is_held, timer_ms
 from statemachine.store.tables import VERSIONS_KEY, read_applied_index
 from statemachine.store.version_history import write_version
 from statemachine.upgrade import unversioned
+from statemachine.upgrade.convert import STEPS
 from statemachine.upgrade.old_tables import OldTables
 from tests.support.statemachine.driver import NOW_MS, Driver, Proposal
 
 Rows = Mapping[str, Mapping[bytes, bytes]]
 """The rows of an old state, by table."""
 NODE = "upgraded"
-STEPS_MAX = 1000
+ROUNDS_MAX = 1000
 _SUCCEEDED = AttemptOutcome.SUCCEEDED
 
 
@@ -31,7 +32,9 @@ def convert_rows(driver: Driver, rows: Rows) -> None:
         for name, table in rows.items():
             state.raw.cursor(environment.open_db(f"old/{name}".encode(), txn=state.raw)).putmulti(table.items())
         state.delete(VERSIONS_KEY, db=state.tables.meta)
-        unversioned.convert(OldTables(environment, state.raw, "old/"), state)
+        old = OldTables(environment, state.raw, "old/")
+        for step in (unversioned.convert, *(STEPS[version] for version in sorted(STEPS) if version >= 4)):
+            step(old, state)
         write_version(state, state.tables, VERSION_FIRST, index=0)
         driver.index = read_applied_index(state, state.tables)
 
@@ -78,7 +81,7 @@ class Successor:
 
     def finish_runs(self) -> None:
         """Finish attempts and fire timers until none is left, and check the state after each round."""
-        for renewal in range(1, STEPS_MAX):
+        for renewal in range(1, ROUNDS_MAX):
             self.apply(c.RenewSession(now_ms=self.now_ms, node=NODE, incarnation=1, renewal=renewal))
             check_state(self._driver)
             runs = unfinished_runs(self._driver)
