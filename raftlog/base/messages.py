@@ -248,15 +248,13 @@ class Position(NamedTuple):
     """The number of commits, over all starts, that changed the term, the vote or the log."""
 
 
-class Hello(Message, tag="hello", omit_defaults=True):
+class Hello(Message, tag="hello"):
     """Opens a connection."""
 
     seen: Position | None
     """The recipient's last position that the sender knows."""
     damage: tuple[Number, Annotated[str, Meta(max_length=REASON_LENGTH_MAX)]] | None
     """The `Damage` from which the sender is rebuilding."""
-    reports_latency: bool = False
-    """True if the sender's release sends and accepts `LatencyReport`."""
 
 
 class PositionReport(Message, tag="position"):

@@ -49,7 +49,7 @@ class DiskLatency:
         """Duration so far of the commit in progress, without the waits for a CPU."""
         self._waited_until = self._elapsed_s = self._cpu_wait_before_s = 0.0
         self._listeners: set[str] = set()
-        """The connected peers whose release understands reports."""
+        """The connected peers."""
         self.slow_disks: dict[str, float] = {}
         """The latency of each node whose disk is slow. It is replaced, never modified."""
         self._hand_over_at = inf

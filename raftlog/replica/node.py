@@ -615,8 +615,7 @@ class RaftNode:
 
     def _on_hello(self, peer: str, message: Hello) -> None:
         self._rollback.on_hello(peer, message)
-        if message.reports_latency:
-            self._latency.connected(peer)
+        self._latency.connected(peer)
         if all(map(self._rollback.has_verified, self._journal.membership.members.keys() - {self._identity.node})):
             self._core.abstains_until = -inf
 

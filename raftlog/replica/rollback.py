@@ -79,7 +79,7 @@ class RollbackDetector:
 
     def connected(self, peer: str) -> None:
         self.disconnected(peer)
-        self._outbox.put(peer, Hello(seen=self._seen.get(peer), damage=self._identity.damage, reports_latency=True))
+        self._outbox.put(peer, Hello(seen=self._seen.get(peer), damage=self._identity.damage))
 
     def disconnected(self, peer: str) -> None:
         self._verified.pop(peer, None)

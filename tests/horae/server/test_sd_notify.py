@@ -102,7 +102,7 @@ async def test_run_sends_watchdog_pings_and_status_changes(
 
 
 async def test_run_returns_without_a_supervisor() -> None:
-    await Notifier(None).run(lambda: None)
+    assert await asyncio.wait_for(Notifier(None).run(lambda: None), 10) is None
 
 
 @pytest.mark.cluster

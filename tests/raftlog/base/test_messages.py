@@ -13,21 +13,20 @@ from msgspec.structs import fields
 
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import MessageRejected
-from raftlog.base.messages import LatencyReport, LeasePoll, LeaseVotes, Message, decode_message, encode_message
+from raftlog.base.messages import Message, decode_message, encode_message
 from raftlog.consensus.guards import check_message
 
-_LINES = Path(__file__).with_name("frames_0.4.0.txt").read_text().splitlines()[1:]
+_LINES = Path(__file__).with_name("frames.txt").read_text().splitlines()[1:]
 FRAMES = [(kind, bytes.fromhex(content)) for kind, content in map(str.split, _LINES)]
 recorded = pytest.mark.parametrize(("kind", "frame"), FRAMES, ids=[kind for kind, _ in FRAMES])
 
 
 def test_every_type_has_a_recorded_frame() -> None:
-    newer = {LatencyReport, LeasePoll, LeaseVotes}
-    assert {type(decode_message(frame)) for _, frame in FRAMES} == set(Message.__subclasses__()) - newer
+    assert {type(decode_message(frame)) for _, frame in FRAMES} == set(Message.__subclasses__())
 
 
 @recorded
-def test_frame_of_0_4_0_is_accepted_and_encoded_to_the_same_bytes(kind: str, frame: bytes) -> None:
+def test_recorded_frame_is_accepted_and_encoded_to_the_same_bytes(kind: str, frame: bytes) -> None:
     message = decode_message(frame)
     check_message(message, RaftConfig())
     assert message.kind == kind

@@ -367,7 +367,8 @@ class TestShutdown:
 
     async def test_second_hello_closes_the_client(self, client: LogClient, process: FakeRaftProcess) -> None:
         process.send(protocol.HELLO, protocol.VERSION, 8, to_builtins(STATUS))
-        await client.closed
+        await asyncio.wait([client.closed], timeout=10)
+        assert client.closed.done()
 
 
 class TestConnecting:

@@ -2,13 +2,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import msgpack
 import pytest
 
 from raftlog.base.config import Identity
 from raftlog.base.errors import LogStartError
 from raftlog.storage.disk import LmdbDisk
-from raftlog.storage.meta import MetaStore
+from raftlog.storage.meta import MetaStore, encode_value
 
 MEMBERS = ("n1", "n2", "n3")
 
@@ -66,7 +65,7 @@ def test_member_order_does_not_matter(disk: LmdbDisk) -> None:
 def test_unknown_format_is_rejected(disk: LmdbDisk) -> None:
     meta = MetaStore(disk)
     meta.open(identity())
-    disk.transaction.put(b"format", msgpack.packb(99), db=meta._database)
+    disk.transaction.put(b"format", encode_value(b"format", 99), db=meta._database)
     with pytest.raises(LogStartError, match="format 99"):
         meta.open(identity())
 

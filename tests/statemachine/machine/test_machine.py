@@ -140,7 +140,7 @@ def test_an_unknown_state_format_is_rejected(tmp_path: Path) -> None:
     state = create_state(environment, lambda _: None)
     with environment.begin(write=True) as transaction:
         state.write(transaction, b"format", 99)
-    with pytest.raises(UnsupportedVersion):
+    with pytest.raises(UnsupportedVersion, match="another release"):
         Machine(environment)
     environment.close()
 
