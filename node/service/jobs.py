@@ -358,7 +358,7 @@ class Jobs(BaseService):
     async def _created_earlier(self, team: str, key: str, digest: bytes) -> JobCreated | None:
         with await self._reads.open() as (view, _):
             entry = self._key_entry(view, team, key)
-            return None if entry is None or entry.digest != digest else _repeated(view, entry.job_id)
+            return None if entry is None or not entry.is_for(digest) else _repeated(view, entry.job_id)
 
     def _key_entry(self, view: ReadView, team: str, key: str | None) -> IdempotencyEntry | None:
         """Return the record of an idempotency key, unless the key is None, unknown or expired."""
@@ -463,7 +463,7 @@ class Jobs(BaseService):
         body = {"job": request} if put.patch is None else {"patch": put.patch}
         digest = request_digest("put", job_id=None if is_by_name else put.job, **body) if key else b""
         if entry := self._key_entry(view, request.team, key):
-            if entry.digest != digest:
+            if not entry.is_for(digest):
                 expect_ok(JobReply(code="idempotency_conflict"))
             return _repeated(view, entry.job_id)
         stored = find_job(view, put.job) if is_by_name else live_job(view, put.job)
@@ -554,7 +554,7 @@ class Jobs(BaseService):
             with await self._reads.open() as (view, _):
                 job = live_job(view, job_id)
                 entry = self._key_entry(view, job.team, idempotency_key)
-            if entry is None or entry.digest != digest:
+            if entry is None or not entry.is_for(digest):
                 raise
         return await read_after_commit("The job was paused", self._changed(job_id, job.version, ("pause",)))
 

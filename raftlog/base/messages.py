@@ -171,7 +171,7 @@ class LeasePoll(Message, tag="lease_poll"):
     id: tuple[Number, Number]
     """The sender's incarnation and a number that is unique within it."""
     leases: list[Lease]
-    silent_s: float | None
+    silent_s: Annotated[float, Meta(ge=0)] | None
     """None to renew the leases, or the time without a renewal that their expiry requires."""
     note: bytes
     members: tuple[str, ...] = ()

@@ -40,7 +40,7 @@ def start_backfill(ctx: ApplyContext, command: StartBackfill) -> BackfillReply:
         return BackfillReply(code="unknown_job")
     entry = find_idempotency_entry(ctx, job.team, command.idempotency_key)
     if entry is not None:
-        code = "existing" if entry.digest == command.body_digest else "idempotency_conflict"
+        code = "existing" if entry.is_for(command.body_digest) else "idempotency_conflict"
         return BackfillReply(code=code, backfill_id=entry.run_id)
     if denial := missing_grant(ctx.transaction, ctx.tables, job):
         return BackfillReply(code="target_not_granted", detail=denial)

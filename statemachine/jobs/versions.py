@@ -106,7 +106,7 @@ def replay_idempotent(ctx: ApplyContext, team: str, command: Repeatable) -> JobR
 
 def repeated_reply(ctx: ApplyContext, entry: IdempotencyEntry, command: Repeatable) -> JobReply:
     """Return the reply to a command whose idempotency key has this entry."""
-    if entry.digest != command.body_digest:
+    if not entry.is_for(command.body_digest):
         return JobReply(code="idempotency_conflict", job_id=entry.job_id)
     job = ctx.job(entry.job_id)
     if job is None:

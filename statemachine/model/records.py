@@ -1004,6 +1004,10 @@ class IdempotencyEntry(Record, frozen=True, kw_only=True):
     run_id: str | None = None
     """The run that was created, if the key belongs to a manual run."""
 
+    def is_for(self, digest: bytes) -> bool:
+        """Return whether a request repeats the recorded one. Any does if no digest was recorded."""
+        return self.digest in (digest, b"")
+
 
 class Proposer(Record, frozen=True, kw_only=True):
     """A proposing node's deduplication state. It has received the results of all proposals up to `acknowledged`."""

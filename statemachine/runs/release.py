@@ -81,7 +81,7 @@ def run_now(ctx: ApplyContext, command: RunNow) -> Reply:
         return PlainReply(code="unknown_job")
     entry = find_idempotency_entry(ctx, job.team, command.idempotency_key)
     if entry is not None:
-        code = "existing" if entry.digest == command.body_digest else "idempotency_conflict"
+        code = "existing" if entry.is_for(command.body_digest) else "idempotency_conflict"
         return RunReply(code=code, run_id=entry.run_id)
     if denial := missing_grant(ctx.transaction, ctx.tables, job):
         return RunReply(code="target_not_granted", detail=denial)

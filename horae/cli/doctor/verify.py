@@ -34,7 +34,7 @@ _MEANINGS = {
     "earlier_retention": "the runs were deleted under a shorter retention, or to free disk space",
     "file_removed": "their history file expired or was forgotten",
     "definition": "the job's definition at that time is no longer stored, or this node cannot evaluate it",
-    "before_upgrade": "release 0.4.0 did not record whether retention, max_runs or a delete explains the gap",
+    "before_upgrade": "an earlier release did not record whether retention, max_runs or a delete explains the gap",
 }
 
 

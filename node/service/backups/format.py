@@ -29,6 +29,7 @@ import msgspec
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import Clock, rfc3339
 from node.base.config import StorageSettings
+from node.base.keyring import NO_FINGERPRINT
 from node.interface.errors import Overloaded
 from raftlog.base.interface import LogStatus
 from raftlog.offline import STORAGE_ERRORS
@@ -270,7 +271,7 @@ def trial_restore(backup: Path) -> tuple[BackupHeader, int, list[str]]:
 def needed_keys(data_dir: Path) -> list[str]:
     """Return the fingerprints of the encryption keys that the secrets in a restored data directory need."""
     with closing(_open_state(data_dir)) as reader, reader.read_view() as view:
-        return sorted(view.secrets_by_key())
+        return sorted(view.secrets_by_key().keys() - {NO_FINGERPRINT})
 
 
 def check(backup: Path) -> BackupHeader:

@@ -38,7 +38,8 @@ def test_required_field_must_be_present_and_have_its_type(kind: str, frame: byte
     content = msgpack.unpackb(frame)
     for field in fields(decode_message(frame)):
         name = field.encode_name
-        wrong = [content | {name: value} for value in (-1, 2**63, 1.0, {1: 1})]
+        values = (-1, "1", {1: 1}) if name == "silent_s" else (-1, 2**63, 1.0, {1: 1})
+        wrong = [content | {name: value} for value in values]
         if field.required:
             wrong.append({key: value for key, value in content.items() if key != name})
         for message in wrong:

@@ -330,7 +330,8 @@ def test_pending_results_and_notifications_are_processed(driver: Driver) -> None
 @pytest.mark.parametrize("key", ["once", "batch:1"])
 def test_an_idempotency_key_creates_no_second_job(driver: Driver, key: str) -> None:
     convert_rows(driver, old_state(job_row(), idempotency={pair_key("t", key): row(b"old digest", "A", NOW_MS)}))
-    assert driver.apply(put_job("B", key=key)).reply.job_id == "A"
+    reply = driver.apply(put_job("B", key=key)).reply
+    assert (reply.code, reply.job_id) == ("existing", "A")
     assert list(driver.table("jobs")) == [b"A"]
 
 
