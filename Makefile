@@ -87,7 +87,7 @@ test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos
 	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS))
 	$(PYTEST) -n auto -m 'hypothesis and not long' --hypothesis-profile=ci -o faulthandler_timeout=0
 
-test-upgrade: $(DEV)  ## Upgrade from the previous release under load, roll back and upgrade again (needs the Git history)
+test-upgrade: $(DEV)  ## Upgrade from the previous release with crashes, then to the next build and back, under load (needs the Git history)
 	$(PYTEST_LONG) $(UPGRADE_TESTS)
 
 .PHONY: newest-python test-newest-python test-newest-python-full

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 import os
 import shutil
@@ -40,8 +39,7 @@ async def run_workload(workload: Workload, show: Show, *, program: Sequence[str]
     After a failure, the nodes' logs are kept in a new directory under `directory`.
     """
     open_files.raise_limit()
-    # The Raft process of release 0.5.0 would import Horae from the working directory.
-    with tempfile.TemporaryDirectory(prefix="horae-bench-", dir=directory) as name, contextlib.chdir(name):
+    with tempfile.TemporaryDirectory(prefix="horae-bench-", dir=directory) as name:
         root = Path(name)
         cluster = LocalCluster(root, program=program, environment={"SSL_CERT_FILE": str(root / TRUSTED)})
         try:

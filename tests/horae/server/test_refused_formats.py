@@ -66,7 +66,7 @@ async def test_unknown_format_is_left_untouched(tmp_path, rows, remedy):
 async def test_offline_commands_leave_an_old_directory_to_its_release(tmp_path, stored):
     unpack_directories(stored, tmp_path)
     before = files_in(tmp_path)
-    for command in (["defrag"], ["recover", "--yes"], ["backup", str(tmp_path / "backup")]):
+    for command in (["defrag"], ["recover"], ["backup", str(tmp_path / "backup")]):
         code, output = await horae("cluster", *command, "--data-dir", str(tmp_path / "n1"))
         assert code == 1 and "format of an earlier release" in output, output
     assert files_in(tmp_path) == before
