@@ -20,7 +20,7 @@ from scripts.old_data.client import WAIT_S, Client, post_with_key
 from scripts.old_data.definitions import NEVER, NOOP
 from scripts.old_data.receiver import Receiver, serving
 from scripts.old_data.workload import BACKOFF_S, SECRET_VALUES, Workload
-from tests.support.cluster.conditions import until
+from tests.support.cluster.conditions import api_time, until
 
 PORTS = range(17_901, 17_907)
 """The members' addresses are stored too. No test cluster uses these ports, so a converted node cannot reach one."""
@@ -96,7 +96,9 @@ class Recording:
 
     async def _store_idempotent_requests(self, client: Client) -> None:
         await client.create("run-with-key")
+        deleted = {"name": "deleted-with-key", "target": NOOP, "run_at": api_time(time.time() + 1)}
         requests: list[Json] = [
+            {"path": "/v1/jobs", "key": "create-2", "body": deleted | {"after_completion": "delete"}},
             {"path": "/v1/jobs", "key": "create-1", "body": {"name": "created-with-key", "target": NOOP, **NEVER}},
             {"path": f"{client.path('run-with-key')}:run", "key": "run-1", "body": {"args": {"n": 1}}},
         ]

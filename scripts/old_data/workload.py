@@ -141,6 +141,8 @@ class Workload:
         await client.edit(name, labels={"env": "staging"}, target=self._http("/ok"))
         await client.run(name, "succeeded")
         await client.edit(name, schedule="0 4 29 2 *", priority=2)
+        await client.post(f"{client.path(name)}:pause", reason="for a moment")
+        await client.post(f"{client.path(name)}:resume")
         if self._version >= 5:
             await client.post(f"{client.path(name)}:rollback", to_version=2)
         await client.create(f"{prefix}-deleted", target=self._http("/fail"), max_retries=0)
@@ -208,7 +210,7 @@ class Workload:
 
     async def _running(self, member: str) -> None:
         client = self._client
-        common = known_fields(self._version, {"run_on": {"host": member}, "timeout_s": 3600}, since_4={"lease_s": 30})
+        common = known_fields(self._version, {"run_on": {"host": member}, "timeout_s": 3600}, since_4={"lease_s": 10})
         jobs = {
             "live-call": {"target": self._http("/hang")},
             "live-command": {"target": shell('echo started; [ "$HORAE_ATTEMPT" != 1 ] || sleep 600')},
