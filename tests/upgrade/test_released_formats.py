@@ -56,11 +56,14 @@ def test_jobs_and_their_versions_are_the_same(reopened: Reopened) -> None:
     assert changes(reopened, rf"/v1/jobs|{JOB}(/versions|/backfills)?") == []
 
 
-def test_history_is_the_same(reopened: Reopened) -> None:
+def test_history_and_run_logs_are_the_same(reopened: Reopened) -> None:
     assert changes(reopened, rf"{JOB}/runs|{RUN}(/nodes)?|/v1/runs\?.*") == []
     if archive := reopened.data.answers["/v1/cluster"].get("archive"):
         assert reopened.status["archive"]["runs"] >= archive["runs"] > 0
         assert reopened.status["archive"]["files_missing"] == 0
+    if not reopened.is_restored:  # A backup has no run logs. A worker keeps its own, and none runs here.
+        runs = [run for run in reopened.data.runs() if run["state"] in ("succeeded", "dead") and run["node"] != "w1"]
+        assert changes(reopened, "|".join(f"/v1/runs/{run['run_id']}/log" for run in runs)) == []
 
 
 def test_dead_runs_are_listed(reopened: Reopened) -> None:
@@ -70,15 +73,6 @@ def test_dead_runs_are_listed(reopened: Reopened) -> None:
     else:
         dead = {run["run_id"] for run in data.runs() if run["state"] == "dead"}
         assert {run["run_id"] for run in reopened.answers["/v1/dead-runs"]} == dead
-
-
-def test_directories_keep_the_run_logs(reopened: Reopened) -> None:
-    if reopened.is_restored:
-        pytest.skip("a backup has no run logs")
-    data = reopened.data
-    # A worker keeps its own logs, and none runs here.
-    runs = [run for run in data.runs() if run["state"] in ("succeeded", "dead") and run["node"] != "w1"]
-    assert changes(reopened, "|".join(f"/v1/runs/{run['run_id']}/log" for run in runs)) == []
 
 
 def test_settings_are_the_same(reopened: Reopened) -> None:
