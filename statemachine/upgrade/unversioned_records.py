@@ -43,7 +43,8 @@ _COUNTERS_FIELDS = """
 
 def decoder_of(kind: type[T], old_fields: str | None = None) -> Callable[[bytes], T]:
     """Return a function that decodes an old row, or raises CorruptState. Pass `old_fields` if the order differs."""
-    decode = msgspec.msgpack.Decoder(kind if old_fields is None else _old_layout(kind, old_fields.split())).decode
+    layout: Any = kind if old_fields is None else _old_layout(kind, old_fields.split())
+    decode = msgspec.msgpack.Decoder(layout).decode
 
     def decode_old(data: bytes) -> T:
         if data[:1] != _FORMAT:
@@ -52,17 +53,20 @@ def decoder_of(kind: type[T], old_fields: str | None = None) -> Callable[[bytes]
             record: Any = decode(data[1:])
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise CorruptState(f"a stored {kind.__name__} record is damaged") from error
-        return record if old_fields is None else kind(**msgspec.structs.asdict(record))  # type: ignore[no-any-return]
+        return record if old_fields is None else kind(**msgspec.structs.asdict(record))
 
     return decode_old
 
 
 def _old_layout(kind: Any, names: list[str]) -> type:
-    fields = {
-        one.name: (one.name, one.type, msgspec.field(default=one.default, default_factory=one.default_factory))
-        for one in msgspec.structs.fields(kind)
-    }
+    fields = {one.name: (one.name, one.type, _default_of(one)) for one in msgspec.structs.fields(kind)}
     return msgspec.defstruct(kind.__name__, [fields[name] for name in names], array_like=True, kw_only=True)
+
+
+def _default_of(field: msgspec.structs.FieldInfo) -> Any:
+    if field.default_factory is msgspec.NODEFAULT:
+        return msgspec.field(default=field.default)
+    return msgspec.field(default_factory=field.default_factory)
 
 
 _decode_job = decoder_of(Job, _JOB_FIELDS)
