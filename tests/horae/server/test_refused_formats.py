@@ -17,7 +17,7 @@ from statemachine.protocol.codec import encode
 from statemachine.store.checksums import Table
 from statemachine.store.keys import U64
 from tests.support.cluster.cli import horae
-from tests.support.old_directories import unpack_backup, unpack_directories
+from tests.support.upgrade.data_sets import DataSet
 
 pytestmark = pytest.mark.slow
 
@@ -42,7 +42,7 @@ def files_in(folder):
 @pytest.mark.parametrize(("rows", "remedy"), FORMATS.values(), ids=FORMATS)
 async def test_unknown_format_is_left_untouched(tmp_path, rows, remedy):
     cluster = LocalCluster(tmp_path)
-    unpack_directories("version-6", tmp_path)
+    DataSet("version-6").unpack_directories(tmp_path)
     data_dir = cluster.places["n1"].data_dir
     with closing(lmdb.open(str(data_dir / "db"), max_dbs=256)) as environment, environment.begin(write=True) as raw:
         for table, key, value in rows:
@@ -64,7 +64,7 @@ async def test_unknown_format_is_left_untouched(tmp_path, rows, remedy):
 
 @pytest.mark.parametrize("stored", ["unversioned", "version-6"])
 async def test_offline_commands_leave_an_old_directory_to_its_release(tmp_path, stored):
-    unpack_directories(stored, tmp_path)
+    DataSet(stored).unpack_directories(tmp_path)
     before = files_in(tmp_path)
     for command in (["defrag"], ["recover"], ["backup", str(tmp_path / "backup")]):
         code, output = await horae("cluster", *command, "--data-dir", str(tmp_path / "n1"))
@@ -73,7 +73,7 @@ async def test_offline_commands_leave_an_old_directory_to_its_release(tmp_path, 
 
 
 def test_newer_backup_is_refused_before_its_checksum_is_read(tmp_path):
-    backup = unpack_backup("version-6", tmp_path)
+    backup = DataSet("version-6").unpack_backup(tmp_path)
     backup.write_bytes(backup.read_bytes().replace(b'"format":3', b'"format":4', 1))
     command = [*HORAE, "cluster", "restore", backup, "--data-dir", tmp_path / "restored"]
     result = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -10,9 +10,7 @@ def test_proto_file_is_current() -> None:
     recorded = PROTO_FILE.read_text()
     generated = proto_text(recorded)
     lost = {each[:3] for each in declarations(recorded)} - {each[:3] for each in declarations(generated)}
-    assert not lost, (
-        "this would break generated clients; replace a deleted field with `reserved N;` in horae.proto"
-    )
+    assert not lost, "this would break generated clients; replace a deleted field with `reserved N;` in horae.proto"
     if os.environ.get("HORAE_REWRITE"):
         PROTO_FILE.write_text(generated)
     assert PROTO_FILE.read_text() == generated, "run `make docs` to regenerate horae.proto"

@@ -23,16 +23,18 @@ from statemachine.reader import StateReader
 from statemachine.store.tables import CLOCK_KEY, State
 from statemachine.upgrade.member import StateConverter
 from tests.support.marks import long_cases
-from tests.support.old_directories import FOLDER, FORMATS, unpack_directories
+from tests.support.upgrade.data_sets import NAMES as FORMATS
+from tests.support.upgrade.data_sets import DataSet
 
 NAMES = ("n1", "n2", "n3")
 
 
 class Members:
     def __init__(self, folder, stored):
-        self.folder, self.stored = folder, stored
-        self.indexes = unpack_directories(stored, folder)
-        self.keyring_id = read_keyring(FOLDER / stored / "secret").keyring_id
+        self.folder, self.stored = folder, DataSet(stored)
+        self.stored.unpack_directories(folder)
+        self.indexes = self.stored.applied_indexes
+        self.keyring_id = read_keyring(self.stored.secret_file).keyring_id
         self.behind, self.furthest = min(NAMES, key=self.indexes.get), max(NAMES, key=self.indexes.get)
         self.upgrading, self.disks, self.finished = {}, {}, {}
         self.in_transit = deque()
@@ -163,7 +165,7 @@ def test_member_that_misses_the_upgrade_starts_empty(members):
         members.start(name)
     members.run()
     del members.finished[members.behind]
-    unpack_directories(members.stored, members.folder)
+    members.stored.unpack_directories(members.folder)
     members.start(members.behind)
     members.run()
     status, _ = members.state_of(members.behind)

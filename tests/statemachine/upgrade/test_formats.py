@@ -18,8 +18,8 @@ from statemachine.store.keys import U64
 from statemachine.store.tables import FORMAT_KEY, GENERATION_KEY, META_NAME, VERSIONS_KEY, slot_prefix
 from statemachine.upgrade import backups
 from statemachine.upgrade.member import StateConverter
-from tests.support.old_directories import FORMATS, unpack_backup, unpack_directories
 from tests.support.statemachine.driver import scratch_driver, scratch_environment
+from tests.support.upgrade.data_sets import NAMES, DataSet
 
 
 def is_old(environment):
@@ -52,16 +52,18 @@ def check_current(environment):
     StateReader(environment).verify()
 
 
-@pytest.mark.parametrize("stored", FORMATS)
+@pytest.mark.parametrize("stored", NAMES)
 def test_directory_is_converted_the_same_way_each_time(stored, tmp_path):
-    indexes, digests = unpack_directories(stored, tmp_path), set()
+    data = DataSet(stored)
+    data.unpack_directories(tmp_path)
+    digests = set()
     for is_kept in (False, True):
         with closing(scratch_environment(tmp_path / "n1" / "db")) as environment:
             assert is_old(environment)
             raw = environment.begin(write=True)
             state = StateConverter().convert(environment, raw)
             digests.add(state.digest())
-            assert state.index == indexes["n1"]
+            assert state.index == data.applied_indexes["n1"]
             with pytest.raises(StopIteration):  # Equal states need one request.
                 (exchange := state.copy_differences()).send(state.answer(next(exchange)))
             if is_kept:
@@ -70,10 +72,10 @@ def test_directory_is_converted_the_same_way_each_time(stored, tmp_path):
     assert len(digests) == 1
 
 
-@pytest.mark.parametrize("stored", FORMATS)
+@pytest.mark.parametrize("stored", NAMES)
 def test_backup_is_converted(stored, tmp_path):
     with (
-        unpack_backup(stored, tmp_path).open("rb") as file,
+        DataSet(stored).unpack_backup(tmp_path).open("rb") as file,
         closing(scratch_environment(tmp_path / "db")) as environment,
     ):
         header, chunks = read_backup(file)
@@ -84,7 +86,7 @@ def test_backup_is_converted(stored, tmp_path):
 
 
 def test_table_that_no_longer_exists_is_dropped_with_its_sum(tmp_path):
-    unpack_directories(FORMATS[-1], tmp_path)
+    DataSet("version-6").unpack_directories(tmp_path)
     with closing(scratch_environment(tmp_path / "n1" / "db")) as environment, environment.begin(write=True) as raw:
         names = [f"{slot_prefix(generation)}retired".encode() for generation in (1, 2)]
         for name in names:

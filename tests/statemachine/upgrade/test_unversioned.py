@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import tarfile
 from contextlib import closing
 from typing import Any
 
@@ -23,21 +21,21 @@ from statemachine.store.errors import CorruptState
 from statemachine.store.expired_ticks import UNTRACKED
 from statemachine.store.keys import U64, pack_row, pair_key, run_id_of, tick_row_key
 from statemachine.upgrade import unversioned
-from tests.support.paths import ROOT
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, scratch_driver, tick
 from tests.support.statemachine.unversioned import Rows, Successor, check_state, convert_rows, unfinished_runs
+from tests.support.upgrade.data_sets import DataSet
 
-DATA = ROOT / "tests" / "data" / "formats" / "unversioned"
-FACTS = json.loads((DATA / "facts.json").read_text())
+DATA = DataSet("unversioned")
+FACTS = DATA.facts
 RUN_ID = run_id_of("A", NOW_MS)
 
 
 @pytest.fixture(scope="module")
 def stored(tmp_path_factory: pytest.TempPathFactory) -> Rows:
     """The rows of the member that had applied the most entries."""
-    folder, node = tmp_path_factory.mktemp("old"), max(FACTS["applied_indexes"], key=FACTS["applied_indexes"].get)
-    with tarfile.open(DATA / "directories.tar.xz") as archive:
-        archive.extract(f"{node}/db/data.mdb", folder, filter="data")
+    folder = tmp_path_factory.mktemp("old")
+    DATA.unpack_directories(folder)
+    node = max(DATA.applied_indexes, key=DATA.applied_indexes.get)
     with closing(lmdb.open(str(folder / node / "db"), max_dbs=128)) as environment, environment.begin() as raw:
         generation = U64.unpack(raw.get(b"generation", db=environment.open_db(b"state/meta", txn=raw)))[0]
         prefix = b"state/%08d/" % (2 - generation % 2)
@@ -130,7 +128,7 @@ def test_tokens_authenticate_and_keep_their_names(converted: Driver) -> None:
 
 
 def test_secrets_decrypt_with_the_same_secret_file(converted: Driver) -> None:
-    keys = KeyStore(read_keyring(DATA / "secret"))
+    keys = KeyStore(read_keyring(DATA.secret_file))
     with converted.read_view() as view:
         values = {
             one.team: SecretCipher(keys).decrypt(one) for one in view.secrets(None, None) if one.name == "api-key"

@@ -30,6 +30,8 @@ class DataSet:
     def __init__(self, name: str) -> None:
         self._folder = FORMATS / name
         self.facts: Json = json.loads((self._folder / "facts.json").read_text())
+        self.applied_indexes: dict[str, int] = self.facts["applied_indexes"]
+        self.secret_file = self._folder / "secret"
         self.answers: dict[str, Any] = json.loads(lzma.decompress((self._folder / "answers.json.xz").read_bytes()))
         """What the old API answered, by path."""
         if name == "unversioned":
@@ -58,7 +60,7 @@ class DataSet:
         return root / "horae.backup"
 
     def copy_secret(self, path: Path) -> None:
-        shutil.copyfile(self._folder / "secret", path)
+        shutil.copyfile(self.secret_file, path)
         path.chmod(0o600)
 
     def _unpack(self, archive: str, root: Path) -> None:
