@@ -115,7 +115,9 @@ def test_searches_give_the_same_answers(reopened: Reopened) -> None:
 
 
 def test_every_job_is_found_by_its_name_labels_state_and_health(reopened: Reopened) -> None:
-    jobs = [job for job in reopened.answers["/v1/jobs"] if job["job_id"] not in reopened.data.live_job_ids]
+    # The result of a late job's run can still wait for the rollup, which changes its health between two requests.
+    changing = {*reopened.data.live_job_ids, *reopened.data.facts["late_job_ids"].values()}
+    jobs = [job for job in reopened.answers["/v1/jobs"] if job["job_id"] not in changing]
     for search in {search for job in jobs for search in searches_for(job)}:
         found = names_of(reopened.answers[search]) & names_of(jobs)
         assert found == names_of([job for job in jobs if search in searches_for(job)]), search
