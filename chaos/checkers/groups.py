@@ -106,7 +106,8 @@ def attempts_by_group(history: History) -> dict[str, list[Attempt]]:
         if key in claims and _may_be_held_up(history, claims[key].at_s, call.at_s):
             admitted_s = min(admitted_s, claims[key].at_s)
         if key in detached:
-            until_s = admitted_s + job.timeout_s - clock_spread_s(history, admitted_s, call.at_s + job.timeout_s)
+            timeout_s = job.timeout_s or 60.0
+            until_s = admitted_s + timeout_s - clock_spread_s(history, admitted_s, call.at_s + timeout_s)
         else:
             until_s = ends_s.get(key, call.at_s)
         until_s = min(until_s, completed_s.get(key, inf))

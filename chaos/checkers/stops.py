@@ -151,7 +151,7 @@ class _Job:
         allowed_s += definition.jitter_s + REPORT_S
         if not period_ms_of(self._expressions):  # A wrong time shifts the ticks of a job, but not an interval.
             allowed_s += clock_lag_s(self._history, at_s)
-        attempt_s = definition.timeout_s + definition.lease_s
+        attempt_s = (definition.timeout_s or 60.0) + definition.lease_s
         # A lost call keeps its lock for a lease, because only the target knows whether it was sent.
         has_lock = definition.overlap_policy != "allow" or definition.max_concurrent or definition.group
         may_be_lost = has_lock and has_fault(self._history, since_s - attempt_s, since_s + attempt_s)

@@ -57,7 +57,7 @@ FIRED_AHEAD_MS = Allowance(60_000, "concepts/how-it-works.md#life-of-a-run", "up
 WITHDRAWN = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
 CALENDAR_LAG_S = Allowance(20.0, "concepts/policies.md#exclude-days-with-a-calendar", "ticks that have not been fired")
 """Time for which a replaced calendar may still apply, because a proposal that used it can be pending this long."""
-_DEFAULTED = ("tz", "misfire_policy", "interval_mode")
+_DEFAULTED = ("tz", "timeout_s", "misfire_policy", "interval_mode")
 """Fields that the server chooses when the request omits them."""
 
 

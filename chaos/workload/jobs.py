@@ -215,7 +215,7 @@ class JobGenerator:
 
     def other(self, definition: JobRequest) -> JobRequest:
         """Return a copy that differs in one field."""
-        return msgspec.structs.replace(definition, timeout_s=definition.timeout_s + 1.0)
+        return msgspec.structs.replace(definition, timeout_s=(definition.timeout_s or ATTEMPT_S) + 1.0)
 
     def quota(self) -> TeamRequest:
         return TeamRequest(max_concurrent=self._dice.choice(QUOTAS), weight=self._dice.choice([1, 5]))

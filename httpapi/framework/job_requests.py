@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import msgspec
 from aiohttp import web
 
 from httpapi.formats.decode import build, shorten
+from httpapi.formats.job_definition import merged
 from httpapi.formats.operations import Parameter
 from httpapi.formats.responses import JobChangedResponse
 from httpapi.framework import parameters, scopes
@@ -16,8 +18,10 @@ from node.base.names import identifier_error, name_error
 from node.base.ulid import is_ulid
 from node.interface.errors import FieldError, Invalid, NotFound
 from node.interface.jobs import JobName, JobRef
+from node.interface.timeouts import timeout_of
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.limits import NAME_LENGTH_MAX, TEAM_LENGTH_MAX
+from statemachine.model.records import Job
 
 OWN_TEAM = "-"
 READ_ONLY_FIELDS = frozenset(JobChangedResponse.__struct_fields__) - frozenset(JobRequest.__struct_fields__)
@@ -81,6 +85,13 @@ def job_request(body: Any, defaults: JobName | None = None) -> JobRequest:
     request = build(JobRequest, body)
     scopes.check_team(request.team)
     return request
+
+
+def patched_request(job: Job, patch: Any) -> JobRequest:
+    """Return the job's definition with a merge patch applied. Raise Invalid or Forbidden."""
+    request = job_request(merged(job, patch))
+    # Null also resets a timeout that a PUT would keep.
+    return msgspec.structs.replace(request, timeout_s=timeout_of(request))
 
 
 def check_matches_path(request: JobRequest, path: JobName) -> None:

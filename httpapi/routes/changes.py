@@ -10,12 +10,11 @@ from aiohttp import web
 
 from httpapi.formats import examples, render
 from httpapi.formats.decode import build
-from httpapi.formats.job_definition import merged
 from httpapi.formats.operations import Response
 from httpapi.formats.problem import problem
 from httpapi.formats.responses import ChangesValidatedResponse
 from httpapi.framework import scopes
-from httpapi.framework.job_requests import job_names, job_request
+from httpapi.framework.job_requests import job_names, job_request, patched_request
 from httpapi.framework.parsing import merge_idempotency_keys
 from httpapi.framework.respond import json_response
 from httpapi.framework.routing import Routes
@@ -133,7 +132,7 @@ async def _change_job(api: Scheduler, change: ChangeRequest) -> dict[str, Any]:
         case "update_job":
             return render.effects(await api.jobs.update(job.job_id, job_request(change.body, name)))
         case "patch_job":
-            return render.effects(await api.jobs.update(job.job_id, job_request(merged(job, change.body))))
+            return render.effects(await api.jobs.update(job.job_id, patched_request(job, change.body)))
         case "rollback_job":
             response = await jobs.rollback(api, job.job_id, build(jobs.RollbackBody, change.body), None, None)
         case "pause_job":

@@ -11,7 +11,7 @@ import msgspec
 from aiohttp import web
 
 from httpapi.formats import examples, render
-from httpapi.formats.job_definition import merged, restored, version_changes
+from httpapi.formats.job_definition import restored, version_changes
 from httpapi.formats.operations import NDJSON, Response
 from httpapi.formats.problem import UnsupportedMediaType, problem
 from httpapi.formats.responses import (
@@ -30,7 +30,7 @@ from httpapi.formats.responses import (
 )
 from httpapi.framework import parameters, scopes
 from httpapi.framework.batch import BATCH_BYTES_MAX, Batch, read_lines
-from httpapi.framework.job_requests import check_matches_path, job_names, job_request
+from httpapi.framework.job_requests import check_matches_path, job_names, job_request, patched_request
 from httpapi.framework.parameters import (
     IdempotencyKey,
     IfMatch,
@@ -502,7 +502,7 @@ async def patch(
     body = await read_json(request)
 
     async def patched(job: Job) -> JobPut:
-        return JobPut(job=job.job_id, request=job_request(merged(job, body)), patch=body)
+        return JobPut(job=job.job_id, request=patched_request(job, body), patch=body)
 
     return await _edit(api, job_id, version, key, patched)
 

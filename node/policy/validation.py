@@ -32,6 +32,7 @@ from node.cron.schedule import (
 )
 from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
+from node.interface.timeouts import timeout_of
 from node.policy.plans import spec_of
 from statemachine.jobs.validation import task_errors
 from statemachine.model.defaults import non_default_reader
@@ -139,6 +140,7 @@ def admit(
     fields = _read_spec(request)
     # These have another default in a request than in a job, or another form.
     fields["team"], fields["tz"], fields["args"] = request.team, spec.tz, args
+    fields["timeout_s"] = timeout_of(request, None if before is None else before.job)
     fields["interval_mode"] = spec.interval_mode
     fields["max_retries"] = DEFAULT_RETRIES[request.delivery] if request.max_retries is None else request.max_retries
     fields["priority"] = PRIORITIES[request.priority] if isinstance(request.priority, str) else request.priority

@@ -49,6 +49,7 @@ from node.interface.jobs import (
 )
 from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.interface.responses import LabelListResponse
+from node.interface.timeouts import SHORT_TIMEOUT_S
 from node.policy import previews
 from node.policy.change_effects import dropped_runs, had_started
 from node.policy.misfire import next_allowed
@@ -460,7 +461,7 @@ class Jobs(BaseService):
         """
         request, key, now_ms = put.request, put.idempotency_key, self._clock.wall_ms()
         is_by_name = isinstance(put.job, JobName)
-        body = {"job": request} if put.patch is None else {"patch": put.patch}
+        body = {"job": _as_digested(request)} if put.patch is None else {"patch": put.patch}
         digest = request_digest("put", job_id=None if is_by_name else put.job, **body) if key else b""
         if entry := self._key_entry(view, request.team, key):
             if not entry.is_for(digest):
@@ -721,7 +722,12 @@ class Jobs(BaseService):
 
 def digest_of(request: JobRequest) -> bytes:
     """Return a fingerprint of a request that does not depend on JSON formatting, key order or defaulted fields."""
-    return request_digest("create", job=replace(request, idempotency_key=None))
+    return request_digest("create", job=replace(_as_digested(request), idempotency_key=None))
+
+
+def _as_digested(request: JobRequest) -> JobRequest:
+    """Leave out the short timeout, as the digests that 0.6.0 stored do."""
+    return replace(request, timeout_s=None) if request.timeout_s == SHORT_TIMEOUT_S else request
 
 
 def job_view(view: ReadView, job: Job) -> JobView:

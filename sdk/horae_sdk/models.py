@@ -1639,8 +1639,9 @@ class JobRequest(TypedDict):
     """Action that each run performs."""
     args: NotRequired[Any]
     """JSON value passed to the target, at most 64 KiB."""
-    timeout_s: NotRequired[timedelta | float | str]
-    """Timeout for each attempt, in seconds."""
+    timeout_s: NotRequired[timedelta | float | str | None]
+    """Timeout for each attempt, in seconds. Defaults to an hour for a command, container or Kubernetes Job, and
+    otherwise to 60. An update that omits it keeps 60, unless it changes the target type."""
     kill_grace_s: NotRequired[timedelta | float | str]
     """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out. A stopped call that
     holds a lock gets this long to answer."""
@@ -1749,8 +1750,9 @@ class JobRequestPatch(TypedDict):
     """Action that each run performs."""
     args: NotRequired[Any | None]
     """JSON value passed to the target, at most 64 KiB."""
-    timeout_s: NotRequired[timedelta | float | str | None]
-    """Timeout for each attempt, in seconds."""
+    timeout_s: NotRequired[timedelta | float | str | None | None]
+    """Timeout for each attempt, in seconds. Defaults to an hour for a command, container or Kubernetes Job, and
+    otherwise to 60. An update that omits it keeps 60, unless it changes the target type."""
     kill_grace_s: NotRequired[timedelta | float | str | None]
     """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out. A stopped call that
     holds a lock gets this long to answer."""
@@ -2813,8 +2815,9 @@ class TaskOptions(TypedDict):
     tz: NotRequired[str | None]
     """Time zone of the schedule, as an IANA name such as Europe/Berlin or UTC. Required for a cron expression or a
     time without an offset. Otherwise, the default is UTC."""
-    timeout_s: NotRequired[timedelta | float | str]
-    """Timeout for each attempt, in seconds."""
+    timeout_s: NotRequired[timedelta | float | str | None]
+    """Timeout for each attempt, in seconds. Defaults to an hour for a command, container or Kubernetes Job, and
+    otherwise to 60. An update that omits it keeps 60, unless it changes the target type."""
     kill_grace_s: NotRequired[timedelta | float | str]
     """Seconds between SIGTERM and SIGKILL when a command or container is stopped or times out. A stopped call that
     holds a lock gets this long to answer."""

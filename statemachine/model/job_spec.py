@@ -437,6 +437,16 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
     ends_at: Annotated[str | None, doc("Schedule no ticks after this time.", "End time")] = None
     tz: Annotated[str | None, field_doc(JobSpec, "tz")] = None  # type: ignore[assignment]
     args: Annotated[Any, field_doc(JobSpec, "args")] = None
+    timeout_s: Annotated[
+        float | None,
+        doc(
+            "Timeout for each attempt, in seconds. Defaults to an hour for a command, container or Kubernetes Job, "
+            "and otherwise to 60. An update that omits it keeps 60, unless it changes the target type.",
+            "Attempt timeout (s)",
+            ge=0.001,
+            le=TIMEOUT_S_MAX,
+        ),
+    ] = None  # type: ignore[assignment]
     max_retries: Annotated[int | None, field_doc(JobSpec, "max_retries")] = None  # type: ignore[assignment]
     priority: Annotated[int | Literal["low", "normal", "high"], field_doc(JobSpec, "priority")] = 5  # type: ignore[assignment]
     misfire_policy: Annotated[MisfirePolicy | None, field_doc(JobSpec, "misfire_policy")] = None  # type: ignore[assignment]

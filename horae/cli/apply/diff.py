@@ -19,6 +19,7 @@ from node.base.names import reason_error
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule, ScheduleSpec
 from node.interface.errors import FieldError, Invalid
+from node.interface.timeouts import default_timeout_s
 from node.policy.plans import spec_of
 from node.policy.validation import admit
 from statemachine.model.job_spec import JobRequest
@@ -201,8 +202,7 @@ def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
         old = {name: current[name] for name in desired.definition if name in current}
         if desired.definition["source"] is None:
             old.pop("source", None)  # The server keeps it.
-        new = {name: value for name, value in desired.definition.items() if name in old}
-        new["target"] = _as_stored(new["target"], old["target"])
+        new = {name: value for name, value in _as_stored(desired, current).items() if name in old}
         if "interval_mode" in old and _keeps_interval_mode(desired, current):
             new["interval_mode"] = old["interval_mode"]
         found = list(differences("", old, new))
@@ -230,7 +230,15 @@ def _keeps_interval_mode(desired: DesiredJob, current: Json) -> bool:
     return is_same_schedule and desired.request.get("interval_mode") is None
 
 
-def _as_stored(target: Json, current: Json) -> Json:
+def _as_stored(desired: DesiredJob, current: Json) -> Json:
+    """Return a manifest's definition with the defaults that the server gives it when it replaces `current`."""
+    target = _stored_target(desired.definition["target"], current["target"])
+    replaced = current["target"]["type"], current["timeout_s"]
+    timeout_s = desired.request.get("timeout_s") or default_timeout_s(target["type"], replaced)
+    return desired.definition | {"target": target, "timeout_s": float(timeout_s)}
+
+
+def _stored_target(target: Json, current: Json) -> Json:
     """Return a manifest's target with the `no_retry_codes` that the server gives it when it replaces `current`."""
     if target.get("no_retry_codes") is not None:
         return target
@@ -254,10 +262,10 @@ def merge_patch(old: Json, new: Json) -> dict[str, Any]:
 def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
     old = {name: current[name] for name in desired.definition if name in current}
-    target = _as_stored(desired.definition["target"], current["target"])
-    patch = merge_patch(old, {**desired.definition, "target": target})
+    new = _as_stored(desired, current)
+    patch = merge_patch(old, new)
     if desired.definition["target"]["type"] != current["target"]["type"]:
-        patch["target"] = target  # The server keeps no field of the old type.
+        patch["target"] = new["target"]  # The server keeps no field of the old type.
     if "interval_mode" in patch:
         patch["interval_mode"] = desired.request.get("interval_mode")  # With null, the server chooses.
     if (delay_s := desired.request.get("run_in")) is not None:

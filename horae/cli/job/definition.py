@@ -145,7 +145,7 @@ def _updated(job: Json, given: dict[str, Any], unset: Sequence[str], values: dic
     from horae.cli.job.manifest import definition_of, manifest_of
 
     definition = definition_of(job)
-    for name in {"max_retries", "misfire_policy"} - manifest_of(job).keys():
+    for name in {"timeout_s", "max_retries", "misfire_policy"} - manifest_of(job).keys():
         del definition[name]  # These defaults depend on other fields, and follow them as in `horae job edit`.
     kind = target_type(given, job["target"]["type"])
     if kind != job["target"]["type"]:
@@ -265,7 +265,10 @@ def export(server: str, output: str, selection: Selection) -> None:
     jobs = call(server, selection.jobs)
     if not jobs:
         raise CommandFailed("No jobs match the selection.")
-    manifests = [manifest_of(job) | _interval_mode(job) | _pause(job) | _progress(job) | _source(job) for job in jobs]
+    manifests = [
+        manifest_of(job) | _timeout(job) | _interval_mode(job) | _pause(job) | _progress(job) | _source(job)
+        for job in jobs
+    ]
     if output == "json":
         show({"items": manifests}, "json", str)
     else:
@@ -279,6 +282,14 @@ def export(server: str, output: str, selection: Selection) -> None:
         )
     for manifest, paths in masked:
         click.echo(sanitize(f"  {manifest['team']}/{manifest['name']}: {', '.join(paths)}"), err=True)
+
+
+def _timeout(job: Json) -> dict[str, Any]:
+    """Return `timeout_s` if it is a long default, which a manifest must name to replace the short one."""
+    from node.interface.timeouts import LONG_TIMEOUTS_S
+
+    is_long_default = job["timeout_s"] == LONG_TIMEOUTS_S.get(job["target"]["type"])
+    return {"timeout_s": int(job["timeout_s"])} if is_long_default else {}
 
 
 def _interval_mode(job: Json) -> dict[str, Any]:

@@ -20,6 +20,7 @@ from horae_sdk import AsyncClient
 from httpapi.formats.job_definition import MISSING, Change, changes_as_json, is_same
 from node.alerts.destinations import is_masked
 from node.base.clock import SystemClock
+from node.interface.timeouts import default_timeout_s
 from node.policy.validation import DEFAULT_RETRIES, TZ_WITHOUT_WALL_TIMES
 from statemachine.model.job_spec import DEFINITION_FIELDS
 
@@ -54,6 +55,7 @@ def _dependent_defaults(job: Json) -> Json:
     """Return the defaults that depend on other fields (see node/policy/validation.py)."""
     schedules = [job["schedule"]] if isinstance(job["schedule"], str) else job["schedule"] or []
     return {
+        "timeout_s": default_timeout_s(job["target"]["type"]),
         "max_retries": DEFAULT_RETRIES[job["delivery"]],
         "misfire_policy": "skip" if job["run_at"] is None else "run_once",
         "tz": TZ_WITHOUT_WALL_TIMES if all(text.startswith("@every") for text in schedules) else None,
@@ -99,6 +101,8 @@ async def change_job(client: AsyncClient, current: Json, manifest: Any, *, is_dr
     """Replace the definition of the job `current`. Raises Invalid, or Refused (VERSION_CONFLICT if it has changed)."""
     has_delay = isinstance(manifest, dict) and manifest.get("run_in") is not None
     desired = read_desired(manifest, team=current["team"], now_ms=SystemClock().wall_ms() if has_delay else 0)
+    # The manifest was made from the job, so a missing timeout means the default, and never the stored value.
+    desired.request["timeout_s"] = desired.definition["timeout_s"]
     changes = diff_job(desired, current)
     changes += [
         Change(path=f"{part}.signing_secret", old=SECRET_MASK, new="(new secret)")
