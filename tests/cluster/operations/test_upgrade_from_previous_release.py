@@ -110,7 +110,7 @@ async def test_member_that_is_gone_is_removed_with_the_previous_release(
     for name in ("n1", "n2"):
         await restart_on(cluster, name, previous, wait=False)
     await cluster.wait_ready("n1", "n2")
-    code, output = await horae("cluster", "remove", "n3", "--yes", "--server", cluster.urls["n1"])
+    code, output = await horae("cluster", "remove", "n3", "--server", cluster.urls["n1"])
     assert code == 0, output
     await cluster.kill("n1", "n2")
     await start_on_this_build(cluster, "n1", "n2")
