@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import ssl
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -33,6 +34,10 @@ CREDENTIALS_TIMEOUT_S = 60.0
 PAGE_ITEMS = 100
 PAGE_PAUSE_S = 0.1
 """Together these limit the memory and CPU time that a Job with very many pods takes from the node."""
+_NOT_ADMITTED = re.compile(r"failed calling webhook|resource quota evaluation timed out|admission webhook .* denied")
+"""Server errors from admission, which precedes the write. After any other, the object may have been stored."""
+_DENIED = re.compile(r"denied (the )?request")
+"""The verdict of an admission webhook or policy, which chooses its own status."""
 
 Json = dict[str, Any]
 Item = TypeVar("Item")
@@ -44,11 +49,17 @@ class _Page(msgspec.Struct, Generic[Item]):
 
 
 class Rejected(Exception):
-    """The API server refused a request, and would refuse it again."""
+    """The API server refused a request with a client error."""
 
-    def __init__(self, status: int, message: str) -> None:
+    def __init__(self, status: int, message: str, reason: str = "") -> None:
         super().__init__(message)
         self.status = status
+        self.reason = reason
+
+    @property
+    def is_permanent(self) -> bool:
+        """Return whether the object is at fault, and not a quota, a permission or its namespace."""
+        return self.status not in (403, 404, 409) or bool(_DENIED.search(str(self)))
 
 
 class NotDelivered(Unavailable):
@@ -167,13 +178,14 @@ class _BadCredentials(Exception):
 
 def _error_of(status: int, body: bytes) -> Exception:
     try:
-        message = str(msgspec.json.decode(body, type=Json)["message"])
-    except (msgspec.DecodeError, KeyError):
-        message = f"HTTP {status}"
-    if status in (401, 429):
+        found = msgspec.json.decode(body, type=Json)
+    except msgspec.DecodeError:
+        found = {}
+    message = str(found.get("message", f"HTTP {status}"))
+    if status in (401, 429) or (status >= 500 and _NOT_ADMITTED.search(message)):
         return NotDelivered(one_line(f"the Kubernetes API server refused the request: {message}"))
     if 400 <= status < 500 and status not in (408, 410):  # 410: the pages of a list have expired
-        return Rejected(status, message)
+        return Rejected(status, message, str(found.get("reason", "")))
     return Unavailable(one_line(f"the Kubernetes API server failed: {message}"))
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink, Unavailable
 from executor.base.text import one_line
@@ -29,7 +29,11 @@ class Limits:
     """How long an attempt waits for Kubernetes."""
 
     start_error_s: float = 300.0
-    """A pod that cannot start for this long, other than for lack of capacity, fails the attempt."""
+    """A pod that cannot start for this long, other than for lack of capacity or its image, fails the attempt."""
+    pull_error_s: float = 86400.0
+    """The same for a pod that cannot pull its image. It waits in place: a pod that is deleted may just have started."""
+    verdict_s: float = 30.0
+    """Time past its timeout for which a Job without a pod is kept, so that Kubernetes can confirm that it had none."""
     unconfirmed_s: float = 3600.0
     """Time past its timeout after which an attempt ends even if Kubernetes cannot confirm that its pods have."""
 
@@ -57,6 +61,7 @@ class JobAttempt:
         self._logs = JobLogs(api, output, self._wakeup.set)
         self._may_exist = self._remote.is_takeover
         self._was_seen = False
+        self._had_pod = False
         self._verdict: Outcome | None = None
         """The outcome, once this node has decided to delete the Job."""
         self._failure: status.Failure | None = None
@@ -112,6 +117,7 @@ class JobAttempt:
         pods = await self._list_pods() if self._may_exist else []
         self._version = [item["metadata"]["resourceVersion"] for item in (job, *pods) if item is not None]
         self._failure = status.last_failure(pods) or self._failure
+        self._had_pod |= bool(pods)
         self._logs.update(pods)
         if job is None:
             self._verdict = self._verdict or self._reason_to_stop() or self._missing()
@@ -131,20 +137,24 @@ class JobAttempt:
             manifest = job_manifest(self._assignment, self._name)
             await self._api.call("POST", self._path.rpartition("/")[0], manifest, fieldValidation="Strict")
             self._was_seen, self._obstacle = True, None
-        except NotDelivered:
-            self._may_exist = could_exist
-            raise
+        except NotDelivered as error:
+            if could_exist:
+                raise
+            return Outcome.failure(f"the Job was not created: {error}", is_unsent=True)
         except Rejected as error:
             # An earlier request, from this node or the previous one, may have created the Job meanwhile.
-            if error.status != 409 and not (could_exist and await self._call_job("GET")):
-                return Outcome.failure(f"Kubernetes rejected the Job: {error}")
+            if error.reason == "AlreadyExists" or (could_exist and await self._call_job("GET")):
+                return None
+            if could_exist and not error.is_permanent:
+                raise  # That request may still arrive, so only this attempt may try again, under the same name.
+            return Outcome.failure(f"Kubernetes rejected the Job: {error}", is_unsent=not error.is_permanent)
         return None
 
     async def _supervise(self, job: Json, pods: list[Json]) -> Outcome | None:
         """Return the outcome of a finished Job, or delete it if it must stop."""
         if self._verdict is None:
             if outcome := status.job_outcome(job, self._failure, self._obstacle):
-                return outcome
+                return replace(outcome, is_unsent=self._is_pod_refused() and status.expired_without_pods(job))
             await self._find_obstacle(job, pods)
             self._verdict = self._reason_to_stop() or self._start_failure()
         if self._verdict is not None and "deletionTimestamp" not in job["metadata"]:
@@ -154,16 +164,20 @@ class JobAttempt:
     def _reason_to_stop(self) -> Outcome | None:
         if self._remote.stop.is_set():
             return Outcome(kind=OutcomeKind.CANCELLED, detail="stopped on request")
-        if self._now() < self._deadline_s:
+        if self._now() < self._deadline_s + (self._limits.verdict_s if self._is_pod_refused() else 0):
             return None
         detail = status.with_cause("the Job did not finish within the timeout", self._failure, self._obstacle)
         return Outcome(kind=OutcomeKind.TIMED_OUT, detail=detail, is_unsent=not self._may_exist)
+
+    def _is_pod_refused(self) -> bool:
+        return not self._had_pod and self._obstacle is not None and self._obstacle.awaits_admission
 
     def _start_failure(self) -> Outcome | None:
         obstacle, since_s = self._obstacle, self._start_error_since_s
         if obstacle is None or since_s is None:
             return None
-        if not obstacle.is_permanent and self._now() - since_s < self._limits.start_error_s:
+        limit_s = self._limits.pull_error_s if obstacle.awaits_image else self._limits.start_error_s
+        if not obstacle.is_permanent and self._now() - since_s < limit_s:
             return None
         return Outcome.failure(f"the pod cannot start: {obstacle}")
 
@@ -179,6 +193,8 @@ class JobAttempt:
         if obstacle is None and subject is not None:
             selector = f"involvedObject.uid={subject['metadata']['uid']},type=Warning"
             obstacle = status.event_obstacle(await self._list("events", status.Event, fieldSelector=selector))
+        if obstacle and self._obstacle and obstacle.awaits_image != self._obstacle.awaits_image:
+            self._start_error_since_s = None  # The two kinds of error have their own limits.
         if obstacle is not None or active:  # Kubernetes removes the pod at its deadline, and the cause must stay known.
             self._obstacle = obstacle
         if obstacle is not None:

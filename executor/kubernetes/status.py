@@ -13,6 +13,13 @@ Json = dict[str, Any]
 _STARTING = ("ContainerCreating", "PodInitializing", "CrashLoopBackOff")
 """Reasons for a waiting container that are no error of their own."""
 _PERMANENT = ("InvalidImageName", "ErrImageNeverPull")
+_PULL_ERRORS = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable")
+_ADMISSION_DELAYS = (
+    "exceeded quota",
+    "status unknown for quota",
+    "quota evaluation timed out",
+    "failed calling webhook",
+)
 
 
 class _Metadata(TypedDict, total=False):
@@ -69,8 +76,16 @@ class Obstacle(NamedTuple):
     @property
     def awaits_capacity(self) -> bool:
         """Return whether the pod is only waiting for its turn, or for an autoscaler."""
-        is_quota = self.reason == "FailedCreate" and "exceeded quota" in self.message
-        return is_quota or self.reason in ("Unschedulable", "SchedulingGated", "FailedScheduling")
+        return self.awaits_admission or self.reason in ("Unschedulable", "SchedulingGated", "FailedScheduling")
+
+    @property
+    def awaits_admission(self) -> bool:
+        """Return whether a quota or an unavailable webhook keeps the pod from being created."""
+        return self.reason == "FailedCreate" and any(text in self.message for text in _ADMISSION_DELAYS)
+
+    @property
+    def awaits_image(self) -> bool:
+        return self.reason in _PULL_ERRORS
 
     def __str__(self) -> str:
         return f"{self.reason}: {self.message}"
@@ -103,6 +118,18 @@ def job_outcome(job: Json, failure: Failure | None, obstacle: Obstacle | None) -
     if failure is None:
         return Outcome.failure(f"{reason}: {conditions['Failed'].get('message', '')}")
     return Outcome(kind=OutcomeKind.FAILED, status=failure.exit_code, detail=one_line(f"{reason}: {failure.detail}"))
+
+
+def expired_without_pods(job: Json) -> bool:
+    """Return whether a finished Job reached its deadline and certainly never had a pod.
+
+    The controller counts every pod as succeeded or failed, except under a failure policy or after a suspension.
+    """
+    status = job["status"]
+    reasons = {item["type"]: item.get("reason") for item in status["conditions"]}
+    has_counted_all = "podFailurePolicy" not in job["spec"] and "Suspended" not in reasons
+    had_pods = any(status.get(name) for name in ("active", "terminating", "succeeded", "failed"))
+    return reasons.get("Failed") == "DeadlineExceeded" and has_counted_all and not had_pods
 
 
 def with_cause(detail: str, failure: Failure | None, obstacle: Obstacle | None) -> str:
@@ -144,7 +171,8 @@ def pod_obstacle(pod: Json) -> Obstacle | None:
     for container in container_statuses(pod):
         waiting = container.get("state", {}).get("waiting")
         if waiting is not None and waiting.get("reason", _STARTING[0]) not in _STARTING:
-            return Obstacle(waiting["reason"], f"container {container['name']}: {waiting.get('message', '')}")
+            image = f" ({container.get('image')})" if waiting["reason"] in _PULL_ERRORS else ""
+            return Obstacle(waiting["reason"], f"container {container['name']}{image}: {waiting.get('message', '')}")
     return None
 
 

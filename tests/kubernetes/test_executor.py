@@ -22,6 +22,7 @@ from executor.kubernetes.executor import KubernetesExecutor
 from executor.kubernetes.status import Pod
 from tests.support.cluster.conditions import until
 from tests.support.kubectl import BUSYBOX_IMAGE, Json, job_template, kubectl, objects, restarting_template
+from tests.support.ports import free_port
 
 FOREVER = "echo up; sleep 600"
 
@@ -79,7 +80,7 @@ def start(executor: KubernetesExecutor, template: Json, namespace: str = "defaul
 
 @pytest.fixture
 async def executor() -> AsyncIterator[KubernetesExecutor]:
-    created = KubernetesExecutor(Path(os.environ["KUBECONFIG"]), Limits(start_error_s=3))
+    created = KubernetesExecutor(Path(os.environ["KUBECONFIG"]), Limits(start_error_s=3, pull_error_s=12))
     yield created
     await created.close()
 
@@ -149,9 +150,7 @@ async def test_pods_are_read_in_pages_and_without_their_template(
 
 
 async def test_exit_reasons(executor: KubernetesExecutor) -> None:
-    for namespace in ("full", "strict"):
-        kubectl("create", "namespace", namespace)
-    kubectl("create", "quota", "none", "--hard=pods=0", "-n", "full")
+    kubectl("create", "namespace", "strict")
     kubectl("label", "namespace", "strict", "pod-security.kubernetes.io/enforce=restricted")
     secret_env = {"envFrom": [{"secretRef": {"name": "absent"}}]}
     volume = {"volumes": [{"name": "v", "secret": {"secretName": "absent"}}]}
@@ -165,10 +164,9 @@ async def test_exit_reasons(executor: KubernetesExecutor) -> None:
         (failed, 'secret "absent" not found', job_template("", container=secret_env), {}),
         (failed, "FailedMount", job_template("", container=mount, pod=volume), {}),
         (failed, "violates PodSecurity", job_template(""), {"namespace": "strict"}),
-        (failed, 'namespaces "absent" not found', job_template(""), {"namespace": "absent"}),
+        (failed, "must be greater than or equal to 0", job_template("", backoffLimit=-1), {}),
         (failed, 'unknown field "spec.backofLimit"', job_template("", backofLimit=1), {}),
         (timed_out, "Unschedulable", job_template("", pod={"nodeSelector": {"gpu": "yes"}}), {"timeout_s": 8}),
-        (timed_out, "exceeded quota", job_template(""), {"namespace": "full", "timeout_s": 25}),
         (timed_out, "DeadlineExceeded", job_template(FOREVER, activeDeadlineSeconds=3), {}),
         (timed_out, "within the timeout", job_template(FOREVER), {"timeout_s": 5.1}),
     ]
@@ -176,9 +174,91 @@ async def test_exit_reasons(executor: KubernetesExecutor) -> None:
     wrong = []
     for (kind, text, _, _), attempt in zip(cases, attempts, strict=True):
         outcome = await attempt.outcome()
-        wrong += [] if outcome.kind is kind and text in str(outcome.detail) else [(text, outcome)]
+        wrong += (
+            []
+            if (outcome.kind, outcome.is_unsent) == (kind, False) and text in str(outcome.detail)
+            else [(text, outcome)]
+        )
         assert all(pod["status"]["phase"] == "Failed" for pod in await attempt.objects("pods"))
     assert not wrong
+
+
+def create_namespace(name: str, quota: str | None = None) -> None:
+    kubectl("create", "namespace", name)
+    kubectl("wait", "--for=create", "serviceaccount/default", "-n", name)
+    if quota is not None:
+        kubectl("create", "quota", "limit", f"--hard={quota}", "-n", name)
+        kubectl("wait", "--for=jsonpath={.status.used}", "quota/limit", "-n", name)
+
+
+async def refusal(executor: KubernetesExecutor, namespace: str) -> str:
+    """Return the detail of an attempt that must be unsent."""
+    attempt = start(executor, job_template("echo ran"), namespace)
+    outcome = await attempt.outcome()
+    assert (outcome.kind, outcome.is_unsent, await attempt.objects("jobs")) == (OutcomeKind.FAILED, True, [])
+    return str(outcome.detail)
+
+
+async def test_job_over_a_quota_is_unsent_unless_an_earlier_request_may_arrive(executor: KubernetesExecutor) -> None:
+    create_namespace("no-jobs", "count/jobs.batch=0")
+    assert "exceeded quota" in await refusal(executor, "no-jobs")
+    taken = await start(executor, job_template("echo ran"), "no-jobs").take_over(executor)
+    await taken.wait_for("exceeded quota")
+    kubectl("delete", "quota", "limit", "-n", "no-jobs")
+    assert (await taken.outcome()).kind is OutcomeKind.SUCCEEDED
+    assert taken.text.count("ran\n") == 1
+
+
+async def test_job_in_a_missing_or_terminating_namespace_is_unsent(executor: KubernetesExecutor) -> None:
+    assert "not found" in await refusal(executor, "leaving")
+    kept = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "leaving", "finalizers": ["horae.test/keep"]}}
+    kubectl("create", "-f", "-", stdin=json.dumps(kept))
+    kubectl("delete", "namespace", "leaving", "--wait=false")
+    assert "being terminated" in await refusal(executor, "leaving")
+
+
+async def test_job_is_unsent_while_an_admission_webhook_is_down(executor: KubernetesExecutor) -> None:
+    create_namespace("hooked")
+    hook = {
+        "name": "down.horae.test",
+        "clientConfig": {"url": f"https://127.0.0.1:{free_port()}/"},
+        "rules": [{"apiGroups": ["batch"], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["jobs"]}],
+        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "hooked"}},
+        "admissionReviewVersions": ["v1"],
+        "sideEffects": "None",
+    }
+    kind = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration"}
+    kubectl("create", "-f", "-", stdin=json.dumps(kind | {"metadata": {"name": "down"}, "webhooks": [hook]}))
+
+    async def is_in_effect() -> bool:
+        probe = start(executor, job_template(""), "hooked")
+        return (await probe.outcome()).kind is not OutcomeKind.SUCCEEDED
+
+    await until("the API server calls the webhook", is_in_effect, 60)
+    assert "failed calling webhook" in await refusal(executor, "hooked")
+
+
+async def test_pod_over_a_quota_waits_and_is_unsent_at_the_timeout(executor: KubernetesExecutor) -> None:
+    create_namespace("no-pods", "pods=0")
+    expired = await start(executor, job_template("echo ran"), "no-pods", timeout_s=8).outcome()
+    assert (expired.kind, expired.is_unsent) == (OutcomeKind.TIMED_OUT, True)
+    assert "exceeded quota" in str(expired.detail)
+    waiting = start(executor, job_template("echo ran; sleep 600"), "no-pods", timeout_s=25)
+    await waiting.wait_for("exceeded quota")
+    kubectl("delete", "quota", "limit", "-n", "no-pods")
+    await waiting.wait_for("ran\n")
+    started = await waiting.outcome()
+    assert (started.kind, started.is_unsent) == (OutcomeKind.TIMED_OUT, False)
+
+
+async def test_pod_waits_for_its_image() -> None:
+    executor, image = KubernetesExecutor(Path(os.environ["KUBECONFIG"]), Limits(start_error_s=0)), "localhost:1/late:1"
+    attempt = start(executor, job_template("echo ran", container={"image": image, "imagePullPolicy": "IfNotPresent"}))
+    await attempt.wait_for(image)
+    tagging = await asyncio.create_subprocess_exec("ctr", "-n", "k8s.io", "images", "tag", BUSYBOX_IMAGE, image)
+    assert await tagging.wait() == 0
+    assert (await attempt.outcome()).kind is OutcomeKind.SUCCEEDED
+    await executor.close()
 
 
 async def test_takeover_keeps_the_pod_and_a_stop_waits_for_it(executor: KubernetesExecutor) -> None:
@@ -240,8 +320,8 @@ async def test_an_api_outage_delays_the_attempt_without_losing_or_repeating_outp
         relay.cut()
         with pytest.raises(Unavailable):
             await executor.reap()
+        assert "cannot reach" in await refusal(executor, "default")
         attempt = start(executor, job_template("for i in `seq 80`; do echo line $i; sleep 0.1; done"))
-        await attempt.wait_for("cannot reach")
         for number in (10, 30):
             relay.is_up = True
             await attempt.wait_for(f"line {number}\n")
@@ -249,7 +329,8 @@ async def test_an_api_outage_delays_the_attempt_without_losing_or_repeating_outp
             await asyncio.sleep(1)
         relay.is_up = True
         assert (await attempt.outcome()).kind is OutcomeKind.SUCCEEDED
-        assert attempt.text.splitlines()[1:] == [f"line {number}" for number in range(1, 81)]
+        lines = [line for line in attempt.text.splitlines() if not line.startswith("horae: cannot reach")]
+        assert lines == [f"line {number}" for number in range(1, 81)]
         await executor.close()
         relay.cut()
 
@@ -270,9 +351,9 @@ async def test_documented_role_is_enough_and_tokens_can_rotate(tmp_path: Path, s
     token.write_text("expired")
     with pytest.raises(Unavailable, match="Unauthorized"):
         await executor.reap()
-    attempt = start(executor, job_template(FOREVER), namespace)
-    await attempt.wait_for("Unauthorized")
+    assert "Unauthorized" in await refusal(executor, namespace)
     token.write_text(kubectl("create", "token", "horae", "-n", namespace))
+    attempt = start(executor, job_template(FOREVER), namespace)
     await attempt.wait_for("up\n")
 
     # The log continues after the token that opened its stream is revoked.
@@ -292,5 +373,5 @@ async def test_documented_role_is_enough_and_tokens_can_rotate(tmp_path: Path, s
     await attempt.wait_for("up\nlater\n")
     attempt.remote.stop.set()
     assert (await attempt.outcome()).kind is OutcomeKind.CANCELLED
-    assert "forbidden" in str((await start(executor, job_template("")).outcome()).detail)
+    assert "forbidden" in await refusal(executor, "default")
     await executor.close()
