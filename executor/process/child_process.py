@@ -61,6 +61,8 @@ class Child:
         self.ended = asyncio.Event()
         self.error: str | None = None
         """The start-up error, if the command could not be started."""
+        self.is_transient = False
+        """True if waiting or another node may cure `error`."""
         self.code: int | None = None
         """The exit code or the negated signal number, once all processes have exited. None if the reaper died."""
         self._loop.add_reader(self._control.fileno(), self._on_report)
@@ -106,6 +108,7 @@ class Child:
                 continue
             report = REPORT.decode(data) if data else Report(is_last=True)
             self.error = self.error or report.error
+            self.is_transient |= report.is_transient
             if report.is_last:
                 self._end(report.code)
                 return

@@ -63,18 +63,19 @@ class CommandDriver:
         allow_daemons = bool(assignment.target.get("allow_daemons"))
         progress.may_be_running = True
         try:
-            child = Child(await self._spawn(assignment), write, allow_daemons=allow_daemons)
-        except OSError as failure:
-            return Outcome.failure(cannot_start(failure))
+            spawned = await self._spawn(assignment)
+        except OSError as failure:  # The fork server did not get the request.
+            return Outcome.failure(cannot_start(failure), is_unsent=True)
+        child = Child(spawned, write, allow_daemons=allow_daemons)
         child.on_exit = on_exit
         progress.started(lambda _: child.terminate())
         try:
             await child.ended.wait()
         finally:
-            if child.code is None and not await self._kill_rest(child, assignment):
+            if child.code is None and child.error is None and not await self._kill_rest(child, assignment):
                 output.write(STILL_RUNNING)
         if child.error is not None:
-            return Outcome.failure(child.error + self._sandbox_hint(assignment, ""))
+            return Outcome.failure(child.error + self._sandbox_hint(assignment, ""), is_unsent=child.is_transient)
         if child.code is None:
             return Outcome.failure("killed because its reaper process was killed")
         outcome = _outcome(child.code)

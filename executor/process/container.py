@@ -36,7 +36,12 @@ RECONNECT_TRIES = 20
 """Tries to reconnect to a restarting Docker Engine. With its live-restore option, the container keeps running."""
 _RUNTIME_NOISE = ("unable to start container process: ", "OCI runtime create failed: ")
 """Prefixes that the engine puts before the reason why a program cannot start."""
-_DIAL_ERROR = re.compile(r"dial tcp|TLS handshake timeout|while waiting for connection|context deadline exceeded")
+_WRONG_DEFINITION = re.compile(r'unable to find (user|group) |exec: "|chdir to cwd|not a directory')
+"""Errors in the job's user, program or directory, which some engines report with status 500."""
+_TOO_FEW_CPUS = re.compile(r"CPUs available")
+"""An error with status 400 that another node may not have."""
+_RUNTIME_LOST = re.compile(r"rpc error|ttrpc|context (canceled|deadline)|OCI runtime start")
+"""Errors after which the engine does not know whether its runtime has started the program."""
 
 
 class ContainerDriver:
@@ -58,12 +63,18 @@ class ContainerDriver:
             return Outcome.failure(f"invalid target: {error}")
         if plan.uses_host_network and not self._allow_host_network:
             return _failure(plan, "the host network is disabled on this node; start it with --allow-host-network")
+        image_id = None
         try:
             image_id = await self._images.ensure(plan, progress)
+            progress.delay_hint = f"; the engine did not create a container of {plan.image}"
             code = await self._run_container(plan, image_id, output, progress)
             return _outcome_of(plan, code, await self._engine.state(plan.name))
         except (CannotRun, DockerError, DockerUnavailable, OSError) as error:
-            return _failure(plan, str(error), is_unsent=not progress.may_be_running and _is_connection_error(error))
+            reason = _without_noise(str(error))
+            if progress.may_be_running or _is_permanent(error, has_image=image_id is not None):
+                return _failure(plan, reason)
+            step = "get" if image_id is None else "start a container of"
+            return _failure(plan, f"cannot {step} the image {plan.image}: {reason}", is_unsent=True)
         finally:
             progress.has_exited = True
             with contextlib.suppress(DockerError, DockerUnavailable):  # it is then removed as an orphan
@@ -92,7 +103,7 @@ class ContainerDriver:
             tasks = [asyncio.create_task(_copy(stream, output))]
             try:
                 progress.may_be_running, progress.delay_hint = True, ""
-                await self._engine.start(name)
+                await self._start(name, progress)
                 await starting.aclose()
                 progress.started(lambda grace_s: tasks.append(asyncio.create_task(self._stop(name, grace_s))))
                 code = await self._wait(name)
@@ -102,6 +113,16 @@ class ContainerDriver:
             finally:
                 for task in tasks:
                     task.cancel()
+
+    async def _start(self, name: str, progress: Progress) -> None:
+        """Start the container. If that fails and its program certainly has not run, say so in `progress`."""
+        try:
+            await self._engine.start(name)
+        except DockerError as error:
+            if not _RUNTIME_LOST.search(str(error)):
+                with contextlib.suppress(DockerError, DockerUnavailable):
+                    progress.may_be_running = (await self._engine.state(name)).get("Status") != "created"
+            raise
 
     async def _stop(self, name: str, grace_s: float) -> None:
         with contextlib.suppress(DockerError, DockerUnavailable):  # removing the container kills it
@@ -150,16 +171,21 @@ def _outcome_of(plan: ContainerPlan, code: int, state: Mapping[str, Any]) -> Out
     return Outcome(kind=OutcomeKind.FAILED, status=code, detail=detail)
 
 
-def _is_connection_error(error: Exception) -> bool:
-    """Return whether the node could not reach the engine, or the engine could not reach the registry."""
-    return isinstance(error, DockerUnavailable) or (
-        isinstance(error, DockerError) and bool(_DIAL_ERROR.search(str(error)))
-    )
+def _is_permanent(error: Exception, *, has_image: bool) -> bool:
+    """Return whether an error before the start is in the job's definition, so that waiting or moving is of no use."""
+    if not isinstance(error, DockerError):
+        return has_image and isinstance(error, CannotRun)  # a mount that the node does not allow
+    if error.status == 400:
+        return not _TOO_FEW_CPUS.search(str(error))
+    return has_image and bool(_WRONG_DEFINITION.search(str(error)))
+
+
+def _without_noise(message: str) -> str:
+    for noise in _RUNTIME_NOISE:
+        message = message.rpartition(noise)[2]
+    return message.removesuffix(": unknown")
 
 
 def _failure(plan: ContainerPlan, message: str, *, is_unsent: bool = False) -> Outcome:
-    """Return a failed outcome for an engine error, with the job's environment values masked."""
-    for noise in _RUNTIME_NOISE:
-        message = message.rpartition(noise)[2]
-    text = mask_values(message.removesuffix(": unknown"), plan.given)
-    return Outcome.failure(text, is_unsent=is_unsent)
+    """Return a failed outcome, with the job's environment values masked."""
+    return Outcome.failure(mask_values(message, plan.given), is_unsent=is_unsent)

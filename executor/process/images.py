@@ -54,7 +54,7 @@ class Images:
                 )
             image_id = None
         elif plan.pull == "always" or (plan.pull == "missing" and not is_usable):
-            progress.delay_hint = "; pulling its image may be too slow"
+            progress.delay_hint = f"; pulling its image {plan.image} may be too slow"
             await (self._pull_private(plan) if plan.registry_auth else self._engine.pull(plan.image))
             if (image_id := await self._engine.image_id(plan.image)) and (self._directory / image_id).exists():
                 self._proof(image_id, plan).touch()

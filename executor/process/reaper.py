@@ -13,6 +13,7 @@ subreaper for all commands could not tell whose orphan it has adopted.
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import gc
 import os
@@ -40,6 +41,8 @@ REPORT_BYTES_MAX = 8192
 SEND_TIMEOUT_S = 10.0
 KILL_AGAIN_S = (0.02, 5.0)
 """The first and the longest interval between rounds of SIGKILL. A process may fork during a round."""
+_TRANSIENT = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOSPC, errno.ETXTBSY)
+"""Reasons not to start that lie with the node: it lacks a resource, or the program's file is being written."""
 _HANDLED = (signal.SIGCHLD, KILL_SIGNAL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 """The reaper ignores the last three, because `pkill horae` is meant for the node."""
 
@@ -49,6 +52,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
     error: str | None = None
     """The start-up error, if the command could not be started."""
+    is_transient: bool = False
+    """True if waiting or another node may cure `error`."""
     code: int | None = None
     """The command's exit code, or the negated signal number."""
     is_last: bool = False
@@ -94,8 +99,10 @@ class ForkServer:
     def _connect(self) -> socket.socket:
         if self._process is None:
             ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-            with theirs:
+            with theirs, contextlib.ExitStack() as undo:
+                undo.enter_context(ours)
                 self._process = _fork(partial(_serve, theirs)), ours
+                undo.pop_all()
             ours.settimeout(SEND_TIMEOUT_S)
         return self._process[1]
 
@@ -124,7 +131,7 @@ def _serve(requests: socket.socket) -> None:
         try:
             _fork(partial(_reap, requests, *descriptors))
         except OSError as error:
-            _report(descriptors[1], Report(error=cannot_start(error), is_last=True))
+            _report(descriptors[1], _not_started(error, is_last=True))
         for descriptor in descriptors:
             os.close(descriptor)
 
@@ -142,7 +149,7 @@ def _reap(requests: socket.socket, file: int, control: int, output: int) -> None
         signal.pthread_sigmask(signal.SIG_BLOCK, _HANDLED)  # until the command has reset its handlers
         command = _fork(partial(_start, launch, control, output))
     except OSError as error:
-        _report(control, Report(error=cannot_start(error), is_last=True))
+        _report(control, _not_started(error, is_last=True))
         return
     with _killing_on_exit(command):
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
@@ -166,7 +173,7 @@ def _start(launch: Launch, control: int, output: int) -> None:
     except (CannotRun, LookupError) as error:
         _report(control, Report(error=one_line(str(error))))
     except OSError as error:
-        _report(control, Report(error=cannot_start(error)))
+        _report(control, _not_started(error))
 
 
 def _wait_for_all(command: int, control: int, signals: int) -> int:
@@ -250,6 +257,10 @@ def _killing_on_exit(group: int) -> Iterator[None]:
 def _report(control: int, report: Report) -> None:
     with contextlib.suppress(OSError):  # the supervisor is gone
         os.write(control, msgspec.msgpack.encode(report))
+
+
+def _not_started(error: OSError, *, is_last: bool = False) -> Report:
+    return Report(error=cannot_start(error), is_transient=error.errno in _TRANSIENT, is_last=is_last)
 
 
 def cannot_start(error: OSError) -> str:

@@ -123,7 +123,8 @@ class Attempt:
     def _timed_out(self) -> Outcome:
         what = "killed after" if self._progress.may_be_running else "did not start within"
         detail = f"{what} {self.assignment.timeout_s:g} s{self._progress.delay_hint}"
-        return Outcome(kind=OutcomeKind.TIMED_OUT, detail=detail)
+        # An attempt that is stopped before its start is cancelled at once, so it cannot start later.
+        return Outcome(kind=OutcomeKind.TIMED_OUT, detail=detail, is_unsent=not self._progress.may_be_running)
 
     def _on_done(self, task: asyncio.Task[Outcome]) -> None:
         if not task.cancelled() and task.exception() is not None:

@@ -1,9 +1,12 @@
 """Command attempts with real processes: environment, outcome and output."""
 
 import asyncio
+import errno
+import itertools
 import json
 import os
 import pwd
+import shutil
 import sys
 from pathlib import Path
 
@@ -137,7 +140,7 @@ async def test_start_failure_is_explained(
     command: InProcessExecutor, output: RecordedOutput, assigned: Assignment, detail: str
 ) -> None:
     outcome = await command.run(assigned, output)
-    assert (outcome.kind, outcome.status) == (OutcomeKind.FAILED, None)
+    assert (outcome.kind, outcome.status, outcome.is_unsent) == (OutcomeKind.FAILED, None, False)
     assert detail in (outcome.detail or "")
 
 
@@ -148,7 +151,37 @@ async def test_file_with_an_invalid_executable_format_fails(
     (tmp_path / "data").write_bytes(b"\x01\x02")
     (tmp_path / "data").chmod(0o755)
     outcome = await command.run(attempt("./data", cwd=str(tmp_path)), output)
-    assert outcome.detail == "the program cannot be started: Exec format error"
+    assert outcome == Outcome.failure("the program cannot be started: Exec format error")
+
+
+@pytest.mark.slow
+async def test_program_that_is_being_written_is_unsent(
+    command: InProcessExecutor, output: RecordedOutput, tmp_path: Path
+) -> None:
+    program = Path(shutil.copy("/bin/true", tmp_path))
+    with program.open("ab"):  # noqa: ASYNC230
+        outcome = await command.run(attempt(str(program)), output)
+    assert outcome == Outcome.failure("the program cannot be started: Text file busy", is_unsent=True)
+    assert (await command.run(attempt(str(program)), output)).kind is OutcomeKind.SUCCEEDED
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [errno.EAGAIN, errno.ENOMEM])
+@pytest.mark.parametrize("depth", [0, 1, 2], ids=["fork server", "reaper", "command"])
+async def test_failed_fork_is_unsent(
+    command: InProcessExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch, number: int, depth: int
+) -> None:
+    """The error is injected, because the limit on processes does not apply to root."""
+    forks, fork = itertools.count(), os.fork  # Each child continues its parent's count.
+
+    def limited() -> int:
+        if next(forks) == depth:
+            raise OSError(number, os.strerror(number))
+        return fork()
+
+    monkeypatch.setattr(os, "fork", limited)
+    expected = Outcome.failure(f"the program cannot be started: {os.strerror(number)}", is_unsent=True)
+    assert await command.run(attempt("true"), output) == expected
 
 
 def open_files() -> int:
@@ -168,7 +201,7 @@ async def test_descriptor_exhaustion_fails_the_attempt_without_leaks(
     with monkeypatch.context() as short:
         short.setattr(call, fail)
         outcome = await command.run(attempt("sleep", "600"), output)
-    assert outcome.detail == "the program cannot be started: Too many open files"
+    assert outcome == Outcome.failure("the program cannot be started: Too many open files", is_unsent=True)
     assert open_files() == files
     assert marked(lambda found: found["HORAE_MARK"] == command.mark) == []
 

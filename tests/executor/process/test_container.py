@@ -115,20 +115,29 @@ async def test_oom_kill_is_reported(container: InProcessExecutor, output: Record
 
 
 @pytest.mark.parametrize(
-    ("fields", "detail"),
+    ("fields", "detail", "is_unsent"),
     [
-        ({"command": ["nothing"]}, 'exec: "nothing": executable file not found in $PATH'),
-        ({"image": "not-here:2", "pull": "never"}, "No such image: not-here:2"),
-        ({"network": "no-net"}, "network no-net not found"),
-        ({"cpu": 900}, "CPUs"),
-        ({"image": "Not An Image"}, "invalid target: target.image is not a valid image"),
+        ({"command": ["nothing"]}, 'exec: "nothing": executable file not found in $PATH', False),
+        ({"command": ["/bin"]}, "/bin", False),
+        ({"command": []}, "ommand specified", False),
+        ({"user": "nobody-here"}, "unable to find user", False),
+        ({"user": "0:no-group"}, "unable to find group", False),
+        ({"workdir": "/bin/busybox"}, "not a directory", False),
+        ({"workdir": "/bin/busybox/a"}, "not a directory", False),
+        ({"mounts": ["/srv:/srv"]}, "does not allow", False),
+        ({"image": "Not An Image"}, "invalid target: target.image is not a valid image", False),
+        ({"image": "not-here:2", "pull": "never"}, "No such image: not-here:2", True),
+        ({"network": "no-net"}, "network no-net not found", True),
+        ({"cpu": 900}, "CPUs", True),
     ],
 )
 async def test_start_failure_is_explained(
-    container: InProcessExecutor, output: RecordedOutput, fields: dict[str, Any], detail: str
+    container: InProcessExecutor, output: RecordedOutput, fields: dict[str, Any], detail: str, is_unsent: bool
 ) -> None:
-    outcome = await container.run(attempt("true", **fields), output)
-    assert (outcome.kind, outcome.status) == (OutcomeKind.FAILED, None)
+    assigned = attempt("true", **fields)
+    outcome = await container.run(assigned, output)
+    assert (outcome.kind, outcome.status, outcome.is_unsent) == (OutcomeKind.FAILED, None, is_unsent), outcome
+    assert not is_unsent or assigned.target["image"] in (outcome.detail or "")
     assert detail in (outcome.detail or "")
 
 

@@ -138,4 +138,4 @@ async def test_waiting_container_does_not_get_an_image_that_another_team_pulls(
     assert await run(container, "red", image=image, registry_auth=f"{USER}:{PASSWORD}") == SUCCEEDED
     (tmp_path / "shared/go").touch()
     assert await writing == SUCCEEDED
-    assert (await thief).detail == f"No such image: {image}"
+    assert str((await thief).detail).endswith(f"No such image: {image}")

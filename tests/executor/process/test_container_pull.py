@@ -14,6 +14,7 @@ from tests.support.executor.image_registry import ImageRegistry, image_registry
 from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.timeouts import SupervisorClock
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
@@ -52,18 +53,18 @@ async def test_pull_never_requires_a_local_image(
     container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/report:1", pull="never"), output)
-    assert outcome.kind == OutcomeKind.FAILED
-    assert outcome.detail == f"No such image: {registry.host}/report:1"
+    assert (outcome.kind, outcome.is_unsent) == (OutcomeKind.FAILED, True)
+    assert str(outcome.detail).endswith(f"No such image: {registry.host}/report:1")
     assert registry.pulls == 0
 
 
 @pytest.mark.parametrize("image", ["report:2", "nothing:1"])
-async def test_unknown_image_fails_the_attempt(
+async def test_unknown_image_makes_the_attempt_unsent(
     container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput, image: str
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/{image}"), output)
-    assert outcome.kind == OutcomeKind.FAILED
-    assert f"{registry.host}/{image.partition(':')[0]}" in (outcome.detail or "")
+    assert (outcome.kind, outcome.is_unsent) == (OutcomeKind.FAILED, True)
+    assert f"{registry.host}/{image}" in (outcome.detail or "")
 
 
 async def test_pull_is_limited_by_the_attempt_timeout(
@@ -73,13 +74,27 @@ async def test_pull_is_limited_by_the_attempt_timeout(
     await until("the pull has begun", lambda: registry.pulls > 0)
     clock.ahead_s += 60
     outcome = await running
-    assert outcome.kind == OutcomeKind.TIMED_OUT
-    assert "pulling its image" in (outcome.detail or "")
+    assert (outcome.kind, outcome.is_unsent) == (OutcomeKind.TIMED_OUT, True)
+    assert f"pulling its image {registry.host}/slow:1" in (outcome.detail or "")
 
 
-async def test_only_an_unreachable_registry_makes_the_attempt_unsent(
-    container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput
+@pytest.mark.parametrize("status", [401, 403, 429, 503])
+async def test_attempt_is_unsent_until_the_registry_serves_the_image(
+    container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput, status: int
 ) -> None:
-    unreachable = await container.run(attempt("true", image="127.0.0.1:1/report:1"), output)
-    unknown = await container.run(attempt("true", image=f"{registry.host}/nothing:1"), output)
-    assert [(one.kind, one.is_unsent) for one in (unreachable, unknown)] == [("failed", True), ("failed", False)]
+    image, registry.refusal = f"{registry.host}/report:1", status
+    outcome = await container.run(attempt(image=image), output)
+    assert (outcome.kind, outcome.is_unsent) == (OutcomeKind.FAILED, True)
+    assert image in (outcome.detail or "")
+    registry.refusal = None
+    assert await container.run(attempt(image=image), output) == SUCCEEDED
+    assert output.data == b"pulled\n"
+
+
+async def test_unreachable_registry_makes_the_attempt_unsent(
+    container: InProcessExecutor, output: RecordedOutput
+) -> None:
+    image = f"127.0.0.1:{free_port()}/report:1"
+    outcome = await container.run(attempt("true", image=image), output)
+    assert (outcome.kind, outcome.is_unsent) == (OutcomeKind.FAILED, True)
+    assert image in (outcome.detail or "")

@@ -15,7 +15,7 @@ from executor.supervisor.lease import boot_time_s
 from executor.supervisor.protocol import Start
 from tests.support.executor.commands import owner, until
 from tests.support.executor.containers import NAME, attempt, executor_on
-from tests.support.executor.fake_engine import FakeEngine, breaking_off, fake_engine, hanging, responding
+from tests.support.executor.fake_engine import FakeEngine, Handler, breaking_off, fake_engine, hanging, responding
 from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.timeouts import SupervisorClock
@@ -107,7 +107,7 @@ async def test_an_engine_that_does_not_come_back_fails_the_attempt(
     engine.handlers["/wait"] = breaking_off
     outcome = await container.run(attempt("true"), output)
     assert outcome.kind == OutcomeKind.FAILED
-    assert "is unavailable" in (outcome.detail or "")
+    assert "is unavailable" in (outcome.detail or "") and not outcome.is_unsent
     assert engine.calls[-1] == REMOVED
 
 
@@ -131,7 +131,8 @@ async def test_hanging_engine_is_reported(
     monkeypatch.setitem(DockerClient._call.__kwdefaults__, "timeout_s", 0.05)
     engine.handlers["/create"] = hanging
     outcome = await container.run(attempt("true"), output)
-    assert outcome.detail == f"the container engine at {engine.path} is unavailable: no response within 0.05 s"
+    assert str(outcome.detail).endswith(f"engine at {engine.path} is unavailable: no response within 0.05 s")
+    assert outcome.is_unsent
 
 
 async def test_timeout_includes_the_pull(
@@ -226,7 +227,30 @@ async def test_engine_error_message_is_reported(
     container: InProcessExecutor, engine: FakeEngine, output: RecordedOutput, text: str, detail: str
 ) -> None:
     engine.handlers["/create"] = responding(text, 500)
-    assert (await container.run(attempt("true"), output)).detail == detail
+    expected = Outcome.failure(f"cannot start a container of the image horae-test:1: {detail}", is_unsent=True)
+    assert await container.run(attempt("true"), output) == expected
+
+
+@pytest.mark.parametrize(
+    ("start", "state", "is_unsent"),
+    [
+        (responding('{"message": "no available IPv4 addresses"}', 500), "created", True),
+        (responding('{"message": "ttrpc: closed: unknown"}', 500), "created", False),
+        (responding('{"message": "response denied by a plugin"}', 403), "running", False),
+        (breaking_off, "created", False),
+    ],
+)
+async def test_failed_start_is_unsent_only_if_the_program_cannot_have_run(
+    container: InProcessExecutor,
+    engine: FakeEngine,
+    output: RecordedOutput,
+    start: Handler,
+    state: str,
+    is_unsent: bool,
+) -> None:
+    engine.handlers |= {"/start": start, f"{NAME}/json": responding(f'{{"State": {{"Status": "{state}"}}}}')}
+    outcome = await container.run(attempt("true"), output)
+    assert (outcome.kind, outcome.is_unsent) == (OutcomeKind.FAILED, is_unsent)
 
 
 @pytest.mark.parametrize("text", ["no json", '{"half": '])

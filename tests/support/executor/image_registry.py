@@ -28,8 +28,12 @@ class ImageRegistry:
         self.manifests = {"report": manifest_of(reported, packed), "slow": manifest_of(reported, b"never sent")}
         self.host = ""
         self.pulls = 0
+        self.refusal: int | None = None
+        """The status of every response, during an outage."""
 
     async def response(self, request: web.Request) -> web.StreamResponse:
+        if self.refusal is not None:
+            return web.Response(status=self.refusal)
         match request.path.split("/")[2:]:
             case [name, "manifests", tag] if self._has(name, tag):
                 self.pulls += tag == "1"
