@@ -52,7 +52,7 @@ def describe(assignment: Assignment, run: RunValues | None) -> Description:
 
     `run` is as in `secret_refs.expand`.
     """
-    target = expand(assignment.target, lambda _: MASK, run)
+    target = expand(assignment.target, lambda _: MASK, run, escapes=False)
     for field in target.keys() & {"headers", "metadata", "env"}:
         target[field] = {name: _masked(name, value) for name, value in target[field].items()}
     return _BY_TYPE.get(target["type"], _nothing)(msgspec.structs.replace(assignment, target=target))
@@ -73,7 +73,7 @@ def _http(assignment: Assignment) -> Description:
     if "Authorization" in headers:  # It may come from the URL.
         headers["Authorization"] = _masked("Authorization", headers["Authorization"])
     headers |= _derived_from_secrets(target)
-    url = str(call.url.with_fragment(None)).replace(quote(MASK), MASK)
+    url = str(call.url).replace(quote(MASK), MASK)
     added = "Horae-Callback-Url(s), Horae-Completion-Token, traceparent" + (", X-Amz-*" if aws else "")
     notes = [f"Headers that depend on the node are not recorded: {added}."]
     if call.follow_redirects:

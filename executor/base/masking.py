@@ -21,6 +21,7 @@ from weakref import WeakValueDictionary
 
 from yarl import URL
 
+from executor.base.escaping import escaped_forms
 from executor.base.interface import OutputSink
 from executor.base.pacing import call_paced
 from executor.base.text import DETAIL_CHARS_MAX, printable_line
@@ -235,7 +236,7 @@ def _encodings(value: str) -> Iterator[str]:
     yield value.lower()  # URL parsers lowercase host names
     percent = quote(value, safe="")
     yield from (percent, percent.replace("%2F", "/"), percent.replace("%20", "+"))
-    sent = URL(f"/x{percent.replace('%2F', '/')}?{percent}")  # yarl normalizes the escapes of a request
+    sent = URL(f"/x{percent.replace('%2F', '/')}?{percent}")  # a server may normalize the escapes
     yield from (sent.raw_path[2:], sent.raw_query_string, URL.build(path=f"/{value}").raw_path[1:])
     escaped = json.dumps(value)[1:-1]
     yield from (escaped, escaped.replace("/", "\\/"), json.dumps(value, ensure_ascii=False)[1:-1])
@@ -246,3 +247,6 @@ def _encodings(value: str) -> Iterator[str]:
     for shift in range(3):  # inside a longer base64 text, such as Basic credentials, the value has any alignment
         inner = base64.b64encode(bytes(shift) + data).decode()[(4 * shift + 2) // 3 : 4 * (shift + len(data)) // 3]
         yield from (inner, inner.replace("+", "-").replace("/", "_"))
+    for form in escaped_forms(value):  # a response that quotes the request escapes it a second time
+        yield from (form, json.dumps(form)[1:-1], json.dumps(form, ensure_ascii=False)[1:-1], html.escape(form))
+    yield percent.replace("%", "%25")

@@ -10,12 +10,12 @@ Validation and expansion look at the same fields.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any
-from urllib.parse import quote
 
+from executor.base.escaping import Syntax, in_body, in_json_strings, in_text, in_url
 from executor.base.run_values import SHOWN_CHARS_MAX, RunValues, with_run_values
 from executor.base.text import url_head
 
@@ -81,12 +81,14 @@ def is_reference(text: str) -> bool:
     return match is not None and _name_of(match) is not None
 
 
-def expand(target: Mapping[str, Any], value_of: ValueOf, run: RunValues | None = None) -> dict[str, Any]:
+def expand(
+    target: Mapping[str, Any], value_of: ValueOf, run: RunValues | None = None, *, escapes: bool = True
+) -> dict[str, Any]:
     """Return a copy of the target with every reference replaced by its value.
 
-    References are expanded in TEXT_FIELDS. Values are percent-encoded in the url. Raises what `value_of` raises, and
-    ValueError if the URL's host contains a reference or the values exceed EXPANSION_BYTES_MAX. Without `run`, text that
-    looks like a run value is left unchanged.
+    References are expanded in TEXT_FIELDS. With `escapes`, each value is escaped for its place. Raises what `value_of`
+    raises, and ValueError if the URL's host contains a reference or the values exceed EXPANSION_BYTES_MAX. Without
+    `run`, text that looks like a run value is left unchanged.
     """
     if run is not None:  # Secrets go last, so that their values are never searched for references.
         target = with_run_values(target, run)
@@ -104,14 +106,14 @@ def expand(target: Mapping[str, Any], value_of: ValueOf, run: RunValues | None =
             )
         return value
 
-    expanded = _expand_fields(target, counted)
+    expanded = _expand_fields(target, counted, _syntaxes(target) if escapes else {})
     return expanded | {BODY_IS_SECRET: True} if _is_body_secret(target) else expanded
 
 
 def needs_expansion(target: Mapping[str, Any]) -> bool:
     """Return True if the target contains a reference or an escaped reference."""
     may_refer = any("${" in text for _, text in _texts(target))  # much cheaper than expanding
-    return may_refer and _expand_fields(target, lambda name: "") != target
+    return may_refer and _expand_fields(target, lambda name: "", {}) != target
 
 
 def reference_errors(target: Mapping[str, Any]) -> Iterator[FieldError]:
@@ -146,7 +148,7 @@ def credential_errors(target: Mapping[str, Any]) -> Iterator[FieldError]:
 
 def with_placeholders(target: Mapping[str, Any]) -> dict[str, Any]:
     """Replace each reference with letters of the same length, so that the target can be validated without secrets."""
-    return _expand_fields(target, lambda name: "x" * (len(name) + len("${secret:}")))
+    return _expand_fields(target, lambda name: "x" * (len(name) + len("${secret:}")), {})
 
 
 def is_placeholder(text: str) -> bool:
@@ -159,11 +161,16 @@ def has_reference(text: str) -> bool:
     return any(_name_of(match) is not None for match in _REFERENCE.finditer(text))
 
 
-def _expand_fields(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, Any]:
+def _syntaxes(target: Mapping[str, Any]) -> dict[str, Syntax]:
+    """Return the syntax of each field whose values need escaping."""
+    return {"url": in_url, "body": partial(in_body, _content_type(target)), "request": in_json_strings}
+
+
+def _expand_fields(target: Mapping[str, Any], value_of: ValueOf, syntaxes: Mapping[str, Syntax]) -> dict[str, Any]:
     expanded = dict(target)
     for name, inner, value in _fields(target):
         if isinstance(value, str):
-            value = _ESCAPING.get(name, _expand_text)(value, value_of)
+            value = _expand_text(value, value_of, syntaxes.get(name, in_text))
         else:
             value = _expand_values(value, value_of)
         expanded[name] = {**expanded[name], inner: value} if inner else value
@@ -208,38 +215,40 @@ def _malformed_message(text: str) -> str:
     )
 
 
-def _expand_text(text: str, value_of: ValueOf) -> str:
-    def replacement(match: re.Match[str]) -> str:
-        name = _name_of(match)
-        if name is not None:
-            return value_of(name)
-        return match[0][1:] if match["escape"] else match[0]
+def _expand_text(text: str, value_of: ValueOf, syntax: Syntax = in_text) -> str:
+    texts, names = _split(text)
+    if not names:
+        return texts[0]
+    parts = zip(syntax(texts), names, texts[1:], strict=True)
+    return texts[0] + "".join(escape(value_of(name)) + after for escape, name, after in parts)
 
-    return _REFERENCE.sub(replacement, text)
+
+def _split(text: str) -> tuple[list[str], list[str]]:
+    """Return the literal texts before, between and after the references, and the names of the secrets."""
+    texts, names, start = [""], [], 0
+    for match in _REFERENCE.finditer(text):
+        texts[-1] += text[start : match.start()]
+        start = match.end()
+        if (name := _name_of(match)) is None:
+            texts[-1] += match[0][1:] if match["escape"] else match[0]
+        else:
+            names.append(name)
+            texts.append("")
+    texts[-1] += text[start:]
+    return texts, names
 
 
 def _expand_values(texts: Mapping[str, Any], value_of: ValueOf) -> dict[str, Any]:
     return {name: _expand_text(text, value_of) if isinstance(text, str) else text for name, text in texts.items()}
 
 
-def _expand_url(text: str, value_of: ValueOf) -> str:
-    """Percent-encode values so that they cannot end the path or a query parameter. Slashes in the path are kept."""
-    path, mark, rest = text.partition("?")
-    path = _expand_text(path, lambda name: quote(value_of(name), safe="/"))
-    return path + mark + _expand_text(rest, lambda name: quote(value_of(name), safe=""))
-
-
-def _expand_json(text: str, value_of: ValueOf) -> str:
-    """Escape values so that they cannot end the JSON string that holds them."""
-    return _expand_text(text, lambda name: json.dumps(value_of(name), ensure_ascii=False)[1:-1])
-
-
-_ESCAPING = {"url": _expand_url, "request": _expand_json}
+def _content_type(target: Mapping[str, Any]) -> str | None:
+    headers: Mapping[str, str] = target.get("headers") or {}
+    return next((text for name, text in headers.items() if name.lower() == "content-type"), None)
 
 
 def _is_body_secret(target: Mapping[str, Any]) -> bool:
-    texts = [text for name, text in (target.get("headers") or {}).items() if name.lower() == "content-type"]
-    return any(has_reference(text) for text in (target.get("body"), *texts) if isinstance(text, str))
+    return any(has_reference(text) for text in (target.get("body"), _content_type(target)) if isinstance(text, str))
 
 
 def _has_reference_in_host(text: Any) -> bool:

@@ -19,6 +19,7 @@ from multidict import CIMultiDict
 from executor.base.interface import OutputSink
 from executor.base.masking import MaskedOutput, is_expensive
 from executor.base.pacing import CURRENT_RUN, PacedStream
+from executor.http.content_length import SingleLength
 from executor.http.proxy import Proxy
 from executor.http.tls import TlsStream
 
@@ -71,8 +72,10 @@ class Response:
     """
 
     __slots__ = (
+        "_tail",
         "is_forwarded",
         "is_requested",
+        "missing_text",
         "output",
         "raw_headers",
         "raw_reason",
@@ -95,6 +98,18 @@ class Response:
         """0 until the headers of the final response have arrived."""
         self.raw_reason = b""
         self.raw_headers: dict[bytes, bytes] = {}
+        self.missing_text = b""
+        """Text to look for in the body. It is emptied when it is found."""
+        self._tail = b""
+
+    def write_body(self, data: bytes) -> None:
+        if self.missing_text:
+            searched = self._tail + data
+            self._tail = searched[-len(self.missing_text) :]
+            if self.missing_text in searched:
+                self.missing_text = b""
+        if self.output is not None:
+            self.output.write(data)
 
     @property
     def reason(self) -> str:
@@ -153,6 +168,9 @@ class Connection(asyncio.Protocol):
         self._is_complete = False
         self._keeps_alive = False
         self._reason = b""
+        self._head = bytearray()
+        """The bytes of a response whose headers are incomplete, in case they have to be parsed again."""
+        self._single_length: SingleLength | None = None
         self._chunks: list[bytes] = []
         self._unpaced_bytes = 0
         self._framing_bytes = 0
@@ -167,6 +185,7 @@ class Connection(asyncio.Protocol):
         self._stream.run_id, self._stream.waited_s = response.run_id, 0.0
         self._is_head_request = request.startswith(b"HEAD ")
         self._is_complete = self._keeps_alive = False
+        self._single_length = None
         self._framing_bytes = self._body_bytes = self._received_bytes = 0
         self._unpaced_bytes = 0 if is_expensive(response.output) else UNPACED_BYTES_MAX
         self._done, early, self._early = done, self._early, None
@@ -328,11 +347,12 @@ class Connection(asyncio.Protocol):
             self._finish(error)
 
     def _feed(self, data: bytes) -> None:
-        response, is_valid, had_status = self._response, True, self._response.status
-        try:
-            self._parser.feed_data(data)
-        except (HttpParserError, HttpParserUpgrade):
-            is_valid = self._keeps_alive = False
+        response, had_status = self._response, self._response.status
+        is_valid = self._feed_parser(data)
+        if not response.status:
+            self._head += data
+        elif self._head:
+            self._head.clear()
         self._framing_bytes += len(data)
         if self._chunks or (response.status and not had_status):
             self._framing_bytes = 0
@@ -346,12 +366,23 @@ class Connection(asyncio.Protocol):
             parts = "trailers or chunk extensions" if response.status else "headers and 1xx responses"
             raise RequestFailed(f"the response {parts} exceed {HEAD_BYTES_MAX // 1024} KiB")
 
+    def _feed_parser(self, data: bytes) -> bool:
+        """Return whether the data is valid. Only a response whose Content-Length the parser rejects is filtered."""
+        try:
+            self._parser.feed_data(data if self._single_length is None else self._single_length.filter(data))
+        except (HttpParserError, HttpParserUpgrade) as error:
+            if self._single_length is None and not self._response.status and "Content-Length" in str(error):
+                self._parser, self._single_length = self._new_parser(), SingleLength()
+                return self._feed_parser(bytes(self._head) + data)
+            self._keeps_alive = False
+            return False
+        return True
+
     def _write_body(self) -> None:
         body = b"".join(self._chunks)
         self._chunks.clear()
         self._body_bytes += len(body)
-        if self._response.output is not None:
-            self._response.output.write(body)
+        self._response.write_body(body)
 
     def _finish(self, error: Exception | None = None) -> None:
         done, self._done = self._done, None

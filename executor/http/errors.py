@@ -6,7 +6,7 @@ A description never contains a traceback or the full URL, whose query or user pa
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime
+from datetime import UTC
 from email.utils import parsedate_to_datetime
 
 from yarl import URL
@@ -40,30 +40,29 @@ def describe_error(error: BaseException) -> str:
             return f"the request failed: {type(error).__name__}"
 
 
-def retry_after_s(status: int, headers: Mapping[str, str]) -> float | None:
+def retry_after_s(status: int, headers: Mapping[str, str], now_s: float) -> float | None:
     """Return the Retry-After delay of a 429 or 503 response in seconds, uncapped, or None.
 
-    A date is measured from the response's own Date header, so this node's clock has no effect.
+    A date is measured from the response's own Date header, so that the clocks need not agree. Without a valid one, it
+    is measured from the Unix time `now_s` (RFC 9110, 6.6.1).
     """
     text = headers.get("Retry-After", "").strip()
-    if status not in _RETRY_AFTER_STATUSES or not text:
+    if status not in _RETRY_AFTER_STATUSES:
         return None
-    wait_s = float(text) if text.isascii() and text.isdigit() else _seconds_between(headers.get("Date"), text)
-    return None if wait_s is None else max(wait_s, 0.0)
+    if text.isascii() and text.isdigit():
+        return float(text)
+    if (until_s := _unix_s(text)) is None:
+        return None
+    sent_s = _unix_s(headers.get("Date", ""))
+    return max(until_s - (now_s if sent_s is None else sent_s), 0.0)
 
 
-def _seconds_between(earlier: str | None, later: str) -> float | None:
-    if earlier is None:
-        return None
+def _unix_s(http_date: str) -> float | None:
     try:
-        return (_http_date(later) - _http_date(earlier)).total_seconds()
+        moment = parsedate_to_datetime(http_date)
+        return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
     except (ValueError, OverflowError):
         return None
-
-
-def _http_date(text: str) -> datetime:
-    moment = parsedate_to_datetime(text)
-    return moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC)
 
 
 def _where(base: URL, location: str) -> str:

@@ -27,7 +27,16 @@ from executor.http.connection import ConnectFailed, Response, StaleConnection
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRejected, redirected
-from executor.http.request import ACCEPTED, HttpCall, PreparedCall, build_call, is_accepted, refuses_retry
+from executor.http.request import (
+    ACCEPTED,
+    HttpCall,
+    PreparedCall,
+    build_call,
+    is_accepted,
+    needs_credential,
+    refuses_retry,
+)
+from executor.http.urls import plain_url
 
 CONNECTIONS_MAX = 512
 """Default limit on connections, below the usual limit of 1,024 file descriptors."""
@@ -178,7 +187,7 @@ class _Attempt(Request):
     def begin(self) -> None:
         if self._prepared is None and (failure := self._step(self._prepare)) is not None:
             self._executor.client.loop.call_soon(self._end, failure)
-        elif _needs_credential(self._assignment.target):
+        elif needs_credential(self._assignment.target):
             self._executor.timeouts.set(self, self._started_s + self._left_s)
             self._task = asyncio.create_task(self._authorize())
         else:
@@ -226,13 +235,17 @@ class _Attempt(Request):
             if self._observer is None or not self._observer.on_dequeued():
                 self.cancel()
                 return None
-        now_s, assignment = self._executor.client.loop.time(), self._assignment
+        now_s = self._executor.client.loop.time()
         self._executor.timeouts.set(self, now_s + self._left_s)
-        return self._prepared.encode(assignment, assignment.started_ms / 1000 + now_s - self._started_s)
+        return self._prepared.encode(self._assignment, self._unix_s(now_s))
+
+    def _unix_s(self, loop_s: float) -> float:
+        return self._assignment.started_ms / 1000 + loop_s - self._started_s
 
     def on_end(self, error: BaseException | None) -> None:
         status = self.response.status
-        if error is None and status in self._prepared.success and status != ACCEPTED and self.credential is None:
+        is_success = error is None and status in self._prepared.success and not self.response.missing_text
+        if is_success and status != ACCEPTED and self.credential is None:
             self._executor.timeouts.deadlines_s.pop(self, None)
             self._end(_succeeded(status))
             return
@@ -272,7 +285,7 @@ class _Attempt(Request):
 
     def _submit(self) -> None:
         prepared = self._prepared
-        self.endpoint = prepared.endpoint
+        self.endpoint, self.response.missing_text = prepared.endpoint, prepared.success_text
         if prepared.follow_redirects:
             self.response.skips_body = partial(_is_followed, prepared)
         self._executor.client.submit(self)
@@ -344,19 +357,27 @@ class _Attempt(Request):
         self._call = redirected(
             self.full_call(), response.status, response.headers, allow_link_local=rules.allow_link_local
         )
-        credential = None if self._call.is_other_host else self.credential
-        self._prepared = (self._call if credential is None else credential.authorize(self._call)).prepare()
+        self._prepared = (self._call if self.credential is None else self.credential.authorize(self._call)).prepare()
         self._redirects += 1
         if self._redirects > REDIRECTS_MAX:
             raise RedirectRejected(f"redirected more than {REDIRECTS_MAX} times")
 
     def completed(self) -> Outcome:
         status = self.response.status
-        if self.credential is not None and (error := self._check_credential(self.credential)) is not None:
-            return self._outcome(OutcomeKind.FAILED, one_line(error))
+        if self.credential is not None and (error := self.credential.check_response(self.response)) is not None:
+            return self._failed(error)
         if status not in self._prepared.success:
-            return self._outcome(OutcomeKind.FAILED, describe_status(self.response, lambda: self.full_call().url))
-        return self._outcome(OutcomeKind.ACCEPTED, None) if self._is_accepted() else _succeeded(status)
+            return self._failed(describe_status(self.response, lambda: self.full_call().url))
+        if self._is_accepted():
+            return self._outcome(OutcomeKind.ACCEPTED, None)
+        if self.response.missing_text:
+            return self._failed(f"HTTP {status}, but the body does not contain the job's success_text")
+        return _succeeded(status)
+
+    def _failed(self, error: str) -> Outcome:
+        """Return the failure of a complete response, and say who sent it if that is not the job's URL."""
+        origin = f" (after a redirect to {plain_url(self.full_call().url)})" if self._redirects else ""
+        return self._outcome(OutcomeKind.FAILED, one_line(error + origin))
 
     def interrupted(self, error: BaseException) -> Outcome:
         if isinstance(error, StaleConnection):
@@ -374,7 +395,7 @@ class _Attempt(Request):
         part = "the response was not complete" if self.response.status or self._status else "no response"
         if self._is_unsent():
             part = "no connection"
-        if self.credential is None and _needs_credential(self._assignment.target):
+        if self.credential is None and needs_credential(self._assignment.target):
             part = "no OAuth2 token" if self._assignment.target.get("oauth2") else "no AWS credentials"
         cause = "; the node was busy reading other responses" if self._extended_s >= READ_DELAY_MAX_S / 2 else ""
         return self._outcome(
@@ -388,9 +409,6 @@ class _Attempt(Request):
         """Return whether the target has received nothing. After a redirect, it has received the first request."""
         return self._status is None and not self.response.is_requested
 
-    def _check_credential(self, credential: Credential) -> str | None:
-        return None if self._prepared.is_other_host else credential.check_response(self.response)
-
     def _is_accepted(self) -> bool:
         response = self.response
         return response.status == ACCEPTED and ACCEPTED in self._prepared.success and is_accepted(response.headers)
@@ -403,7 +421,7 @@ class _Attempt(Request):
             kind=kind,
             status=status or self._status,
             detail=detail,
-            retry_after_s=retry_after_s(status, headers),
+            retry_after_s=retry_after_s(status, headers, self._unix_s(self._executor.client.loop.time())),
             refuses_retry=bool(status) and refuses_retry(headers),
             is_status_foreign=(self.response.is_forwarded and status in _PROXY_STATUSES)
             if status
@@ -412,10 +430,6 @@ class _Attempt(Request):
             is_unsent=is_unsent,
             is_unconfirmed=(is_cut_off and self.response.is_requested) or status in _GATEWAY_TIMEOUTS,
         )
-
-
-def _needs_credential(target: Mapping[str, Any]) -> bool:
-    return bool(target.get("oauth2") or target.get("aws"))
 
 
 def _is_followed(call: PreparedCall, response: Response) -> bool:

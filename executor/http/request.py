@@ -55,6 +55,7 @@ class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     traceparent: str | None
     """The job's own header, which an attempt's trace replaces."""
     success: frozenset[int]
+    success_text: bytes
     follow_redirects: bool
     signing_key: bytes | None
     is_other_host: bool
@@ -104,7 +105,11 @@ class HttpCall:
     body: bytes | None = field(repr=False)
     is_body_secret: bool
     """True if the body and its Content-Type must not be sent to another host."""
+    needs_credential: bool
+    """True if a `Credential` adds the Authorization header."""
     success: frozenset[int]
+    success_text: bytes
+    """What a successful response's body must contain. May be empty."""
     verify_tls: bool
     tls: TlsSettings | None
     follow_redirects: bool
@@ -121,6 +126,7 @@ class HttpCall:
             body=self.body or b"",
             traceparent=traceparent,
             success=self.success,
+            success_text=self.success_text,
             follow_redirects=self.follow_redirects,
             signing_key=self.signing_key,
             is_other_host=self.is_other_host,
@@ -145,12 +151,18 @@ def build_call(target: Mapping[str, Any], args: bytes) -> HttpCall:
         private=(frozenset(map(str.lower, own)) | PRIVATE_HEADERS) - {"content-type"} if own else PRIVATE_HEADERS,
         body=body,
         is_body_secret=bool(target.get(BODY_IS_SECRET, False)),
+        needs_credential=needs_credential(target),
         success=parse_codes(target.get("success_codes", "2xx")),
+        success_text=(target.get("success_text") or "").encode(),
         verify_tls=bool(target.get("verify_tls", True)),
         tls=tls_settings(target),
         follow_redirects=bool(target.get("follow_redirects", False)),
         signing_key=None if secret is None else _signing_key(secret),
     )
+
+
+def needs_credential(target: Mapping[str, Any]) -> bool:
+    return bool(target.get("oauth2") or target.get("aws"))
 
 
 def build_webhook(url: str, body: bytes, own: Mapping[str, str]) -> tuple[URL, bytes]:

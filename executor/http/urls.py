@@ -1,11 +1,15 @@
-"""URL parsing for targets and webhooks. Validation, requests and redirects all use `parse_url`."""
+"""URL parsing for targets and webhooks. Validation, requests and redirects all use `parse_url`.
+
+A valid path and query stay byte for byte as written. yarl would normalize their escapes and dot segments, which changes
+their meaning and breaks signed URLs, so it parses only the authority.
+"""
 
 from __future__ import annotations
 
 import re
 from functools import lru_cache
 from typing import NamedTuple
-from urllib.parse import urljoin
+from urllib.parse import quote
 
 from aiohttp import BasicAuth
 from yarl import URL
@@ -22,6 +26,10 @@ _HOST = re.compile(r"(?=.{1,254}\Z)([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
 _LONG_HOST = re.compile(r"[^/?#]*+//(?:[^/?#@]*+@)*+[^/?#]{300}")
 """Checked before yarl sees a URL, because the time to encode an international host name is quadratic."""
 _SPACE_OR_CONTROL = re.compile(r"[\x00-\x20\x7f]")
+_PARTS = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*+:)?(//[^/?#]*+)?([^?#]*+)([^#]*+)")
+"""The scheme, authority, path and query of a URL or relative reference, with their delimiters (RFC 3986, B)."""
+_NOT_ALLOWED = re.compile(r"(?:[^\w.~!$&'()*+,;=:@/?%-]|%(?![0-9A-Fa-f]{2}))++", re.ASCII)
+"""Characters that RFC 3986 does not allow in a path or query."""
 ENDPOINTS_SHARED_MAX = 1024
 
 
@@ -50,7 +58,10 @@ class InvalidUrl(ValueError):
 
 
 def parse_url(text: str) -> URL:
-    """Parse and fully validate an absolute http or https URL, so that using it cannot raise. Raises InvalidUrl."""
+    """Parse and fully validate an absolute http or https URL, so that using it cannot raise. Raises InvalidUrl.
+
+    The result has no fragment, and characters that a URL cannot have are percent-encoded.
+    """
     if _SPACE_OR_CONTROL.search(text):
         raise InvalidUrl("has a space or control character; percent-encode it")
     if not text.lower().startswith(("http://", "https://")):
@@ -58,8 +69,9 @@ def parse_url(text: str) -> URL:
     if not _AUTHORITY.match(text):
         raise InvalidUrl("is not a valid URL; check host and port, and percent-encode the user name and password")
     _check_host_length(text)
+    scheme, authority, path, query = _split(text)
     try:
-        url = URL(text)
+        url = with_target(URL(scheme + authority), _encode_invalid(path + query))
         has_host = url.host and url.port  # yarl validates lazily
         split_credentials(url)
     except (ValueError, IndexError):
@@ -76,14 +88,49 @@ def _check_host_length(text: str) -> None:
         raise InvalidUrl("has an invalid host name; it must have at most 253 characters")
 
 
+def with_target(url: URL, target: str) -> URL:
+    """Return the URL with another encoded path and query. Its `raw_path_qs` is exactly `target`, or / for none."""
+    path, _, query = target.partition("?")
+    path = path if query else target  # yarl would drop the `?` of an empty query
+    path = f"/{path}" if target.startswith("?") else path
+    return URL.build(scheme=url.scheme, authority=url.raw_authority, path=path, query_string=query, encoded=True)
+
+
 def resolve_location(base: URL, location: str) -> URL:
-    """Resolve a Location header, without its credentials and fragment. Raises InvalidUrl."""
-    _check_host_length(location)
-    try:
-        text = urljoin(str(base), str(URL(location)))  # URL.join would unescape the path of `base`
-    except (ValueError, IndexError):
-        raise InvalidUrl("is not a valid URL") from None
-    return parse_url(text).with_user(None).with_fragment(None)
+    """Resolve a Location header (RFC 3986, 5.2), without its credentials and fragment. Raises InvalidUrl."""
+    scheme, authority, path, query = _split(location)
+    if not authority and scheme.lower() in ("", f"{base.scheme}:"):
+        _, authority, base_path, base_query = _split(str(base))
+        if not path:
+            path, query = base_path, query or base_query
+        else:
+            folder = "" if path.startswith("/") else base_path.rpartition("/")[0] + "/"
+            path = _without_dot_segments(folder + path)
+    return parse_url(f"{scheme or base.scheme + ':'}{authority}{_encode_invalid(path + query)}").with_user(None)
+
+
+def _split(text: str) -> tuple[str, ...]:
+    parts = _PARTS.match(text)
+    assert parts is not None
+    return parts.groups("")
+
+
+def _encode_invalid(text: str) -> str:
+    """Percent-encode what a path or query cannot have. A header's bytes that are not UTF-8 are kept."""
+    return _NOT_ALLOWED.sub(lambda found: quote(found[0], safe="", errors="surrogateescape"), text)
+
+
+def _without_dot_segments(path: str) -> str:
+    """Resolve `.` and `..` in an absolute path. urljoin and normpath would also drop empty segments."""
+    kept: list[str] = []
+    for segment in path.split("/")[1:]:
+        if segment == "..":
+            del kept[-1:]
+        elif segment != ".":
+            kept.append(segment)
+    if path.endswith(("/.", "/..")):
+        kept.append("")
+    return "/" + "/".join(kept)
 
 
 def split_credentials(url: URL) -> tuple[URL, dict[str, str]]:
@@ -109,6 +156,11 @@ def _address_error(host: str, address: str, allow_link_local: bool) -> str | Non
     return reason
 
 
+def is_same_origin(first: URL, second: URL) -> bool:
+    """Compare scheme, host and port. Unlike `URL.origin`, this ignores whether a default port is written out."""
+    return (first.scheme, first.raw_host, first.port) == (second.scheme, second.raw_host, second.port)
+
+
 def plain_url(url: URL) -> str:
-    """Return the URL without the parts that may hold a secret: user, query and fragment."""
-    return str(url.with_user(None).with_query(None).with_fragment(None))
+    """Return the URL without the parts that may hold a secret: user and query."""
+    return str(url.with_user(None)).partition("?")[0]

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from executor.base.secret_refs import FieldError
+from executor.base.secret_refs import FieldError, has_reference
 from executor.base.status_codes import parse_codes
 from executor.http.auth.aws import check_aws
 from executor.http.auth.oauth2 import check_oauth2
@@ -55,6 +55,15 @@ def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[Fi
         parse_codes(target.get("success_codes", "2xx"))
     except ValueError as error:
         yield "target.success_codes", str(error)
+    if text := target.get("success_text"):
+        yield from _check_success_text(text, str(target.get("method")))
+
+
+def _check_success_text(text: str, method: str) -> Iterator[FieldError]:
+    if method.upper() == "HEAD":
+        yield "target.success_text", "needs a response body, which HEAD does not get; use GET"
+    elif has_reference(text):
+        yield "target.success_text", "is literal text and cannot contain a secret reference"
 
 
 def _check_url(text: Any, headers: Mapping[str, str], allow_link_local: bool) -> Iterator[FieldError]:

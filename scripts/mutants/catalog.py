@@ -368,7 +368,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.dispatch.fan_out:_end", "elif counts.dead:", "elif counts.dead == counts.total:", FUZZ
     ),
     "redirect-keeps-credentials": Mutant(
-        "executor.http.redirects:redirected", "url.origin() != call.url.origin()", "False", FUZZ
+        "executor.http.redirects:redirected", "not is_same_origin(url, call.url)", "False", FUZZ
     ),
     "failed-run-counts-as-previous-success": Mutant(
         "statemachine.runs.lifecycle:_end", " and run.state is RunState.SUCCEEDED", "", FUZZ
@@ -457,7 +457,7 @@ MUTANTS: dict[str, Mutant] = {
         "node.runner.target_secrets:StepSecrets.clear", "        self._values.clear()\n", "", FUZZ
     ),
     "redirect-to-another-port-keeps-headers": Mutant(
-        "executor.http.redirects:redirected", "url.origin() != call.url.origin()", "url.host != call.url.host", FUZZ
+        "executor.http.redirects:redirected", "not is_same_origin(url, call.url)", "url.host != call.url.host", FUZZ
     ),
     "batch-key-overrides-line-key": Mutant(
         "httpapi.framework.batch:Batch._prepare",

@@ -1045,6 +1045,8 @@ class HttpTarget(TypedDict):
     as JSON."""
     success_codes: NotRequired[str]
     """Status codes that count as success, such as 2xx or 200-204,304."""
+    success_text: NotRequired[str | None]
+    """Text that the body of a successful response must contain. By default only the status counts."""
     no_retry_codes: NotRequired[str | None]
     """Status codes that end the run without a retry, such as 410,422 or `none`. Defaults to 410, except in jobs
     created before release 0.5."""
@@ -1057,7 +1059,7 @@ class HttpTarget(TypedDict):
     aws: NotRequired[Aws | None]
     """Sign requests with AWS Signature Version 4."""
     follow_redirects: NotRequired[bool]
-    """Follow up to five redirects. Secrets are not sent to other hosts."""
+    """Follow up to five redirects, but none that would drop credentials."""
     signing_secret: NotRequired[str | None]
     """Key for signing requests (Standard Webhooks). Use 16 to 256 characters of text, a `whsec_` key (24 to 64
     bytes in base64), or `${secret:NAME}`. A literal key is never shown again."""

@@ -165,6 +165,16 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
     success_codes: Annotated[
         str, doc("Status codes that count as success, such as 2xx or 200-204,304.", "Success codes", max_length=64)
     ] = "2xx"
+    success_text: Annotated[
+        str | None,
+        doc(
+            "Text that the body of a successful response must contain. By default only the status counts.",
+            "Success text",
+            min_length=1,
+            max_length=1024,
+        ),
+        OMIT_DEFAULT,
+    ] = None
     no_retry_codes: Annotated[
         str | None,
         doc(
@@ -180,7 +190,7 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
     oauth2: Annotated[OAuth2 | None, doc("Send an OAuth2 access token.", "OAuth2"), OMIT_DEFAULT] = None
     aws: Annotated[Aws | None, doc("Sign requests with AWS Signature Version 4.", "AWS"), OMIT_DEFAULT] = None
     follow_redirects: Annotated[
-        bool, doc("Follow up to five redirects. Secrets are not sent to other hosts.", "Follow redirects")
+        bool, doc("Follow up to five redirects, but none that would drop credentials.", "Follow redirects")
     ] = False
     signing_secret: SigningSecret = None
     heartbeat_s: Annotated[

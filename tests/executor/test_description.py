@@ -30,6 +30,8 @@ def described(target: dict[str, Any]) -> Description:
     [
         ("/", {}),
         ("/a/../é?day=${run:due_at}#part", {"method": "get", "headers": {"Accept": "a: b", "X-Empty": ""}}),
+        ("/r?ids=a%2Cb,c&to=a%40b&x=%7e", {}),
+        ("/r?", {}),
         ("/a%2Fb", {"body": "é\r\n\r\n$${secret:key} ${run:attempt}", "headers": {"Host": "other.example"}}),
     ],
 )
@@ -59,6 +61,16 @@ async def test_http_description_is_what_the_receiver_gets(path: str, fields: dic
 def test_credentials_and_what_is_computed_from_them_are_masked(fields: dict[str, Any], header: str) -> None:
     shown = described(HTTP | fields)
     assert shown.headers[header] == "***" and "hunter2" not in repr(shown)
+
+
+@pytest.mark.parametrize(
+    ("content_type", "body"), [("application/x-www-form-urlencoded", "a=%s"), ("application/json", '[%s, "%s"]')]
+)
+def test_a_mask_is_not_escaped(content_type: str, body: str) -> None:
+    fields = {"url": f"https://a.example/{SECRET}?a={SECRET}", "headers": {"Content-Type": content_type}}
+    shown = described(HTTP | fields | {"body": body.replace("%s", SECRET)})
+    assert (shown.url, shown.body) == ("https://a.example/***?a=***", body.replace("%s", "***"))
+    assert shown.headers["Content-Length"] == "***"
 
 
 def test_container_has_its_command_and_variables() -> None:

@@ -114,7 +114,7 @@ def _check_requests(call: Call, target: Json, has_secret_body: bool) -> Iterator
     if (moved := MOVED.match(url.path)) and target["follow_redirects"]:
         if moved[1] == "303" or (moved[1] == "302" and method == "POST"):
             method, body = "HEAD" if method == "HEAD" else "GET", None
-        if moved[2] == url.netloc or not (body and has_secret_body):
+        if moved[2] == url.netloc or not (_has_credentials(target) or (body and has_secret_body)):
             hops.append((moved[2], method, "/final", body))
     seen = [(one.authority, one.method, one.path, one.body or None) for one in call.requests]
     if seen != hops:
@@ -138,6 +138,13 @@ def _check_requests(call: Call, target: Json, has_secret_body: bool) -> Iterator
             yield f"used the wrong TLS settings for {endpoint.host}: {used}, not {wanted}"
     if (oauth2 := target.get("oauth2")) and not _is_token_request(call.token_request, oauth2):
         yield f"has a token from the wrong request: {call.token_request}"
+
+
+def _has_credentials(target: Json) -> bool:
+    """Return whether a redirect to another origin would drop something that may authenticate the request."""
+    has_certificate = target["url"].startswith("https") and (target.get("tls") or {}).get("client_cert")
+    settings = (target.get(name) for name in ("oauth2", "aws", "signing_secret"))
+    return bool(target["headers"].keys() - {"Accept"} or has_certificate or any(settings))
 
 
 def _headers(call: Call, target: Json, request: Request, is_own: bool) -> dict[str, str | None]:

@@ -18,6 +18,7 @@ from executor.base.pacing import CURRENT_TEAM
 from executor.base.secret_refs import FieldError
 from executor.http.connection import RequestFailed, Response
 from executor.http.request import HttpCall
+from executor.http.urls import with_target
 
 _SIGNER_HEADERS = frozenset({"x-amz-date", "x-amz-content-sha256", "x-amz-security-token"})
 _KEY_FIELDS = ("access_key_id", "secret_access_key", "session_token")
@@ -125,9 +126,10 @@ def _is_s3(service: str) -> bool:
 
 def canonical_url(url: URL, service: str) -> URL:
     """Encode the URL as AWS does before it verifies the signature. AWS reads + in a query as a space."""
-    path = quote(unquote_to_bytes(url.raw_path)) if _is_s3(service) else url.raw_path
-    query = url.raw_query_string.replace("+", "%20")
-    return URL.build(scheme=url.scheme, authority=url.raw_authority, path=path, query_string=query, encoded=True)
+    path, _, query = url.raw_path_qs.partition("?")
+    if _is_s3(service):
+        path = quote(unquote_to_bytes(path))
+    return with_target(url, f"{path}?{query.replace('+', '%20')}" if query else path)
 
 
 @cache

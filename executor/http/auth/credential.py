@@ -10,7 +10,7 @@ from executor.http.request import HttpCall
 
 
 class Credential(Protocol):
-    """The credential of one attempt. It is never used after a redirect to another origin."""
+    """The credential of one attempt. Such an attempt follows no redirect to another origin."""
 
     @property
     def secrets(self) -> Sequence[str]:

@@ -16,6 +16,7 @@ from google.protobuf.duration_pb2 import Duration
 from msgspec.structs import replace
 
 from executor.base.interface import Outcome, OutcomeKind
+from executor.base.secret_refs import expand
 from executor.grpc.executor import GrpcExecutor
 from executor.http.egress import EgressRules, parse_networks
 from executor.http.proxy import parse_proxy
@@ -108,6 +109,13 @@ async def test_call_sends_args_and_the_run_and_logs_the_response(
         "horae-fence-token": "7",
         "idempotency-key": "0193f2aa-01JD",
     }
+
+
+async def test_a_secret_arrives_unchanged(executor: GrpcExecutor) -> None:
+    value, written = 'p+ss&w"\\n, "days": 1', {"request": '{"kind": "${secret:a}"}', "metadata": {"key": "${secret:a}"}}
+    async with grpc_server() as server:
+        _, log = await attempt(executor, server.address, b"null", **expand(written, lambda _: value))
+    assert (json.loads(log)["title"], server.calls[0][1]["key"]) == (value, value)
 
 
 async def test_imports_and_any_types_are_requested_separately(executor: GrpcExecutor) -> None:

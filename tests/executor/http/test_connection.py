@@ -34,6 +34,13 @@ INVALID_BODY = Outcome(kind=OutcomeKind.FAILED, status=200, detail=INVALID.detai
 NO_RESPONSE = Outcome(kind=OutcomeKind.FAILED, detail="the connection was closed without a response")
 
 
+def with_lengths(*lengths: bytes) -> bytes:
+    return b"HTTP/1.1 200 OK\r\n%s\r\nok" % b"".join(b"Content-Length: %s\r\n" % length for length in lengths)
+
+
+TWO_LENGTHS = with_lengths(b"2", b"2")
+
+
 @pytest.fixture(autouse=True)
 def long_keepalive(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("executor.http.client.IDLE_S", 60)
@@ -73,6 +80,13 @@ async def responding(*responses: bytes) -> AsyncIterator[tuple[str, list[asyncio
         (b"HTTP/1.1 200 OK\r\nContent-Len", NO_RESPONSE, b""),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 3\r\n\r\nok", INVALID, b""),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", INVALID, b""),
+        *((with_lengths(*lengths), SUCCEEDED, b"ok") for lengths in ([b"2", b"2"], [b"2, 2"], [b"2\t", b"2,2", b"2"])),
+        *((with_lengths(*lengths), INVALID, b"") for lengths in ([b"2, 3"], [b"2", b"2", b"3"], [b"x", b"x"], [b""])),
+        (with_lengths(b"3", b"3"), INCOMPLETE, b"ok"),
+        (b"HTTP/1.1 100 Continue\r\nContent-Length: 0\r\n\r\n" + TWO_LENGTHS, SUCCEEDED, b"ok"),
+        (b"HTTP/1.1 200\ncontent-length:2\nX: y\nCONTENT-LENGTH: 2\n\nok", SUCCEEDED, b"ok"),
+        (with_lengths(b"20", b"20")[:-2] + b"Content-Length: 20\r\n", SUCCEEDED, b"Content-Length: 20\r\n"),
+        (TWO_LENGTHS.replace(b"\r\n\r\n", b"\r\nTransfer-Encoding: chunked\r\n\r\n"), INVALID, b""),
         (b"HTTP/1.1 200 OK\r\nContent-Length: -2\r\n\r\nok", INVALID, b""),
         (b"HTTP/1.1 000 Zero\r\n\r\n", INVALID, b""),
         (
@@ -109,6 +123,9 @@ async def test_framing(http: HttpExecutor, response: bytes, outcome: Outcome, bo
         ("HEAD", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n", True),
         ("HEAD", CHUNKED, True),
         ("HEAD", OK, False),
+        ("GET", TWO_LENGTHS, True),
+        ("HEAD", TWO_LENGTHS[:-2], True),
+        ("GET", TWO_LENGTHS + FORGED, False),
         ("GET", OK + FORGED, False),
         ("GET", OK + FORGED[:20], False),
         ("GET", OK + b"garbage", False),
@@ -187,7 +204,7 @@ async def test_a_prepared_request_equals_one_built_at_the_start(http: HttpExecut
             await run(http, attempt)
     first, second = ((request.raw_path, request.raw_headers, body) for request, body in recorder.requests)
     assert first == second
-    assert first[0] == "/%C3%A9?q=/"
+    assert first[0] == "/%C3%A9?q=%2F"
     assert recorder.requests[0][0].headers.getall("Host") == ["a"]
 
 

@@ -9,6 +9,8 @@ from executor.http.errors import describe_error, retry_after_s
 from executor.http.urls import InvalidUrl
 
 DATE = "Mon, 30 Nov 2026 01:00:00 GMT"
+NOW_S = 1_796_000_410
+"""Ten seconds after DATE."""
 
 
 @pytest.mark.parametrize("status", [429, 503])
@@ -22,7 +24,11 @@ DATE = "Mon, 30 Nov 2026 01:00:00 GMT"
         ({"Retry-After": "Mon, 30 Nov 2026 01:00:30 GMT", "Date": DATE}, 30.0),
         ({"Retry-After": "Mon, 30 Nov 2026 00:00:00 GMT", "Date": DATE}, 0.0),
         ({"Retry-After": "Wed, 30 Nov 2033 01:00:00 GMT", "Date": DATE}, 2557 * 24 * 3600),
-        ({"Retry-After": "Mon, 30 Nov 2026 01:00:30 GMT"}, None),
+        ({"Retry-After": "Mon, 30 Nov 2026 01:00:30 GMT"}, 20.0),
+        ({"Retry-After": "Monday, 30-Nov-26 01:00:30 GMT"}, 20.0),
+        ({"Retry-After": "Mon Nov 30 01:00:30 2026"}, 20.0),
+        ({"Retry-After": "Mon, 30 Nov 2026 01:00:30 GMT", "Date": "today"}, 20.0),
+        ({"Retry-After": DATE}, 0.0),
         ({"Retry-After": "soon", "Date": DATE}, None),
         ({"Retry-After": "-5"}, None),
         ({"Retry-After": "²"}, None),
@@ -31,12 +37,12 @@ DATE = "Mon, 30 Nov 2026 01:00:00 GMT"
     ],
 )
 def test_retry_after_in_both_forms(status: int, headers: dict[str, str], wait_s: float | None) -> None:
-    assert retry_after_s(status, headers) == wait_s
+    assert retry_after_s(status, headers, NOW_S) == wait_s
 
 
 @pytest.mark.parametrize("status", [200, 404, 500])
 def test_retry_after_counts_for_429_and_503_only(status: int) -> None:
-    assert retry_after_s(status, {"Retry-After": "5"}) is None
+    assert retry_after_s(status, {"Retry-After": "5"}, NOW_S) is None
 
 
 def test_a_detail_is_one_bounded_printable_line() -> None:

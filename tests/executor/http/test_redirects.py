@@ -95,28 +95,51 @@ async def test_method_changes_as_in_browsers(
     assert request.headers["X-Env"] == "prod"
 
 
-async def test_private_headers_are_not_sent_to_another_host(
+@pytest.mark.parametrize("status", [302, 307])
+@pytest.mark.parametrize(
+    ("fields", "dropped"),
+    [
+        ({"headers": SECRETS}, "Authorization, Cookie, X-Api-Key"),
+        ({"headers": {"X-Shared": "s3cret"}, "signing_secret": SECRET}, "X-Shared, webhook-signature"),
+    ],
+)
+async def test_a_redirect_that_would_drop_a_credential_fails(
+    http: HttpExecutor, here: Server, elsewhere: Server, status: int, fields: dict[str, Any], dropped: str
+) -> None:
+    """The other origin would answer 200, as a login page does."""
+    (url, _), (other, recorder) = here, elsewhere
+    outcome = await follow(http, url, status, f"/{status}?to={other}/login?key=s3cret", **fields)
+    assert (outcome.kind, outcome.status, outcome.is_status_foreign) == (OutcomeKind.FAILED, status, True)
+    assert str(outcome.detail).endswith(f" {dropped}: {other}/login")
+    assert (outcome.is_unsent, recorder.requests) == (False, [])
+
+
+async def test_many_dropped_headers_leave_room_for_the_address(http: HttpExecutor, here: Server) -> None:
+    headers = {f"X-Header-{number}": "a" for number in range(60)}
+    outcome = await follow(http, here[0], 307, "http://127.0.0.1:9/login", headers=headers)
+    assert "X-Header-0, " in str(outcome.detail) and str(outcome.detail).endswith("http://127.0.0.1:9/login")
+
+
+async def test_a_request_without_credentials_follows_to_another_origin(
     http: HttpExecutor, here: Server, elsewhere: Server
 ) -> None:
     (url, _), (other, recorder) = here, elsewhere
-    outcome = await follow(http, url, 307, f"{other}/new", headers=SECRETS, signing_secret=SECRET, args=b"[1]")
+    own = {"User-Agent": "s3cret", "Accept": "text/s3cret", "Content-Type": "text/x"}
+    outcome = await follow(http, url, 307, f"{other}/new", headers=own, args=b"[1]")
     assert outcome.kind == OutcomeKind.SUCCEEDED
     [(request, body)] = recorder.requests
     shown = dict(request.headers)
     assert not [value for value in shown.values() if "s3cret" in value]
-    assert not [name for name in shown if name.lower().startswith("webhook-")]
-    assert (shown["User-Agent"], shown["Accept-Encoding"], body) == ("Horae", "identity", b"[1]")
+    assert (shown["User-Agent"], shown["Content-Type"], body) == ("Horae", "text/x", b"[1]")
     assert (shown["Horae-Run-Id"], shown["Idempotency-Key"]) == ("0193f2aa-01JD", "0193f2aa-01JD")
 
 
-async def test_private_headers_are_not_restored_by_a_redirect_back(
+async def test_a_failure_after_a_redirect_names_the_address(
     http: HttpExecutor, here: Server, elsewhere: Server
 ) -> None:
-    (url, recorder), (other, _) = here, elsewhere
-    await follow(http, url, 307, f"{other}/308?to={url}/end", headers=SECRETS, signing_secret=SECRET)
-    (first, _), (last, _) = recorder.requests
-    assert (first.headers["Authorization"], "webhook-signature" in first.headers) == ("Bearer s3cret", True)
-    assert ("Authorization" in last.headers, "webhook-signature" in last.headers) == (False, False)
+    outcome = await follow(http, here[0], 302, f"{elsewhere[0]}/401?to=s3cret")
+    assert (outcome.status, outcome.is_redirected) == (401, True)
+    assert outcome.detail == f"HTTP 401 Unauthorized (after a redirect to {elsewhere[0]}/401)"
 
 
 async def test_same_host_redirect_keeps_headers_and_is_signed_again(http: HttpExecutor, here: Server) -> None:
@@ -140,7 +163,7 @@ async def test_url_password_is_not_sent_to_another_host(http: HttpExecutor, here
     await follow(http, with_user, 307, "/same")
     await follow(http, with_user, 307, f"{other}/new")
     assert [request.headers.get("Authorization") for request, _ in at_home.requests] == ["Basic bWU6czNjcmV0"] * 3
-    assert [request.headers.get("Authorization") for request, _ in abroad.requests] == [None]
+    assert abroad.requests == []
 
 
 async def test_credentials_in_location_are_ignored(http: HttpExecutor, here: Server, elsewhere: Server) -> None:
@@ -258,8 +281,25 @@ def test_redirect_from_https_to_http_is_rejected() -> None:
         ("//b.example/x", "http://b.example/x"),
         ("?q", "http://a.example/p/q?q"),
         ("/a%2Fb%20c", "http://a.example/a%2Fb%20c"),
+        # These follow the examples of RFC 3986, 5.4.
+        ("", "http://a.example/p/q?r"),
+        ("#f", "http://a.example/p/q?r"),
+        (".", "http://a.example/p/"),
+        ("..", "http://a.example/"),
+        ("../../../g", "http://a.example/g"),
+        ("/./g/../h", "http://a.example/h"),
+        ("g;x=1/./y", "http://a.example/p/g;x=1/y"),
+        ("g?y/../x", "http://a.example/p/g?y/../x"),
+        ("..g", "http://a.example/p/..g"),
+        ("http:g", "http://a.example/p/g"),
     ],
 )
 def test_a_location_may_be_relative(location: str, url: str) -> None:
     found = redirected(call("http://a.example/p/q?r#s"), 307, {"Location": location}, allow_link_local=False)
     assert str(found.url) == url
+
+
+@pytest.mark.parametrize("location", ["https://a.example:443/x", "HTTPS://A.Example/x", "//a.example/x"])
+def test_another_spelling_of_the_origin_keeps_the_credentials(location: str) -> None:
+    found = redirected(call("https://me:s3cret@a.example/"), 307, {"Location": location}, allow_link_local=False)
+    assert found.headers["Authorization"] == "Basic bWU6czNjcmV0"

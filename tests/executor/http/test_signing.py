@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import base64
-import hashlib
 import hmac
+import re
+import time
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from standardwebhooks import Webhook, WebhookVerificationError
 
 from executor.base.interface import OutcomeKind
 from executor.http.executor import HttpExecutor
 from executor.http.signing import SECRET_MASK, signature_headers, signing_key
 from executor.registry import check_target
 from tests.support.executor.servers import STARTED_MS, Recorder, assignment, run, serving
+from tests.support.paths import ROOT
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
+PLAIN = "correct horse battery, é"
 
 
 def test_signature_matches_the_published_test_vector() -> None:
@@ -32,26 +37,32 @@ def test_signature_matches_the_published_test_vector() -> None:
     }
 
 
-def is_genuine(secret: str, headers: dict[str, str], body: bytes) -> bool:
-    """Verify a signature as a receiver would, following the specification."""
-    key = base64.b64decode(secret.removeprefix("whsec_"))
-    content = b".".join((headers["webhook-id"].encode(), headers["webhook-timestamp"].encode(), body))
-    expected = base64.b64encode(hmac.digest(key, content, hashlib.sha256)).decode()
-    return f"v1,{expected}" in headers["webhook-signature"].split(" ")
+@pytest.mark.parametrize("secret", [SECRET, PLAIN, "0123456789abcdef" * 2], ids=["whsec", "plain", "valid base64"])
+@pytest.mark.parametrize("fields", [{"args": b'{"a":1}'}, {"method": "GET"}, {"body": "not JSON, é"}])
+async def test_the_documented_recipe_verifies_a_request(
+    http: HttpExecutor, secret: str, fields: dict[str, Any]
+) -> None:
+    """The recipe uses the Standard Webhooks library."""
+    page = (ROOT / "docs/reference/http-targets.md").read_text()
+    [recipe] = re.findall(r"```python\n(from standardwebhooks .*?)```", page, re.DOTALL)
+    headers, body = await received(http, signing_secret=secret, **fields)
+    exec(recipe, {"secret": secret, "headers": headers, "body": body})  # noqa: S102
+    with pytest.raises(WebhookVerificationError, match="signature"):
+        exec(recipe, {"secret": secret, "headers": headers, "body": body + b" "})  # noqa: S102
+    assert headers["webhook-id"] == headers["Idempotency-Key"]
 
 
-@pytest.mark.parametrize("method", ["POST", "GET"])
-async def test_a_request_is_signed_with_its_body(http: HttpExecutor, method: str) -> None:
+async def test_a_plain_secret_has_a_form_for_libraries_that_take_only_base64(http: HttpExecutor) -> None:
+    headers, body = await received(http, signing_secret=PLAIN, args=b"[1]")
+    assert Webhook(f"whsec_{base64.b64encode(PLAIN.encode()).decode()}").verify(body, headers) == [1]
+
+
+async def received(http: HttpExecutor, **fields: Any) -> tuple[dict[str, str], bytes]:
     recorder = Recorder()
     async with serving(recorder.record) as url:
-        await run(http, assignment(url, method=method, args=b'{"a":1}', signing_secret=SECRET))
-        await run(http, assignment(url, method=method, signing_secret=SECRET))
-    for request, body in recorder.requests:
-        headers = {name.lower(): value for name, value in request.headers.items()}
-        assert is_genuine(SECRET, headers, body)
-        assert not is_genuine(SECRET, headers, body + b" ")
-        assert headers["webhook-id"] == headers["idempotency-key"]
-        assert 0 <= int(headers["webhook-timestamp"]) - STARTED_MS // 1000 < 60
+        await run(http, replace(assignment(url, **fields), started_ms=int(time.time() * 1000)))
+    [(request, body)] = recorder.requests
+    return dict(request.headers), body
 
 
 @pytest.mark.parametrize(("urls", "token"), [((), None), (("http://n1:8101", "http://n2:8101"), "hrc_1_mac")])

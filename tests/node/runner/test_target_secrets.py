@@ -234,10 +234,7 @@ async def test_secret_in_body_is_not_redirected_to_another_host(
         await start_run(node, HttpTarget(url=sink.url, follow_redirects=True, **sent)), RunState.DEAD
     )
     assert (len(sink.seen), other_host.seen) == (1, [])
-    assert run.attempts[0].detail == (
-        f"redirected to {other_host.url}, another host: not followed with a secret in the body or Content-Type; "
-        f"set the job's url to the final address"
-    )
+    assert str(run.attempts[0].detail).endswith(f"would drop the body with its secret: {other_host.url}")
 
 
 @pytest.mark.parametrize(
@@ -250,10 +247,10 @@ async def test_redirect_that_carries_no_secret_is_followed(
 ) -> None:
     await node.service.secrets.put("key", SecretRequest(value=VALUE))
     sink.response_args = {"status": status, "headers": {"Location": other_host.url}}
-    target = HttpTarget(url=sink.url, body=body, headers={"X-Key": "${secret:key}"}, follow_redirects=True)
+    target = HttpTarget(url=sink.url, body=body, headers={"User-Agent": "${secret:key}"}, follow_redirects=True)
     await node.wait_for_run(await start_run(node, target), RunState.SUCCEEDED)
     [(request, received)] = other_host.seen
-    assert (received, "X-Key" in request.headers) == (then, False)
+    assert (received, request.headers["User-Agent"]) == (then, "Horae")
 
 
 async def test_invalid_header_value_is_not_leaked(node: LiveNode, sink: Sink) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import base64
 import hashlib
 import hmac
+import posixpath
 import re
 from typing import Any
 from urllib.parse import quote, unquote_plus
@@ -67,7 +68,9 @@ async def invoke_lambda(request: web.Request) -> web.StreamResponse:
     key_id, scope, names, signature = found.groups()
     query = "&".join(f"{quote(name, safe='')}={quote(value, safe='')}" for name, value in sorted(request.query.items()))
     headers = "".join(f"{name}:{request.headers[name]}\n" for name in names.split(";"))
-    parts = request.method, quote(request.rel_url.raw_path), query, headers, names, hashlib.sha256(body).hexdigest()
+    path = request.rel_url.raw_path
+    path = posixpath.normpath(path).rstrip("/") + "/" * path.endswith("/")  # Every service but S3 normalizes it.
+    parts = request.method, quote(path), query, headers, names, hashlib.sha256(body).hexdigest()
     digest = hashlib.sha256("\n".join(parts).encode()).hexdigest()
     key = f"AWS4{AWS_KEYS['secret_access_key']}".encode()
     for text in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{request.headers['X-Amz-Date']}\n{scope}\n{digest}"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -17,8 +18,9 @@ CALL_TIMEOUT_S = 30
 """Dkron's default for HTTP and gRPC calls."""
 _TRUE = ("1", "t", "T", "true", "TRUE", "True")
 _TLS_FILES = "Horae does not read certificates from the nodes; remove it, and set target.tls after the import"
+_LITERAL_PATTERN = re.compile(r"(?:\.\*)?((?:\\[^A-Za-z0-9]|(?!\{\d+,?\d*\})[^\\.+*?()|\[^$])*+)(?:\.\*)?", re.ASCII)
+"""A Go regular expression that matches any text with a fixed part. A brace that starts no repetition is literal."""
 _UNSUPPORTED = {
-    "expectBody": "only the status decides success; remove it, and make the endpoint return an error status",
     "tlsCertificateFile": _TLS_FILES,
     "tlsCertificateKeyFile": _TLS_FILES,
     "tlsRootCAsFile": _TLS_FILES,
@@ -90,11 +92,21 @@ def _http(config: dict[str, str], notes: list[str]) -> tuple[dict[str, Any], flo
         "success_codes": config.pop("expectCode", "200-599").replace(" ", ""),
         "follow_redirects": True,
     }
+    expected = "plain text, not a pattern; put a backslash before each of . + * ? ( ) | [ ^ $"
+    if text := _take(config, "expectBody", _literal_text, expected):
+        target["success_text"] = text
     if target["success_codes"] == "200-599":
         notes.append("as in Dkron without expectCode, an error status counts as success; set target.success_codes")
     if config.pop("tlsNoVerifyPeer", "") in _TRUE:
         target["verify_tls"] = False
     return target, _take(config, "timeout", int, "a number of seconds", str(CALL_TIMEOUT_S))
+
+
+def _literal_text(pattern: str) -> str:
+    """Return the text that a regular expression searches for. Raises ValueError if it is not fixed."""
+    if (literal := _LITERAL_PATTERN.fullmatch(pattern)) is None:
+        raise ValueError
+    return re.sub(r"(?s)\\(.)", r"\1", literal[1])
 
 
 def _grpc(config: dict[str, str], notes: list[str]) -> tuple[dict[str, Any], float]:

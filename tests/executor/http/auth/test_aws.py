@@ -36,7 +36,7 @@ async def function() -> AsyncIterator[str]:
         yield f"{url}/functions/arn:aws:lambda:eu-west-1:1:function:a%20b/invocations?b=x+y/z&Qualifier=$LATEST"
 
 
-@pytest.mark.parametrize("key", ["plain", "day=1/12:00%20a+b(é)~%25"])
+@pytest.mark.parametrize("key", ["plain", "day=1/12:00%20a+b(é)~%25", "a%2cb,c%7E%40"])
 async def test_s3_accepts_the_signature(http: HttpExecutor, bucket: str, key: str) -> None:
     headers = {"X-Amz-Meta-Note": "two  spaces"}
     outcome, log = await run_as(
@@ -47,7 +47,7 @@ async def test_s3_accepts_the_signature(http: HttpExecutor, bucket: str, key: st
 
 
 async def test_s3_checks_the_query_and_the_key(http: HttpExecutor, bucket: str) -> None:
-    url = f"{bucket}?prefix=a+b/c:%2B%3D&list-type=2&delimiter="
+    url = f"{bucket}?prefix=a+b/c:%2B%3D%2c%7E*&list-type=2&delimiter="
     assert (await run(http, assignment(url, method="GET", aws=S3))).status == 200
     outcome, log = await run_as("a", http, assignment(url, method="GET", aws=S3 | {"secret_access_key": "wrong"}))
     assert outcome.status == 403 and "SignatureDoesNotMatch" in log
@@ -78,10 +78,17 @@ async def test_redirect_is_signed_again_only_within_the_origin(http: HttpExecuto
 
     other, settings = Recorder(), LAMBDA | {"session_token": "session"}
     async with serving(moved) as url, serving(other.record) as other_url:
-        for location in ("/new", other_url):
+        for location, kind in (("/new", OutcomeKind.SUCCEEDED), (other_url, OutcomeKind.FAILED)):
             outcome = await run(http, assignment(f"{url}/?to={location}", aws=settings, follow_redirects=True))
-            assert outcome.kind is OutcomeKind.SUCCEEDED
-    assert [name for name in other.requests[0][0].headers if name.lower().startswith(("auth", "x-amz"))] == []
+            assert outcome.kind is kind
+    assert "Authorization" in str(outcome.detail) and other.requests == []
+
+
+@pytest.mark.parametrize("target", ["/a%2Cb,c/%7e%3a?ids=a%2Cb,c&to=a%40b&x=%2f%7E*", "/a//b/../c?a=1", "/?"])
+async def test_the_signature_covers_the_url_as_it_is_sent(http: HttpExecutor, target: str) -> None:
+    async with serving(invoke_lambda) as url:
+        outcome, log = await run_as("a", http, assignment(url + target, aws=LAMBDA))
+    assert outcome.kind is OutcomeKind.SUCCEEDED, log
 
 
 @pytest.mark.parametrize(("teams", "is_allowed"), [((), False), (("b",), False), (("a",), True), (("*",), True)])

@@ -121,8 +121,9 @@ async def test_token_follows_redirects_only_within_the_origin(http: HttpExecutor
     assert (await run(http, provider.call("/api?to=/moved", follow))).status == 200
     other = OAuth2Server()
     async with serving(other.handle) as url:
-        assert (await run(http, provider.call(f"/api?to={url}/api", follow))).status == 401
-    assert other.authorizations == [None]
+        outcome = await run(http, provider.call(f"/api?to={url}/api", follow))
+    assert (outcome.kind, other.authorizations) == (OutcomeKind.FAILED, [])
+    assert str(outcome.detail).endswith(f"Authorization: {url}/api")
     await run(http, provider.call())
     assert len(provider.token_requests) == 1, "another host must not invalidate the token"
 

@@ -109,6 +109,21 @@ def test_shell_settings_are_converted() -> None:
     }
 
 
+@pytest.mark.parametrize(
+    ("pattern", "text"),
+    [
+        ('{"status": "ok"}', '{"status": "ok"}'),
+        (r"\[done\] 1\.0 a\\b é", r"[done] 1.0 a\b é"),
+        (".*ok.*", "ok"),
+        (".*", None),
+        ("", None),
+    ],
+)
+def test_expected_body_becomes_the_success_text(pattern: str, text: str | None) -> None:
+    target = job(executor="http", executor_config=HTTP | {"expectBody": pattern})["target"]
+    assert target.get("success_text") == text
+
+
 def test_http_settings_are_converted() -> None:
     converted = job(executor="http", executor_config=HTTP | {"expectCode": "200, 206", "tlsNoVerifyPeer": "true"})
     assert converted["timeout_s"] == 5
@@ -152,7 +167,10 @@ def test_difference_in_behaviour_is_noted(fields: dict[str, Any], note: str) -> 
         ({"executor_config": {"command": "a > b"}}, "executor_config.command"),
         ({"executor_config": {"command": "a", "timeout": "soon"}}, "executor_config.timeout"),
         ({"executor_config": {"command": "a", "payload": "/w=="}}, "executor_config.payload"),
-        ({"executor": "http", "executor_config": HTTP | {"expectBody": "ok"}}, "executor_config.expectBody"),
+        *(
+            ({"executor": "http", "executor_config": HTTP | {"expectBody": pattern}}, "executor_config.expectBody")
+            for pattern in ("ok|done", "^ok", "a.b", r"\d", "(?i)ok", "[ab]", "a{2}", "a{1,}", "ok\\", r"ok\.*")
+        ),
         ({"executor": "http", "executor_config": HTTP | {"headers": "{"}}, "executor_config.headers"),
         ({"retries": "many"}, "is not a Dkron job"),
         ({"priority": 1}, "is not a Dkron job"),
