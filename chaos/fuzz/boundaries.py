@@ -93,6 +93,8 @@ def _requests(draw: Draw) -> Iterator[Step]:
     for number, origin in enumerate(("target.test", "target.test:8080", "other.test")):
         url = f"http://target.test/moved/{draw.pick(302, 307)}/{origin}"
         yield _job(f"moved{number}", target=private | {"url": url, "follow_redirects": True})
+    for name, text in (("found", " 1 "), ("missing", "absent")):  # A response has the attempt's number.
+        yield _job(f"text_{name}", target=HTTP | {"success_text": text})
     for outcome in ("succeeded", "failed"):
         yield _job(
             f"after_{outcome}", **_every(4, 8, 16), target=HTTP | {"body": INCREMENTAL}, args={"outcome": outcome}

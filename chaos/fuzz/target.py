@@ -215,6 +215,8 @@ class _HttpTarget(_Target, HttpExecutor):
             scripted, call.duration_ms = "failed", 0
         elif abs(takes_s - assignment.timeout_s) < 0.001 and outcome.kind is OutcomeKind.TIMED_OUT:
             scripted = "timed_out"  # The response and the timeout coincided.
+        elif scripted == "succeeded" and (assignment.target["success_text"] or "") not in call.output:
+            scripted = "failed"
         call.outcome = OutcomeKind("failed" if scripted in FAILURE_CODES else scripted)
         call.refuses_retry &= scripted in FAILURE_CODES
         call.retry_after_s = RETRY_AFTER_S if scripted == "busy" else 0
