@@ -78,9 +78,11 @@ async def test_custom_ca_replaces_the_system_cas_and_checks_the_name(
 
 async def test_client_certificate_is_not_sent_to_another_origin(http: HttpExecutor, server: MutualTlsServer) -> None:
     settings = server.tls("alice")
-    for location, status in ((server.url, 200), (server.other_url, 400)):
+    for location, status in ((server.url, 200), (server.other_url, 307)):
         call = assignment(f"{server.url}/redirect?to={location}", tls=settings, follow_redirects=True)
-        assert (await run(http, call)).status == status
+        outcome = await run(http, call)
+        assert outcome.status == status
+    assert f"would drop the client certificate: {server.other_url}" in str(outcome.detail)
 
 
 async def test_contexts_are_cached_per_team_and_bounded(
