@@ -10,6 +10,7 @@ import msgspec
 
 from httpapi.formats import responses
 from httpapi.formats.job_definition import job_definition, source_changes, version_changes, with_secrets_masked
+from httpapi.formats.job_warnings import job_warnings
 from node.base.clock import rfc3339, rfc3339_or_none
 from node.interface.access import Caller
 from node.interface.cluster import ClusterView
@@ -190,6 +191,11 @@ def _attempt(record: Attempt, version: int | None) -> Json:
 def effects(result: JobChanged | JobCreated | JobDeleted) -> Json:
     """Return what a change has done to the job's runs."""
     return {"effective": result.effective} | {name: one for name in EFFECTS if (one := getattr(result, name, None))}
+
+
+def warnings(args: Any) -> Json:
+    """Return the warnings about a job that was saved with these `args`, if there are any."""
+    return {"warnings": found} if (found := job_warnings(args)) else {}
 
 
 def run_cancelled(cancelled: RunCancelled, job_name: str | None) -> Json:

@@ -50,6 +50,7 @@ _STARTED = doc(
     "True if a one-off job got a new time after its run at the old time had started, and that run has succeeded or "
     "still may. The job also runs at the new time. Omitted if false."
 )
+_WARNINGS = doc("Sentences about parts of the job that are probably mistakes. Omitted if there are none.")
 Effective = Annotated[
     bool,
     doc(
@@ -97,6 +98,7 @@ class JobCreatedResponse(ResponseBody, frozen=True, kw_only=True):
     job_id: JobId
     next_run_at: NextRunAt
     version: Version
+    warnings: Annotated[list[str] | UnsetType, _WARNINGS] = UNSET
 
 
 class JobValidatedResponse(ResponseBody, frozen=True, kw_only=True):
@@ -304,6 +306,7 @@ class JobChangedResponse(JobResponse, frozen=True, kw_only=True):
     effective: Effective
     dropped_runs: Annotated[int | UnsetType, _DROPPED] = UNSET
     already_started: Annotated[bool | UnsetType, _STARTED] = UNSET
+    warnings: Annotated[list[str] | UnsetType, _WARNINGS] = UNSET
 
 
 class JobDeletedResponse(ResponseBody, frozen=True, kw_only=True):

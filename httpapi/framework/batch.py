@@ -241,7 +241,7 @@ class Batch:
             except Exception as error:
                 outcomes |= dict.fromkeys(waiting, _unexpected(min(waiting), error))
             waiting = {number: job for number, job in waiting.items() if isinstance(outcomes[number], Overloaded)}
-        return [_result(number, outcomes[number]) for number in lines]
+        return [_result(number, outcomes[number]) | _warnings(line, outcomes[number]) for number, line in lines.items()]
 
 
 def _unexpected(number: int, error: Exception) -> HoraeError:
@@ -250,6 +250,14 @@ def _unexpected(number: int, error: Exception) -> HoraeError:
     unexpected = Unexpected()
     logger.error("line %d of a batch failed: id=%s", number, unexpected.occurrence, exc_info=error)
     return unexpected
+
+
+def _warnings(line: Line, outcome: JobCreated | HoraeError) -> Json:
+    if isinstance(line, HoraeError) or isinstance(outcome, HoraeError):
+        return {}
+    if isinstance(line, JobPut):
+        return render.warnings(line.request.args)
+    return {} if isinstance(line.command, Invalid) else render.warnings(line.command.job.args)
 
 
 def _result(number: int, outcome: JobCreated | HoraeError) -> Json:

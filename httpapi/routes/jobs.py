@@ -196,7 +196,8 @@ async def create(api: Scheduler, request: web.Request, key: IdempotencyKey) -> w
     body = job_request(await read_json(request))
     created = await api.jobs.create(body, idempotency_key=merge_idempotency_keys(key, body.idempotency_key))
     headers = {"Location": public_path(request, f"/v1/jobs/{created.job_id}")} | etag(created.version)
-    return json_response(render.job_created(created), status=201 if created.created else 200, headers=headers)
+    result = render.job_created(created) | render.warnings(body.args)
+    return json_response(result, status=201 if created.created else 200, headers=headers)
 
 
 @route(
@@ -355,8 +356,8 @@ async def create_many(api: Scheduler, request: web.Request, key: IdempotencyKey)
 
     The body is NDJSON with one job per line, up to 10,000. The response has one result per job, in order:
     `{line, status, job_id, next_run_at, version}`, or `{line, status, problem}` if the job was rejected. A rejected
-    line does not affect the others. A line may have its own `idempotency_key`. If the header is set, the other lines
-    use the key KEY:LINE, so the whole request is safe to retry.
+    line does not affect the others, and a saved one may have `warnings`. A line may have its own `idempotency_key`. If
+    the header is set, the other lines use the key KEY:LINE, so the whole request is safe to retry.
     """
     return await _batch(api, request, key, replaces=False)
 
@@ -478,7 +479,7 @@ async def replace(
         expected_id=value.get("job_id") if version and isinstance(job_id, JobName) else None,
         must_exist=has_if_match and version is None,
     )
-    return _changed(await api.jobs.put(put))
+    return _changed(await api.jobs.put(put), is_saved=True)
 
 
 @route(
@@ -544,7 +545,7 @@ async def _edit(
             raise PreconditionFailed
         put = msgspec.structs.replace(await put_of(job), idempotency_key=key, expected_version=version or job.version)
         try:
-            return _changed(await api.jobs.put(put))
+            return _changed(await api.jobs.put(put), is_saved=True)
         except PreconditionFailed:
             if version is not None:
                 raise
@@ -620,8 +621,10 @@ async def release(api: Scheduler, job_id: str) -> web.Response:
     return json_response(render.job(await api.jobs.release(job_id)))
 
 
-def _changed(changed: JobChanged) -> web.Response:
+def _changed(changed: JobChanged, *, is_saved: bool = False) -> web.Response:
     body = render.job(changed.view) | render.effects(changed)
+    if is_saved:
+        body |= render.warnings(changed.view.job.args)
     return json_response(body, status=201 if changed.created else 200, headers=etag(changed.view.job.version))
 
 

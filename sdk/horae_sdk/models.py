@@ -1550,6 +1550,8 @@ class JobChangedResponse(TypedDict):
     already_started: NotRequired[bool]
     """True if a one-off job got a new time after its run at the old time had started, and that run has succeeded or
     still may. The job also runs at the new time. Omitted if false."""
+    warnings: NotRequired[list[str]]
+    """Sentences about parts of the job that are probably mistakes. Omitted if there are none."""
 
 
 class JobCountsResponse(TypedDict):
@@ -1580,6 +1582,8 @@ class JobCreatedResponse(TypedDict):
     """Time of the next run, or null if there is none."""
     version: int
     """Version, incremented by every change. It is also the `ETag`."""
+    warnings: NotRequired[list[str]]
+    """Sentences about parts of the job that are probably mistakes. Omitted if there are none."""
 
 
 class JobDeletedResponse(TypedDict):

@@ -199,6 +199,20 @@ def test_form_sections_are_folded_unless_they_hold_an_error_or_a_value(screen: S
     assert {"max_retries", "tz"} & set(screen.until("the form is shown", visible)) == {"max_retries"}
 
 
+def test_form_saves_a_success_text_and_warns_of_a_secret_in_args(screen: Screen) -> None:
+    screen.open("/ui/new")
+    fields = {"Name": "warned", "Schedule": "0 9 29 2 *", "URL": "http://127.0.0.1:9/", "Success text": "all done"}
+    for label, text in (fields | {"Arguments": '"${secret:key}"'}).items():
+        screen.fill(label, text)
+    screen.press("Create job")
+    screen.see("Job created. args contains ${secret:", ".toast")
+    screen.press("Edit")
+    assert screen.field("Success text").get_attribute("value") == "all done"
+    screen.fill("Success text", "done")
+    screen.press("Save")
+    screen.see("Saved. args contains ${secret:", ".toast")
+
+
 def test_dialogs_and_field_errors_pass_accessibility_checks(screen: Screen, sample: Sample) -> None:
     violations = []
     for size, theme in (("phone", "dark"), ("desktop", "light")):

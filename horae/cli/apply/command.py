@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from horae.cli.support.api import CommandFailed, call, client_options, own_team
-from horae.cli.support.effects import format_effects
+from horae.cli.support.effects import format_effects, show_warnings
 from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json, combined, sanitize, show
 from node.base.wording import plural
@@ -277,6 +277,9 @@ def _report(
     counts["not_tried"] = total - sum(item.document is not None for item in outcomes)
     result = {"dry_run": is_dry_run, "items": [_as_json(item) for item in outcomes], "summary": counts}
     show(result, output, lambda _: "\n".join(_lines(outcomes, counts, is_dry_run=is_dry_run)))
+    for item in outcomes:
+        if item.document is not None and item.result in ("created", "updated"):
+            show_warnings(item.document.body, f"{item.team}/{item.name}")
     for message in messages:
         click.echo(f"{click.style('rejected', fg='red')} {sanitize(message)}", err=True)
 

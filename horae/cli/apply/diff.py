@@ -44,6 +44,7 @@ SERVER_FIELDS = frozenset(
         "effective",
         "dropped_runs",
         "already_started",
+        "warnings",
     }
 )
 """Fields set by the server. They appear in `-o yaml` exports and are ignored on apply."""

@@ -12,6 +12,7 @@ from horae.cli.apply.command import NEW_TEAM
 from horae.cli.job.selection import Selection, selection_options
 from horae.cli.support.api import CommandFailed, call, client_options, find_job, optional
 from horae.cli.support.connection import server_option
+from horae.cli.support.effects import show_warnings
 from horae.cli.support.job_options import (
     TIMING_FLAGS,
     JobCommand,
@@ -57,6 +58,7 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
     body = cast("JobRequest", build_request(options))
     created = call(server, lambda client: client.create_job(body, idempotency_key=idempotency_key))
     show(created, output, lambda job: f"created job {job['job_id']}, {format_next_run(job)}")
+    show_warnings(body, body["name"])
     if (name := body.get("team", "default")) != "default":
         team = call(server, lambda client: optional(client.team(name)))
         if team is not None and (team["version"], team["jobs"]) == (0, 1):

@@ -13,7 +13,7 @@ from horae.cli.apply.diff import SECRET_FIELDS, diff_job, format_diff, has_maske
 from horae.cli.apply.file_set import is_from_files, is_original
 from horae.cli.apply.writes import DryRun, update_job
 from horae.cli.job.state import warn_not_effective
-from horae.cli.support.effects import effects_of, format_effects
+from horae.cli.support.effects import effects_of, format_effects, show_warnings
 from horae.cli.support.job_options import job_flags
 from horae.cli.support.output import Json, format_next_run, sanitize, show
 from horae_sdk import AsyncClient
@@ -134,6 +134,8 @@ def show_outcome(outcome: Outcome, output: str | None, *, note: str = "") -> Non
         "changes": changes_as_json(outcome.changes),
     }
     show(value, output, lambda _: "\n".join(lines))
+    if not outcome.is_dry_run:  # The job of a dry run still has the old definition.
+        show_warnings(job, job["name"])
     if not value["effective"]:
         warn_not_effective()
     if outcome.changes and is_from_files(job.get("source")) and is_original(job):

@@ -1,10 +1,12 @@
-"""Report what a job change has done, or would do, to work that is already due."""
+"""Report what a job change has done, or would do, to work that is already due, and its warnings."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from horae.cli.support.output import Json
+import click
+
+from horae.cli.support.output import Json, sanitize
 from node.base.wording import plural
 
 
@@ -21,3 +23,11 @@ def format_effects(response: Json) -> str:
     """Return a suffix for the line that reports a change, or "" if the change affects no due work."""
     text = f" (drops {plural(response['dropped_runs'], 'due run')})" if response.get("dropped_runs") else ""
     return text + (" (its run at the old time has already started)" if response.get("already_started") else "")
+
+
+def show_warnings(job: Json, name: object) -> None:
+    """Print the warnings about a job's definition."""
+    from httpapi.formats.job_warnings import job_warnings
+
+    for warning in job_warnings(job.get("args")):
+        click.echo(sanitize(f"warning: {name}: {warning}"), err=True)

@@ -79,12 +79,13 @@ export function showResult(done, response) {
   toast(`${done}.${warnings}`, warnings ? "warn" : "good");
 }
 
-/** Return sentences, each with a leading space, on what a change has done to runs. */
-export function warningsOf({ effective, dropped_runs, already_started }) {
+/** Return sentences, each with a leading space, on what a change has done to runs, and on likely mistakes. */
+export function warningsOf({ effective, dropped_runs, already_started, warnings = [] }) {
   const sentences = [
     dropped_runs && ` ${count(dropped_runs, "due run was", "due runs were")} dropped.`,
     already_started && " The run at the old time had already started.",
     !effective && " An unreachable node may still start claimed runs for a few seconds.",
+    ...warnings.map((warning) => ` ${warning}`),
   ];
   return sentences.filter(Boolean).join("");
 }

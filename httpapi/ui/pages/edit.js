@@ -39,8 +39,9 @@ function createForm(page, specs) {
     if (sent !== null && sent !== text) key = newIdempotencyKey();
     sent = text;
     const created = await write("POST", "/v1/jobs", body, { key });
-    if (await isNewTeam(body.team)) toast(`Job created in the new team ${body.team}.`, "warn");
-    else toast("Job created.");
+    const { warnings = [] } = created;
+    const place = (await isNewTeam(body.team)) ? ` in the new team ${body.team}` : "";
+    toast([`Job created${place}.`, ...warnings].join(" "), place || warnings.length ? "warn" : "good");
     page.go(jobUrl(created.job_id));
   };
   const job = { team: defaultTeam() ?? undefined, tz: displayZone(), target: { type: "http" } };

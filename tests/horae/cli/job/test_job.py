@@ -233,3 +233,20 @@ def test_source_filter_accepts_the_name_given_to_the_import(horae: Horae) -> Non
     assert sorted(names(horae, "--source", "prod")) == ["a", "b"]
     for name, source in sources.items():
         assert names(horae, "--source", source) == [name]
+
+
+def test_saving_a_secret_reference_in_args_gives_a_warning(horae: Horae) -> None:
+    args, options = '{"key": "${secret:key}"}', ("--schedule", "@every 5s", "--noop")
+    manifest = {"name": "c", "schedule": "@every 5s", "target": {"type": "noop"}, "args": json.loads(args)}
+    assert "warning" not in horae("job", "create", "--name", "a", *options).stderr
+    assert "warning: a: args" in horae("job", "update", "a", "--args", args).stderr
+    assert "warning: b: args" in horae("job", "create", "--name", "b", *options, "--args", args).stderr
+    for flags in (["--dry-run"], []):
+        assert "warning: default/c: args" in horae("job", "apply", "-f", "-", *flags, input=json.dumps(manifest)).stderr
+
+
+def test_success_text_has_a_flag(horae: Horae) -> None:
+    horae("job", "create", "--name", "a", "--run-in", "1d", "--url", "http://127.0.0.1:9/", "--success-text", "done")
+    assert json.loads(horae("job", "show", "a").stdout)["target"]["success_text"] == "done"
+    horae("job", "update", "a", "--unset", "success-text")
+    assert json.loads(horae("job", "show", "a").stdout)["target"]["success_text"] is None
