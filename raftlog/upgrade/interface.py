@@ -19,6 +19,10 @@ class ConvertedState(Protocol):
         """Return a short value that is the same for equal states."""
         ...
 
+    def live_replicas(self) -> set[str]:
+        """Return the members and learners that were running, as far as this state knows."""
+        ...
+
     def copy_differences(self) -> Exchange:
         """Make this state equal to the one that answers the requests."""
         ...

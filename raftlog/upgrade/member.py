@@ -37,7 +37,7 @@ class UpgradingMember:
         self._store = OldStore(disk, identity)
         self._state = converter.convert(disk.environment, disk.transaction)
         self._point = StatePoint(self._state.index, self._state.digest())
-        self._reports = {identity.node: self._store.report(self._point)}
+        self._reports = {identity.node: self._store.report(self._point, self._state.live_replicas())}
         self._outgoing: list[Outgoing] = []
         self._copying: _Copying | None = None
         self._wait = Wait("comparing its data with that of the other members")

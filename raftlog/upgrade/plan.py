@@ -2,7 +2,8 @@
 
 The old log is dropped, so the cluster continues from one member's state. That must be the *furthest* state of all
 members. A node answers a request only after it has committed the state that contains the write, so that state has every
-acknowledged write. A majority is not enough: the one node that applied a write may be the one that is missing.
+acknowledged write. A majority is not enough: the one node that applied a write may be the one that is missing. It may
+even be a learner, which can commit an entry's state sooner than any member does, so running learners count too.
 
 The decision remembers nothing, so a member can crash at any time. Two rules make that safe:
 
@@ -54,11 +55,12 @@ def next_action(node: str, reports: Mapping[str, StoreReport]) -> Action:
     same_cluster = {name: report for name, report in reports.items() if report.cluster_id == reports[node].cluster_id}
     old = {name: report.upgrade for name, report in same_cluster.items() if report.upgrade is not None}
     members = _latest_members(own, old)
-    upgraded = sorted(name for name in members if name in same_cluster and name not in old)
-    points = {name: old[name].point for name in _deciders(members, old) if name in old and old[name].has_joined}
+    deciders = _deciders(members, old)
+    upgraded = sorted(name for name in deciders if name in same_cluster and name not in old)
+    points = {name: old[name].point for name in deciders if name in old and old[name].has_joined}
     if upgraded:
         furthest = next(filter(None, (same_cluster[name].upgraded_at for name in upgraded)), None)
-    elif wait := _wait_for(_deciders(members, old) - points.keys(), reports):
+    elif wait := _wait_for(deciders - points.keys(), members, reports):
         return wait
     else:
         furthest = _furthest(points.values())
@@ -69,7 +71,7 @@ def next_action(node: str, reports: Mapping[str, StoreReport]) -> Action:
         return _commit_last(members, behind=points.keys() - holders, ready=[*holders, *upgraded])
     if own.has_joined and holders:
         return Copy(holders[0])
-    if len(upgraded) >= majority_of(members):
+    if len(set(upgraded) & set(members)) >= majority_of(members):
         return StartEmpty()
     return _wait_for_majority(members, [*points, *upgraded])
 
@@ -85,7 +87,7 @@ def _latest_members(own: UpgradeReport, old: Mapping[str, UpgradeReport]) -> tup
 
 
 def _deciders(members: Collection[str], old: Mapping[str, UpgradeReport]) -> set[str]:
-    """Return the nodes that may have the furthest state. A node that is being added may already be a member."""
+    """Return the nodes that may have the furthest state: the members, and the learners that were running or joining."""
     return {*members, *(added for name in members if name in old for added in old[name].added)}
 
 
@@ -95,16 +97,22 @@ def _furthest(points: Iterable[StatePoint]) -> StatePoint:
     return max(counts, key=lambda point: (point.applied_index, counts[point], point.digest))
 
 
-def _wait_for(unknown: Collection[str], reports: Mapping[str, StoreReport]) -> Wait | None:
+def _wait_for(unknown: Collection[str], members: Collection[str], reports: Mapping[str, StoreReport]) -> Wait | None:
     if empty := sorted(name for name in unknown if name in reports):
         return Wait(
             f"the data directory of {', '.join(empty)} is empty or incomplete, so the last writes may be lost; run "
             "the previous release on all members until each is ready, and then upgrade again"
         )
-    if unknown:
+    if missing_members := sorted(name for name in unknown if name in members):
         return Wait(
             "all members must run this release before the data is converted; stop each one and start it with this "
             "release, or remove a member that is gone for good with the previous release",
+            missing=tuple(missing_members),
+        )
+    if unknown:
+        return Wait(
+            "a learner that was running may have the last writes; start it with this release or, if it is gone for "
+            "good, run the previous release on all members until it is no longer live, and then upgrade again",
             missing=tuple(sorted(unknown)),
         )
     return None

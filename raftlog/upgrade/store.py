@@ -48,15 +48,18 @@ class OldStore:
         """The latest members in the log, with their addresses."""
         return self._membership.members
 
-    def report(self, point: StatePoint) -> StoreReport:
+    def report(self, point: StatePoint, live_replicas: set[str]) -> StoreReport:
         """Describe this store, whose converted state is at `point`."""
         changed_members = self._membership.changed_members_at(point.applied_index)
         members = changed_members or self._membership.initial_members
+        # Removal is the remedy for a member that is gone, and its session outlasts the removal by some seconds.
+        ever_members = set(self._membership.initial_members).union(*(past for _, past in self._meta.member_changes()))
+        learners = live_replicas - ever_members
         upgrade = UpgradeReport(
             point=point,
             has_joined=self._meta.joined() and point.applied_index > FIRST_COMMIT_INDEX,
             members=tuple(sorted(members)),
-            added=tuple(sorted(self._membership.members.keys() - members.keys())),
+            added=tuple(sorted((self._membership.members.keys() | learners) - members.keys())),
             changed_members=changed_members,
         )
         return StoreReport(

@@ -6,6 +6,7 @@ from typing import Any
 
 from statemachine.cluster.pause import begin_downtime
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
+from statemachine.protocol.codec import decode_session
 from statemachine.store.checksums import Transaction
 from statemachine.store.tables import read_applied_index
 from statemachine.upgrade import levelling
@@ -25,6 +26,11 @@ class ConvertedState:
     def digest(self) -> bytes:
         self._state.save()
         return self._state.ledger.digest()
+
+    def live_replicas(self) -> set[str]:
+        """A worker has no Raft address."""
+        sessions = (decode_session(value) for _, value in self._state.cursor(db=self._state.tables.sessions))
+        return {session.node for session in sessions if session.live and session.raft}
 
     def copy_differences(self) -> levelling.Exchange:
         return levelling.copy_differences(self._state)

@@ -8,6 +8,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
+from msgspec import structs
 
 from node.base.keyring import read_keyring
 from raftlog.base.config import Identity, RaftConfig
@@ -19,6 +20,7 @@ from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.meta import MetaStore
 from raftlog.upgrade.member import UpgradingMember
 from statemachine.machine import Machine
+from statemachine.protocol.codec import decode_session, encode
 from statemachine.reader import StateReader
 from statemachine.store.tables import CLOCK_KEY, State
 from statemachine.upgrade.member import StateConverter
@@ -170,6 +172,28 @@ def test_member_that_misses_the_upgrade_starts_empty(members):
     members.run()
     status, _ = members.state_of(members.behind)
     assert (status.applied_index, status.cluster_id, status.joined) == (0, "", False)
+
+
+@pytest.mark.parametrize(
+    ("fields", "learners"),
+    [({}, ("n4",)), ({"live": False}, ()), ({"raft": ""}, ())],
+    ids=["running", "stopped", "worker"],
+)
+def test_members_wait_for_a_learner_that_was_running(members, fields, learners):
+    class WithLearner(StateConverter):
+        def convert(self, environment, transaction):
+            converted = super().convert(environment, transaction)
+            state = State(environment, transaction).active(transaction)
+            session = decode_session(state.get(b"n1", db=state.tables.sessions))
+            learner = structs.replace(session, **{"node": "n4", "live": True, **fields})
+            state.put(b"n4", encode(learner), db=state.tables.sessions)
+            return converted
+
+    with closing(members.open("n1")) as disk:
+        member = UpgradingMember(identity=members.identity("n1"), disk=disk, converter=WithLearner())
+        member.peer_connected("n2")
+        [(_, report)] = member.step()
+    assert report.upgrade.added == learners
 
 
 def test_copy_that_does_not_match_is_not_committed(members):
