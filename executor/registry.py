@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -23,7 +23,7 @@ from executor.base.status_codes import EXIT_CODES, GRPC_CODES, HTTP_STATUSES, Co
 from executor.grpc import library as grpc_library
 from executor.grpc.executor import CALLS_MAX, GrpcExecutor
 from executor.grpc.validation import check_grpc
-from executor.http.egress import EgressRules, is_block_reason
+from executor.http.egress import EgressRules
 from executor.http.executor import CONNECTIONS_MAX, HttpExecutor
 from executor.http.validation import check_http, without_plain_path
 from executor.kubernetes.validation import check_kubernetes
@@ -54,16 +54,30 @@ class Registration(NamedTuple):
     """Concurrent attempts per node. Further ones would queue inside the executor, which is not fair to teams."""
     overload_codes: Collection[int] = ()
     """The statuses with which a destination asks for fewer calls. Only types that have them get an adaptive limit."""
+    rate_limit_codes: Collection[int] = ()
+    """The statuses with which a target refuses a call without working on it."""
+    outage_codes: Collection[int] = ()
+    """The statuses with which a proxy or a server reports an outage. The work may have been done."""
 
 
 REGISTRY = {
-    "http": Registration(check_http, HTTP_STATUSES, overload_codes=(429, 503)),
+    "http": Registration(
+        check_http, HTTP_STATUSES, overload_codes=(429, 503), rate_limit_codes=(429,), outage_codes=(502, 503, 504)
+    ),
     "container": Registration(
         lambda target, _: check_container(target), setting="docker_socket", slots_max=CONTAINERS_MAX
     ),
     "command": Registration(lambda target, _: check_command(target), setting="allow_commands"),
     "kubernetes": Registration(lambda target, _: check_kubernetes(target), setting="kubernetes"),
-    "grpc": Registration(check_grpc, GRPC_CODES, extra="grpc", slots_max=CALLS_MAX, overload_codes=(8, 14)),
+    "grpc": Registration(
+        check_grpc,
+        GRPC_CODES,
+        extra="grpc",
+        slots_max=CALLS_MAX,
+        overload_codes=(8, 14),
+        rate_limit_codes=(8,),
+        outage_codes=(14,),
+    ),
     "task": Registration(lambda target, _: ()),  # It has no executor: an application's workers run it.
     "noop": Registration(lambda target, _: ()),
 }
@@ -166,24 +180,22 @@ def _check_no_retry_codes(target: Mapping[str, Any]) -> Iterator[FieldError]:
         yield "target.no_retry_codes", f"{error}. To retry every failure, write {NO_CODES}"
 
 
-def has_no_retry_code(target: Mapping[str, Any], outcome: Outcome) -> bool:
-    """Return whether an attempt failed with a status of its target that is in the valid target's `no_retry_codes`."""
-    is_answer = outcome.kind is OutcomeKind.FAILED and not (outcome.is_unsent or outcome.is_status_foreign)
-    return is_answer and outcome.status in _no_retry_codes(target)
-
-
-_UNAVAILABLE_STATUSES = {"http": (429, 502, 503), "grpc": (8, 14)}  # RESOURCE_EXHAUSTED and UNAVAILABLE
-
-
-def is_unavailable(target: Mapping[str, Any], outcome: Outcome) -> bool:
-    """Return whether a call failed in a way that waiting may cure: it was not sent, or it was refused for now."""
-    statuses, detail = _UNAVAILABLE_STATUSES.get(target["type"], ()), outcome.detail or ""
-    if outcome.is_unsent:
-        return bool(statuses) and not is_block_reason(detail)
-    if outcome.is_redirected:
-        return False
-    # gRPC also reports an oversized message as RESOURCE_EXHAUSTED, possibly after the server has done the work.
-    return outcome.kind is OutcomeKind.FAILED and outcome.status in statuses and "larger than max" not in detail
+def answer_of(
+    target: Mapping[str, Any], outcome: Outcome
+) -> Literal["no_retry_code", "no_retry_header", "rate_limit", "outage"] | None:
+    """Return how the answer to an attempt that was sent changes its retries, or None for an ordinary failure."""
+    registration = REGISTRY[target["type"]]
+    status = outcome.status if outcome.kind is OutcomeKind.FAILED else None
+    if not outcome.is_status_foreign and status in _no_retry_codes(target):
+        return "no_retry_code"
+    if outcome.refuses_retry:
+        return "no_retry_header"
+    if outcome.is_broken or status in registration.outage_codes:
+        return "outage"
+    # A rate limit is not counted, so it must not follow work. The request before a redirect may have done some, and
+    # gRPC reports an oversized response with the same code.
+    may_have_worked = outcome.is_redirected or "larger than max" in (outcome.detail or "")
+    return "rate_limit" if status in registration.rate_limit_codes and not may_have_worked else None
 
 
 def _as_expanded(target: Mapping[str, Any]) -> Mapping[str, Any]:

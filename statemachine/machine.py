@@ -34,11 +34,10 @@ from statemachine.dedupe import (
     store_result,
     stored_result,
 )
-from statemachine.dispatch.destinations import finish_unavailable
 from statemachine.dispatch.dispatcher import dispatch
 from statemachine.dispatch.fan_out import fan_out
 from statemachine.dispatch.groups import wake_groups
-from statemachine.dispatch.reroute import finish_unsent
+from statemachine.dispatch.unsent import finish_unsent
 from statemachine.history.archive import archive_runs, change_history_files, restore_run
 from statemachine.history.notifications import report_notification
 from statemachine.history.retention import prune_runs
@@ -68,8 +67,7 @@ from statemachine.runs.attempts import (
     complete,
     detach,
     finish,
-    finish_final,
-    finish_unconfirmed,
+    finish_failed,
     heartbeat,
     start,
     withdraw,
@@ -128,10 +126,8 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Release: release,
     c.Start: start,
     c.Finish: finish,
-    c.FinishUnconfirmed: finish_unconfirmed,
-    c.FinishFinal: finish_final,
+    c.FinishFailed: finish_failed,
     c.FinishUnsent: finish_unsent,
-    c.FinishUnavailable: finish_unavailable,
     c.Withdraw: withdraw,
     c.Abandon: abandon,
     c.Detach: detach,

@@ -21,6 +21,7 @@ from statemachine.model.limits import (
 from statemachine.model.records import AttemptOutcome, Job, Run, RunKind, RunState, Session, SkipReason
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.destinations import may_give_way
 from statemachine.store.interruptions import read_outages
 from statemachine.store.keys import is_tick, node_run_id, row_prefix, row_run_id, tick_row_key
 
@@ -186,10 +187,10 @@ def misfire_reason(ctx: ApplyContext, job: Job, run: Run) -> str | None:
 
 
 def is_outdated(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """Return whether the misfire policy skips a run that waits for its destination. The newest tick keeps waiting."""
+    """Return whether the misfire policy ends a run that waits for its destination. The newest tick keeps waiting."""
     release_ms = run.first_release_ms(job)
     late_ms, grace_ms = ctx.now_ms - release_ms, ctx.grace_ms(job, release_ms)
-    if late_ms <= grace_ms or run.retries or not is_tick(run):
+    if late_ms <= grace_ms or not may_give_way(run):
         return False
     if job.misfire_window_s is not None and late_ms > job.misfire_window_s * 1000:
         return True

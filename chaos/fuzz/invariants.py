@@ -25,7 +25,7 @@ from statemachine.protocol.codec import (
 )
 from statemachine.queries.read_view import ReadView
 from statemachine.runs.groups import queue_rows
-from statemachine.store.destinations import destination_key, destination_rows
+from statemachine.store.destinations import decode_destination, destination_rows, waited_key
 from statemachine.store.keys import (
     LANE_SLOW,
     U64,
@@ -131,9 +131,8 @@ def check_tasks(driver: Driver, runs: dict[str, Run]) -> None:
 
 def check_destinations(driver: Driver, runs: dict[str, Run]) -> None:
     """Check the destinations' counts, rows and timers against a recount, and that a waiting run holds nothing."""
-    with driver.read_view() as view:
-        known = {destination_key(one.team, one.name): one for one in view.destinations()}
-    counts = Counter(destination_key(run.team, wait.name) for run in runs.values() if (wait := run.destination_wait))
+    known = {key: decode_destination(value) for key, value in driver.table("destinations").items()}
+    counts = Counter(waited_key(run) for run in runs.values() if run.destination_wait)
     assert counts == Counter({key: one.waiting for key, one in known.items()})
     waiting = [run for run in runs.values() if run.waits_for_destination]
     assert all(run.state is RunState.QUEUED and not (run.turn or run.parked) for run in waiting)
@@ -466,10 +465,8 @@ def check_deadlines(driver: Driver, runs: dict[str, Run]) -> None:
     for run_id, run in runs.items():
         begun = run.state not in (RunState.SCHEDULED, RunState.QUEUED) or run.has_started
         at_ms = run.end_by_ms if begun or run.start_by_ms is None else run.start_by_ms
-        if (wait := run.destination_wait) is not None and run.waits_for_destination:
-            at_ms = min(
-                filter(None, (wait.since_ms + 86_400_000, run.end_by_ms, 0 if run.retries else run.start_by_ms))
-            )
+        if run.waits_for_destination:
+            at_ms = min(filter(None, (run.end_by_ms, 0 if run.retries else run.start_by_ms)), default=None)
         if at_ms is not None and run.state not in FINAL_STATES and run.ending is None:
             expected.add((at_ms, bucket_of(run.job_id), run_id))
     assert {split_due_key(key) for key in driver.table("deadlines")} == expected

@@ -267,9 +267,9 @@ def _of_command(
                 token=command.token,
                 outcome=outcome,
                 code=reply.code,
-                is_unsent=getattr(command, "is_unsent", isinstance(command, c.FinishUnsent)),
-                is_unconfirmed=isinstance(command, c.FinishUnconfirmed | c.Abandon),
-                may_wait=isinstance(command, c.FinishUnavailable),
+                is_unsent=isinstance(command, c.FinishUnsent),
+                is_unconfirmed=getattr(command, "is_unconfirmed", isinstance(command, c.Abandon)),
+                may_wait=isinstance(command, c.FinishUnsent) or getattr(command, "answer", None) == "rate_limit",
                 status=command.status if isinstance(command, c.Finish) else None,
             )
         ]

@@ -97,6 +97,8 @@ class Outcome:
     """True if the attempt followed a redirect, so that its first request may have had an effect."""
     is_unsent: bool = False
     """True if the attempt could not be sent or started, and certainly had no effect. Waiting or moving may help."""
+    is_broken: bool = field(default=False, compare=False)
+    """True if a connection broke, or could not be made after a redirect, before the answer was complete."""
     is_unconfirmed: bool = field(default=False, compare=False)
     """True if the target may still be working: it got the request, and its own complete answer did not arrive."""
     finished_ms: int | None = field(default=None, compare=False)

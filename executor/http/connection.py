@@ -57,6 +57,10 @@ class ConnectFailed(RequestFailed):
     """No connection could be opened, so no byte of the request was sent."""
 
 
+class ConnectionBroken(RequestFailed):
+    """The connection was closed or reset after the request, and before the end of the response."""
+
+
 class StaleConnection(RequestFailed):
     """A connection was closed before any byte of a response. The target probably never read the request."""
 
@@ -324,11 +328,11 @@ class Connection(asyncio.Protocol):
         elif not self._response.status:
             is_early = time.monotonic() - self._sent_s < STALE_WITHIN_S
             is_stale = not self._framing_bytes and (self._is_pooled if is_early else not self._is_acknowledged)
-            self._finish((StaleConnection if is_stale else RequestFailed)(self._describe_close()))
+            self._finish((StaleConnection if is_stale else ConnectionBroken)(self._describe_close()))
         elif self._response.ends_with_connection() and not self._is_broken:
             self._finish()
         else:
-            self._finish(RequestFailed("the response ended before it was complete"))
+            self._finish(ConnectionBroken("the response ended before it was complete"))
 
     # Parsing
 

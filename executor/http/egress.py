@@ -44,11 +44,6 @@ class AddressBlocked(OSError):
     """The egress rules block the target's address."""
 
 
-def is_block_reason(error: str) -> bool:
-    """Return whether an error's text contains a result of `EgressRules.block_reason`."""
-    return any(part in error for part in ("jobs may not call", "--allow-egress", "--deny-egress"))
-
-
 def block_reason(address: str) -> str | None:
     """Return an error message if `address` (with or without %zone) is link-local or a metadata service, or None."""
     plain = ipaddress.ip_address(address.partition("%")[0])

@@ -23,7 +23,7 @@ from executor.http.auth.aws import AwsIdentities
 from executor.http.auth.credential import Credential
 from executor.http.auth.oauth2 import TokenCache
 from executor.http.client import HttpClient, Request
-from executor.http.connection import ConnectFailed, Response, StaleConnection
+from executor.http.connection import ConnectFailed, ConnectionBroken, Response, StaleConnection
 from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRejected, redirected
@@ -384,12 +384,9 @@ class _Attempt(Request):
             return Outcome(kind=OutcomeKind.LOST, detail=describe_error(error))
         if self._is_accepted():  # losing the rest of the body must not cause a retry
             return self._outcome(OutcomeKind.ACCEPTED, None)
-        return self._outcome(
-            OutcomeKind.FAILED,
-            describe_error(error),
-            is_unsent=isinstance(error, ConnectFailed) and self._is_unsent(),
-            is_cut_off=True,
-        )
+        is_unsent = isinstance(error, ConnectFailed) and self._is_unsent()
+        outcome = self._outcome(OutcomeKind.FAILED, describe_error(error), is_unsent=is_unsent, is_cut_off=True)
+        return replace(outcome, is_broken=not is_unsent and isinstance(error, ConnectionBroken | ConnectFailed))
 
     def timed_out(self) -> Outcome:
         part = "the response was not complete" if self.response.status or self._status else "no response"

@@ -73,7 +73,7 @@ def why_dead(evidence: Evidence, run: Run) -> list[Finding]:
         message = f"The run was not retried, because {detail}."
         found.append(Finding(code="not_retryable", severity="error", message=message, remedy=remedy))
     elif code == UNAVAILABLE:
-        message = sentence(f"its destination did not return within a day, or before the run's deadline: {detail}")
+        message = sentence(f"its destination still refused it after a day, its deadline or the next tick: {detail}")
         found.append(Finding(code="destination_unavailable", severity="error", message=message))
     elif code == "no_task_worker":
         remedy = "Start a worker of a release that has the task."

@@ -12,7 +12,16 @@ from node.explain.interruptions import current_interruptions, interruptions_betw
 from node.interface.explanations import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait
 from statemachine.dispatch.obstacles import format_tags
-from statemachine.model.records import DISCONNECTED, FINAL_STATES, Run, RunKind, RunState, Wait, has_concurrency_limit
+from statemachine.model.records import (
+    DISCONNECTED,
+    FINAL_STATES,
+    Destination,
+    Run,
+    RunKind,
+    RunState,
+    Wait,
+    has_concurrency_limit,
+)
 from statemachine.model.targets import CALL_TYPES, GrpcTarget, HttpTarget
 from statemachine.model.workers import WorkerSession
 from statemachine.store.keys import kind_of_lane
@@ -27,8 +36,10 @@ def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
     """Explain a due run that is scheduled, queued or claimed."""
     found = [one for one in current_interruptions(evidence) if one.code in _STOP_EVERY_RUN or run.waits_for_resume]
     if (wait := current_wait(evidence.view, run)) is not None:
-        since_ms = None if run.destination_wait is None else run.destination_wait.since_ms
-        found.append(wait_finding(evidence, wait, since_ms=since_ms))
+        finding = wait_finding(evidence, wait)
+        if wait.cause == "destination_unavailable" and (known := evidence.view.destination_of(run)):
+            finding = replace(finding, message=sentence(_destination_clause(run, known)))
+        found.append(finding)
     elif run.fan_out is not None:
         message = f"Team {run.team} has reached its limit on unfinished node runs."
         remedy = "The run continues when node runs of the team finish."
@@ -118,11 +129,22 @@ def _check_cluster(finding: Finding) -> Finding:
     return replace(finding, remedy=remedy, commands=["horae doctor"])
 
 
-def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False, since_ms: int | None = None) -> Finding:
-    """Explain an obstacle that exists now, or that was recorded while a run waited.
+def _destination_clause(run: Run, known: Destination) -> str:
+    """Describe the run's own refusal if it had an answer, or else the outage that it shares with other runs."""
+    wait = run.destination_wait
+    assert wait is not None
+    if run.waits_after_answer:
+        when = f"at {instant(wait.next_ms)} at the earliest" if run.waits_for_destination else "now"
+        return f"{known.name} has refused the run, which is tried again {when}: {run.refusal_detail}"
+    waiting = plural(known.waiting, "run waits", "runs wait")
+    # Each outage restarts the destination's own time, so an older wait shows that it has answered meanwhile.
+    state = "intermittently unavailable" if wait.since_ms < known.since_ms else "unavailable"
+    since = instant(min(known.since_ms, wait.since_ms))
+    return f"{known.name} has been {state} since {since}, and {waiting}: {run.refusal_detail or known.error}"
 
-    `since_ms` is when the run began to wait for its destination.
-    """
+
+def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False) -> Finding:
+    """Explain an obstacle that exists now, or that was recorded while a run waited."""
     if wait.cause == "overlap":
         return overlap_finding(evidence, wait.about)
     clause = describe_wait(wait, evidence.job.team)
@@ -134,12 +156,6 @@ def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False, since
         return Finding(code=wait.cause, severity="warning", message=message, remedy=f"If it recurs: {remedy}")
     if wait.cause == "group_concurrency" and evidence.holders:
         return _holders_finding(evidence, clause, commands)
-    if wait.cause == "destination_unavailable" and (known := evidence.view.destination(evidence.job.team, wait.about)):
-        waiting = plural(known.waiting, "run waits", "runs wait")
-        # Each answer restarts the destination's own time, so an older wait shows that it has answered meanwhile.
-        since_ms = min(known.since_ms, since_ms or known.since_ms)
-        state = "intermittently unavailable" if since_ms < known.since_ms else "unavailable"
-        clause = f"{wait.about} has been {state} since {instant(since_ms)}, and {waiting}: {known.error}"
     needs_change = wait.cause in (
         "no_matching_node",
         "target_type_disabled",

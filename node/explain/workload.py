@@ -10,7 +10,12 @@ from collections.abc import Iterator
 from node.base.wording import plural
 from node.interface.cluster import ClusterView
 from node.interface.explanations import Finding, error, warning
-from node.policy.pending_reasons import DESTINATIONS_READ_MAX, unavailable_destinations, unplaceable
+from node.policy.pending_reasons import (
+    DESTINATIONS_READ_MAX,
+    describe_destination,
+    unavailable_destinations,
+    unplaceable,
+)
 from node.telemetry.applications import Load
 from node.telemetry.metrics import OVERDUE_AFTER_MS
 from statemachine.dispatch.obstacles import Obstacles
@@ -33,8 +38,10 @@ def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_m
     """Yield the findings about the jobs of one team, or of all."""
     for known in unavailable_destinations(view, team, DESTINATIONS_READ_MAX):
         waiting = plural(known.waiting, "run waits", "runs wait")
-        message = f"The {known.name} is unavailable for team {known.team}, and {waiting}: {known.error}."
+        message = f"The {known.name} {describe_destination(known)} for team {known.team}, and {waiting}: {known.error}."
         remedy = "Bring the service back, or correct the jobs' address."
+        if known.down_ms is None:
+            remedy = "Each of these runs is tried again after its own backoff. `horae job explain JOB` says when."
         yield warning("destination_unavailable", message, remedy, team=known.team)
     remedy = "Check that node's DNS, routes, firewall, proxy and egress rules. Until then, runs go to other nodes."
     for one in cluster.unreachable:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from heapq import nlargest
-from itertools import islice
+from itertools import groupby, islice
 
 import msgspec
+from msgspec.structs import replace
 
 from executor.registry import REGISTRY
 from node.base.wording import plural
@@ -56,8 +57,8 @@ def _pending_reason(view: ReadView, run: Run) -> str | None:
     if run.state is RunState.QUEUED and run.fan_out is not None:
         return f"team {run.team} has reached its limit on node runs"
     wait = current_wait(view, run)
-    if wait is not None and run.waits_for_destination and (known := view.destination(run.team, wait.about)):
-        return f"{describe_wait(wait, run.team)} ({known.error})"
+    if run.waits_for_destination and (known := view.destination_of(run)):
+        return f"{known.name} {describe_destination(known)} ({run.refusal_detail or known.error})"
     return None if wait is None else describe_wait(wait, run.team)
 
 
@@ -107,11 +108,16 @@ def describe_wait(wait: Wait, team: str) -> str:
         "group_paused": f"group {about} is paused",
         "group_concurrency": f"group {about} has reached its max_concurrent limit of {wait.limit}",
         "group_rate": f"group {about} has reached its max_per_s limit",
-        "destination_unavailable": f"{about} is unavailable",
+        "destination_unavailable": f"{about} is unavailable or has refused the run",
         "no_task_worker": f"no worker asks for {about}",
         "task_workers_busy": f"the workers that know {about} are busy, or have just stopped",
         "task_concurrency": f"{about} has reached its max_concurrent limit of {wait.limit}",
     }[wait.cause]
+
+
+def describe_destination(known: Destination) -> str:
+    """Return the predicate of a sentence about a destination. Only a failure to connect shows that it is down."""
+    return "has refused calls" if known.down_ms is None else "is unavailable"
 
 
 def _how_to_enable(kind: str) -> str:
@@ -135,7 +141,14 @@ def unavailable_destinations(view: ReadView, team: str | None, limit: int) -> li
     """Return the destinations with the most waiting runs, of one team or of all. Teams share the rows read."""
     teams = list(islice(view.teams_with_destinations(), DESTINATIONS_READ_MAX)) if team is None else [team]
     read = (one for name in teams for one in islice(view.destinations(name), DESTINATIONS_READ_MAX // len(teams)))
-    return nlargest(limit, (one for one in read if one.waiting), key=lambda one: one.waiting)
+    by_name = groupby((one for one in read if one.waiting), key=lambda one: (one.team, one.name))
+    return nlargest(limit, (_merged(list(alike)) for _, alike in by_name), key=lambda one: one.waiting)
+
+
+def _merged(alike: list[Destination]) -> Destination:
+    """Describe the destinations that have one name by the one with the most waiting runs."""
+    largest = max(alike, key=lambda one: one.waiting)
+    return replace(largest, waiting=sum(one.waiting for one in alike))
 
 
 def _node_queue(view: ReadView, run: Run) -> Wait | None:

@@ -128,10 +128,10 @@ class ClaimedAttempt:
 
     @property
     def is_call_under_lock(self) -> bool:
-        """Whether this is an HTTP or gRPC call that a group or its job's overlap policy makes others wait for."""
+        """Whether this is an HTTP or gRPC call under a concurrency limit of one, of its group or its job."""
         job, turn = self.definition.job, self.claim.turn
-        is_limited = concurrency_limit(job, job.overlap_policy) is not None or (turn is not None and turn.is_awaited)
-        return is_limited and self.kind in CALL_TYPES
+        is_locked = concurrency_limit(job, job.overlap_policy) == 1 or (turn is not None and turn.is_lock)
+        return is_locked and self.kind in CALL_TYPES
 
     @property
     def tolerates_loss(self) -> bool:

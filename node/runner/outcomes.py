@@ -8,19 +8,17 @@ from functools import partial
 import msgspec
 
 from executor.base.interface import Outcome, OutcomeKind
-from executor.registry import has_no_retry_code, is_unavailable
+from executor.registry import answer_of
 from node.base.isolation import contain
 from node.policy.retry import backoff_s, retry_at_ms
 from node.runner.assignment import ClaimedAttempt
 from node.runner.buffered_log import BufferedLog
-from statemachine.model.limits import DETAIL_LENGTH_MAX, RETRY_AFTER_MAX_S
+from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol.commands import (
     Detach,
     Finish,
-    FinishFinal,
-    FinishUnavailable,
-    FinishUnconfirmed,
+    FinishFailed,
     FinishUnsent,
 )
 from statemachine.protocol.events import RunClaimed
@@ -88,7 +86,7 @@ def report_of(
             started_ms=started_ms,
             left_ms=max(timeout_ms - max(finished_ms - started_ms, 0), 0),
             heartbeat_ms=timeout_ms if heartbeat_s is None else round(heartbeat_s * 1000),
-            backoff_ms=round(backoff_s(job, attempt.claim.retries + 1, random) * 1000),
+            backoff_ms=round(backoff_s(job, attempt.claim.backoffs + 1, random) * 1000),
             log_bytes=log_bytes,
         )
     retries = outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT)
@@ -103,7 +101,7 @@ def report_of(
         finished_ms=max(finished_ms, started_ms),
         retry_at_ms=retry_at_ms(
             job,
-            attempt.claim.retries + 1,
+            attempt.claim.backoffs + 1,
             now_ms=finished_ms,
             retry_after_s=outcome.retry_after_s,
             random=random,
@@ -116,21 +114,10 @@ def report_of(
 
 def _failure_report(attempt: ClaimedAttempt, outcome: Outcome) -> Callable[..., Finish]:
     """Return the constructor of the report for an attempt that failed, timed out or was cut off."""
-    if has_no_retry_code(attempt.definition.target, outcome):
-        return partial(FinishUnconfirmed, is_final=True) if outcome.is_unconfirmed else partial(FinishFinal, by="code")
-    if outcome.refuses_retry:
-        return partial(FinishFinal, by="header")
-    if is_unavailable(attempt.definition.target, outcome):
-        retry_after_ms = round(min(max(outcome.retry_after_s or 0, 0), RETRY_AFTER_MAX_S) * 1000)
-        return partial(
-            FinishUnavailable,
-            is_unsent=outcome.is_unsent,
-            retry_after_ms=retry_after_ms,
-            is_unconfirmed=outcome.is_unconfirmed,
-        )
-    if outcome.is_unconfirmed:
-        return FinishUnconfirmed
-    return FinishUnsent if outcome.is_unsent else Finish
+    if outcome.is_unsent:
+        return FinishUnsent
+    answer = answer_of(attempt.definition.target, outcome)
+    return partial(FinishFailed, answer=answer, is_unconfirmed=outcome.is_unconfirmed)
 
 
 def internal_error_report(claim: RunClaimed, now_ms: int) -> Finish:

@@ -328,7 +328,7 @@ class Runs(BaseService):
             job = None if run is None else view.job_version(run.job_id, run.job_version)
         if run is None or job is None:
             return None
-        return retry_at_ms(job, run.retries + 1, now_ms=now_ms, retry_after_s=None, random=self._deps.random)
+        return retry_at_ms(job, run.backoffs + 1, now_ms=now_ms, retry_after_s=None, random=self._deps.random)
 
     async def _masked_text(self, run_id: str, text: str | None) -> str | None:
         if not text:

@@ -1279,13 +1279,16 @@ class JobResponse(TypedDict):
     holds a lock gets this long to answer."""
     lease_s: float
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    killed and counts as lost. Also the least time for which an attempt keeps its lock if its target may still be
     working."""
     delivery: Literal["at_least_once", "at_most_once"]
     """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
     run dead. A run that had not started is always reassigned."""
     max_retries: int
     """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    outage_retries: int | None
+    """Further retries, once `max_retries` is used up, after HTTP 502, 503 or 504, gRPC UNAVAILABLE or a broken
+    connection. Defaults to 7, or 0 with `max_retries: 0` or `at_most_once`."""
     backoff_base_s: float
     """Delay before the first retry, in seconds."""
     backoff_multiplier: float
@@ -1433,13 +1436,16 @@ class JobChangedResponse(TypedDict):
     holds a lock gets this long to answer."""
     lease_s: float
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    killed and counts as lost. Also the least time for which an attempt keeps its lock if its target may still be
     working."""
     delivery: Literal["at_least_once", "at_most_once"]
     """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
     run dead. A run that had not started is always reassigned."""
     max_retries: int
     """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    outage_retries: int | None
+    """Further retries, once `max_retries` is used up, after HTTP 502, 503 or 504, gRPC UNAVAILABLE or a broken
+    connection. Defaults to 7, or 0 with `max_retries: 0` or `at_most_once`."""
     backoff_base_s: float
     """Delay before the first retry, in seconds."""
     backoff_multiplier: float
@@ -1653,13 +1659,16 @@ class JobRequest(TypedDict):
     holds a lock gets this long to answer."""
     lease_s: NotRequired[timedelta | float | str]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    killed and counts as lost. Also the least time for which an attempt keeps its lock if its target may still be
     working."""
     delivery: NotRequired[Literal["at_least_once", "at_most_once"]]
     """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
     run dead. A run that had not started is always reassigned."""
     max_retries: NotRequired[int | None]
     """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    outage_retries: NotRequired[int | None]
+    """Further retries, once `max_retries` is used up, after HTTP 502, 503 or 504, gRPC UNAVAILABLE or a broken
+    connection. Defaults to 7, or 0 with `max_retries: 0` or `at_most_once`."""
     backoff_base_s: NotRequired[timedelta | float | str]
     """Delay before the first retry, in seconds."""
     backoff_multiplier: NotRequired[float]
@@ -1764,13 +1773,16 @@ class JobRequestPatch(TypedDict):
     holds a lock gets this long to answer."""
     lease_s: NotRequired[timedelta | float | str | None]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    killed and counts as lost. Also the least time for which an attempt keeps its lock if its target may still be
     working."""
     delivery: NotRequired[Literal["at_least_once", "at_most_once"] | None]
     """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
     run dead. A run that had not started is always reassigned."""
     max_retries: NotRequired[int | None | None]
     """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    outage_retries: NotRequired[int | None | None]
+    """Further retries, once `max_retries` is used up, after HTTP 502, 503 or 504, gRPC UNAVAILABLE or a broken
+    connection. Defaults to 7, or 0 with `max_retries: 0` or `at_most_once`."""
     backoff_base_s: NotRequired[timedelta | float | str | None]
     """Delay before the first retry, in seconds."""
     backoff_multiplier: NotRequired[float | None]
@@ -2829,13 +2841,16 @@ class TaskOptions(TypedDict):
     holds a lock gets this long to answer."""
     lease_s: NotRequired[timedelta | float | str]
     """Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is then
-    killed and counts as lost. Also the time for which an attempt keeps its lock if its target may still be
+    killed and counts as lost. Also the least time for which an attempt keeps its lock if its target may still be
     working."""
     delivery: NotRequired[Literal["at_least_once", "at_most_once"]]
     """Policy for a node failure during an attempt: `at_least_once` runs the attempt again, `at_most_once` marks the
     run dead. A run that had not started is always reassigned."""
     max_retries: NotRequired[int | None]
     """Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`."""
+    outage_retries: NotRequired[int | None]
+    """Further retries, once `max_retries` is used up, after HTTP 502, 503 or 504, gRPC UNAVAILABLE or a broken
+    connection. Defaults to 7, or 0 with `max_retries: 0` or `at_most_once`."""
     backoff_base_s: NotRequired[timedelta | float | str]
     """Delay before the first retry, in seconds."""
     backoff_multiplier: NotRequired[float]

@@ -441,4 +441,6 @@ def claim_event(run: Run) -> RunClaimed:
     if not (run.attempts or run.retries or run.losses):
         return event
     start_by_ms = None if run.has_started else run.start_by_ms
-    return replace(event, start_by_ms=start_by_ms, retries=run.retries, losses=run.losses, has_started=run.has_started)
+    return replace(
+        event, start_by_ms=start_by_ms, backoffs=run.backoffs, losses=run.losses, has_started=run.has_started
+    )

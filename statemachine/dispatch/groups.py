@@ -154,7 +154,7 @@ def take_turn(ctx: ApplyContext, run: Run, token: int) -> dict[str, Any]:
     assert run.turn is not None
     key = group_key(run.team, run.turn.group)
     group = ctx.groups[key]
-    turn = replace(run.turn, is_awaited=group.max_concurrent is not None)
+    turn = replace(run.turn, is_awaited=group.max_concurrent is not None, is_lock=group.max_concurrent == 1)
     if group.max_per_s is None:
         return {"turn": turn}
     start_us = _start_us(ctx, group, run)

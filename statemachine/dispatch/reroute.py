@@ -11,10 +11,9 @@ from collections.abc import Callable, Collection, Set
 from msgspec.structs import replace
 
 from statemachine.model.limits import REROUTE_WAIT_MS, REROUTES_MAX
-from statemachine.model.records import AttemptOutcome, Run, RunKind
+from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind
 from statemachine.model.transitions import Transition
-from statemachine.protocol.commands import Finish, FinishUnsent, PlainReply, Reply
-from statemachine.runs.attempts import OK, attempt_of, clamp_time, current_job, finish, held_run
+from statemachine.runs.attempts import current_job
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.lifecycle import requeue, with_attempt
 from statemachine.runs.node_runs import pool_matches
@@ -23,37 +22,18 @@ from statemachine.store.keys import kind_of_lane
 from statemachine.store.sessions import NodeState
 
 
-def finish_unsent(ctx: ApplyContext, command: FinishUnsent) -> Reply:
-    """Queue the run for another node if one is left to try, or else record the failure like any other."""
-    if command.outcome not in (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT):
-        return PlainReply(code="malformed", detail="outcome must be failed or timed_out")
-    run = held_run(ctx, command, Transition.LOSE)
-    if isinstance(run, Reply):
-        return run
-    if not may_reroute(ctx, run):
-        return finish(ctx, command)
-    reroute(ctx, run, command)
-    return OK
-
-
-def reroute(ctx: ApplyContext, run: Run, command: Finish) -> None:
-    """Record an attempt that sent nothing, and queue the run for another node unless it was stopped."""
-    if run.stop is not None:
-        finish(ctx, command, uses_no_retry=True)
-        return
-    attempt = attempt_of(
-        run, command, clamp_time(ctx, run, command.started_ms), clamp_time(ctx, run, command.finished_ms)
-    )
+def reroute(ctx: ApplyContext, run: Run, attempt: Attempt) -> None:
+    """Record an attempt that sent nothing, and queue the run for another node."""
     tried = replace(run, attempts=with_attempt(run, replace(attempt, outcome=AttemptOutcome.UNREACHABLE)))
     ctx.count("attempts_retried")
     requeue(ctx, tried, Transition.LOSE, redelivered=True, attempt=run.attempt + 1, attempts_max=run.attempts_max + 1)
 
 
-def may_reroute(ctx: ApplyContext, run: Run, failed: Collection[str] = ()) -> bool:
+def may_reroute(ctx: ApplyContext, run: Run, failed: Collection[str]) -> bool:
     """Return whether another node should try the run. The nodes `failed` could not connect for other runs."""
-    if run.kind is RunKind.NODE or run.lease is not None or is_past_run_timeout(run, ctx.now_ms):
+    if run.kind is RunKind.NODE or is_past_run_timeout(run, ctx.now_ms):
         return False
-    if missed_start_deadline_at(ctx, run, ctx.now_ms):  # A skip would hide the error, and forgo the retries.
+    if missed_start_deadline_at(ctx, run, ctx.now_ms):  # A skip would hide the error.
         return False
     tried = [attempt.node for attempt in run.unreachable_attempts]
     return max(len(tried), len(failed)) < REROUTES_MAX and _has_other_node(ctx, run, {str(run.node), *tried, *failed})

@@ -103,7 +103,7 @@ def _check_job(ctx: ApplyContext, job_id: str) -> None:
         elif live_job is not None:
             after = _check_stop(ctx, job, notify, stats, before)
     elif live_job is not None and notify is not None and "dead" in notify.on:
-        # A run that waits for its destination dies only after a day, and a tick that a newer one replaces never does.
+        # A run that waits for its destination may die only after a day, and a missed tick never does.
         stats = _read_stats(ctx, job_id)
         failure = read_error(transaction, tables.last_failures, job_id)
         if not stats.told_failing and _is_waiting(notify, stats, failure):
@@ -146,7 +146,8 @@ def _cause_of_stop(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats)
     if failure is not None and job.paused_ms is not None:
         return replace(failure, reason="paused", detail=job.pause_reason), 0
     if _is_waiting(notify, stats, failure):
-        return failure, 0 if late is not None else min(_retries_ms(job), _settle_ms(notify))
+        is_due = late is not None or _has_used_its_retries(ctx, failure)
+        return failure, 0 if is_due else min(_retries_ms(job), _settle_ms(notify))
     if late is not None:
         return _with_obstacle(ctx, late), 0
     if stats.consecutive_failures >= notify.threshold:
@@ -159,6 +160,11 @@ def _cause_of_stop(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats)
 def _is_waiting(notify: Notify, stats: JobStats, failure: JobError | None) -> bool:
     """Return whether the job waits for its destination, and has failed often enough for a notification."""
     return stats.failed_attempts >= notify.threshold and failure is not None and failure.reason == UNAVAILABLE
+
+
+def _has_used_its_retries(ctx: ApplyContext, failure: JobError | None) -> bool:
+    run = None if failure is None else ctx.run(failure.run_id)
+    return run is not None and run.outage_retries > 0
 
 
 def _retries_ms(job: Job) -> int:

@@ -24,6 +24,7 @@ from statemachine.model.limits import (
     LEASE_S_DEFAULT,
     LEASE_S_MIN,
     NAME_LENGTH_MAX,
+    OUTAGE_RETRIES_DEFAULT,
     RUN_ON_MAX,
     SCHEDULES_MAX,
     TEAM_LENGTH_MAX,
@@ -202,8 +203,8 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
         float,
         doc(
             "Seconds that a started attempt stays with a node that is restarting or cannot reach the cluster. It is "
-            "then killed and counts as lost. Also the time for which an attempt keeps its lock if its target may "
-            "still be working.",
+            "then killed and counts as lost. Also the least time for which an attempt keeps its lock if its target "
+            "may still be working.",
             "Attempt lease (s)",
             ge=LEASE_S_MIN,
             le=DAY_S,
@@ -226,6 +227,17 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
             le=100,
         ),
     ] = 3
+    outage_retries: Annotated[
+        int | None,
+        doc(
+            "Further retries, once `max_retries` is used up, after HTTP 502, 503 or 504, gRPC UNAVAILABLE or a broken "
+            f"connection. Defaults to {OUTAGE_RETRIES_DEFAULT}, or 0 with `max_retries: 0` or `at_most_once`.",
+            "Outage retries",
+            ge=0,
+            le=100,
+        ),
+        OMIT_DEFAULT,
+    ] = None
     backoff_base_s: Annotated[
         float, doc("Delay before the first retry, in seconds.", "Initial backoff (s)", ge=0, le=7 * DAY_S)
     ] = 10.0
@@ -482,6 +494,13 @@ EDITABLE_FIELDS = tuple(
     name for field in DEFINITION_FIELDS for name in ((field, "run_in") if field == "run_at" else (field,))
 )
 """The fields that a patch or a flag can set."""
+
+
+def outage_retries(job: JobSpec) -> int:
+    """Return the job's `outage_retries`, whose default follows from its other settings."""
+    if job.outage_retries is not None:
+        return job.outage_retries
+    return OUTAGE_RETRIES_DEFAULT if job.max_retries and job.delivery == "at_least_once" else 0
 
 
 def concurrency_limit(job: JobSpec, policy: OverlapPolicy) -> int | None:

@@ -216,17 +216,22 @@ UNREACHABLE_KEPT_MS = 900_000
 UNREACHABLE_MAX = 256
 """Pairs of a node and a target that it cannot reach, per team. The oldest are forgotten."""
 UNREACHABLE_TEXT_MAX = 160
-DESTINATION_WAIT_MS = 86_400_000
-"""Time for which a run waits for an unavailable destination (dispatch/destinations.py)."""
+REFUSED_MS_MAX = 86_400_000
+"""A run that is still refused this long after the first time is dead (runs/refusals.py)."""
+OUTAGE_RETRIES_DEFAULT = 7
+"""With the default retries and backoff, a run outlasts 2.4 hours of outage answers."""
+DESTINATION_ROUND_RUNS, DESTINATION_RUNS_PER_SUCCESS = 10, 2
+"""Waiting runs that return to a destination in each round, and for each of them that succeeds."""
 DESTINATION_PROBES = 2
+"""Runs in a round while the destination is down."""
 DESTINATION_PROBE_MS_MIN, DESTINATION_PROBE_MS_MAX = 1_000, 15_000
-"""Runs in a round of probes, and the time between two rounds."""
+"""The time between two rounds. It grows while the destination is down."""
 DESTINATION_ROUNDS_PER_S = 20
 """Rounds of probes for all of a team's long outages together."""
-DESTINATION_FAILURES_TO_HOLD, DESTINATION_FAILURES_KEPT = 5, 16
-"""Runs wait without being tried once 5 of the last 16 jobs that failed in a row had the same route."""
-DESTINATION_PASSED_OVER_MAX = 3
-"""The `Run.passed_over` from which a refusal uses a retry."""
+DESTINATION_SPARE_ROWS = 16
+"""Further rows that a round reads, because some runs are not ready and others end instead of being released."""
+DESTINATION_DOWN_MS = 30_000
+"""Time for which a failure to connect holds back runs. It covers the wait for a round and a connection's timeout."""
 DESTINATION_IDLE_MS = 60_000
 """Time for which a failure is remembered if no run waits."""
 SLOW_SHARE = 4

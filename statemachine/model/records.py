@@ -15,7 +15,14 @@ import msgspec
 from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
-from statemachine.model.limits import CAUSE_LENGTH_MAX, RUN_ID_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_MAX, WORD_LENGTH_MAX
+from statemachine.model.limits import (
+    CAUSE_LENGTH_MAX,
+    DESTINATION_DOWN_MS,
+    RUN_ID_LENGTH_MAX,
+    STAMP_MAX,
+    TEAM_LENGTH_MAX,
+    WORD_LENGTH_MAX,
+)
 from statemachine.model.targets import TargetType
 
 FORMAT_VERSION = 3
@@ -289,13 +296,18 @@ class AttemptClaim(NamedTuple):
     token: int
 
 
+Answer = Literal["rate_limit", "outage", "no_retry_code", "no_retry_header"]
+"""The answers of a target that change how its run is retried."""
+
+
 class Ending(Record, frozen=True, kw_only=True):
-    """The end of an attempt that holds a lock, while its target has not confirmed it (runs/locks.py)."""
+    """The end of an attempt. It is stored if the attempt holds a lock until it is confirmed (runs/locks.py)."""
 
     attempt: Attempt
     retry_at_ms: int = 0
-    refusal: str | None = None
+    no_retry_reason: str | None = None
     """The reason why the run must not be retried."""
+    answer: Annotated[Answer | None, OMIT_DEFAULT] = None
 
 
 class Lease(Record, frozen=True, kw_only=True):
@@ -344,15 +356,17 @@ class GroupTurn(Record, frozen=True, kw_only=True):
     """Set by a claim under `max_concurrent`: the holder must report the result at once."""
     misses: int = 0
     """Claims that were withdrawn because `until_ms` had passed."""
+    is_lock: bool = False
+    """Set by a claim under a `max_concurrent` of one."""
 
 
 class DestinationWait(Record, frozen=True, kw_only=True):
-    """A run's wait for an unavailable destination (dispatch/destinations.py)."""
+    """A run's wait for its destination (runs/refusals.py)."""
 
     name: str
     since_ms: int
-    compared_ms: int
-    """The time from which the destination's answers to other calls count towards `Run.passed_over`."""
+    connection: int
+    """With `name`, the `DestinationId`."""
     next_ms: int = 0
     """The earliest time of the next attempt."""
     released_ms: int | None = None
@@ -362,7 +376,7 @@ class DestinationWait(Record, frozen=True, kw_only=True):
     """The time at which the run last joined that queue, and the number of its first attempt since."""
     failures: int = 0
     group: Annotated[str | None, OMIT_DEFAULT] = None
-    """The concurrency group whose later runs wait behind this one."""
+    """The run's concurrency group, whose later runs wait behind it while it cannot be sent."""
 
 
 class Pull(Record, frozen=True, kw_only=True):
@@ -536,7 +550,7 @@ class Run(Record, frozen=True, kw_only=True):
     commit_start: bool = False
     """True if the node must commit a Start command, which sets `started_ms`, before it begins the attempt."""
     retries: int = 0
-    """Number of retries and redrives so far, not counting redeliveries. Determines the backoff."""
+    """Number of retries and redrives so far, including `outage_retries` but not redeliveries."""
     losses: int = 0
     """Lost attempts that count towards LOSSES_MAX."""
     redelivered: bool = False
@@ -560,12 +574,14 @@ class Run(Record, frozen=True, kw_only=True):
     """The claims of the attempts before the current one, from which their requests can be rebuilt."""
     destination_wait: Annotated[DestinationWait | None, OMIT_DEFAULT] = None
     """Set from when the run first waits for its destination until an attempt has a result."""
-    passed_over: Annotated[int, OMIT_DEFAULT] = 0
-    """Refusals in a row between which the destination served other calls, but none that it had refused."""
+    backoffs: Annotated[int, OMIT_DEFAULT] = 0
+    """Failures and refusing answers since the run was created or redriven. Each lengthens the next backoff."""
     pull: Annotated[Pull | None, OMIT_DEFAULT] = None
     """Set once a task's worker has taken the run. `node` is then the member that answered its poll."""
     jitter_until_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The tick's `first_release_ms`. An edit stores it, because the new definition may no longer tell."""
+    outage_retries: Annotated[int, OMIT_DEFAULT] = 0
+    """How many of its job's `outage_retries` the run has used since it was created or redriven."""
 
     @property
     def ending(self) -> Ending | None:
@@ -576,6 +592,18 @@ class Run(Record, frozen=True, kw_only=True):
     def waits_for_destination(self) -> bool:
         """Return whether the run is in the queue of an unavailable destination."""
         return self.destination_wait is not None and self.destination_wait.released_ms is None
+
+    @property
+    def refusal_detail(self) -> str | None:
+        """Return the error of the run's own attempt after which it waits for its destination, if there was one."""
+        was_refused = self.destination_wait is not None and self.destination_wait.failures > 0
+        return self.attempts[-1].detail if was_refused else None
+
+    @property
+    def waits_after_answer(self) -> bool:
+        """Return whether the run's wait for its destination is its own backoff, rather than for a connection."""
+        was_refused = self.destination_wait is not None and self.destination_wait.failures > 0
+        return was_refused and self.attempts[-1].outcome is not AttemptOutcome.UNREACHABLE
 
     @property
     def waits_for_resume(self) -> bool:
@@ -789,16 +817,8 @@ class Unreachable(Record, frozen=True, kw_only=True):
     """The time from which the node may get one run for the target again."""
 
 
-class FailedCall(NamedTuple):
-    """A job's last call to a destination: the digest of its route, and the end of its Retry-After."""
-
-    job_id: str
-    route: bytes
-    retry_ms: int
-
-
 class Destination(Record, frozen=True, kw_only=True):
-    """A host that has recently been unavailable for one team (dispatch/destinations.py)."""
+    """A host, image or namespace that has recently refused a team's runs (store/destinations.py)."""
 
     team: str
     name: str
@@ -806,26 +826,25 @@ class Destination(Record, frozen=True, kw_only=True):
     error: str = ""
     waiting: int = 0
     """The runs that have a `destination_wait` for it, including those that are being tried."""
-    failures: tuple[FailedCall, ...] = ()
-    """The latest failures since its last answer, one per job. Empty while it answers."""
     nodes: tuple[str, ...] = ()
     """The nodes that have recently failed to connect."""
-    since_ms: int = 0
+    since_ms: int
+    """The start of its latest outage, or else the time of its first refusal."""
     failed_ms: int = 0
-    """The times of the first and the last failure in a row."""
-    success_ms: int = 0
-    """The latest start of a call that succeeded."""
-    progress_ms: int = 0
-    """The last time that it answered a run that it had failed before."""
+    """The time of its last refusal on any node."""
+    down_ms: int | None = None
+    """The last time that no node could connect, or None if it has answered since."""
     probe_ms: int
     """The earliest time of the next round of releases."""
-    clean_rounds: int = 0
-    """Full rounds since the last failure. Each is four times as large as the one before."""
     wake_ms: int = 0
     """The time of its row in `destination_timers`."""
     updated_ms: int = 0
     recovered_ms: int = 0
     """The last time that it answered after an outage. Earlier failures to connect were not their nodes' fault."""
+
+    def is_down(self, now_ms: int) -> bool:
+        """Return whether runs wait without being tried. This lapses, because a long attempt gives no early answer."""
+        return self.down_ms is not None and now_ms < self.down_ms + DESTINATION_DOWN_MS
 
 
 class AuditEntry(Record, frozen=True, kw_only=True):

@@ -141,11 +141,11 @@ class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
         return None
 
     def canonical_destination(self) -> str | None:
-        """Return `destination` in one spelling, for flow control and for the runs that wait for it."""
+        """Return the destination in one spelling, for flow control and for the runs that wait for it."""
         return self.destination()
 
-    def route(self) -> tuple[object, str] | None:
-        """Return the settings that connecting depends on, and what is called. None if runs never wait for it."""
+    def connection_settings(self) -> object:
+        """Return the settings, other than the destination, that decide whether an attempt can be sent or started."""
         return None
 
 
@@ -209,9 +209,9 @@ class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
     def canonical_destination(self) -> str:
         return _canonical_host(host_of(self.url), "443" if self.url[4:5] in ("s", "S") else "80")
 
-    def route(self) -> tuple[object, str]:
-        connection = self.url.partition("://")[0], self.verify_tls, self.tls, self.oauth2 and self.oauth2.token_url
-        return connection, self.url.partition("?")[0]
+    def connection_settings(self) -> object:
+        scheme = self.url.partition("://")[0].lower()
+        return scheme, self.verify_tls, self.tls, self.oauth2 and self.oauth2.token_url
 
     def __repr__(self) -> str:
         """Omit the headers, body, secret, credentials and query, which may all be confidential."""
@@ -287,6 +287,9 @@ class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
     def destination(self) -> str:
         return f"image {self.image}"
 
+    def connection_settings(self) -> object:
+        return self.pull, self.registry_auth, self.network
+
 
 class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
     """A program on a node that allows commands."""
@@ -361,6 +364,9 @@ class KubernetesTarget(BaseTarget, frozen=True, kw_only=True, tag="kubernetes"):
     ]
     no_retry_codes: NoRetryExitCodes = None
 
+    def canonical_destination(self) -> str:
+        return f"namespace {self.namespace}"
+
     def __repr__(self) -> str:
         """Omit the template, whose variables may be confidential."""
         return f"KubernetesTarget({self.namespace})"
@@ -410,8 +416,8 @@ class GrpcTarget(BaseTarget, frozen=True, kw_only=True, tag="grpc"):
     def canonical_destination(self) -> str:
         return _canonical_host(self.address.lower(), "")
 
-    def route(self) -> tuple[object, str]:
-        return (self.plaintext, self.tls), self.rpc
+    def connection_settings(self) -> object:
+        return self.plaintext, self.tls
 
     def __repr__(self) -> str:
         """Omit the request and metadata, which may be confidential."""

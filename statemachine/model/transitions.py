@@ -5,8 +5,8 @@ Every non-terminal state has a component that must advance it by a deadline; rep
 scheduled   Created ahead of time for a job whose overlap must be checked at release. Indexed in `timers`; the
             bucket owner proposes Release.
 queued      Ready to run. Indexed in `waiting`, from which every apply dispatches. A run blocked by its job's overlap
-            policy is in `parked` instead, and is promoted in the apply that ends the blocking run. One whose
-            destination is unavailable is in `destination_queue` until dispatch releases it or its deadline passes.
+            policy is in `parked` instead, and is promoted in the apply that ends the blocking run. One that
+            waits for its destination is in `destination_queue` until dispatch releases it or its deadline passes.
             The run of a task is in `task_queue` until a worker takes it.
 claimed     Held by a session under a fencing token. Indexed in `claims`. The node reports Finish or Withdraw, or
             ExpireSession revokes the claim. If `stop` is set, whichever comes first ends the run.
@@ -45,7 +45,7 @@ class Transition(StrEnum):
     RETRY = "retry"  # a failure, timeout or expired lease with retries left
     EXHAUST = "exhaust"  # the same without retries, a final lost attempt, a run timeout or an unavailable node
     CANCEL = "cancel"  # CancelRun; for a held run, the holder's next report or the end of its session
-    LOSE = "lose"  # ExpireSession, ExpireLeases, Abandon, FinishUnsent, FinishUnavailable or Repair: a redelivery
+    LOSE = "lose"  # ExpireSession, ExpireLeases, Abandon or Repair: a redelivery; or a refused attempt
     WITHDRAW = "withdraw"  # Withdraw without a reason, by the holder
     SKIP = "skip"  # overlap, a deleted job, a moved one-off job, Withdraw with a reason
     REDRIVE = "redrive"  # Redrive of a dead run

@@ -46,7 +46,6 @@ from statemachine.model.limits import (
     REPAIR_ITEMS_MAX,
     REPAIR_KEY_BYTES_MAX,
     RESCHEDULE_ITEMS_MAX,
-    RETRY_AFTER_MAX_S,
     RUN_ID_LENGTH_MAX,
     SECRET_NAME_LENGTH_MAX,
     SLOTS_MAX,
@@ -61,6 +60,7 @@ from statemachine.model.limits import (
     WORKER_RENEWALS_MAX,
 )
 from statemachine.model.records import (
+    Answer,
     AttemptLease,
     AttemptOutcome,
     Calendar,
@@ -581,32 +581,15 @@ class Finish(Command, frozen=True, kw_only=True, tag="finish"):
 
 
 class FinishUnsent(Finish, frozen=True, kw_only=True, tag="finish_unsent"):
-    """Report an attempt that failed or timed out before anything was sent. Another node may try without a retry.
-
-    This is a command of its own, because a `since` field would slow down the encoding of every Finish.
-    """
+    """Report an attempt that could not be sent or started. Another node tries, or the run waits."""
 
 
-class FinishUnavailable(Finish, frozen=True, kw_only=True, tag="finish_unavailable"):
-    """Report a call that could not be sent, or that its destination refused for now. The run may wait for it."""
+class FinishFailed(Finish, frozen=True, kw_only=True, tag="finish_failed"):
+    """Report an attempt that did not succeed. Further fields in Finish would slow down the report of every success."""
 
-    is_unsent: bool
-    retry_after_ms: Annotated[int, Meta(ge=0, le=int(RETRY_AFTER_MAX_S * 1000))] = 0
+    answer: Answer | None = None
     is_unconfirmed: bool = False
-    """True if the connection broke during the call, as in FinishUnconfirmed."""
-
-
-class FinishFinal(Finish, frozen=True, kw_only=True, tag="finish_final"):
-    """Report a failed attempt whose target refused a retry, by a response header or a code in `no_retry_codes`."""
-
-    by: Literal["header", "code"]
-
-
-class FinishUnconfirmed(Finish, frozen=True, kw_only=True, tag="finish_unconfirmed"):
-    """Report an attempt whose target may still be working, as after a timeout. A run that holds a lock keeps it."""
-
-    is_final: bool = False
-    """True if `status` is in `no_retry_codes`."""
+    """True if the target may still be working, as after a timeout. A run that holds a lock keeps it."""
 
 
 class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
@@ -1260,9 +1243,7 @@ AnyCommand = (
     | Start
     | Finish
     | FinishUnsent
-    | FinishUnavailable
-    | FinishUnconfirmed
-    | FinishFinal
+    | FinishFailed
     | Withdraw
     | Abandon
     | Detach

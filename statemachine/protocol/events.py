@@ -29,7 +29,7 @@ class RunClaimed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag
     start_by_ms: int | None = None
     """Start deadline, set only if the run has never started."""
     commit_start: bool = False
-    retries: int = 0
+    backoffs: int = 0
     losses: int = 0
     has_started: bool = False
     attempt_lease: AttemptLease | None = None

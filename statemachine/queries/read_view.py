@@ -114,7 +114,7 @@ from statemachine.store.apply_context import (
     read_timekeeping,
 )
 from statemachine.store.checksums import Transaction
-from statemachine.store.destinations import decode_destination, destination_key
+from statemachine.store.destinations import decode_destination, waited_key
 from statemachine.store.groups import count_due, decode_group
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
 from statemachine.store.job_health import read_error, read_health, read_stats
@@ -686,14 +686,17 @@ class ReadView(TableReader):
         """Return the periods that the cluster clock skipped. Use `age_cutoff_ms` with them to delete by age."""
         return read_gaps(self._transaction, self._tables)
 
-    def destination(self, team: str, name: str) -> Destination | None:
-        """Return the record of a team's destination, or None unless it has failed recently."""
-        return self._transaction.read(destination_key(team, name), self._tables.destinations, decode_destination)
-
     def destinations(self, team: str | None = None) -> Iterator[Destination]:
-        """Yield the destinations that have failed recently, of one team or of all. Some may have no waiting runs."""
+        """Yield the destinations that have recently refused runs, of one team or of all.
+
+        Those with the same name are adjacent. Some may have no waiting runs.
+        """
         prefix = b"" if team is None else team_prefix(bounded_team(team))
         return (decode_destination(value) for _, value in self._transaction.rows(prefix, db=self._tables.destinations))
+
+    def destination_of(self, run: Run) -> Destination | None:
+        """Return the destination for which a run waits or has waited."""
+        return self._transaction.read(waited_key(run), self._tables.destinations, decode_destination)
 
     def teams_with_destinations(self) -> Iterator[str]:
         """Yield the teams that have `destinations`."""

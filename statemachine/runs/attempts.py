@@ -30,6 +30,7 @@ from statemachine.model.records import (
     DISCONNECTED,
     NOT_RETRYABLE,
     SKIP_REASONS,
+    Answer,
     Attempt,
     AttemptOutcome,
     Ending,
@@ -45,9 +46,7 @@ from statemachine.protocol.commands import (
     Complete,
     Detach,
     Finish,
-    FinishFinal,
-    FinishUnavailable,
-    FinishUnconfirmed,
+    FinishFailed,
     FinishUnsent,
     Heartbeat,
     LeaseReply,
@@ -64,9 +63,10 @@ from statemachine.runs.groups import return_start_time
 from statemachine.runs.lifecycle import allows, change, move_claim, next_token, reason_code, requeue, skip, with_attempt
 from statemachine.runs.locks import holds_lock, keep_lock, outage_grace_until_ms
 from statemachine.runs.losses import LossCause, lose_attempt, record_loss
+from statemachine.runs.refusals import definition_of, is_rate_limited, takes_outage_retry, wait_after_answer
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.destinations import destination_key, destination_name
+from statemachine.store.destinations import destination_key, destination_of
 from statemachine.store.keys import KIND_MASK
 from statemachine.store.schedule_cursor import notify_bucket_owner
 from statemachine.store.tasks import is_task_run
@@ -105,54 +105,57 @@ def _commit_start(ctx: ApplyContext, run: Run, command: Start) -> Reply:
     return OK
 
 
-def finish_final(ctx: ApplyContext, command: FinishFinal) -> Reply:
-    """Record a failed attempt, and end the run although it may have retries left."""
-    if command.outcome not in (AttemptOutcome.FAILED, _TIMED_OUT):
-        return PlainReply(code="malformed", detail="outcome must be failed or timed_out")
-    return finish(ctx, command, "the target sent Horae-Retry: never" if command.by == "header" else _by_code(command))
-
-
-def finish_unconfirmed(ctx: ApplyContext, command: FinishUnconfirmed) -> Reply:
-    """End an attempt whose target may still be working."""
-    return finish(ctx, command, _by_code(command) if command.is_final else None, is_confirmed=False)
-
-
-def _by_code(command: Finish) -> str:
-    return f"{command.status} is in no_retry_codes"
+def finish_failed(ctx: ApplyContext, command: FinishFailed) -> Reply:
+    """Record an attempt that did not succeed."""
+    if command.outcome is AttemptOutcome.SUCCEEDED:
+        return PlainReply(code="malformed", detail="outcome must not be succeeded")
+    return finish(ctx, command, command.answer, is_confirmed=not command.is_unconfirmed)
 
 
 def finish(
     ctx: ApplyContext,
     command: Finish,
-    refusal: str | None = None,
+    answer: Answer | None = None,
     *,
     is_confirmed: bool = True,
-    uses_no_retry: bool = False,
+    has_result: bool = True,
 ) -> Reply:
-    """Record an attempt's result, then end the run or schedule a retry. See `end_attempt` for the options."""
+    """Record an attempt's result, then end the run or let it be tried again. See `end_attempt` for `has_result`."""
     if command.outcome in _NOT_REPORTED:
         return PlainReply(code="malformed", detail=f"a node cannot report the outcome {command.outcome}")
     run = held_run(ctx, command, _SUCCEED)
     if isinstance(run, Reply):
         return run
-    started_ms = clamp_time(ctx, run, command.started_ms)
-    finished_ms = clamp_time(ctx, run, command.finished_ms)
+    attempt = attempt_of(ctx, run, command)
     if run.lane[1] & KIND_MASK:  # skip noop targets, which take no time
-        _score_target(ctx, run, command.outcome, finished_ms - started_ms)
-        if ctx.destinations.has_any and _has_response(command) and not isinstance(command, FinishUnavailable):
-            _note_answer(ctx, run, started_ms if command.outcome is AttemptOutcome.SUCCEEDED else None)
-        if (run.attempts or ctx.reachability.has_any) and _has_response(command):
-            _note_reached(ctx, run, started_ms)
-    attempt, at_ms = attempt_of(run, command, started_ms, finished_ms), retry_at_ms(ctx, command)
+        _learn_from(ctx, run, command, attempt)
+    ending = Ending(attempt=attempt, retry_at_ms=retry_at_ms(ctx, command), answer=answer)
+    if answer is not None:
+        ending = replace(ending, no_retry_reason=_no_retry_reason(answer, command.status))
+    fields: dict[str, Any] = {"started_ms": attempt.started_ms, "log_bytes": command.log_bytes}
     if not is_confirmed and holds_lock(ctx, run):
-        ending = Ending(attempt=attempt, retry_at_ms=at_ms, refusal=refusal)
-        keep_lock(ctx, run, ending, run.lease, started_ms=started_ms, log_bytes=command.log_bytes)
+        keep_lock(ctx, run, ending, run.lease, **fields)
         return OK
-    fields: dict[str, Any] = {"started_ms": started_ms, "log_bytes": command.log_bytes}
-    end_attempt(ctx, run, attempt, retry_at_ms=at_ms, refusal=refusal, uses_no_retry=uses_no_retry, **fields)
+    end_attempt(ctx, run, ending, has_result=has_result, **fields)
     if run.exclusive:
         release_next_tick(ctx, run.job_id)
     return OK
+
+
+def _no_retry_reason(answer: Answer, status: int | None) -> str | None:
+    if answer == "no_retry_code":
+        return f"{status} is in no_retry_codes"
+    return "the target sent Horae-Retry: never" if answer == "no_retry_header" else None
+
+
+def _learn_from(ctx: ApplyContext, run: Run, command: Finish, attempt: Attempt) -> None:
+    """Update what is known about the attempt's target, its destination and the nodes that reach it."""
+    assert attempt.started_ms is not None and attempt.finished_ms is not None
+    _score_target(ctx, run, command.outcome, attempt.finished_ms - attempt.started_ms)
+    if ctx.destinations.has_any and _has_response(command):
+        _note_answer(ctx, run, is_success=command.outcome is AttemptOutcome.SUCCEEDED)
+    if (run.attempts or ctx.reachability.has_any) and _has_response(command):
+        _note_reached(ctx, run, attempt.started_ms)
 
 
 def clamp_time(ctx: ApplyContext, run: Run, reported_ms: int) -> int:
@@ -167,19 +170,20 @@ def clamp_time(ctx: ApplyContext, run: Run, reported_ms: int) -> int:
 
 
 def _has_response(command: Finish) -> bool:
-    is_unsent = command.is_unsent if isinstance(command, FinishUnavailable) else isinstance(command, FinishUnsent)
-    return not is_unsent and (command.status is not None or command.outcome is AttemptOutcome.SUCCEEDED)
+    has_status = command.status is not None or command.outcome is AttemptOutcome.SUCCEEDED
+    return has_status and not isinstance(command, FinishUnsent)
 
 
-def _note_answer(ctx: ApplyContext, run: Run, success_ms: int | None) -> None:
+def _note_answer(ctx: ApplyContext, run: Run, *, is_success: bool) -> None:
     if (job := current_job(ctx, run)) is not None:
-        ctx.destinations.note_answer(destination_key(run.team, destination_name(job)), run, success_ms, ctx.now_ms)
+        key = destination_key(run.team, destination_of(job, run))
+        ctx.destinations.note_answer(key, run, ctx.now_ms, is_success=is_success)
 
 
 def _note_reached(ctx: ApplyContext, run: Run, started_ms: int) -> None:
     if (job := current_job(ctx, run)) is not None:
         failures = run.unreachable_attempts
-        if failures and (known := ctx.destinations.get(destination_key(run.team, destination_name(job)))):
+        if failures and (known := ctx.destinations.get(destination_key(run.team, destination_of(job, run)))):
             failures = [attempt for attempt in failures if (attempt.started_ms or 0) > known.recovered_ms]
         ctx.reachability.note_reached(job, str(run.node), failures, started_ms, ctx.now_ms)
 
@@ -205,35 +209,34 @@ def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms:
         ctx.targets.add(job.team, name, IN_TIME_POINTS)
 
 
-def end_attempt(
-    ctx: ApplyContext,
-    run: Run,
-    attempt: Attempt,
-    *,
-    retry_at_ms: int,
-    refusal: str | None = None,
-    uses_no_retry: bool = False,
-    **fields: Any,
-) -> None:
-    """Append a finished attempt, then end the run or schedule a retry. `refusal` says how the target refused one.
+def end_attempt(ctx: ApplyContext, run: Run, ending: Ending, *, has_result: bool = True, **fields: Any) -> None:
+    """Append a finished attempt, then end the run, schedule a retry or let the run wait for its destination.
 
-    `uses_no_retry` marks an attempt that would be repeated without using a retry, had the run not been stopped.
+    An attempt that was refused has no result. It gets that far only if its run was stopped.
     """
+    attempt, retry_at_ms = ending.attempt, ending.retry_at_ms
+    is_refused = False
+    if ending.answer is not None and (job := definition_of(ctx, run)) is not None:
+        has_result = not is_rate_limited(run, ending)
+        is_refused = not has_result or takes_outage_retry(job, run, ending)
+        if is_refused and run.stop is None:
+            wait_after_answer(ctx, job, run, ending)
+            return
     fields["attempts"] = with_attempt(run, attempt)
     fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
-    if uses_no_retry:  # Like the attempts of a waiting run, it is no result (max_runs.py).
+    if not has_result:  # Like the attempts of a waiting run, it does not count against `max_runs` (max_runs.py).
         record_refused_start(ctx, run, attempt.started_ms)
-        run = msgspec.structs.replace(run, attempts=fields["attempts"])
+        run = replace(run, attempts=fields["attempts"])
     if run.stop is not None and not ended_before_stop(run, attempt):
         end_stopped(ctx, run, **fields)
-    elif run.stop is not None and uses_no_retry:
+    elif run.stop is not None and (is_refused or not has_result):
         end_stopped(ctx, run, **fields | {"finished_ms": ctx.now_ms})
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:
         change(ctx, run, _SUCCEED, stop=None, **fields)
     elif attempt.outcome is AttemptOutcome.CANCELLED:
         change(ctx, run, Transition.CANCEL, reason=attempt.outcome.value, **fields)
-    elif refusal is not None:
-        change(ctx, run, Transition.EXHAUST, reason=f"{NOT_RETRYABLE}: {refusal}", stop=None, **fields)
+    elif ending.no_retry_reason is not None:
+        change(ctx, run, Transition.EXHAUST, reason=f"{NOT_RETRYABLE}: {ending.no_retry_reason}", stop=None, **fields)
     elif run.attempt < run.attempts_max and is_past_run_timeout(run, retry_at_ms):
         change(ctx, run, Transition.EXHAUST, reason=RUN_TIMEOUT, stop=None, **fields)
     elif run.attempt >= run.attempts_max:
@@ -242,7 +245,7 @@ def end_attempt(
         end_stopped(ctx, run, **fields | {"finished_ms": ctx.now_ms})
     else:
         ctx.count("attempts_retried")
-        change(ctx, run, Transition.RETRY, retry_at_ms=retry_at_ms, **fields)
+        change(ctx, run, Transition.RETRY, retry_at_ms=retry_at_ms, backoffs=run.backoffs + 1, **fields)
         notify_bucket_owner(ctx, run.job_id, retry_at_ms)
 
 
@@ -318,7 +321,7 @@ def retry_at_ms(ctx: ApplyContext, command: Finish | Complete) -> int:
     return at_ms
 
 
-def attempt_of(run: Run, command: Finish, started_ms: int, finished_ms: int) -> Attempt:
+def attempt_of(ctx: ApplyContext, run: Run, command: Finish) -> Attempt:
     """Return the record of the attempt that `command` reports."""
     assert run.node is not None
     return Attempt(
@@ -327,8 +330,8 @@ def attempt_of(run: Run, command: Finish, started_ms: int, finished_ms: int) -> 
         outcome=command.outcome,
         status=command.status,
         detail=None if command.detail is None else command.detail[:DETAIL_LENGTH_MAX],
-        started_ms=started_ms,
-        finished_ms=finished_ms,
+        started_ms=clamp_time(ctx, run, command.started_ms),
+        finished_ms=clamp_time(ctx, run, command.finished_ms),
         log_bytes=command.log_bytes or 0,
     )
 
@@ -351,7 +354,7 @@ def detach(ctx: ApplyContext, command: Detach) -> Reply:
     if run.stop is not None:
         stop_detached(ctx, replace(run, **fields), lease)
     else:
-        _note_answer(ctx, run, started_ms)
+        _note_answer(ctx, run, is_success=True)
         _note_reached(ctx, run, started_ms)
         change(ctx, run, Transition.DETACH, lease=lease, session=None, ahead=False, **fields)
     return OK
@@ -397,7 +400,7 @@ def record_completion(ctx: ApplyContext, command: Complete) -> Reply:
     attempt = _detached_attempt(ctx, run, command.outcome, detail, token=command.token, log_node=command.log_node)
     attempt = msgspec.structs.replace(attempt, log_bytes=command.log_bytes)
     log_bytes = run.log_bytes if command.log_bytes is None else command.log_bytes
-    refusal = None if command.retry else "the target reported retry: false"
+    no_retry_reason = None if command.retry else "the target reported retry: false"
     if (ending := run.ending) is not None and command.outcome is not AttemptOutcome.SUCCEEDED and command.retry:
         # A target that was told to stop reports a failure, which must not hide the cause or use a retry after a loss.
         log = {"log_node": command.log_node, "log_bytes": command.log_bytes} if command.log_node else {}
@@ -405,7 +408,8 @@ def record_completion(ctx: ApplyContext, command: Complete) -> Reply:
     elif command.outcome is AttemptOutcome.LOST:
         _record_ending(ctx, run, Ending(attempt=attempt))
     else:
-        end_attempt(ctx, run, attempt, retry_at_ms=retry_at_ms(ctx, command), refusal=refusal, log_bytes=log_bytes)
+        reported = Ending(attempt=attempt, retry_at_ms=retry_at_ms(ctx, command), no_retry_reason=no_retry_reason)
+        end_attempt(ctx, run, reported, log_bytes=log_bytes)
     return OK
 
 
@@ -444,7 +448,7 @@ def _timeout(ctx: ApplyContext, run: Run, lease: Lease) -> Ending:
 def _record_ending(ctx: ApplyContext, run: Run, ending: Ending) -> None:
     attempt = ending.attempt
     if attempt.outcome is not AttemptOutcome.LOST:
-        end_attempt(ctx, run, attempt, retry_at_ms=max(ending.retry_at_ms, ctx.now_ms), refusal=ending.refusal)
+        end_attempt(ctx, run, replace(ending, retry_at_ms=max(ending.retry_at_ms, ctx.now_ms)))
     elif (attempt.started_ms is not None or run.has_started) and is_past_run_timeout(run, ctx.now_ms):
         record_loss(ctx, replace(run, stop=run.stop or RUN_TIMEOUT), attempt)
     else:

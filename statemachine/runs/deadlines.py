@@ -20,7 +20,7 @@ from statemachine.store.apply_context import ApplyContext
 
 
 def enforce(ctx: ApplyContext, run: Run) -> None:
-    """End a run that has waited too long for its destination, missed its start deadline or exceeded its run timeout."""
+    """End a run that has missed its start deadline or exceeded its run timeout."""
     if run.waits_for_destination:
         give_up(ctx, run)
     elif missed_start_deadline(ctx, run):

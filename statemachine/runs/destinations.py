@@ -1,4 +1,4 @@
-"""End the wait of a run for its destination: to try it, at its deadline, or by its misfire policy."""
+"""Begin and end the wait of a run for its destination."""
 
 from __future__ import annotations
 
@@ -8,13 +8,26 @@ from msgspec.structs import replace
 
 from statemachine.misfires import is_outdated
 from statemachine.model.limits import LATER_TICKS_SCAN_MAX
-from statemachine.model.records import DESTINATION_MISFIRE, UNAVAILABLE, Job, Run
+from statemachine.model.records import DESTINATION_MISFIRE, UNAVAILABLE, DestinationWait, Job, Run, Wait
 from statemachine.model.transitions import Transition
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lanes import waiting_fields
-from statemachine.runs.lifecycle import change, move_times, skip
+from statemachine.runs.lifecycle import change, move_times, skip, with_wait
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.destinations import destination_key, prefix_by_job
+from statemachine.store.destinations import destination_of, prefix_by_job, waited_key
+
+
+def wait_for(ctx: ApplyContext, job: Job, run: Run) -> DestinationWait:
+    """Return the wait that the run begins or resumes."""
+    wait, (name, connection) = run.destination_wait, destination_of(job, run)
+    if wait is None or (wait.name, wait.connection) != (name, connection):
+        wait = DestinationWait(name=name, connection=connection, since_ms=ctx.now_ms)
+    return replace(wait, released_ms=None, joined_ms=ctx.now_ms, attempt=run.attempt, group=job.group)
+
+
+def with_evidence(ctx: ApplyContext, run: Run, wait: DestinationWait) -> tuple[Wait, ...]:
+    """Return the obstacles to the run's first start, including its destination."""
+    return with_wait(run, Wait(cause="destination_unavailable", at_ms=ctx.now_ms, about=wait.name))
 
 
 def release_waiting(ctx: ApplyContext, run: Run) -> None:
@@ -25,12 +38,18 @@ def release_waiting(ctx: ApplyContext, run: Run) -> None:
 
 
 def give_up(ctx: ApplyContext, run: Run) -> None:
-    """End a run as dead, because its destination has not returned in time."""
-    assert run.destination_wait is not None
-    error = ctx.destinations[destination_key(run.team, run.destination_wait.name)].error
-    attempt, detail = (run.attempts[-1].attempt, run.attempts[-1].detail) if run.attempts else (run.attempt, None)
-    reason = f"{UNAVAILABLE}: {(run.destination_wait.failures and detail) or error}"
-    change(ctx, run, Transition.EXHAUST, reason=reason, attempt=attempt, finished_ms=ctx.now_ms)
+    """End a waiting run as dead."""
+    error = run.refusal_detail or ctx.destinations[waited_key(run)].error
+    attempt = run.attempts[-1].attempt if run.attempts else run.attempt
+    change(ctx, run, Transition.EXHAUST, reason=f"{UNAVAILABLE}: {error}", attempt=attempt, finished_ms=ctx.now_ms)
+
+
+def give_way(ctx: ApplyContext, tick: Run) -> None:
+    """End a waiting tick in favour of a newer one. It is missed, unless it has failed."""
+    if tick.retries:
+        give_up(ctx, tick)
+    else:
+        skip(ctx, tick, DESTINATION_MISFIRE)
 
 
 def skip_outdated_ticks(ctx: ApplyContext, job: Job, tick: Run) -> None:
@@ -41,4 +60,4 @@ def skip_outdated_ticks(ctx: ApplyContext, job: Job, tick: Run) -> None:
         run = ctx.run(key[len(prefix) :].decode())
         if run is None or not run.waits_for_destination or not is_outdated(ctx, job, run):
             return
-        skip(ctx, run, DESTINATION_MISFIRE)
+        give_way(ctx, run)

@@ -14,7 +14,7 @@ import msgspec
 
 from statemachine.dead.changes import list_run, unlist_run
 from statemachine.dead.redrives import note_redrive
-from statemachine.model.limits import ATTEMPTS_KEPT_MAX, DESTINATION_WAIT_MS
+from statemachine.model.limits import ATTEMPTS_KEPT_MAX
 from statemachine.model.records import (
     FINAL_STATES,
     Attempt,
@@ -138,8 +138,7 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
     if state is not _RUNNING or not (is_held(new) and is_held(run)):
         _leave(ctx, run)
         _enter(ctx, new)
-    has_wait = run.destination_wait or new.destination_wait
-    if has_wait or (run.start_by_ms, run.end_by_ms, new.start_by_ms, new.end_by_ms) != _NO_DEADLINES:
+    if (run.start_by_ms, run.end_by_ms, new.start_by_ms, new.end_by_ms) != _NO_DEADLINES:
         _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
     if state is not _CLAIMED:
         record_change(ctx, run, new)
@@ -279,9 +278,9 @@ def timer_ms(run: Run) -> int:
 
 def deadline_ms(run: Run) -> int | None:
     """Return the run's next deadline: its start deadline while it is unstarted, else its run timeout."""
-    if (wait := run.destination_wait) is not None and wait.released_ms is None:
+    if run.destination_wait is not None and run.waits_for_destination:
         start_by_ms = None if run.retries else run.start_by_ms
-        return min(filter(None, (wait.since_ms + DESTINATION_WAIT_MS, start_by_ms, run.end_by_ms)))
+        return min(filter(None, (start_by_ms, run.end_by_ms)), default=None)
     if run.start_by_ms is not None and is_unstarted(run):
         return run.start_by_ms
     return None if run.end_by_ms is None or run.state in FINAL_STATES or run.ending else run.end_by_ms

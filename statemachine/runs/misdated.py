@@ -45,6 +45,8 @@ def is_misdated(run: Run, now_ms: int) -> bool:
     if is_unused_tick(run):
         return is_future(last_stamp_ms(run), now_ms)
     heartbeat_ms = 0 if run.lease is None else run.lease.until_ms - run.lease.heartbeat_ms
+    if run.ending is not None:  # The lock of a call can last for longer than one lease.
+        heartbeat_ms = min(heartbeat_ms, run.ending.attempt.finished_ms or 0)
     return run.state not in FINAL_STATES and is_future(max(last_stamp_ms(run), run.release_ms, heartbeat_ms), now_ms)
 
 
@@ -90,6 +92,6 @@ def _timers(run: Run, now_ms: int) -> dict[str, Any]:
         ends_ms = back(lease.ends_ms)
         fields["lease"] = replace(lease, until_ms=min(now_ms + lease.heartbeat_ms, ends_ms), ends_ms=ends_ms)
     if (wait := run.destination_wait) is not None:
-        times = {"since_ms": min(wait.since_ms, now_ms), "joined_ms": now_ms, "compared_ms": now_ms, "next_ms": 0}
+        times = {"since_ms": min(wait.since_ms, now_ms), "joined_ms": now_ms, "next_ms": 0}
         fields["destination_wait"] = replace(wait, **times)
     return fields | {"release_ms": min(run.release_ms, now_ms)}

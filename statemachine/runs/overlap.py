@@ -28,7 +28,6 @@ from statemachine.model.limits import (
     POSTPONED_SCOPES_MAX,
 )
 from statemachine.model.records import (
-    DESTINATION_MISFIRE,
     FINAL_STATES,
     GROUP_FULL,
     FanOut,
@@ -45,7 +44,7 @@ from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
-from statemachine.runs.destinations import skip_outdated_ticks
+from statemachine.runs.destinations import give_way, skip_outdated_ticks
 from statemachine.runs.early_release import take_back
 from statemachine.runs.groups import has_earlier_run, is_queue_full
 from statemachine.runs.lifecycle import (
@@ -61,6 +60,7 @@ from statemachine.runs.lifecycle import (
 from statemachine.runs.supersede import has_moved, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
+from statemachine.store.destinations import may_give_way
 from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.job_health import late_after_ms, mark_late, read_stats
 from statemachine.store.keys import (
@@ -203,8 +203,8 @@ def _follow_waiting_ticks(ctx: ApplyContext, job: Job, run: Run) -> Run:
         return run if is_backlog_full(ctx, overlap_scope(run)) else replace(run, catch_up=True)
     blockers = _blockers_of(ctx, overlap_scope(run))
     is_dropped = job.overlap_policy == "skip" and not _may_start(run, concurrency_limit(job, "skip"), blockers)
-    if is_dropped and active.waits_for_destination and is_tick(active) and not active.retries:
-        skip(ctx, active, DESTINATION_MISFIRE)
+    if is_dropped and active.waits_for_destination and may_give_way(active):
+        give_way(ctx, active)
     return run
 
 

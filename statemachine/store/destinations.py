@@ -1,9 +1,10 @@
-"""The records, queues and timers of unavailable destinations. dispatch/destinations.py decides which runs wait."""
+"""The records, queues and timers of the destinations that have refused runs. See "Refusals" in DESIGN.md."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any
+from hashlib import blake2b
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -32,10 +33,23 @@ from statemachine.store.tables import Tables
 from statemachine.store.usage import add_to_count
 
 IN_ORDER, BY_TIME = b"o", b"t"
-"""The two orders of a destination's queue: as for dispatch, and by the time from which a run may be tried."""
+"""The two orders of a destination's queue: as for dispatch, and by the time from which a run may be tried.
+
+A run that waits for its own backoff has no place in the first.
+"""
 _BY_GROUP = b"g"
+_DIGEST_BYTES = 7
+"""Fewer than eight, so that a digest is a signed 64-bit integer."""
 
 decode_destination: Callable[[bytes], Destination] = decoder_of(Destination)
+
+
+class DestinationId(NamedTuple):
+    """The runs of a team for which one failure to connect, or to start, is a fact."""
+
+    name: str
+    connection: int
+    """A digest of the other things that connecting depends on: the nodes, and settings such as those for TLS."""
 
 
 def destination_name(job: Job) -> str:
@@ -43,9 +57,21 @@ def destination_name(job: Job) -> str:
     return (job.target.canonical_destination() or job.target_type)[:UNREACHABLE_TEXT_MAX]
 
 
-def destination_key(team: str, name: str) -> bytes:
+def destination_of(job: Job, run: Run) -> DestinationId:
+    node = run.node if run.kind is RunKind.NODE else None
+    settings = encode((sorted(job.run_on.items()), node, job.target.connection_settings()))
+    return DestinationId(destination_name(job), int.from_bytes(blake2b(settings, digest_size=_DIGEST_BYTES).digest()))
+
+
+def destination_key(team: str, destination: DestinationId) -> bytes:
     """Return a key of `destinations`, which is also the destination's prefix in `destination_queue`."""
-    return team_prefix(team) + pair_prefix(name)
+    return team_prefix(team) + pair_prefix(destination.name) + U64.pack(destination.connection)
+
+
+def waited_key(run: Run) -> bytes:
+    """Return the key of the destination for which the run waits or has waited."""
+    assert run.destination_wait is not None
+    return destination_key(run.team, DestinationId(run.destination_wait.name, run.destination_wait.connection))
 
 
 def ticks_prefix(job_id: str, version: int, node: str | None = None) -> bytes:
@@ -53,9 +79,14 @@ def ticks_prefix(job_id: str, version: int, node: str | None = None) -> bytes:
     return archive_key(job_id, version) + node_digest(node or "")
 
 
+def may_give_way(run: Run) -> bool:
+    """Return whether a waiting run ends in favour of a newer tick. One that still has `max_retries` left does not."""
+    return is_tick(run) and (not run.retries or run.outage_retries > 0)
+
+
 def prefix_by_job(run: Run) -> bytes:
     """Return the run's prefix in `destination_queue_by_job`. Runs that cannot misfire are apart from the ticks."""
-    if run.retries or not is_tick(run):
+    if not may_give_way(run):
         return archive_key(run.job_id, run.job_version) + bytes(TAGS_BYTES)
     return ticks_prefix(run.job_id, run.job_version, run.node if run.kind is RunKind.NODE else None)
 
@@ -64,16 +95,18 @@ def destination_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
     """Yield the (table, key, value) of the rows of a run that waits for its destination."""
     wait, run_id = run.destination_wait, run.run_id.encode()
     assert wait is not None
-    key, value = destination_key(run.team, wait.name), U64.pack(wait.next_ms) + run_id
-    yield "destination_queue", key + IN_ORDER + _position(run), value
+    key, value = waited_key(run), U64.pack(wait.next_ms) + run_id
     yield "destination_queue", key + BY_TIME + value, value
     yield "destination_queue_by_job", prefix_by_job(run) + run_id, b""
+    if run.waits_after_answer:
+        return
+    yield "destination_queue", key + IN_ORDER + _position(run), value
     if wait.group is not None:
-        yield "destination_queue", _group_prefix(key, wait.group, was_tried=wait.failures > 0) + _position(run), b""
+        yield "destination_queue", _group_prefix(key, wait.group) + _position(run), b""
 
 
-def _group_prefix(key: bytes, group: str, *, was_tried: bool) -> bytes:
-    return key + _BY_GROUP + pair_prefix(group) + bytes((was_tried,))
+def _group_prefix(key: bytes, group: str) -> bytes:
+    return key + _BY_GROUP + pair_prefix(group)
 
 
 def _position(run: Run) -> bytes:
@@ -88,8 +121,8 @@ class Destinations:
         self._tables = tables
         self.has_any = transaction.count(tables.destinations) > 0
         self.changed: dict[bytes, Destination] = {}
-        self.answers: dict[bytes, int] = {}
-        """The number of calls that each destination has answered in this apply."""
+        self.successes: dict[bytes, int] = {}
+        """By destination, the runs that had waited for it and have succeeded in this apply."""
 
     def get(self, key: bytes) -> Destination | None:
         return self.changed.get(key) or self._transaction.load(key, self._tables.destinations, decode_destination)
@@ -99,10 +132,11 @@ class Destinations:
         assert destination is not None, "a destination must outlive its timer and its waiting runs"
         return destination
 
-    def ensure(self, team: str, name: str, now_ms: int) -> bytes:
+    def ensure(self, team: str, destination: DestinationId, now_ms: int) -> bytes:
         """Create the destination's record unless it has one, and return its key."""
-        if self.get(key := destination_key(team, name)) is None:
-            self.changed[key] = Destination(team=team, name=name, probe_ms=now_ms + DESTINATION_PROBE_MS_MIN)
+        if self.get(key := destination_key(team, destination)) is None:
+            probe_ms = now_ms + DESTINATION_PROBE_MS_MIN
+            self.changed[key] = Destination(team=team, name=destination.name, since_ms=now_ms, probe_ms=probe_ms)
             self.has_any = True
             add_to_count(self._transaction, self._tables.destination_counts, team, 1)
         return key
@@ -113,7 +147,7 @@ class Destinations:
     def index(self, run: Run, change: int) -> None:
         """Add a run to its destination's count and, unless it was released, to the queue (+1), or remove it (-1)."""
         assert run.destination_wait is not None
-        key = destination_key(run.team, run.destination_wait.name)
+        key = waited_key(run)
         self.update(key, waiting=self[key].waiting + change)
         if not run.waits_for_destination:
             return
@@ -125,20 +159,38 @@ class Destinations:
             else:
                 self._transaction.delete(row, db=getattr(self._tables, table))
 
-    def note_answer(self, key: bytes, run: Run, success_ms: int | None, now_ms: int) -> None:
-        """Note that the destination has answered the run's call. `success_ms` is its start, if it succeeded."""
+    def note_refusal(self, team: str, destination: DestinationId, error: str, now_ms: int) -> None:
+        """Note why a run begins to wait. This holds back no other run."""
+        self.update(self.ensure(team, destination, now_ms), error=error[:UNREACHABLE_TEXT_MAX], failed_ms=now_ms)
+
+    def note_failed_node(self, key: bytes, node: str, now_ms: int) -> tuple[str, ...]:
+        """Return the other nodes that could not connect either. They are forgotten each minute, and so tried again."""
+        known = self[key]
+        is_recent = known.failed_ms // DESTINATION_IDLE_MS == now_ms // DESTINATION_IDLE_MS
+        others = tuple(other for other in known.nodes if is_recent and other != node)[-REROUTES_MAX:]
+        self.update(key, nodes=(*others, node), failed_ms=now_ms)
+        return others
+
+    def note_down(self, key: bytes, now_ms: int) -> None:
+        """Note that no node could connect."""
+        if self[key].down_ms is None:
+            self.update(key, since_ms=now_ms)
+        self.update(key, down_ms=now_ms)
+
+    def note_answer(self, key: bytes, run: Run, now_ms: int, *, is_success: bool) -> None:
+        """Note that the destination has answered the run's call, and so is not down."""
         if (known := self.get(key)) is None:
             return
-        had_failed = run.destination_wait is not None and run.destination_wait.failures > 0
+        if is_success and run.destination_wait is not None:
+            self.successes[key] = self.successes.get(key, 0) + 1
+        if known.down_ms is None and not known.nodes:
+            return
         was_down = run.node in known.nodes or len(known.nodes) > REROUTES_MAX
-        self.answers[key] = self.answers.get(key, 0) + 1
-        self.changed[key] = replace(
-            known,
-            failures=(),
+        self.update(
+            key,
+            down_ms=None,
             nodes=(),
             probe_ms=min(known.probe_ms, now_ms + DESTINATION_PROBE_MS_MIN),
-            success_ms=max(known.success_ms, success_ms or 0),
-            progress_ms=now_ms if had_failed else known.progress_ms,
             recovered_ms=now_ms if was_down else known.recovered_ms,
         )
 
@@ -151,13 +203,10 @@ class Destinations:
         """Return whether a run with this `ticks_prefix` waits."""
         return self._transaction.has_prefix(prefix, db=self._tables.destination_queue_by_job)
 
-    def has_run_before(self, key: bytes, group: str, run: Run, *, only_untried: bool) -> bool:
-        """Return whether the queue has a run of the group that dispatch would take before `run`."""
-        for was_tried in (False,) if only_untried else (False, True):
-            prefix = _group_prefix(key, group, was_tried=was_tried)
-            if any(self._transaction.rows_before(prefix, prefix + _position(run), db=self._tables.destination_queue)):
-                return True
-        return False
+    def has_run_before(self, key: bytes, group: str, run: Run) -> bool:
+        """Return whether a run of the group that dispatch would take before `run` waits, and was not answered."""
+        prefix = _group_prefix(key, group)
+        return any(self._transaction.rows_before(prefix, prefix + _position(run), db=self._tables.destination_queue))
 
     def queue(self, key: bytes, order: bytes) -> Iterator[tuple[int, str, bytes]]:
         """Yield the (`next_ms`, run id, row key) of a destination's waiting runs."""
@@ -184,13 +233,4 @@ def _without_future_times(known: Destination, now_ms: int) -> Destination:
     """Forget what was recorded before the cluster clock was set back."""
     if known.updated_ms <= now_ms + MISDATED_AFTER_MS:
         return known
-    return replace(
-        known,
-        failures=(),
-        since_ms=now_ms,
-        failed_ms=now_ms,
-        probe_ms=now_ms,
-        success_ms=0,
-        progress_ms=0,
-        recovered_ms=0,
-    )
+    return replace(known, down_ms=None, since_ms=now_ms, failed_ms=now_ms, probe_ms=now_ms, recovered_ms=0)

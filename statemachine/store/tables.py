@@ -92,7 +92,7 @@ class Tables:
     teams: Any  # team → Team
     targets: Any  # digests of team, target name → TargetScore, if it is not 0
     unreachable: Any  # team → the Unreachable targets of its jobs, by node
-    destinations: Any  # team \0 digest of name → Destination, if it has failed recently (destinations.py)
+    destinations: Any  # team \0 digests of name, connection → Destination, if it has refused runs (destinations.py)
     destination_counts: Any  # team \0 → number of its rows in destinations
     destination_queue: Any  # key of destinations, order, position → next_ms, run_id: waiting runs, in three orders
     destination_queue_by_job: Any  # job_id \0 job version, digest of node, run_id → nothing: the same runs

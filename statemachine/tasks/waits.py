@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from statemachine.dispatch.dispatcher import skip_if_obsolete
 from statemachine.misfires import has_worker, is_outdated, may_misfire
-from statemachine.model.limits import DESTINATION_WAIT_MS
+from statemachine.model.limits import REFUSED_MS_MAX
 from statemachine.model.records import NO_WORKER_MISFIRE, Job, Run, Team, Wait
 from statemachine.model.tasks import Task, is_at_quota
 from statemachine.model.transitions import Transition
@@ -46,7 +46,7 @@ def current_run(ctx: ApplyContext, row: QueueRow) -> tuple[Job, Run] | None:
 def end_if_abandoned(ctx: ApplyContext, run: Run, since_ms: int) -> bool:
     """End a run as dead if it has waited for a day since `since_ms` in which its task had no worker."""
     task = ctx.tasks[task_key_of(run)]
-    if task.running or max(since_ms, task.seen_ms) > ctx.age_cutoff_ms(DESTINATION_WAIT_MS):
+    if task.running or max(since_ms, task.seen_ms) > ctx.age_cutoff_ms(REFUSED_MS_MAX):
         return False
     attempt = run.attempts[-1].attempt if run.attempts else run.attempt
     reason = f"no_task_worker: no worker asked for {_describe(run)} for a day"

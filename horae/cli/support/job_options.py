@@ -92,6 +92,7 @@ _SECTIONS = {
         "lease",
         "delivery",
         "max_retries",
+        "outage_retries",
         "backoff_",
         "pause_",
     ),

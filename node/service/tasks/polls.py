@@ -122,7 +122,7 @@ class Polls(BaseService):
         with await self._reads.open() as (view, _):
             now_ms, random = self._clock.wall_ms(), self._deps.random
             return {
-                run.run_id: retry_at_ms(job, run.retries + 1, now_ms=now_ms, retry_after_s=None, random=random)
+                run.run_id: retry_at_ms(job, run.backoffs + 1, now_ms=now_ms, retry_after_s=None, random=random)
                 for run in map(view.run, run_ids)
                 if run is not None and (job := view.job(run.job_id)) is not None
             }

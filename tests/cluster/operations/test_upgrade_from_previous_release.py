@@ -26,6 +26,8 @@ from tests.support.cluster.previous_release import PREVIOUS_RELEASE, check_out_p
 from tests.support.cluster.sink import Sink
 from tests.support.cluster.upgrades import THIS_BUILD, restart_on, wait_digests_match, wait_logged
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
+from tests.support.upgrade.comparison import differences
 
 MEMBERS = ("n1", "n2", "n3")
 POLICIES = {
@@ -71,7 +73,7 @@ async def test_upgrade_under_load_loses_nothing(
     assert (await api.text("/healthz", node="n3"))[0] == 200
     await restart_on(cluster, "n3", previous)
 
-    async with under_load(api, sink, tmp_path):
+    async with waiting_runs(api), under_load(api, sink, tmp_path):
         await asyncio.gather(*map(cluster.stop, MEMBERS))
         await asyncio.sleep(2 * GRACE_S)
         await start_on_this_build(cluster, *MEMBERS)
@@ -167,7 +169,7 @@ async def under_load(api: Api, sink: Sink, folder: Path) -> AsyncIterator[None]:
         writing.cancel()
     until_s = int(time.time()) + GRACE_S
     after = await stored_data(api, beats)
-    assert {key: after.get(key) for key in before} == before
+    assert list(differences(before, after, "")) == []
     assert {job["job_id"] for job in one_offs} <= {job["job_id"] for job in await api.pages("/v1/jobs?limit=500")}
     for job in beats:
         await check_ticks(api, sink, job["job_id"], set(range(seconds(job["next_run_at"]), until_s)))
@@ -210,6 +212,29 @@ async def running_command(api: Api, folder: Path) -> AsyncIterator[None]:
     [run] = await final_runs_of(api, job["job_id"])
     assert (run["state"], run["attempt"]) == ("succeeded", 1)
     assert await api.text(f"/v1/runs/{run['run_id']}/log", node="n1") == (200, "before\nafter\n")
+
+
+@asynccontextmanager
+async def waiting_runs(api: Api) -> AsyncIterator[None]:
+    """Keep runs waiting for a destination that is down during the block. Each must then arrive once."""
+    port, returned = free_port(), Sink()
+    fields = {"run_at": api_time(time.time() + 1), "target": http_target(f"http://127.0.0.1:{port}"), "max_retries": 0}
+    await api.call("PUT", "/v1/groups/lock", json={"max_concurrent": 1})
+    jobs = [await create(api, f"waiting-{number}", group=[None, "lock"][number % 2], **fields) for number in range(8)]
+
+    async def are_waiting() -> bool:
+        outages = (await api.call("GET", "/v1/overview"))["unavailable_destinations"]
+        return [outage["waiting_runs"] for outage in outages] == [len(jobs)]
+
+    await until("the runs to wait", are_waiting, 30)
+    yield
+    await until("the runs to go on waiting", are_waiting, 30)
+    await returned.open(port)
+    try:
+        await returned.wait_count(len(jobs), 60)
+    finally:
+        await returned.close()
+    assert sorted(request.job_id for request in returned.requests) == sorted(job["job_id"] for job in jobs)
 
 
 async def check_ticks(api: Api, sink: Sink, job_id: str, ticks: set[int]) -> None:

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from executor.base.interface import Outcome, OutcomeKind
 from executor.base.status_codes import CODES_CHARS_MAX, parse_codes
-from executor.registry import check_target, has_no_retry_code
+from executor.registry import answer_of, check_target
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ def test_each_target_type_has_its_own_codes(target: dict[str, Any], text: str | 
     target = target | {"no_retry_codes": text}
     assert check_target(target) == []
     failures = [Outcome(kind=OutcomeKind.FAILED, status=status) for status in (None, *range(600))]
-    assert {outcome.status for outcome in failures if has_no_retry_code(target, outcome)} == listed
+    assert {outcome.status for outcome in failures if answer_of(target, outcome) == "no_retry_code"} == listed
 
 
 @pytest.mark.parametrize(
@@ -100,5 +100,18 @@ def test_invalid_no_retry_codes_are_rejected(target: dict[str, Any], text: str) 
 
 def test_only_an_answer_of_the_target_counts() -> None:
     target = GRPC | {"no_retry_codes": "UNAVAILABLE,DEADLINE_EXCEEDED"}
-    assert not has_no_retry_code(target, Outcome(kind=OutcomeKind.FAILED, status=14, is_unsent=True))
-    assert not has_no_retry_code(target, Outcome(kind=OutcomeKind.TIMED_OUT, status=4))
+    assert answer_of(target, Outcome(kind=OutcomeKind.FAILED, status=14, is_status_foreign=True)) == "outage"
+    assert answer_of(target, Outcome(kind=OutcomeKind.TIMED_OUT, status=4)) is None
+
+
+@pytest.mark.parametrize(
+    ("target", "answers"),
+    [
+        (HTTP, {429: "rate_limit", 502: "outage", 503: "outage", 504: "outage"}),
+        (GRPC, {8: "rate_limit", 14: "outage"}),
+        (COMMAND, {}),
+    ],
+)
+def test_rate_limits_and_outage_answers(target: dict[str, Any], answers: dict[int, str]) -> None:
+    found = {status: answer_of(target, Outcome(kind=OutcomeKind.FAILED, status=status)) for status in range(600)}
+    assert {status: answer for status, answer in found.items() if answer} == answers

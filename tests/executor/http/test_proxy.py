@@ -18,7 +18,7 @@ from executor.http.egress import EgressRules, parse_networks
 from executor.http.executor import HttpExecutor
 from executor.http.proxy import parse_proxy
 from executor.http.webhook import WebhookSender
-from executor.registry import has_no_retry_code
+from executor.registry import answer_of
 from tests.support.executor.mutual_tls import mutual_tls_server
 from tests.support.executor.proxy import PASSWORD, Tinyproxy, tinyproxy
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run_as, serving, serving_raw
@@ -80,9 +80,9 @@ async def test_error_page_of_the_proxy_is_not_a_no_retry_code(proxy: Tinyproxy) 
 
     target = {"type": "http", "no_retry_codes": "4xx,5xx"}
     outcome, _ = await call(through(proxy.url), assignment(f"http://127.0.0.1:{free_port()}/"))
-    assert outcome.status == 500 and not has_no_retry_code(target, outcome)
+    assert outcome.status == 500 and answer_of(target, outcome) is None
     async with serving(gone) as url:
-        assert has_no_retry_code(target, (await call(through(proxy.url), assignment(url)))[0])
+        assert answer_of(target, (await call(through(proxy.url), assignment(url)))[0]) == "no_retry_code"
 
 
 async def test_proxy_can_resolve_names_for_a_node_without_dns(proxy: Tinyproxy) -> None:

@@ -14,7 +14,7 @@ from executor.base.interface import Outcome, OutcomeKind
 from executor.http.executor import HttpExecutor
 from executor.http.redirects import REDIRECTS_MAX, RedirectRejected, redirected
 from executor.http.request import HttpCall, build_call
-from executor.registry import is_unavailable
+from executor.registry import answer_of
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run, serving
 from tests.support.executor.timeouts import HttpTimeouts
 
@@ -53,12 +53,11 @@ async def follow(http: HttpExecutor, url: str, status: int, to: str, **fields: A
     return await run(http, assignment(f"{url}/{status}?to={to}", **({"follow_redirects": True} | fields)))
 
 
-@pytest.mark.parametrize("status", [429, 502, 503])
-async def test_a_refusal_after_a_redirect_uses_a_retry(http: HttpExecutor, here: Server, status: int) -> None:
+async def test_a_rate_limit_after_a_redirect_uses_a_retry(http: HttpExecutor, here: Server) -> None:
     """The first request may have done the work, and waiting would repeat it for a day."""
-    direct, after = await follow(http, here[0], status, "/"), await follow(http, here[0], 303, f"/{status}?to=/")
-    assert direct.status == after.status == status
-    assert is_unavailable({"type": "http"}, direct) and not is_unavailable({"type": "http"}, after)
+    direct, after = await follow(http, here[0], 429, "/"), await follow(http, here[0], 303, "/429?to=/")
+    assert direct.status == after.status == 429
+    assert [answer_of({"type": "http"}, outcome) for outcome in (direct, after)] == ["rate_limit", None]
 
 
 async def test_by_default_no_redirect_is_followed(http: HttpExecutor, here: Server) -> None:

@@ -11,6 +11,7 @@ from aiohttp import web
 from executor.http.egress import EgressRules, parse_networks
 from executor.http.executor import HttpExecutor
 from executor.http.proxy import parse_proxy
+from executor.registry import answer_of
 from tests.support.executor.servers import assignment, respond_ok, run, self_signed, serving, serving_raw
 from tests.support.ports import free_port
 
@@ -77,6 +78,18 @@ async def test_only_a_complete_answer_of_the_target_confirms_the_end(status: int
         outcome = await run(http, assignment(url))
     await http.close()
     assert (outcome.kind, outcome.is_unconfirmed) == ("failed", expected)
+    assert answer_of({"type": "http"}, outcome) == ("outage" if expected else None)
+
+
+async def test_invalid_response_is_no_outage() -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"SSH-2.0-OpenSSH\r\n")
+
+    http = HttpExecutor()
+    async with serving_raw(respond) as url:
+        outcome = await run(http, assignment(url))
+    await http.close()
+    assert (outcome.kind, answer_of({"type": "http"}, outcome)) == ("failed", None)
 
 
 async def test_failure_after_a_redirect_is_not_unsent() -> None:

@@ -3,75 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
-from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from chaos.fuzz import invariants
-from chaos.fuzz.cluster import MemoryCluster
-from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
-from executor.http.egress import EgressRules
-from executor.registry import is_unavailable
+from executor.base.interface import Assignment, Outcome
 from node.runner.concurrency_limit import WINDOW_INITIAL
 from node.runner.reporter import Reporter
-from statemachine.model.groups import GroupSpec
-from statemachine.model.records import Run
 from statemachine.model.targets import HttpTarget
-from statemachine.protocol.codec import decode_run, encode_command
-from statemachine.protocol.commands import CancelRun, PutGroup
-from tests.support.node.memory_cluster import EPOCH_MS
-from tests.support.statemachine.driver import put_job
+from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import CancelRun
+from tests.support.node.site import DOWN, OK, Site, refusal
 from tests.support.statemachine.runs import run_now
-
-OK = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
-DOWN = Outcome.failure("cannot connect to api.test:80: Connection refused", is_unsent=True)
-
-
-def refusal(status: int, **fields: Any) -> Outcome:
-    return Outcome(kind=OutcomeKind.FAILED, status=status, detail=f"HTTP {status}", **fields)
-
-
-class Site:
-    """The executor of every node. A call that succeeds takes `call_s`, and one that fails takes no time."""
-
-    def __init__(self, root: Path) -> None:
-        self.cluster = MemoryCluster(root, lambda _: {"http": self}, epoch_ms=EPOCH_MS)
-        self.answer: Callable[[Assignment], Outcome] = lambda _: OK
-        self.call_s = 0.2
-        self.workers = asyncio.Semaphore(10_000)
-        self.calls: Counter[str] = Counter()
-        self.delivered: list[tuple[float, str]] = []
-
-    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        self.calls[assignment.job_id] += 1
-        if (outcome := self.answer(assignment)) is OK:
-            self.delivered.append((self.cluster.now_s, assignment.job_id))
-            async with self.workers:
-                await asyncio.sleep(self.call_s)
-        return outcome
-
-    async def close(self) -> None:
-        """Do nothing."""
-
-    def create(self, count: int, path: str = "a", **fields: Any) -> None:
-        """Create jobs without retries that are due in two seconds. They are one-offs unless they have `expressions`."""
-        self.cluster.run(max(3 - self.cluster.now_s, 0))
-        now_ms = self.cluster.now_ms
-        due_ms = now_ms // 1000 * 1000 + 2000
-        usual = {"target": HttpTarget(url=f"http://api.test/{path}"), "max_retries": 0, "first_due_ms": due_ms}
-        usual |= {"created_ms": now_ms, "updated_ms": now_ms, "run_at_ms": None if "expressions" in fields else due_ms}
-        for number in range(count):
-            command = put_job(f"{path}{number}", now_ms=now_ms, **usual | fields)
-            self.cluster.apply(self.cluster.serving[0], encode_command(command))
-
-    def runs(self, path: str = "a") -> list[Run]:
-        invariants.check(self.cluster)
-        return [run for run in map(decode_run, self.cluster.table("runs").values()) if run.job_id.startswith(path)]
 
 
 @pytest.fixture
@@ -80,11 +26,9 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield created
 
 
-@pytest.mark.parametrize(
-    ("failure", "down_s"), [(DOWN, 110), (refusal(502), 110), pytest.param(DOWN, 3600, marks=pytest.mark.long)]
-)
-def test_one_offs_arrive_within_30_s_of_the_end_of_an_outage(site: Site, failure: Outcome, down_s: int) -> None:
-    site.answer = lambda _: failure
+@pytest.mark.parametrize("down_s", [110, pytest.param(3600, marks=pytest.mark.long)])
+def test_one_offs_arrive_within_30_s_of_the_end_of_an_outage(site: Site, down_s: int) -> None:
+    site.answer = lambda _: DOWN
     site.create(50)
     site.cluster.run(20)
     first_calls = site.calls.total()
@@ -105,26 +49,23 @@ def test_excess_of_a_burst_is_delivered(site: Site, failure: Outcome, limit: int
         return OK if sum(site.cluster.now_s - at_s < window_s for at_s, _ in site.delivered) < limit else failure
 
     site.answer = answer
-    site.create(120)
+    site.create(120, max_retries=3, backoff_base_s=1, backoff_max_s=2, outage_retries=100)
     site.cluster.run(1.5 * 120 / limit * window_s + 2)
     assert len(site.delivered) == 120
     assert site.calls.total() < 4 * 120
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("failure", [DOWN, refusal(503)])
 @pytest.mark.parametrize(("call_s", "delivered_min"), [(0.2, 40), (1, 2 * 6)])
-def test_flapping_destination_gets_calls_whenever_it_is_up(
-    site: Site, failure: Outcome, call_s: float, delivered_min: int
-) -> None:
+def test_flapping_destination_gets_calls_whenever_it_is_up(site: Site, call_s: float, delivered_min: int) -> None:
     """Only the probes get through if their answers arrive when the destination is down again."""
-    site.call_s, site.answer = call_s, lambda _: OK if site.cluster.now_s % 4 < 1 else failure
+    site.call_s, site.answer = call_s, lambda _: OK if site.cluster.now_s % 4 < 1 else DOWN
     site.create(40)
     site.cluster.run(2 + 6 * 4)
     assert len(site.delivered) >= delivered_min
 
 
-@pytest.mark.parametrize("failure", [DOWN, refusal(503)])
+@pytest.mark.parametrize("failure", [DOWN, refusal(429)])
 def test_verification_does_not_count_refused_calls_as_done(site: Site, failure: Outcome) -> None:
     site.answer = lambda _: failure
     site.create(30)
@@ -154,21 +95,11 @@ def test_explain_suggests_no_second_run_of_an_unfinished_one_off(site: Site, fai
     assert not suggests_a_run(site) and not suggests_a_run(site, at_ms=run.due_ms)
 
 
-def test_lone_job_without_retries_outlasts_an_outage_behind_a_proxy(site: Site) -> None:
-    site.answer = lambda _: refusal(502) if site.cluster.now_s < 30 else OK
-    site.create(1)
-    site.cluster.run(40)
-    assert len(site.delivered) == 1 and site.calls.total() < 20
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("max_concurrent", [None, pytest.param(60, marks=pytest.mark.long)])
 def test_a_group_whose_rate_exceeds_its_targets_keeps_the_target_busy(site: Site, max_concurrent: int | None) -> None:
     site.workers = asyncio.Semaphore(2)
-    site.cluster.run(3)
-    spec = GroupSpec(max_per_s=50, max_concurrent=max_concurrent)
-    put = PutGroup(now_ms=site.cluster.now_ms, team="t", name="g", spec=spec)
-    site.cluster.apply(site.cluster.serving[0], encode_command(put))
+    site.create_group("g", max_per_s=50, max_concurrent=max_concurrent)
     site.create(300, group="g")
     site.cluster.run(2 + 1.5 * 30)
     assert len(site.delivered) == 300
@@ -185,32 +116,20 @@ def test_spellings_of_a_host_share_one_limit(site: Site) -> None:
 def test_broken_path_uses_its_retries_and_delays_no_other(site: Site) -> None:
     site.answer = lambda assignment: refusal(503) if assignment.job_id.startswith("a") else OK
     site.create(1, "b", expressions=("@every 1s",))
-    site.create(8, max_retries=1, backoff_base_s=1)
+    site.create(8, max_retries=1, outage_retries=2, backoff_base_s=1)
     site.cluster.run(25)
-    assert [(run.state, run.retries) for run in site.runs()] == [("dead", 1)] * 8
+    assert [(run.state, run.retries) for run in site.runs()] == [("dead", 3)] * 8
     assert max(run.started_ms - run.due_ms for run in site.runs("b") if run.started_ms) < 100
 
 
 def test_recurring_jobs_only_probe_and_keep_their_recent_ticks(site: Site) -> None:
-    site.answer = lambda _: refusal(503)
+    site.answer = lambda _: DOWN
     site.create(8, expressions=("@every 4s",), misfire_grace_s=1)
     site.cluster.run(20)
     site.calls.clear()
     site.cluster.run(30)
     assert site.calls.total() <= 12
     assert sum(run.waits_for_destination for run in site.runs()) == 8
-
-
-@pytest.mark.parametrize("address", ["169.254.0.1", "100.100.100.200", "127.0.0.1", "10.0.0.1"])
-def test_blocked_address_is_not_waited_for(address: str) -> None:
-    reason = EgressRules(allow_loopback=False, deny=(ip_network("10.0.0.0/8"),)).block_reason(address)
-    assert not is_unavailable({"type": "http"}, Outcome.failure(f"cannot connect to x: {reason}", is_unsent=True))
-
-
-@pytest.mark.parametrize(("kind", "statuses"), [("http", [429, 502, 503]), ("grpc", [8, 14]), ("container", [])])
-def test_failures_that_are_waited_for(kind: str, statuses: list[int]) -> None:
-    assert [status for status in range(600) if is_unavailable({"type": kind}, refusal(status))] == statuses
-    assert is_unavailable({"type": kind}, DOWN) == bool(statuses)
 
 
 def test_claims_are_returned_no_faster_than_the_log_takes_them(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from node.policy import pending_reasons
@@ -13,20 +15,21 @@ from statemachine.dead.causes import cause_of
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import DESTINATION_MISFIRE, AttemptOutcome, JobError, Run
-from statemachine.model.targets import GrpcTarget, HttpTarget, NoopTarget
+from statemachine.model.targets import ContainerTarget, GrpcTarget, HttpTarget, KubernetesTarget, NoopTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification, decode_run
 from statemachine.runs.misdated import is_misdated, redate
 from statemachine.store.destinations import destination_rows
 from statemachine.store.job_health import mark_late
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick
 from tests.support.statemachine.timeline import Timeline
 
 API, OTHER_PATH = HttpTarget(url="http://api.test/a"), HttpTarget(url="http://api.test/b")
 CORRECTED = HttpTarget(url="http://other.test/a")
 REFUSED = "cannot connect to api.test:80: Connection refused"
 DAY_S = 86_400
+ANSWERS = {429: "rate_limit", 503: "outage"}
 
 
 class Outage(Timeline):
@@ -48,13 +51,21 @@ class Outage(Timeline):
     def claimed(self) -> list[str]:
         return [run.run_id for run in self.runs() if run.state == "claimed"]
 
-    def fail(self, status: int | None = None, **fields: Any) -> list[str]:
-        """Report every claim as unsent or, with a status, as refused. Return the codes of the replies."""
+    def fail(self, status: int | None = None, *, backoff_ms: int = 0, **fields: Any) -> list[str]:
+        """Report every claim as unsent, or as answered with a status. Return the codes of the replies."""
         usual = dict.fromkeys(("now_ms", "started_ms", "finished_ms"), self.now_ms)
-        usual |= {"outcome": AttemptOutcome.FAILED, "status": status, "is_unsent": status is None, "detail": REFUSED}
+        usual |= {"outcome": AttemptOutcome.FAILED, "status": status, "detail": REFUSED}
+        usual |= {"retry_at_ms": self.now_ms + backoff_ms}
+        kind = c.FinishUnsent if status is None else partial(c.FinishFailed, answer=ANSWERS.get(status))
         held = [run for run in self.runs() if run.state == "claimed"]
-        reports = [c.FinishUnavailable(**{"run_id": run.run_id, "token": run.token} | usual | fields) for run in held]
+        reports = [kind(**{"run_id": run.run_id, "token": run.token} | usual | fields) for run in held]
         return [reply.code for reply in self.driver.apply(*reports).replies]
+
+    def retry(self, run_id: str) -> None:
+        """Let a failed run be claimed again."""
+        self.wait(2)
+        if (run := self.driver.run(run_id)).state == "retrying":
+            self.send(c.Release, run_id=run_id, token=run.token)
 
     def stay_down(self, seconds: int) -> None:
         for _ in range(seconds // 2):
@@ -94,10 +105,12 @@ def outage(driver: Driver) -> Iterator[Outage]:
     ("status", "fields", "state"),
     [
         (None, {"delivery": "at_most_once"}, "succeeded"),
-        (503, {"delivery": "at_most_once"}, "dead"),
-        (503, {}, "succeeded"),
-        (14, {"target": GrpcTarget(address="api.test:1", rpc="a.B/C")}, "succeeded"),
-        (None, {"target": NoopTarget()}, "dead"),
+        (429, {"delivery": "at_most_once"}, "dead"),
+        (429, {}, "succeeded"),
+        (503, {}, "dead"),
+        (None, {"target": GrpcTarget(address="api.test:1", rpc="a.B/C")}, "succeeded"),
+        (None, {"target": ContainerTarget(image="missing")}, "succeeded"),
+        (None, {"target": KubernetesTarget(namespace="full", job_template={})}, "succeeded"),
     ],
 )
 def test_which_runs_wait(outage: Outage, status: int | None, fields: dict[str, Any], state: str) -> None:
@@ -121,102 +134,178 @@ def test_probes_are_few_and_rotate(outage: Outage) -> None:
         outage.fail()
     assert probed == set(runs)
     with outage.driver.read_view() as view:
-        assert (view.destination("t", "host api.test").waiting, list(view.destinations("u"))) == (6, [])
+        assert ([one.waiting for one in view.destinations("t")], list(view.destinations("u"))) == ([6], [])
         assert [view.renewals().has_maintenance(outage.now_ms + ms) for ms in (0, 15_000)] == [False, True]
 
 
-def test_rounds_grow_while_long_calls_have_no_result(outage: Outage) -> None:
+@pytest.mark.parametrize(
+    ("fields", "executions"),
+    [
+        ({"max_retries": 3}, 11),
+        ({"max_retries": 1, "outage_retries": 2}, 4),
+        ({"max_retries": 0, "outage_retries": 2}, 3),
+        ({"max_retries": 3, "outage_retries": 0}, 4),
+        ({"max_retries": 0}, 1),
+        ({"max_retries": 3, "delivery": "at_most_once"}, 4),
+    ],
+)
+def test_outage_answers_are_counted(outage: Outage, fields: dict[str, Any], executions: int) -> None:
+    [run_id] = outage.add("A", **fields)
+    for _ in range(2):
+        for _ in range(executions):
+            assert outage.fail(503) == ["ok"]
+            outage.retry(run_id)
+        run = outage.driver.run(run_id)
+        assert (run.state, run.reason, run.backoffs) == ("dead", "failed", executions - 1)
+        outage.send(c.Redrive, run_id=run_id)
+
+
+def test_another_failure_ends_a_run_that_uses_its_outage_retries(outage: Outage) -> None:
+    [run_id] = outage.add("A", outage_retries=5)
+    outage.fail(503)
+    outage.wait(2)
+    outage.fail(500)
+    assert (outage.driver.run(run_id).state, outage.driver.run(run_id).attempt) == ("dead", 2)
+
+
+def test_backoff_grows_with_answers_but_not_with_failures_to_connect(outage: Outage) -> None:
+    [run_id], backoffs = outage.add("A", max_retries=1), []
+    for status in (429, None, 500, 429, None, 503):
+        assert outage.fail(status)
+        outage.retry(run_id)
+        backoffs.append(outage.driver.run(run_id).backoffs)
+    assert backoffs == [1, 1, 2, 3, 3, 4]
+
+
+def test_refused_runs_return_at_ten_a_second_plus_two_for_each_success(outage: Outage) -> None:
+    outage.add(*map(str, range(40)))
+    outage.fail(429)
+    [fresh] = outage.add("F")
+    outage.finish(fresh)
+    assert not outage.claimed()
+    outage.now_ms += 1000
+    outage.wait(0)
+    first, second, *_ = claimed = outage.claimed()
+    assert len(claimed) == 10
+    outage.finish(first)
+    outage.finish(second, AttemptOutcome.FAILED)
+    assert len(outage.claimed()) == 10 - 2 + 2
+
+
+def test_an_outage_lapses_while_long_calls_have_no_result(outage: Outage) -> None:
     outage.add(*map(str, range(40)))
     outage.fail()
-    outage.wait(8)
+    outage.wait(28)
+    assert len(outage.claimed()) < 40
+    outage.wait(20)
     assert len(outage.claimed()) == 40
 
 
 def test_work_of_an_apply_is_bounded(outage: Outage, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.store.apply_context.BULK_RUNS_MAX", 3)
     outage.add(*map(str, range(20)))
-    outage.fail()
-    outage.wait(4)
-    assert len(outage.claimed()) == 2 + 3
+    outage.fail(429)
+    outage.wait(2)
+    assert len(outage.claimed()) == 3
 
 
-def test_only_runs_of_the_failing_route_and_team_are_held_back(outage: Outage) -> None:
-    outage.add(*"ABCDE")
-    outage.fail(503)
-    [held], [ahead] = outage.add("F"), outage.add("G", ahead_ms=5000)
-    others = outage.add("H", target=OTHER_PATH) + outage.add("I", team="u")
+def test_failure_to_connect_holds_back_only_runs_that_connect_alike(outage: Outage) -> None:
+    outage.driver.apply(replace(open_session("n2", 1, slots=9, ahead=0), tags={"zone": "b"}))
+    outage.add("A")
+    assert outage.fail() and outage.fail()
+    [held], [ahead] = outage.add("F", target=OTHER_PATH), outage.add("G", ahead_ms=5000)
+    others = outage.add("H", team="u") + outage.add("I", run_on={"zone": "b"})
+    others += outage.add("J", target=HttpTarget(url=API.url, verify_tls=False))
+    others += outage.add("K", target=HttpTarget(url="https://api.test/a"))
     assert outage.claimed() == others
     assert outage.driver.run(held).waits_for_destination and outage.driver.run(ahead).state == "scheduled"
-    outage.send(c.Withdraw, run_id=others[0], token=1)
-    assert outage.driver.run(others[0]).waits_for_destination
-    outage.finish(others[1])
     outage.send(c.RunNow, job_id="A", nonce="x")
-    assert len(outage.claimed()) == 1
+    assert len(outage.claimed()) == len(others) + 1
 
 
-@pytest.mark.parametrize(("kind", "outcome"), [(c.Finish, "timed_out"), (c.FinishUnsent, "failed")])
-def test_a_probe_without_an_answer_does_not_end_the_outage(outage: Outage, kind: Any, outcome: str) -> None:
-    outage.add(*"ABCDE")
-    outage.fail(503)
+@pytest.mark.parametrize("status", [429, 503])
+@pytest.mark.parametrize("group", [None, "lock"])
+def test_answers_hold_back_no_other_run(outage: Outage, status: int, group: str | None) -> None:
+    outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
+    outage.add(*"ABCDEFGH", outage_retries=1, group=group)
+    while outage.fail(status, backoff_ms=3_600_000):
+        pass
+    assert all(run.waits_for_destination for run in outage.runs())
+    assert outage.add("X", group=group) == outage.claimed()
+
+
+def test_a_probe_without_an_answer_does_not_end_the_outage(outage: Outage) -> None:
+    outage.add("A")
+    outage.fail()
     outage.wait(2)
-    times = dict.fromkeys(("started_ms", "finished_ms"), outage.now_ms)
-    outage.send(kind, run_id=outage.claimed()[0], token=2, outcome=AttemptOutcome(outcome), **times)
+    outage.finish(outage.claimed()[0], AttemptOutcome.TIMED_OUT)
     [later] = outage.add("F")
     assert outage.driver.run(later).waits_for_destination
 
 
-def test_withdrawn_probe_waits_again(outage: Outage) -> None:
-    first, *_ = outage.add(*"ABCDE")
-    outage.fail(503)
+@pytest.mark.parametrize("status", [429, 500, 503])
+def test_any_answer_ends_the_outage(outage: Outage, status: int) -> None:
+    outage.add("A")
+    outage.fail()
     outage.wait(2)
-    outage.send(c.Withdraw, run_id=first, token=2)
-    assert outage.driver.run(first).waits_for_destination
+    outage.fail(status, backoff_ms=60_000)
+    assert outage.add("F") == outage.claimed()
 
 
-def test_retry_after_also_holds_runs_that_were_not_tried(outage: Outage) -> None:
-    outage.add(*"ABCDE")
-    outage.fail(429, retry_after_ms=20_000)
-    outage.add("F")
+def test_run_waits_for_its_own_backoff(outage: Outage) -> None:
+    runs = outage.add("A")
+    outage.fail(429, backoff_ms=20_000)
     outage.wait(18)
     assert not outage.claimed()
-    assert len(outage.recover()) == 6
+    outage.wait(2)
+    assert outage.claimed() == runs
 
 
-@pytest.mark.parametrize(("is_shedding", "state"), [(False, "dead"), (True, "queued")])
-def test_refusals_use_retries_only_if_no_refused_run_gets_through(
-    outage: Outage, is_shedding: bool, state: str
-) -> None:
-    [run_id] = outage.add("A")
-    outage.fail(503)
-    for job_id in "BCD":
-        outage.wait(2)
-        [other] = outage.add(job_id)
-        if is_shedding:
-            outage.fail(503)
-            outage.wait(16)
-        outage.finish(other)
-        outage.fail(503)
-    assert outage.driver.run(run_id).state == state
+def test_run_that_only_waits_behind_others_outlives_the_day(outage: Outage) -> None:
+    outage.add(*map(str, range(30)))
+    outage.fail(429)
+    outage.skip_time(DAY_S + 60)
+    outage.fail(429)
+    assert {run.state for run in outage.runs()} == {"queued", "dead"}
+    survivors = sum(run.state == "queued" for run in outage.runs())
+    assert len(outage.recover()) == survivors
+
+
+def test_runs_that_were_never_tried_die_after_a_day_of_outage(outage: Outage) -> None:
+    outage.add("A")
+    outage.fail()
+    outage.add(*map(str, range(30)))
+    outage.skip_time(DAY_S)
+    outage.stay_down(60)
+    assert {(run.state, run.reason) for run in outage.runs()} == {("dead", f"unavailable: {REFUSED}")}
 
 
 def test_runs_are_not_rerouted_to_nodes_that_have_just_failed(outage: Outage) -> None:
     outage.driver.open("n2")
     outage.add("A")
     assert outage.fail() and outage.fail() and not outage.fail()
-    outage.add("B")
+    outage.wait(2)
     assert outage.fail() and not outage.fail()
-    assert len(outage.recover()) == 2 and not outage.driver.table("unreachable")
+    assert len(outage.recover()) == 1 and not outage.driver.table("unreachable")
 
 
-@pytest.mark.parametrize(("fields", "limit_s"), [({"start_deadline_s": 9}, 9), ({"run_timeout_s": 9}, 9), ({}, DAY_S)])
-@pytest.mark.parametrize("is_probing", [False, True])
+@pytest.mark.parametrize(
+    ("fields", "limit_s", "is_probing"),
+    [
+        ({"start_deadline_s": 9}, 9, False),
+        ({"start_deadline_s": 9}, 9, True),
+        ({"run_timeout_s": 9}, 9, False),
+        ({"run_timeout_s": 9}, 9, True),
+        ({}, DAY_S, True),
+    ],
+)
 def test_run_dies_at_its_deadline(outage: Outage, fields: dict[str, Any], limit_s: int, is_probing: bool) -> None:
     [run_id] = outage.add("A", **fields)
     outage.fail()
     outage.skip_time(limit_s - 2)
     assert outage.claimed()
     if not is_probing:
-        outage.fail(retry_after_ms=60_000)
+        outage.fail(429, backoff_ms=60_000)
     outage.wait(2)
     if not outage.fail():
         outage.send(c.Deadline, run_id=run_id, at_ms=NOW_MS + limit_s * 1000)
@@ -262,64 +351,57 @@ def test_waiting_frees_a_lock_and_keeps_the_order_of_its_group(outage: Outage) -
     assert outage.recover() == runs
 
 
-@pytest.mark.parametrize("status", [None, 503])
-def test_untried_runs_wait_behind_their_group(outage: Outage, status: int | None) -> None:
-    for name in ("lock", "other"):
-        outage.send(c.PutGroup, team="t", name=name, spec=GroupSpec(max_concurrent=1))
+def test_untried_runs_wait_behind_their_group(outage: Outage) -> None:
+    outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
     runs = outage.add(*"ABC", group="lock")
-    outage.fail(status)
+    outage.fail()
     runs += outage.add("D", group="lock", target=OTHER_PATH)
     outage.wait(0)
     assert not outage.claimed()
-    unrelated = outage.add("E", group="other") + outage.add("F", group="lock", target=CORRECTED)
-    assert outage.claimed() == unrelated
+    assert outage.add("F", group="lock", target=CORRECTED) == outage.claimed()
     assert [run_id for run_id in outage.recover() if run_id in runs] == runs
 
 
-@pytest.mark.parametrize(("limit", "has_untried", "starts"), [(2, False, True), (1, False, False), (2, True, False)])
-def test_refused_run_holds_up_only_a_lock_while_others_are_answered(
-    outage: Outage, limit: int, has_untried: bool, starts: bool
-) -> None:
-    outage.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=limit))
-    outage.add("A", group="g")
+@pytest.mark.parametrize(("policy", "grace_s"), [("allow", 1), ("skip", 600)])
+def test_tick_that_uses_its_outage_retries_dies_at_the_next_tick(outage: Outage, policy: str, grace_s: int) -> None:
+    outage.create(target=API, max_retries=0, outage_retries=5, overlap_policy=policy, misfire_grace_s=grace_s)
+    first = outage.tick()
+    outage.fail(503, backoff_ms=3_600_000)
+    outage.wait(30)
+    assert outage.driver.run(first).waits_for_destination
+    assert [outage.tick()] == outage.claimed()
     outage.fail(503)
-    if has_untried:
-        outage.add(*"BCD", group="g")
-        outage.wait(0)
-        outage.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=9))
-    [answered], [later] = outage.add("X"), outage.add("Y", group="g", ahead_ms=1)
-    outage.now_ms += 1
-    outage.finish(answered)
-    assert (later in outage.claimed(), outage.driver.run(later).waits_for_destination) == (starts, not starts)
+    assert (outage.driver.run(first).state, outage.driver.run(first).reason) == ("dead", f"unavailable: {REFUSED}")
 
 
-def test_broken_job_does_not_stop_its_group(outage: Outage) -> None:
+def after_a_brief_outage(outage: Outage) -> str:
+    """Return a run of the group "lock" that waits for a destination that is up again."""
     outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
-    outage.add("0", group="lock")
-    outage.fail(503)
-    later = outage.add("A", group="lock", target=OTHER_PATH)
+    [answered], [run_id] = outage.add("X"), outage.add("A", group="lock")
+    times = dict.fromkeys(("started_ms", "finished_ms"), outage.now_ms)
+    outage.send(c.FinishUnsent, run_id=run_id, token=1, outcome=AttemptOutcome.FAILED, **times)
+    outage.finish(answered)
+    return run_id
+
+
+def test_group_keeps_its_order_just_after_an_outage(outage: Outage) -> None:
+    runs = [after_a_brief_outage(outage), *outage.add("B", group="lock")]
     outage.wait(0)
     with outage.driver.read_view() as view:
-        assert [view.job_health(job) == "failing" for job in view.jobs()] == [True, False]
-    outage.wait(2)
-    outage.fail(503)
-    assert outage.claimed() == later
+        assert [job.job_id for job in view.jobs() if view.job_health(job) == "failing"] == ["A"]
+    assert not outage.claimed()
+    assert outage.recover() == runs
 
 
 def test_run_of_a_higher_priority_does_not_wait_behind_its_group(outage: Outage) -> None:
-    outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
-    outage.add("A", group="lock")
-    outage.fail()
+    after_a_brief_outage(outage)
     assert outage.add("B", group="lock", priority=9) == outage.claimed()
 
 
 def test_run_that_leaves_its_group_no_longer_holds_it_up(outage: Outage) -> None:
-    outage.send(c.PutGroup, team="t", name="lock", spec=GroupSpec(max_concurrent=1))
-    outage.add("A", group="lock")
-    outage.fail()
+    run_id = after_a_brief_outage(outage)
     outage.edit(target=API)
-    outage.fail()
-    assert outage.add("B", group="lock") == outage.claimed()
+    assert [run_id, *outage.add("B", group="lock")] == outage.claimed()
 
 
 def test_waiting_runs_count_for_their_group_and_team(outage: Outage) -> None:
@@ -354,7 +436,7 @@ def test_the_destinations_of_one_team_hide_no_other_team(outage: Outage, monkeyp
 @pytest.mark.parametrize(("before_s", "after_s"), [(None, 5), (600, 5), (5, 600), (5, None)])
 def test_an_edited_run_timeout_limits_the_wait(outage: Outage, before_s: int | None, after_s: int | None) -> None:
     [run_id] = outage.add("A", run_timeout_s=before_s)
-    outage.fail(503, retry_after_ms=900_000)
+    outage.fail(429, backoff_ms=900_000)
     outage.wait(2)
     outage.edit(target=API, run_timeout_s=after_s)
     run = outage.driver.run(run_id)
@@ -369,7 +451,8 @@ def test_spellings_of_a_host_are_one_destination(outage: Outage) -> None:
     outage.add("G", target=GrpcTarget(address="H.:80", rpc="a.B/C"))
     outage.fail()
     with outage.driver.read_view() as view:
-        assert {one.name: one.waiting for one in view.destinations()} == {"host h": 5, "host h:80": 2, "host [::1]": 2}
+        found = pending_reasons.unavailable_destinations(view, None, 9)
+    assert {one.name: one.waiting for one in found} == {"host h": 5, "host h:80": 2, "host [::1]": 2}
     outage.add("N", target=NoopTarget())
     assert len(outage.recover()) == 10
 
@@ -413,7 +496,7 @@ def test_operations_that_end_a_waiting_run(outage: Outage) -> None:
     assert [run.reason for run in outage.runs()] == ["cancelled", "superseded", "paused", "superseded", "quarantined"]
 
 
-@pytest.mark.parametrize("status", [None, 503])
+@pytest.mark.parametrize("status", [None, 429])
 @pytest.mark.parametrize("is_probing", [False, True])
 def test_a_waiting_one_off_outlasts_a_pause(outage: Outage, status: int | None, is_probing: bool) -> None:
     [run_id] = outage.add("A", run_at_ms=NOW_MS)
@@ -456,6 +539,17 @@ def test_alert_is_sent_when_the_retries_would_have_run_out(outage: Outage, event
     assert [event for event, _ in outage.events()] == ["unhealthy", "recovered"]
 
 
+@pytest.mark.parametrize("events", [{}, {"on": ("dead",)}])
+def test_alert_is_sent_when_outage_retries_begin(outage: Outage, events: dict[str, Any]) -> None:
+    [run_id] = outage.add("A", max_retries=1, backoff_base_s=30, notify=Notify(url="http://alerts.test/", **events))
+    outage.fail(503)
+    outage.retry(run_id)
+    assert outage.events() == []
+    outage.fail(503, backoff_ms=3_600_000)
+    outage.wait(2)
+    assert outage.events() == [("unhealthy", REFUSED)]
+
+
 def test_outage_of_a_job_that_is_already_failing_is_notified(outage: Outage) -> None:
     [run_id] = outage.add("A", max_retries=1, notify=Notify(url="http://alerts.test/", on=("dead",)))
     outage.finish(run_id, AttemptOutcome.FAILED)
@@ -483,7 +577,7 @@ def test_outage_below_the_threshold_does_not_subscribe_a_job_to_lateness(
 @pytest.mark.parametrize("late_s", [0, 4])
 @pytest.mark.parametrize(
     ("status", "fields", "is_cancelled"),
-    [(503, {}, False), (503, {}, True), (None, {}, True), (503, {"delivery": "at_most_once"}, False)],
+    [(429, {}, False), (429, {}, True), (None, {}, True), (429, {"delivery": "at_most_once"}, False)],
 )
 def test_late_start_is_notified_once_although_the_call_is_refused(
     outage: Outage, status: int | None, fields: dict[str, Any], is_cancelled: bool, late_s: int

@@ -125,13 +125,11 @@ def test_target_that_is_down_keeps_its_retries_and_leaves_no_trace(driver: Drive
     cluster, tries = Cluster(driver, size), min(size, REROUTES_MAX + 1)
     cluster.put(max_retries=1)
     run = cluster.play(cluster.trigger(), cluster.nodes)
-    assert (run.state, run.retry_at_ms) == ("retrying", NOW_MS + 1000)
+    assert (run.waits_for_destination, run.retries) == (True, 0)
+    assert [attempt.outcome for attempt in run.attempts] == ["unreachable"] * tries
     assert len({attempt.node for attempt in run.attempts}) == tries
     cluster.advance(1000)
-    driver.apply(c.Release(now_ms=cluster.now_ms, run_id=run.run_id, token=run.token))
-    run = cluster.play(run.run_id, cluster.nodes)
-    assert [attempt.outcome for attempt in run.attempts] == 2 * [*["unreachable"] * (tries - 1), "failed"]
-    assert (run.state, run.reason, run.attempts[-1].detail) == ("dead", "failed", "refused")
+    assert cluster.play(run.run_id, ()).state == "succeeded"
     assert driver.table("unreachable") == {}
 
 
@@ -140,7 +138,7 @@ def test_no_node_is_blamed_for_an_outage_of_the_destination(driver: Driver, size
     cluster = Cluster(driver, size)
 
     def fail(run_id: str, **fields: Any) -> None:
-        cluster.report(run_id, c.FinishUnavailable, FAILED, is_unsent=True, **fields)
+        cluster.report(run_id, c.FinishUnsent, FAILED, **fields)
 
     cluster.put()
     connecting, waiting = cluster.trigger(), cluster.trigger()
@@ -163,7 +161,7 @@ def test_pinned_job_and_node_runs_stay_on_their_node(cluster: Cluster) -> None:
     cluster.put("B", all_nodes=True)
     created = claims(cluster.driver.apply(run_now("B", "x")))
     states = {node: cluster.play(run_id, {"n1"}).state for node, run_id in created}
-    assert states == {"n1": "dead", "n2": "succeeded", "n3": "succeeded"}
+    assert states == {"n1": "queued", "n2": "succeeded", "n3": "succeeded"}
 
 
 def test_cancelled_or_late_run_is_not_rerouted(cluster: Cluster) -> None:
@@ -174,7 +172,7 @@ def test_cancelled_or_late_run_is_not_rerouted(cluster: Cluster) -> None:
     cluster.put("B", start_deadline_s=2)
     run_id = cluster.trigger("B")
     cluster.advance(3000)
-    assert cluster.play(run_id, {"n1"}).reason == "failed"
+    assert cluster.play(run_id, {"n1"}).reason == "unavailable: refused"
 
 
 @pytest.mark.slow

@@ -28,7 +28,7 @@ def test_every_command_is_among_the_samples() -> None:
     assert (
         {type(command) for command in COMMANDS}
         == set(c.AnyCommand.__args__)
-        == {*c.Command.__subclasses__(), c.FinishUnsent, c.FinishUnavailable, c.FinishUnconfirmed, c.FinishFinal}
+        == {*c.Command.__subclasses__(), c.FinishUnsent, c.FinishFailed}
     )
 
 

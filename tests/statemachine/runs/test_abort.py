@@ -26,7 +26,7 @@ SET_BY = {
     "lease": c.Detach(**START, left_ms=10_000, heartbeat_ms=10_000, backoff_ms=0),
     "stop": c.CancelRun(now_ms=NOW_MS, run_id=RUN),
     "retry_at_ms": FAILURE,
-    "destination_wait": c.FinishUnavailable(**asdict(FAILURE), is_unsent=True),
+    "destination_wait": c.FinishUnsent(**asdict(FAILURE)),
 }
 
 

@@ -13,6 +13,7 @@ from statemachine.model.groups import GroupSpec
 from statemachine.model.records import AttemptLease, AttemptOutcome, Run
 from statemachine.model.targets import CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
+from statemachine.runs.misdated import is_misdated
 from statemachine.store.apply_context import ApplyContext
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, tick
 from tests.support.statemachine.runs import claims, finish, manual, run_now
@@ -20,7 +21,8 @@ from tests.support.statemachine.runs import claims, finish, manual, run_now
 RUN, NEXT = manual("A", "1"), manual("A", "2")
 ABOUT: dict[str, Any] = {"now_ms": NOW_MS, "run_id": RUN, "token": 1}
 FAILED = asdict(finish(RUN, AttemptOutcome.FAILED))
-TIMEOUT = c.FinishUnconfirmed(**asdict(finish(RUN, AttemptOutcome.TIMED_OUT)))
+TIMEOUT = c.FinishFailed(**asdict(finish(RUN, AttemptOutcome.TIMED_OUT)), is_unconfirmed=True)
+BROKEN = c.FinishFailed(**FAILED, answer="outage", is_unconfirmed=True)
 LOSS = c.Abandon(**ABOUT, cause="node_shutdown")
 DETACH = c.Detach(**ABOUT, started_ms=NOW_MS, left_ms=7_200_000, heartbeat_ms=10_000, backoff_ms=0)
 CANCEL = c.CancelRun(now_ms=NOW_MS, run_id=RUN)
@@ -33,7 +35,8 @@ def begin(driver: Driver, limit: int | None = 1, **fields: Any) -> None:
     """Start RUN, with NEXT behind it in their group."""
     driver.apply(c.SetClock(now_ms=NOW_MS, epoch=0))
     driver.apply(c.PutGroup(now_ms=NOW_MS, team="t", name="g", spec=GroupSpec(max_concurrent=limit)))
-    driver.put(**{"group": "g", "target": HttpTarget(url="http://a"), "lease_s": 10, "first_due_ms": None} | fields)
+    usual = {"group": "g", "target": HttpTarget(url="http://a"), "lease_s": 10, "timeout_s": 5, "first_due_ms": None}
+    driver.put(**usual | fields)
     driver.apply(run_now("A", "1"), run_now("A", "2"))
 
 
@@ -47,8 +50,8 @@ def release(driver: Driver, after_ms: int) -> Run:
     ("commands", "state", "outcome"),
     [
         ([TIMEOUT], "retrying", "timed_out"),
-        ([replace(TIMEOUT, is_final=True)], "dead", "timed_out"),
-        ([c.FinishUnavailable(**FAILED, is_unsent=False, is_unconfirmed=True)], "retrying", "failed"),
+        ([replace(TIMEOUT, answer="no_retry_header")], "dead", "timed_out"),
+        ([BROKEN], "retrying", "failed"),
         ([TIMEOUT, CANCEL], "cancelled", "timed_out"),
         ([DETACH, CANCEL], "cancelled", "cancelled"),
         ([CANCEL, DETACH], "cancelled", "cancelled"),
@@ -68,7 +71,7 @@ def test_the_result_waits_for_the_lease(owned: Driver, commands: list[c.Command]
 
 
 @pytest.mark.parametrize(
-    "report", [c.Finish(**FAILED), c.FinishUnsent(**FAILED), c.FinishUnavailable(**FAILED, is_unsent=True)]
+    "report", [c.Finish(**FAILED), c.FinishUnsent(**FAILED), c.FinishFailed(**FAILED, answer="rate_limit")]
 )
 def test_an_answered_or_unsent_call_frees_the_lock_at_once(owned: Driver, report: c.Finish) -> None:
     begin(owned)
@@ -114,11 +117,60 @@ def test_a_killed_command_frees_the_lock_at_once(owned: Driver) -> None:
     assert claims(owned.apply(LOSS))
 
 
-@pytest.mark.parametrize("fields", [{}, {"misfire_policy": "catch_up"}])
-def test_a_run_without_a_lock_does_not_wait(owned: Driver, fields: dict[str, Any]) -> None:
-    begin(owned, None, **fields)
-    owned.apply(TIMEOUT)
-    assert owned.run(RUN).state == "retrying"
+@pytest.mark.parametrize(
+    ("limit", "fields"),
+    [
+        (None, {}),
+        (None, {"misfire_policy": "catch_up"}),
+        (2, {}),
+        (None, {"overlap_policy": "skip", "max_concurrent": 2}),
+    ],
+)
+@pytest.mark.parametrize(("report", "state"), [(TIMEOUT, "retrying"), (BROKEN, "retrying"), (LOSS, "claimed")])
+def test_a_run_without_a_lock_does_not_wait(
+    owned: Driver, limit: int | None, fields: dict[str, Any], report: c.Command, state: str
+) -> None:
+    begin(owned, limit, **fields)
+    owned.apply(report)
+    assert owned.run(RUN).state == state
+
+
+STARTED_EARLIER = replace(LEASED, started_ms=NOW_MS - 500)
+
+
+@pytest.mark.parametrize(
+    ("commands", "free_ms"),
+    [
+        ([BROKEN], 30_000),
+        ([LOSS], 30_000),
+        ([STARTED_EARLIER, LOSS], 29_500),
+        ([replace(STARTED_EARLIER, intent=True), LOSS], 30_000),
+        ([CANCEL, replace(TIMEOUT, outcome=AttemptOutcome.CANCELLED)], 30_000),
+    ],
+    ids=["broken", "lost", "lost after its start", "lost after its committed start", "cancelled"],
+)
+def test_a_call_keeps_its_lock_until_its_timeout(owned: Driver, commands: list[c.Command], free_ms: int) -> None:
+    begin(owned, timeout_s=30)
+    owned.apply(*commands)
+    owned.put(version=2, group="g", timeout_s=1, lease_s=10, first_due_ms=None)
+    for after_ms in [*range(1000, free_ms, 1000), free_ms - 1]:
+        assert release(owned, after_ms).ending is not None
+    assert release(owned, free_ms).ending is None
+
+
+def test_a_long_lock_is_not_taken_for_a_wrong_clock(owned: Driver) -> None:
+    begin(owned, timeout_s=86_400)
+    owned.apply(BROKEN)
+    assert [is_misdated(owned.run(RUN), NOW_MS - back_ms) for back_ms in (0, 3_600_000)] == [False, True]
+
+
+def test_an_outage_retry_begins_when_the_lock_is_free(owned: Driver) -> None:
+    begin(owned, max_retries=0, outage_retries=1)
+    owned.apply(BROKEN)
+    assert release(owned, 9_999).state == "running"
+    run = release(owned, 10_000)
+    assert (run.waits_for_destination, run.outage_retries, run.lease) == (True, 1, None)
+    assert owned.run(NEXT).state == "claimed"
 
 
 @pytest.mark.parametrize(("reported", "recorded"), [("succeeded", "succeeded"), ("failed", "timed_out")])

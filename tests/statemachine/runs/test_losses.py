@@ -184,9 +184,7 @@ def test_a_repeat_that_had_no_time_to_connect_does_not_blame_the_destination(
     start(owned)
     token, at_ms = lose(owned, now_ms=LATER_MS).token, LATER_MS + 5 - left_ms
     report: dict[str, Any] = {"now_ms": at_ms, "started_ms": LATER_MS, "finished_ms": at_ms, "detail": "no connection"}
-    owned.apply(
-        c.FinishUnavailable(run_id=RUN_ID, token=token, outcome=AttemptOutcome(outcome), is_unsent=True, **report)
-    )
+    owned.apply(c.FinishUnsent(run_id=RUN_ID, token=token, outcome=AttemptOutcome(outcome), **report))
     if outcome == "failed":
         owned.apply(c.Deadline(now_ms=at_ms, run_id=RUN_ID, at_ms=at_ms))
     invariants.check(owned)
@@ -205,7 +203,7 @@ def test_an_attempt_with_the_whole_timeout_blames_a_silent_destination(owned: Dr
     at_ms = NOW_MS + (4000 if has_started else 3000)
     report: dict[str, Any] = {"now_ms": at_ms, "started_ms": at_ms - 3000, "finished_ms": at_ms, "detail": "silent"}
     owned.apply(
-        c.FinishUnavailable(run_id=RUN_ID, token=run.token, outcome=AttemptOutcome.TIMED_OUT, is_unsent=True, **report),
+        c.FinishUnsent(run_id=RUN_ID, token=run.token, outcome=AttemptOutcome.TIMED_OUT, **report),
         c.Deadline(now_ms=at_ms, run_id=RUN_ID, at_ms=at_ms),
     )
     invariants.check(owned)

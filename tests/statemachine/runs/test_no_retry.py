@@ -21,9 +21,9 @@ def claimed(driver: Driver) -> Driver:
     return driver
 
 
-def final(outcome: AttemptOutcome, **fields: Any) -> c.FinishFinal:
+def final(outcome: AttemptOutcome, **fields: Any) -> c.FinishFailed:
     times: dict[str, Any] = {"now_ms": NOW_MS, "started_ms": NOW_MS, "finished_ms": NOW_MS}
-    return c.FinishFinal(run_id=RUN_ID, token=1, outcome=outcome, **times, **fields)
+    return c.FinishFailed(run_id=RUN_ID, token=1, outcome=outcome, **times, **fields)
 
 
 COMPLETE = c.Complete(now_ms=NOW_MS, run_id=RUN_ID, token=1, outcome=AttemptOutcome.FAILED, retry=False)
@@ -33,11 +33,15 @@ COMPLETE = c.Complete(now_ms=NOW_MS, run_id=RUN_ID, token=1, outcome=AttemptOutc
     ("report", "why", "cause"),
     [
         (
-            final(AttemptOutcome.FAILED, by="code", status=2, detail="exit code 2"),
+            final(AttemptOutcome.FAILED, answer="no_retry_code", status=2, detail="exit code 2"),
             "2 is in no_retry_codes",
             "exit code 2",
         ),
-        (final(AttemptOutcome.TIMED_OUT, by="header"), "the target sent Horae-Retry: never", "other error"),
+        (
+            final(AttemptOutcome.TIMED_OUT, answer="no_retry_header"),
+            "the target sent Horae-Retry: never",
+            "other error",
+        ),
         (COMPLETE, "the target reported retry: false", "other error"),
     ],
 )
@@ -49,4 +53,4 @@ def test_refusal_ends_the_run(driver: Driver, report: c.Command, why: str, cause
 
 
 def test_success_cannot_refuse_a_retry(driver: Driver) -> None:
-    assert claimed(driver).apply(final(AttemptOutcome.SUCCEEDED, by="header")).reply.code == "malformed"
+    assert claimed(driver).apply(final(AttemptOutcome.SUCCEEDED, answer="no_retry_header")).reply.code == "malformed"

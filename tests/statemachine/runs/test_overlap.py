@@ -158,7 +158,8 @@ REPLACED, FAILED = ("cancelled", "replaced"), ("dead", "failed")
         ("replace", 0, {"outcome": AttemptOutcome.CANCELLED}, REPLACED),
         ("replace", 0, {"finished_ms": NOW_MS + SECOND}, REPLACED),
         ("replace", 1, {}, REPLACED),
-        ("replace", 1, {"kind": c.FinishFinal, "by": "header"}, ("dead", "not_retryable")),
+        ("replace", 1, {"kind": c.FinishFailed, "answer": "no_retry_header"}, ("dead", "not_retryable")),
+        ("replace", 0, {"kind": c.FinishFailed, "answer": "outage"}, FAILED),
         ("replace", 1, {"retry_at_ms": NOW_MS + SECOND}, ("dead", "run_timeout")),
         ("timeout", 0, {}, FAILED),
         ("timeout", 1, {}, ("dead", "run_timeout")),
@@ -180,12 +181,12 @@ def test_a_last_failure_that_is_only_reported_late_counts(
 @pytest.mark.parametrize(
     ("delivery", "nodes", "report", "expected"),
     [
-        ("at_least_once", 1, {"kind": c.FinishUnavailable, "is_unsent": False}, REPLACED),
-        ("at_most_once", 1, {"kind": c.FinishUnavailable, "is_unsent": False}, FAILED),
-        ("at_most_once", 1, {"kind": c.FinishUnavailable, "is_unsent": True}, REPLACED),
-        ("at_most_once", 2, {"kind": c.FinishUnavailable, "is_unsent": True}, REPLACED),
+        ("at_least_once", 1, {"kind": c.FinishFailed, "answer": "rate_limit"}, REPLACED),
+        ("at_most_once", 1, {"kind": c.FinishFailed, "answer": "rate_limit"}, FAILED),
+        ("at_most_once", 1, {"kind": c.FinishUnsent}, REPLACED),
+        ("at_most_once", 2, {"kind": c.FinishUnsent}, REPLACED),
         ("at_least_once", 2, {"kind": c.FinishUnsent}, REPLACED),
-        ("at_least_once", 1, {"kind": c.FinishUnsent}, FAILED),
+        ("at_least_once", 1, {"kind": c.FinishUnsent}, REPLACED),
     ],
 )
 def test_a_failure_that_would_have_used_no_retry_is_not_the_last(
@@ -197,7 +198,7 @@ def test_a_failure_that_would_have_used_no_retry_is_not_the_last(
     assert report_after_stop(owned, "replace", **report) == expected
 
 
-@pytest.mark.parametrize("report", [{}, {"kind": c.FinishUnsent}, {"kind": c.FinishUnavailable, "is_unsent": True}])
+@pytest.mark.parametrize("report", [{}, {"kind": c.FinishUnsent}, {"kind": c.FinishFailed, "answer": "rate_limit"}])
 @pytest.mark.parametrize("cause", ["replace", "timeout"])
 def test_a_stopped_run_does_not_end_before_its_stop(owned: Driver, cause: str, report: dict[str, Any]) -> None:
     owned.put("A", overlap_policy="replace", run_timeout_s=1, target=HttpTarget(url="http://api.test"))
@@ -206,9 +207,15 @@ def test_a_stopped_run_does_not_end_before_its_stop(owned: Driver, cause: str, r
     assert (run.attempts[-1].finished_ms, run.finished_ms) == (NOW_MS + SECOND - 1, NOW_MS + SECOND)
 
 
+def test_an_outage_answer_is_not_the_last_while_outage_retries_remain(owned: Driver) -> None:
+    owned.put("A", overlap_policy="replace", max_retries=0, outage_retries=1)
+    assert report_after_stop(owned, "replace", c.FinishFailed, answer="outage") == REPLACED
+
+
 def test_a_replaced_run_that_had_timed_out_is_dead_once_its_lock_is_free(owned: Driver) -> None:
     owned.put("A", overlap_policy="replace", max_retries=0)
-    assert report_after_stop(owned, "replace", c.FinishUnconfirmed, outcome=AttemptOutcome.TIMED_OUT) == ("running", "")
+    report = {"outcome": AttemptOutcome.TIMED_OUT, "is_unconfirmed": True}
+    assert report_after_stop(owned, "replace", c.FinishFailed, **report) == ("running", "")
     (timeline := Timeline(owned)).wait(62)
     timeline.send(c.Release, run_id=manual("a"), token=1)
     assert ending(owned) == ("dead", "timed_out")

@@ -1,14 +1,25 @@
-"""The conversion of cluster version 6 changes only its markers."""
+"""The conversion of cluster version 6 changes its markers and its unfinished runs."""
 
 from __future__ import annotations
 
+import pytest
+from msgspec.structs import asdict, replace
+
+from chaos.fuzz import invariants
 from statemachine.model.records import AttemptOutcome
-from statemachine.protocol.codec import encode
+from statemachine.model.targets import HttpTarget
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_run, encode
+from statemachine.store.groups import CHANGED_JOBS
+from statemachine.store.keys import U64, bucket_of, due_key, pair_prefix, team_prefix
 from statemachine.store.tables import DEAD_LIST_KEY, TABLE_NAMES, VERSIONS_KEY
 from statemachine.upgrade.version_3 import UNINDEXED_RUN_KEY
-from tests.support.statemachine.driver import Driver
-from tests.support.statemachine.old_rows import convert_from, put_rows
+from tests.support.statemachine.driver import NOW_MS, Driver
+from tests.support.statemachine.old_rows import clear_tables, convert_from, put_rows, set_fields
 from tests.support.statemachine.runs import finish, manual, run_now
+from tests.support.statemachine.timeline import Timeline
+
+RUN = manual("A", "x")
 
 
 def test_the_result_is_what_version_7_would_have_written(owned: Driver) -> None:
@@ -21,3 +32,67 @@ def test_the_result_is_what_version_7_would_have_written(owned: Driver) -> None:
     put_rows(owned, "meta", {UNINDEXED_RUN_KEY: b"", DEAD_LIST_KEY: encode((stamp, ""))})
     convert_from(owned, 6)
     assert {name: owned.table(name) for name in TABLE_NAMES} == expected
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_backoff_goes_on_growing(owned: Driver, is_released: bool) -> None:
+    owned.put("A")
+    owned.apply(run_now("A", "x"))
+    owned.apply(finish(RUN, AttemptOutcome.FAILED))
+    if is_released:
+        owned.apply(c.Release(now_ms=NOW_MS, run_id=RUN, token=1))
+    set_fields(owned, "runs", decode_run, backoffs=0)
+    convert_from(owned, 6)
+    assert owned.run(RUN).backoffs == 1
+
+
+def wait_as_version_6(driver: Driver) -> None:
+    """Give the waiting run and its destination the rows of version 6."""
+    run, key = driver.run(RUN), team_prefix("t") + pair_prefix("host a")
+    set_fields(driver, "runs", decode_run, destination_wait=replace(run.destination_wait, connection=NOW_MS))
+    clear_tables(driver, "destinations", "destination_queue", "destination_timers")
+    put_rows(driver, "destinations", {key: encode(("t", "host a", "HTTP 503", 1, [("A", b"route", 0)]))})
+    put_rows(driver, "destination_timers", {U64.pack(NOW_MS) + key: b""})
+    if run.waits_for_destination:
+        put_rows(driver, "destination_queue", {key + b"t" + U64.pack(0) + RUN.encode(): U64.pack(0) + RUN.encode()})
+    if run.waits_for_destination and run.end_by_ms is None:
+        put_rows(driver, "deadlines", {due_key(NOW_MS + 86_400_000, bucket_of("A"), RUN): b""})
+
+
+@pytest.mark.parametrize("run_timeout_s", [None, 600])
+@pytest.mark.parametrize("is_probing", [False, True])
+def test_run_goes_on_waiting_for_its_destination(owned: Driver, run_timeout_s: int | None, is_probing: bool) -> None:
+    timeline = Timeline(owned)
+    timeline.create(target=HttpTarget(url="http://a"), run_timeout_s=run_timeout_s, first_due_ms=None)
+    owned.apply(run_now("A", "x"))
+    owned.apply(c.FinishUnsent(**asdict(finish(RUN, AttemptOutcome.FAILED))))
+    timeline.wait(2 * is_probing)
+    expected = owned.run(RUN)
+    wait_as_version_6(owned)
+    convert_from(owned, 6)
+    invariants.check(owned)
+    with owned.read_view() as view:
+        assert [(one.error, one.waiting) for one in view.destinations()] == [("HTTP 503", 1)]
+    assert owned.run(RUN) == expected
+    timeline.wait(2)
+    assert owned.run(RUN).state == "claimed"
+
+
+def test_waiting_run_of_a_job_that_has_just_been_deleted_ends(owned: Driver) -> None:
+    owned.put("A", target=HttpTarget(url="http://a"), first_due_ms=None)
+    owned.apply(run_now("A", "x"))
+    owned.apply(c.FinishUnsent(**asdict(finish(RUN, AttemptOutcome.FAILED))))
+    wait_as_version_6(owned)
+    clear_tables(owned, "jobs")
+    put_rows(owned, "destination_timers", {CHANGED_JOBS + b"A": b""})
+    convert_from(owned, 6)
+    Timeline(owned).wait(0)
+    assert owned.run(RUN).reason == "superseded"
+
+
+def test_orphaned_index_row_does_not_stop_the_conversion(owned: Driver) -> None:
+    owned.put("A")
+    owned.apply(run_now("A", "x"))
+    clear_tables(owned, "runs")
+    convert_from(owned, 6)
+    assert len(owned.table("claims")) == 1

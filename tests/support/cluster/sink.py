@@ -45,12 +45,12 @@ class Sink:
         self._runner: web.AppRunner | None = None
         self.url = ""
 
-    async def open(self) -> None:
+    async def open(self, port: int = 0) -> None:
         app = web.Application()
         app.router.add_post("/{path:.*}", self._handle)
         self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1)
         await self._runner.setup()
-        await web.TCPSite(self._runner, "127.0.0.1", 0).start()
+        await web.TCPSite(self._runner, "127.0.0.1", port).start()
         self.url = f"http://127.0.0.1:{self._runner.addresses[0][1]}"
 
     async def close(self) -> None:

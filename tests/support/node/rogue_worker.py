@@ -79,9 +79,9 @@ def every_report(run_id: str, token: int, now_ms: int) -> list[c.Command]:
         c.Detach(**about, started_ms=now_ms, left_ms=0, heartbeat_ms=0, backoff_ms=0),
         c.Finish(**about, **times, outcome=AttemptOutcome.SUCCEEDED),
         c.FinishUnsent(**about, **times, outcome=AttemptOutcome.FAILED),
-        c.FinishUnavailable(**about, **times, outcome=AttemptOutcome.FAILED, is_unsent=True),
-        c.FinishUnconfirmed(**about, **times, outcome=AttemptOutcome.TIMED_OUT),
-        c.FinishFinal(**about, **times, outcome=AttemptOutcome.FAILED, by="header"),
+        c.FinishFailed(**about, **times, outcome=AttemptOutcome.FAILED, answer="rate_limit"),
+        c.FinishFailed(**about, **times, outcome=AttemptOutcome.TIMED_OUT, is_unconfirmed=True),
+        c.FinishFailed(**about, **times, outcome=AttemptOutcome.FAILED, answer="no_retry_header"),
         c.Withdraw(**about),
         c.Abandon(**about, cause="job_missing"),
     ]

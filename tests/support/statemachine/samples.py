@@ -55,11 +55,9 @@ COMMANDS: list[c.Command] = [
     ),
     c.Withdraw(now_ms=1, run_id="r", token=1),
     c.FinishUnsent(now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, started_ms=1, finished_ms=2),
-    c.FinishUnavailable(
-        now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, started_ms=1, finished_ms=2, is_unsent=True
+    c.FinishFailed(
+        now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, started_ms=1, finished_ms=2, answer="outage"
     ),
-    c.FinishUnconfirmed(now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, started_ms=1, finished_ms=2),
-    c.FinishFinal(now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, started_ms=1, finished_ms=2, by="code"),
     c.Abandon(now_ms=1, run_id="r", token=1, cause="node_drained"),
     c.Detach(now_ms=1, run_id="r", token=1, started_ms=1, left_ms=9, heartbeat_ms=5, backoff_ms=3),
     c.Heartbeat(now_ms=1, run_id="r", token=1, progress="half"),

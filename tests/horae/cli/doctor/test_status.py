@@ -9,7 +9,7 @@ import pytest
 
 from node.interface.errors import Unavailable
 from statemachine.model.records import AttemptOutcome
-from statemachine.protocol.commands import FinishUnavailable
+from statemachine.protocol.commands import FinishUnsent
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
 
@@ -61,15 +61,13 @@ def test_a_slow_or_failed_forecast_does_not_fail_the_command(
 
 def test_an_outage_is_one_problem(horae: Horae, server: Server) -> None:
     backend = server.backend
-    for number in range(4):
-        job_id = backend.create_job(
-            name=f"call-{number}", team="red", target={"type": "http", "url": "http://api.test/"}
-        )
-        run = backend.claim(backend.fire(job_id))
+    target = {"type": "http", "url": "http://api.test/"}
+    job_ids = [backend.create_job(name=f"call-{number}", team="red", target=target) for number in range(4)]
+    for run in [backend.claim(backend.fire(job_id)) for job_id in job_ids]:
         report = dict.fromkeys(("now_ms", "started_ms", "finished_ms"), backend.clock.now_ms)
-        report |= {"outcome": AttemptOutcome.FAILED, "detail": "refused", "is_unsent": True}
-        backend.apply(FinishUnavailable(run_id=run.run_id, token=run.token, **report))
-    assert "4 runs wait: refused" in horae("job", "explain", job_id, "-o", "json").stdout
+        report |= {"outcome": AttemptOutcome.FAILED, "detail": "refused"}
+        backend.apply(FinishUnsent(run_id=run.run_id, token=run.token, **report))
+    assert "4 runs wait: refused" in horae("job", "explain", job_ids[-1], "-o", "json").stdout
     backend.finish(backend.fire(backend.create_job(name="broken", team="red", max_retries=0)), outcome="failed")
     line = "host api.test is unavailable for team red, and 4 runs wait: refused"
     text = horae("status", "-o", "table").stdout

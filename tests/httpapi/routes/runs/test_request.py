@@ -52,7 +52,7 @@ async def test_request_is_not_guessed_when_a_part_of_it_is_gone(backend: Backend
     run = backend.run(backend.exhaust(backend.fire(await backend.create_job(target=TARGET, max_retries=1))))
     for broken, attempt, reason in [
         (replace(run, job_version=9), 2, "version 9"),
-        (replace(run, earlier_claims=None), 1, "release 0.5"),
+        (replace(run, earlier_claims=None), 1, "was not recorded"),
         (replace(run, kind=RunKind.BACKFILL, run_id=f"{run.run_id}-bGONE"), 2, "backfill"),
     ]:
         with pytest.raises(NotFound, match=reason):

@@ -1,0 +1,89 @@
+"""Give the unfinished runs of cluster versions 4 to 6 their backoff, and their place in a destination's queue."""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec.structs import replace
+
+from statemachine.model.records import FINAL_STATES, Run, RunState
+from statemachine.protocol.codec import decode_job, decode_run, decoder_of, encode
+from statemachine.queries.run_index import RunIndex
+from statemachine.runs.lifecycle import deadline_ms
+from statemachine.store.apply_context import read_clock_ms
+from statemachine.store.checksums import Transaction
+from statemachine.store.destinations import DestinationId, Destinations, destination_of
+from statemachine.store.groups import CHANGED_JOBS
+from statemachine.store.keys import bucket_of, due_key
+from statemachine.upgrade.batches import batches
+
+_WAIT_MS = 86_400_000
+"""In version 6, a waiting run had a deadline this long after its wait began."""
+
+
+class _OldDestination(msgspec.Struct, array_like=True):
+    """The first fields of a destination. The others described an outage, which the first probes find again."""
+
+    team: str
+    name: str
+    error: str = ""
+
+
+_decode_destination = decoder_of(_OldDestination)
+
+
+def convert(state: Transaction) -> None:
+    tables = state.tables
+    now_ms = read_clock_ms(state, tables) or 0
+    run_ids = sorted(set(filter(None, RunIndex(state, tables).unfinished(set(RunState) - FINAL_STATES))))
+    errors = _remove_destinations(state)
+    destinations = Destinations(state, tables)
+    for run_id in run_ids:
+        old = state.read(run_id.encode(), tables.runs, decode_run)
+        if old is None or old.state in FINAL_STATES:  # The repair scan removes such an orphaned row.
+            continue
+        run = replace(old, backoffs=old.retries + (old.state is RunState.RETRYING))
+        if run.destination_wait is not None:
+            destination = _destination(state, run)
+            run = replace(run, destination_wait=replace(run.destination_wait, connection=destination.connection))
+            destinations.note_refusal(run.team, destination, errors.get((run.team, destination.name), ""), now_ms)
+            destinations.index(run, 1)
+            _replace_deadline(state, run)
+        if run != old:
+            state.put(run_id.encode(), encode(run), db=tables.runs)
+    destinations.flush(now_ms)
+
+
+def _remove_destinations(state: Transaction) -> dict[tuple[str, str], str]:
+    """Delete the destinations and their queues, whose keys have changed. Return their errors by team and name."""
+    tables = state.tables
+    known = (_decode_destination(value) for _, value in state.cursor(db=tables.destinations))
+    errors = {(one.team, one.name): one.error for one in known}
+    changed_jobs = list(state.rows(CHANGED_JOBS, db=tables.destination_timers))
+    for table in (
+        tables.destinations,
+        tables.destination_counts,
+        tables.destination_queue,
+        tables.destination_queue_counts,
+        tables.destination_timers,
+    ):
+        for rows in batches(state, table):
+            state.delete_all([key for key, _ in rows], db=table)
+    state.put_all(changed_jobs, db=tables.destination_timers)
+    return errors
+
+
+def _destination(state: Transaction, run: Run) -> DestinationId:
+    """Return the destination of a waiting run. If its job has changed, the run is about to move anyway."""
+    assert run.destination_wait is not None
+    job = state.read(run.job_id.encode(), state.tables.jobs, decode_job)
+    return DestinationId(run.destination_wait.name, 0 if job is None else destination_of(job, run).connection)
+
+
+def _replace_deadline(state: Transaction, run: Run) -> None:
+    assert run.destination_wait is not None
+    if not run.waits_for_destination:
+        return
+    bucket, deadlines = bucket_of(run.job_id), state.tables.deadlines
+    state.delete(due_key(run.destination_wait.since_ms + _WAIT_MS, bucket, run.run_id), db=deadlines)
+    if (at_ms := deadline_ms(run)) is not None:
+        state.put(due_key(at_ms, bucket, run.run_id), b"", db=deadlines)
