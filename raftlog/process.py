@@ -62,6 +62,11 @@ START_FAILED: Final = b"refused: "
 UPGRADING: Final = b"upgrading: "
 """Starts each earlier line, which says what an upgrade is doing. An upgrade may wait for any length of time."""
 
+CONVERSION_HELD: Final = (
+    "the data directory has the format of an earlier release, and its conversion cannot be rolled back; "
+    "take a backup with that release, and then start all members without HORAE_HOLD_CLUSTER_VERSION"
+)
+
 EXIT_DONE: Final = 0
 EXIT_START_FAILED: Final = 3
 """Startup failed. The reason is logged and written to standard output. A restart alone will not help."""
@@ -94,6 +99,8 @@ class RaftProcessSettings:
     secrets: Callable[[], Sequence[bytes]] = field(repr=False)
     """Returns the accepted cluster secrets, newest first. Called on every turn, so that a rotation takes effect."""
     bootstrap: bool = False
+    may_convert: bool = True
+    """False if the operator holds the cluster version, and so expects to be able to roll back."""
     raft: RaftConfig = field(default_factory=RaftConfig)
     map_bytes: int | None = None
     """The maximum size of the database."""
@@ -143,6 +150,8 @@ def run_raft_process(
     ):  # A failure is recorded first: once the socket closes, the node process may kill this one.
         try:
             is_old = converter is not None and has_old_format(settings.data_dir, converter)
+            if is_old and not settings.may_convert:
+                raise LogStartError(CONVERSION_HELD)
             stack.enter_context(data_dir_locked(settings.data_dir))
             if converter is not None and is_old:
                 _upgrade(settings, converter, monotonic)

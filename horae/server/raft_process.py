@@ -70,6 +70,7 @@ class ChildSettings(msgspec.Struct, frozen=True, kw_only=True):
     secret_file: str
     bootstrap: bool
     bootstrap_wait_s: int
+    hold_cluster_version: bool
     raft_log_mib: int
     timeout_scale: int
     map_bytes: int
@@ -92,6 +93,7 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
         secret_file=str(settings.cluster_secret_file),
         bootstrap=settings.bootstrap,
         bootstrap_wait_s=settings.bootstrap_wait_s,
+        hold_cluster_version=settings.hold_cluster_version,
         raft_log_mib=settings.raft_log_mib,
         timeout_scale=settings.timeout_scale,
         map_bytes=settings.map_bytes,
@@ -215,6 +217,7 @@ def main(text: str) -> int:
         keyring_id=keys.keyring_id,
         secrets=keys.cluster_secrets,
         bootstrap=settings.bootstrap,
+        may_convert=not settings.hold_cluster_version,
         raft=raft.scaled(settings.timeout_scale),
         map_bytes=settings.map_bytes,
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),

@@ -160,7 +160,8 @@ class Founding:
         if store.cluster_id:
             return (
                 f"{peer} has the data of cluster {store.cluster_id}, so this node is waiting for that cluster's "
-                "leader; if most members are lost for good, run `horae cluster recover` on a survivor"
+                f"leader; if it has none, the log of {peer} says why, and if most members are lost for good, run "
+                "`horae cluster recover` on a survivor"
             )
         if peer in own.members and store.is_rebuilding:
             return f"{peer} is rebuilding a damaged database, so this node is waiting for the cluster's leader"

@@ -62,6 +62,19 @@ async def test_unknown_format_is_left_untouched(tmp_path, rows, remedy):
     assert files_in(data_dir) == before
 
 
+async def test_held_version_is_not_converted(tmp_path):
+    cluster = LocalCluster(tmp_path, environment={"HORAE_HOLD_CLUSTER_VERSION": "true"})
+    DataSet("version-6").unpack_directories(tmp_path)
+    before = files_in(cluster.places["n1"].data_dir)
+    try:
+        cluster.start("n1")
+        assert await cluster.wait_exit("n1") == 1
+    finally:
+        await cluster.close()
+    assert "without HORAE_HOLD_CLUSTER_VERSION" in cluster.log_tail("n1")
+    assert files_in(cluster.places["n1"].data_dir) == before
+
+
 @pytest.mark.parametrize("stored", ["unversioned", "version-6"])
 async def test_offline_commands_leave_an_old_directory_to_its_release(tmp_path, stored):
     DataSet(stored).unpack_directories(tmp_path)
