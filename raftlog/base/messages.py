@@ -202,7 +202,7 @@ class UpgradeReport(Struct, frozen=True):
     members: tuple[Name, ...]
     """The members at `point`."""
     added: tuple[Name, ...]
-    """The nodes that become members in later entries of the log."""
+    """The learners that were running, and the nodes that become members in later entries of the log."""
     changed_members: Members | None
     """`members` with their addresses, or None if they are the initial members."""
 

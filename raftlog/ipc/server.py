@@ -7,6 +7,7 @@ import os
 import selectors
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -55,7 +56,8 @@ class LogServer(LogService):
             self._client.close("the Raft process is exiting")
         self._selector.unregister(self._listener)
         self._listener.close()
-        self._path.unlink(missing_ok=True)
+        with suppress(OSError):  # The disk may have failed. The next start replaces the file.
+            self._path.unlink()
 
     # --- socket callbacks --------------------------------------------------------------------------------------------
 

@@ -24,5 +24,7 @@ def grace_ms(job: Job, release_ms: int, downtime: Downtime | None) -> int:
         return own_ms
     if release_ms < downtime.since_ms - DOWNTIME_MARGIN_MS:
         return own_ms
-    back_ms = (downtime.until_ms or downtime.since_ms) + DOWNTIME_MARGIN_MS
+    # Commands such as the expiry of an old session can be applied before the first new session ends the downtime.
+    until_ms = downtime.until_ms or downtime.since_ms + DOWNTIME_MS_MAX
+    back_ms = until_ms + DOWNTIME_MARGIN_MS
     return own_ms + max(back_ms - release_ms, 0)
