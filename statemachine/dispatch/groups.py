@@ -146,7 +146,14 @@ def admits(ctx: ApplyContext, run: Run, *, by_ms: int | None = None) -> bool:
     group = ctx.groups[group_key(run.team, run.turn.group)]
     # Runs that have waited for a node come on top of the offers.
     last_ms = by_ms or group.first_start_ms(ctx.now_ms) + GROUP_AHEAD_MS + GROUP_WINDOW_MS
-    return group.is_open and _start_us(ctx, group, run) <= last_ms * 1000
+    return group.is_open and _start_us(ctx, group, run) <= last_ms * 1000 and not _would_overtake(ctx, group, run)
+
+
+def _would_overtake(ctx: ApplyContext, group: Group, run: Run) -> bool:
+    """Return whether an earlier run of the same priority has gone back to the group's queue since this one's offer."""
+    heads = ctx.groups.heads(group_key(group.team, group.name))
+    place = run.ready_ms, run.run_id
+    return any(head.class_ == 9 - run.priority and (head.release_ms, head.run_id) < place for head in heads)
 
 
 def take_turn(ctx: ApplyContext, run: Run, token: int) -> dict[str, Any]:

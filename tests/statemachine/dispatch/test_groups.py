@@ -103,6 +103,16 @@ def test_runs_that_waited_for_a_node_do_not_start_together(driver: Driver) -> No
     assert [claim.release_ms - NOW_MS for claim in claims] == [5000, 6000]
 
 
+def test_runs_that_waited_for_a_node_start_in_order(driver: Driver) -> None:
+    """Without room for claims ahead, the last offer stays in the ready queue while the earlier ones are put back."""
+    driver.apply(put(max_per_s=1))
+    submit(driver, "A", 9, run_on={"gpu": "yes"})
+    assert not [claim for second in range(6) for claim in wake(driver, second * 1000)]
+    claims = claimed(open_node(driver, "n2", tags={"gpu": "yes"}, slots=99, ahead=0, now_ms=NOW_MS + 5500))
+    claims += [claim for after_ms in range(6000, 15_000, 500) for claim in wake(driver, after_ms)]
+    assert [claim.run_id[-4:] for claim in claims] == [f"{number:04}" for number in range(9)]
+
+
 def test_node_runs_share_the_lock(driver: Driver) -> None:
     open_node(driver, "n2")
     driver.apply(put(max_concurrent=1))
