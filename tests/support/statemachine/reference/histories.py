@@ -78,6 +78,7 @@ def put_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         max_concurrent=numbers.pick((None, None, None, 1, 2)),
         misfire_policy=numbers.pick(("skip", "skip", "skip", "catch_up")),
         misfire_grace_s=(60.0, 2.0)[JOBS.index(job_id) // 2 % 2],
+        timeout_s=(60.0, 150.0)[JOBS.index(job_id) % 2],
         notify=numbers.pick(NOTIFIES),
         pause_on_failure=numbers.pick((None, 1, 2)),
         after_completion=numbers.pick(("keep", "delete")),
@@ -307,7 +308,7 @@ def finish(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         log_bytes=numbers.pick((None, 7)),
     )
     is_answered = report.status is not None or report.outcome is AttemptOutcome.SUCCEEDED
-    return report if is_answered else c.FinishUnconfirmed(**asdict(report))
+    return report if is_answered else c.FinishFailed(**asdict(report), is_unconfirmed=True)
 
 
 def withdraw(model: Model, numbers: Numbers, now_ms: int) -> c.Command:

@@ -936,7 +936,7 @@ class Model:
             run, command.outcome, started_ms, finished_ms, command.status, log_bytes=command.log_bytes or 0
         )
         run = self.set(run, log_bytes=command.log_bytes)
-        if isinstance(command, c.FinishUnconfirmed) and self.holds_lock(run):
+        if isinstance(command, c.FinishFailed) and command.is_unconfirmed and self.holds_lock(run):
             self.keep_lock(run, self.retry_at(command), run.lease)
             return c.PlainReply()
         self.after_attempt(run, command.outcome, self.retry_at(command))
@@ -944,18 +944,23 @@ class Model:
             self.release_next_tick(job)
         return c.PlainReply()
 
-    finish_unconfirmed = finish
+    finish_failed = finish
 
     def holds_lock(self, run: Run) -> bool:
         if not run.exclusive or (job := self.jobs.get(run.job_id)) is None:
             return False
         is_limited = self.limit(job, job.overlap_policy) or run.overlap_policy not in (None, "allow")
-        return bool(is_limited) or str(run.stop).startswith("replaced")
+        return job.max_concurrent in (None, 1) and (bool(is_limited) or str(run.stop).startswith("replaced"))
 
     def keep_lock(self, run: Run, retry_at_ms: int = 0, lease: Lease | None = None) -> None:
-        """Take the run's last attempt back, and keep it in a lease."""
-        lease = lease or Lease(until_ms=self.now_ms + MINUTE, ends_ms=TIME_MS_MAX, heartbeat_ms=MINUTE, backoff_ms=0)
-        lease = replace(lease, ending=Ending(attempt=run.attempts[-1], retry_at_ms=retry_at_ms))
+        """Take the run's last attempt back, and keep it in a lease. An unreported call may have just begun."""
+        until_ms, attempt = self.now_ms + MINUTE, run.attempts[-1]
+        if self.need_of(run).kind == "http":
+            is_unknown = attempt.outcome is AttemptOutcome.LOST and run.state is RunState.CLAIMED
+            started_ms = self.now_ms if is_unknown else attempt.started_ms or self.now_ms
+            until_ms = max(until_ms, started_ms + round(self.definition_of(run).timeout_s * SECOND))
+        lease = lease or Lease(until_ms=until_ms, ends_ms=TIME_MS_MAX, heartbeat_ms=MINUTE, backoff_ms=0)
+        lease = replace(lease, ending=Ending(attempt=attempt, retry_at_ms=retry_at_ms))
         run = self.set(run, attempts=run.attempts[:-1], finished_ms=None)
         self.set(run, state=RunState.RUNNING, lease=lease, session=None, ahead=False)
 
@@ -1010,7 +1015,7 @@ class Model:
             self.close(run, RunState.DEAD, "run_timeout")
         else:
             self.counts["attempts_retried"] += 1
-            self.set(run, state=RunState.RETRYING, retry_at_ms=retry_at_ms)
+            self.set(run, state=RunState.RETRYING, retry_at_ms=retry_at_ms, backoffs=run.backoffs + 1)
             self.notify_bucket_owner(run.job_id, retry_at_ms)
 
     def end_attempt(
@@ -1370,6 +1375,7 @@ class Model:
             commit_start=self.commits_start(job),
             retries=run.retries + 1,
             losses=0,
+            backoffs=0,
             release_ms=max(run.release_ms, self.now_ms),
             exclusive=False,
             catch_up=False,
