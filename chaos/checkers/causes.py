@@ -15,13 +15,11 @@ from chaos.history.allowances import JITTER_S, OBSERVATION_LAG_S, Allowance
 from chaos.history.events import Finished, History, Started, Violation
 from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import NEVER, during
-from chaos.history.queries import backfill_id_of, is_recorded, requested_retries
+from chaos.history.queries import backfill_id_of, is_recorded, requested_outage_retries, requested_retries
 from chaos.history.windows import CLOCK_ERROR_MAX_S
 from statemachine.model.records import RunState
 
-_UNAVAILABLE = "concepts/delivery.md#when-a-destination-is-unavailable"
 LOSSES_MAX = Allowance(10, "concepts/delivery.md#at-least-once", "loses ten nodes")
-REFUSALS_MAX = Allowance(3, _UNAVAILABLE, "refused three more times")
 
 
 def unsuccessful_runs_have_a_cause(history: History) -> Iterator[Violation]:
@@ -61,7 +59,7 @@ class _Ending:
         causes: dict[str, Callable[[], bool]] = {
             "calendar": lambda: bool(job.exclude_calendars),  # `calendars_are_obeyed` checks the day.
             "deadline": lambda: self._has_lasted(job.start_deadline_s),
-            "misfire": self._was_missed,
+            "misfire": lambda: self._was_missed() and not self._has_failed_in_a_wait(),
             "overlap": lambda: self._has_overlapped() or self._was_replaced(),
             "paused": self._was_paused,
             "superseded": lambda: self._was_requested("delete"),  # No workload's edit moves a tick.
@@ -127,7 +125,7 @@ class _Ending:
             | self._obstacles.on_all_nodes(job.job_id, lambda _: NEVER)
         )
         waited, grace_s = during(due_s, life.end_s), min(one.misfire_grace_s for one in self._definitions)
-        if has_successor and self._obstacles.unavailable(life) & self._period:
+        if has_successor and self._has_waited():
             return job.overlap_policy == "skip" or waited.seconds + self._error_s >= grace_s
         return bool(absent & self._period) and (absent & waited).seconds + self._error_s >= grace_s
 
@@ -139,28 +137,36 @@ class _Ending:
             return True  # The run's timeout cut its last attempt short.
         if self._reason == "unavailable":
             limit_s = min(job.start_deadline_s or inf, job.run_timeout_s or inf)  # No test lasts a day.
-            return self._has_lasted(limit_s) and bool(self._obstacles.unavailable(self._life) & self._period)
+            has_given_way = self._has_failed_in_a_wait() and self._was_missed()
+            return has_given_way or (self._has_lasted(limit_s) and self._has_waited())
         if not attempts or not is_recorded(self._history, job):
             return bool(attempts)
         if self._reason == "lost":
             losses = sum(map(self._may_be_lost, attempts))
             is_last = job.delivery == "at_most_once" and self._has_committed_start(attempts[-1])
             return self._may_be_lost(attempts[-1]) and (is_last or losses >= LOSSES_MAX)
-        refusals = sum(bool(one.call_end and one.call_end.is_unavailable) for one in attempts)
-        failures = sum(map(self._has_failed, attempts))
-        if job.delivery == "at_most_once" or self._was_requested("delete"):
-            failures += refusals
-        elif refusals > REFUSALS_MAX and self._has_served_others():
-            failures += refusals - int(REFUSALS_MAX)
-        return failures > min(map(requested_retries, self._definitions)) or self._refused_retry(attempts[-1])
+        return self._has_used_its_retries() or self._refused_retry(attempts[-1])
+
+    def _has_used_its_retries(self) -> bool:
+        last, limit = self._life.attempts[-1].answer, min(map(requested_retries, self._definitions))
+        if last is not None and last.is_outage and not self._was_requested("delete"):
+            limit += min(map(requested_outage_retries, self._definitions))
+        return sum(map(self._has_failed, self._life.attempts)) > limit
+
+    def _may_repeat(self) -> bool:
+        return self._job.delivery == "at_least_once" and not self._was_requested("delete")
+
+    def _has_waited(self) -> bool:
+        """Return whether the run may have waited for its destination: for a connection, or after its own call."""
+        is_refused = any(one.is_refused for one in self._life.attempts)
+        return is_refused or bool(self._obstacles.unavailable(self._life) & self._period)
+
+    def _has_failed_in_a_wait(self) -> bool:
+        """Return whether the run has used one of its `outage_retries`."""
+        return any(one.is_refused and one.answer and one.answer.is_outage for one in self._life.attempts)
 
     def _ended_in_attempt(self) -> bool:
         return any(one.freed_s >= self._life.end_s for one in self._life.attempts)
-
-    def _has_served_others(self) -> bool:
-        alike = (one for one in self._obstacles.lifetimes if one.job.target_type == self._job.target_type)
-        ends = filter(None, (attempt.call_end for life in alike for attempt in life.attempts))
-        return any(end.outcome == "succeeded" and end.at_s in self._period for end in ends)
 
     def _may_be_lost(self, attempt: Attempt) -> bool:
         is_broken = attempt.call_end is not None and attempt.call_end.outcome == "lost"
@@ -186,7 +192,7 @@ class _Ending:
             return True
         if call is None or not isinstance(report, Finished):
             return call is not None
-        if end is None or end.outcome == "succeeded" or end.is_unavailable:
+        if end is None or end.outcome == "succeeded" or (end.is_rate_limit and self._may_repeat()):
             return False
         return end.outcome != "killed" or end.at_s - call.at_s >= self._job.timeout_s - OBSERVATION_LAG_S
 

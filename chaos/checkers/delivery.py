@@ -18,14 +18,13 @@ from chaos.history.events import (
     Finished,
     History,
     Redriven,
-    Released,
     SessionEnded,
     TargetCall,
     TargetCallEnd,
     Violation,
     Withdrawn,
 )
-from chaos.history.queries import UNAVAILABLE_STATUSES, requested_definitions, requested_retries
+from chaos.history.queries import requested_definitions, requested_outage_retries, requested_retries
 from statemachine.model.job_spec import JobRequest
 
 
@@ -37,8 +36,6 @@ class _Claim:
     call: TargetCall | None = None
     call_end: TargetCallEnd | None = None
     report: Finished | Completed | Detached | Withdrawn | None = None
-    is_retried: bool = False
-    """True if the run was released again after a backoff."""
     completes_without_retry: bool = False
     """True if the target sent a completion with `retry: false`."""
     is_orphaned: bool = False
@@ -57,14 +54,14 @@ class _Claim:
         return isinstance(self.report, Finished) and self.report.is_unsent
 
     @property
-    def may_wait(self) -> bool:
-        """True if the destination was unavailable, and the run did not back off for a retry."""
-        return (
-            isinstance(self.report, Finished)
-            and self.report.may_wait
-            and self.report.status in (None, *UNAVAILABLE_STATUSES)
-            and not self.is_retried
-        )
+    def is_rate_limited(self) -> bool:
+        return self.call_end is not None and self.call_end.is_rate_limit
+
+    @property
+    def may_be_outage(self) -> bool:
+        """True if the target gave an outage answer, or the node got no response, as when the network breaks a call."""
+        is_cut_off = isinstance(self.report, Finished) and (self.report.outcome, self.report.status) == ("failed", None)
+        return is_cut_off or (self.call_end is not None and self.call_end.is_outage)
 
     @property
     def is_lost(self) -> bool:
@@ -100,16 +97,22 @@ def unsent_attempts(history: History) -> int:
 
 
 def retries_stay_within_budget(history: History) -> Iterator[Violation]:
-    """Check that a target is called at most 1 + `max_retries` times for a run, not counting nine lost attempts.
+    """Check that a target executes a run at most `max_retries + outage_retries + 1` times between two redrives.
 
-    Nor does the refusal of an unavailable destination count, unless the job is `at_most_once`.
+    Nine lost attempts do not count, and nor does a 429 unless the job is `at_most_once`. Once `max_retries` is used up,
+    only an outage answer is retried.
     """
     for cycle in _cycles(history):
-        budget = 1 + max(map(requested_retries, cycle.definitions))
+        limits = set(map(requested_retries, cycle.definitions))
+        budget = max(limits) + max(map(requested_outage_retries, cycle.definitions))
         called = [claim for claim in cycle.claims if claim.call is not None]
-        counted = (claim for claim in called[:-1] if cycle.at_most_once or not claim.may_wait)
-        if sum(not (claim.is_lost or claim.is_orphaned) for claim in counted) >= budget:
-            message = f"run {cycle.run_id} was delivered again after the {budget} attempts that its job allows"
+        failed = (claim for claim in called[:-1] if not (claim.is_lost or claim.is_orphaned))
+        retried = [claim for claim in failed if cycle.at_most_once or not claim.is_rate_limited]
+        ordinary = [number for number, claim in enumerate(retried, start=1) if not claim.may_be_outage]
+        # An edit that raises `max_retries` lets ordinary retries follow those for an outage.
+        used = max(ordinary, default=0) if len(limits) == 1 else len(ordinary)
+        if used > max(limits) or len(retried) > budget:
+            message = f"run {cycle.run_id} was delivered again after {len(retried)} failures, which is too many"
             yield Violation("at-least-once", message)
         if sum(claim.is_lost for claim in called[:-1]) >= LOSSES_MAX:
             yield Violation("at-least-once", f"run {cycle.run_id} was delivered again after {LOSSES_MAX:g} losses")
@@ -180,9 +183,6 @@ def _cycles(history: History) -> Iterator[_Cycle]:
                 claim = claims[run_id][max(claims[run_id])]
                 claim.is_orphaned = False
                 sessions[entry.node, entry.session].append(claim)
-            case Released(run_id=run_id) if run_id in cycles and cycles[run_id].claims:
-                last = cycles[run_id].claims[-1]
-                last.is_retried |= isinstance(last.report, Finished | Completed | Detached) and not last.is_lost
             case Redriven(run_id=run_id) if run_id in cycles:
                 yield cycles[run_id]
                 cycles[run_id] = _Cycle(run_id=run_id, definitions=cycles[run_id].definitions)

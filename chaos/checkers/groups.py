@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from chaos.history.allowances import JITTER_S, Allowance
 from chaos.history.events import Detached, History, TargetCall, Violation
+from chaos.history.lifetimes import attempts_of
 from chaos.history.queries import accepted_claims, claims_of, requested_definitions
 from chaos.history.windows import CLOCK_ERROR_MAX_S, KILL_NOTICE_S, clock_range_s, clock_spread_s, has_fault, outlasts
 from statemachine.model.groups import GroupSpec
@@ -87,8 +88,8 @@ def lock_tokens_increase(history: History) -> Iterator[Violation]:
     """Check that the targets of a group with `max_concurrent` 1 receive increasing tokens, across its jobs."""
     for name, attempts in attempts_by_group(history).items():
         for before, attempt in pairwise(attempts):
-            is_lock = all(one.max_concurrent == 1 for one in attempt.settings)
-            if is_lock and attempt.call.token <= before.call.token:
+            is_locked = all(one.max_concurrent == 1 for one in attempt.settings)
+            if is_locked and attempt.call.token <= before.call.token:
                 message = f"group {name}: {attempt} with token {attempt.call.token}, after token {before.call.token}"
                 yield Violation("fencing", message)
 
@@ -99,6 +100,7 @@ def attempts_by_group(history: History) -> dict[str, list[Attempt]]:
     claims, detached = claims_of(history), accepted_claims(history, Detached)
     ends_s = {(end.run_id, end.token): end.at_s for end in history.call_ends}
     completed_s = {(op.subject, op.token): op.invoked_s for op in reversed(history.operations) if op.kind == "complete"}
+    freed_s = {key: attempt.freed_s for key, attempt in attempts_of(history).items()}
     attempts = defaultdict(list)
     for call in sorted((call for call in history.calls if call.job_id in jobs), key=lambda call: call.at_s):
         job, key = jobs[call.job_id], (call.run_id, call.token)
@@ -108,6 +110,9 @@ def attempts_by_group(history: History) -> dict[str, list[Attempt]]:
         if key in detached:
             timeout_s = job.timeout_s or 60.0
             until_s = admitted_s + timeout_s - clock_spread_s(history, admitted_s, call.at_s + timeout_s)
+            end_s = freed_s.get(key, inf)
+            if not is_lock(history, name, admitted_s, end_s):  # A throttle frees a stopped attempt's place.
+                until_s = min(until_s, end_s - history.observation_lag_s)
         else:
             until_s = ends_s.get(key, call.at_s)
         until_s = min(until_s, completed_s.get(key, inf))
@@ -123,6 +128,11 @@ def _may_be_held_up(history: History, claimed_s: float, called_s: float) -> bool
         has_fault(history, claimed_s - BACKOFF_LASTS_S, called_s)
         or clock_spread_s(history, claimed_s, called_s) > JITTER_S
     )
+
+
+def is_lock(history: History, name: str, from_s: float, until_s: float) -> bool:
+    """Return whether a group's `max_concurrent` was 1 throughout a period."""
+    return all(one.max_concurrent == 1 for one in _settings(history, name, from_s, until_s))
 
 
 def _settings(history: History, name: str, from_s: float, until_s: float) -> list[GroupSpec]:

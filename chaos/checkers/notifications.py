@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from http import HTTPStatus
 from itertools import groupby, pairwise
 
 from chaos.checkers.stops import slow_report_s
 from chaos.history.allowances import MAINTENANCE_S, PROMPT_S, Allowance
 from chaos.history.events import FinalState, Finished, History, Notification, Violation
-from chaos.history.queries import Redrives, claims_of, latest_state, runs_of
+from chaos.history.lifetimes import attempts_of
+from chaos.history.queries import Redrives, latest_state, runs_of
 from chaos.history.windows import clock_lag_s
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Job, Run, RunKind, RunState, SkipReason
@@ -84,8 +86,12 @@ def _events_of(notify: Notify, run: Run, earlier: int) -> Iterator[tuple[str, in
         yield "skipped", None, ended_ms
     retried = run.attempts[:-1] if run.state in FINAL_STATES else run.attempts
     for attempt in retried[earlier:]:
-        # The probes of an unavailable destination are not each notified.
-        if attempt.outcome in FAILURES and attempt.status != 503 and attempt.finished_ms is not None:
+        # A rate limit is not a failure, so only the first few of a run are notified.
+        if (
+            attempt.outcome in FAILURES
+            and attempt.status != HTTPStatus.TOO_MANY_REQUESTS
+            and attempt.finished_ms is not None
+        ):
             yield "failed", attempt.attempt, attempt.finished_ms
     for attempt in run.attempts[earlier:]:
         if _is_late(notify, run, attempt):
@@ -249,15 +255,14 @@ def no_spurious_notifications(history: History) -> Iterator[Violation]:
 
 
 def _had_outage(history: History, job: Job, until_s: float) -> bool:
-    """Return whether a node had found the job's destination unavailable by `until_s`."""
-    jobs, claims = latest_state(history).jobs, claims_of(history)
+    """Return whether the job was refused by `until_s`, or a node had failed to connect to its destination."""
+    jobs = latest_state(history).jobs
     alike = {one.job_id for one in jobs.values() if one.target.destination() == job.target.destination()}
     return any(
-        (claim := claims.get((entry.run_id, entry.token)))
-        and claim.job_id in alike
-        and claim.at_s <= until_s + history.observation_lag_s
-        for entry in history.truth
-        if isinstance(entry, Finished) and entry.may_wait
+        (one.is_refused and one.claim.job_id == job.job_id)
+        or (isinstance(one.report, Finished) and one.report.is_unsent and one.claim.job_id in alike)
+        for one in attempts_of(history).values()
+        if one.claim.at_s <= until_s + history.observation_lag_s
     )
 
 

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import cache
 from itertools import zip_longest
-from math import inf
+from math import ceil, inf
 
 from chaos.checkers.groups import CLAIM_AHEAD_S
 from chaos.history.allowances import JITTER_S, Allowance
@@ -26,6 +26,8 @@ from statemachine.model.targets import TaskTarget
 _CONCURRENCY, _SLOW = "reference/http-targets.md#concurrency", "concepts/fairness.md#slow-targets"
 PROBE_S = Allowance(15.0, "concepts/delivery.md#when-a-destination-is-unavailable", "at least every 15 seconds")
 AVOIDED_S = Allowance(300.0, "concepts/delivery.md#when-a-node-cannot-reach-the-target", "up to five minutes")
+RETURNS_PER_S = Allowance(10, "concepts/delivery.md#when-a-destination-is-unavailable", "return at ten a second")
+OVERLOAD_STATUSES = (429, 503)
 CALLS_INITIAL = Allowance(10, _CONCURRENCY, "starts with 10")
 THROTTLED_S = Allowance(16.0, _CONCURRENCY, "until responses slow down")
 """A node measures a destination again after this time."""
@@ -104,6 +106,24 @@ class Obstacles:
         cut = {node: self.conditions.without_egress(node, longer_s) for node in self.conditions.first_sessions}
         return self.on_all_nodes(job_id, cut.__getitem__) & union(cut.values())
 
+    def return_s(self, job: Job, backoff: Periods) -> float:
+        """Return how long a refused run may wait for its turn after a backoff: one round for every ten waiting runs."""
+        waiting = sum(
+            bool(backoff & during(one.freed_s, after.claim.at_s if after else life.end_s))
+            for life in self.lifetimes
+            if (life.job.team, life.job.target.destination()) == (job.team, job.target.destination())
+            for one, after in zip_longest(life.attempts, life.attempts[1:])
+            if one.is_refused
+        )
+        return ceil(waiting / RETURNS_PER_S)
+
+    def holds_lock(self, life: Lifetime, attempt: Attempt) -> bool:
+        """Return whether a concurrency limit of one, of its job or its group, may have applied to the attempt."""
+        held = during(attempt.claim.at_s, attempt.freed_s)
+        puts = self.conditions.in_force(self.conditions.requests(life.job.group, "put_group"))
+        limits = [op.settings.max_concurrent for op, when in puts if op.settings and when & held]
+        return 1 in (*limits, *(one.concurrency_limit for one in self.by_job[life.job.job_id]))
+
     def _no_slot(self, life: Lifetime) -> Periods:
         def unusable(node: str) -> Periods:
             avoided = self._cached(self._avoided, node) if life.job.target_type == "http" else NEVER
@@ -147,7 +167,7 @@ class Obstacles:
         ]
         in_flight = [during(at_s, end.at_s) for at_s, end in calls]
         usual_s = 1.5 * min((one.seconds for one in in_flight), default=0.0) + JITTER_S
-        signs = (end for at_s, end in calls if end.is_unavailable or end.at_s - at_s > usual_s)
+        signs = (end for at_s, end in calls if end.status in OVERLOAD_STATUSES or end.at_s - at_s > usual_s)
         is_wary = union(during(end.at_s, end.at_s + THROTTLED_S) for end in signs)
         return at_least(CALLS_INITIAL, in_flight) | (is_wary & union(in_flight))
 

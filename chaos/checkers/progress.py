@@ -52,16 +52,17 @@ def lag_s(history: History, at_s: float) -> float:
 
 
 def _busy(obstacles: Obstacles, life: Lifetime) -> Periods:
-    """Return when the run had an attempt in progress or was backing off. The backoff keeps growing after a redrive."""
-    job, busy, retries = life.job, NEVER, 0
-    for cycle in (one for one in obstacles.by_job[job.job_id] if one.run is life.run):
-        for attempt in cycle.attempts:
-            busy |= _in_progress(obstacles, cycle, attempt) & during(0.0, attempt.freed_s)
-            if attempt.is_retried:
-                backoff_s = min(job.backoff_base_s * job.backoff_multiplier**retries, job.backoff_max_s)
-                busy |= during(attempt.freed_s, attempt.freed_s + backoff_s * (1 + job.backoff_jitter))
-                retries += 1
-        retries += cycle.end is not None and cycle.end.state == "dead"
+    """Return when the run had an attempt in progress or was backing off. A redrive restarts the backoff."""
+    job, busy, backoffs = life.job, NEVER, 0
+    for attempt in life.attempts:
+        busy |= _in_progress(obstacles, life, attempt) & during(0.0, attempt.freed_s)
+        if attempt.is_retried or attempt.is_refused:
+            backoff_s = min(job.backoff_base_s * job.backoff_multiplier**backoffs, job.backoff_max_s)
+            until_s = attempt.freed_s + backoff_s * (1 + job.backoff_jitter)
+            if attempt.is_refused:
+                until_s += obstacles.return_s(job, during(attempt.freed_s, until_s))
+            busy |= during(attempt.freed_s, until_s)
+            backoffs += 1
     return busy
 
 
@@ -83,9 +84,10 @@ def _in_progress(obstacles: Obstacles, life: Lifetime, attempt: Attempt) -> Peri
                     until_s, is_confirmed = op.ended_s, True
         elif end is not None:
             until_s = min(end.at_s, until_s + job.kill_grace_s)
-            is_confirmed = end.outcome in ("succeeded", "failed")
-        has_lock = job.group or any(one.concurrency_limit for one in obstacles.by_job[job.job_id])
-        lock_s = job.lease_s if has_lock and not is_confirmed else 0.0
+            is_confirmed = end.is_confirmed
+        if not is_confirmed and obstacles.holds_lock(life, attempt):
+            left_s = start_s + job.timeout_s - until_s if job.target_type == "http" else 0.0
+            lock_s = max(job.lease_s, left_s)
         found = during(start_s, until_s + lock_s)
     # An outage extends the time to report. If no report comes, the lock is kept after that.
     extension_s = LEADER_S + OUTAGE_LEASE_S + (lock_s if isinstance(attempt.report, Detached) else 0.0)

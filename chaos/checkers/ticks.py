@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from http import HTTPStatus
 from math import inf
 from typing import Any
 
@@ -33,7 +34,6 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.history.queries import (
-    UNAVAILABLE_STATUSES,
     accepted_claims,
     acknowledged,
     first_deliveries,
@@ -187,7 +187,7 @@ def counted_runs(state: FinalState, job_id: str) -> int:
 
 def _is_counted(run: Run) -> bool:
     is_dropped = run.state in (RunState.SKIPPED, RunState.CANCELLED) or str(run.reason).startswith(UNAVAILABLE)
-    is_tried = any(one.outcome != "unreachable" and one.status not in UNAVAILABLE_STATUSES for one in run.attempts)
+    is_tried = any(one.outcome != "unreachable" and one.status != HTTPStatus.TOO_MANY_REQUESTS for one in run.attempts)
     return not is_dropped or is_tried or run.retries > 0
 
 
@@ -323,12 +323,12 @@ def schedule_limits_hold(history: History) -> Iterator[Violation]:
 def max_runs_counts_executions(history: History) -> Iterator[Violation]:
     """Check that exactly `max_runs` ticks reach the target before a job stops firing.
 
-    A tick whose node was lost after its start was committed may count, because it may have run. One that only found
-    its destination unavailable does not.
+    A tick whose node was lost after its start was committed may count, because it may have run. One that was never
+    sent, or only got a 429, does not.
     """
     state = latest_state(history)
     called = {call.run_id for call in first_deliveries(history)}
-    refused = {(end.run_id, end.token) for end in history.call_ends if end.is_unavailable}
+    refused = {(end.run_id, end.token) for end in history.call_ends if end.is_rate_limit}
     admitted = called & {call.run_id for call in history.calls if (call.run_id, call.token) not in refused}
     started = {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Started)}
     started -= accepted_claims(history, Withdrawn)

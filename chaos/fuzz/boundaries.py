@@ -11,12 +11,13 @@ from typing import Any, get_args
 
 from chaos.fuzz.definitions import INCREMENTAL, SECRET, START_S, Draw
 from chaos.fuzz.scenario import EPOCH_MS, Json, Step
-from chaos.fuzz.target import CONFIDENTIAL
+from chaos.fuzz.target import CONFIDENTIAL, REFUSALS
 from node.base.clock import rfc3339
 from statemachine.model.job_spec import OverlapPolicy
 
 HTTP = {"type": "http", "url": "http://target.test/"}
 FAILING = {"args": {"outcome": "failed"}, "backoff_base_s": 0.5, "backoff_jitter": 0}
+LOCK = {"overlap_policy": "skip", "lease_s": 10}
 END_S = 32
 """Just after midnight UTC, at which calendars change."""
 
@@ -83,6 +84,23 @@ def _failures(draw: Draw) -> Iterator[Step]:
     yield _job("beating", target=HTTP | {"heartbeat_s": 5}, args={"outcome": "accepted"}, timeout_s=draw.pick(8, 9))
     for at_s in (10, 12, 15, 18):
         yield Step(at_s, "POST", "/v1/runs/{beating.running}:heartbeat", {"fence_token": 1})
+
+
+def _refusals(draw: Draw) -> Iterator[Step]:
+    """Refuse runs that have too few retries to outlast it, while another job of their group and host must go on."""
+    backoff = {"backoff_base_s": 0.5, "backoff_jitter": 0, "team": "refused"}
+    for outcome in REFUSALS:
+        retries = {"max_retries": draw.pick(0, 1), "outage_retries": draw.pick(1, 2)}
+        yield _job(outcome, **backoff, **retries, args={"outcome": outcome})
+    crashing = backoff | {"args": {"outcome": "crashed"}}
+    yield _job("impatient", **crashing)
+    yield _job("patient", **crashing, max_retries=1)
+    yield _job("outdated", **crashing, **_every(2, 8, 12), outage_retries=9, misfire_grace_s=1)
+    yield _job("once", **backoff, args={"outcome": "limited"}, delivery="at_most_once")
+    yield _job("locked", **backoff, args={"outcome": "stalled"}, outage_retries=1, **LOCK, timeout_s=draw.pick(13, 14))
+    yield Step(START_S, "PUT", "/v1/groups/customers?team=refused", {"max_concurrent": 1})
+    yield _job("customer_a", **backoff, group="customers", args={"outcome": "limited"})
+    yield _job("customer_b", **backoff, **_every(2, 10, 16), group="customers", start_deadline_s=1)
 
 
 def _requests(draw: Draw) -> Iterator[Step]:
@@ -153,6 +171,7 @@ GROUPS: tuple[Callable[[Draw], Iterator[Step]], ...] = (
     _misfires,
     _overlaps,
     _failures,
+    _refusals,
     _requests,
     _workers,
     _stalls,

@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, get_args
 
 from chaos.fuzz.scenario import EPOCH_MS, Json
-from chaos.fuzz.target import CONFIDENTIAL, NO_RETRY_CODES, NO_RETRY_STATUSES, STATUSES
+from chaos.fuzz.target import CONFIDENTIAL, NO_RETRY_CODES, NO_RETRY_STATUSES, REFUSALS, STATUSES
 from node.base.clock import rfc3339
 from statemachine.model.job_spec import MisfirePolicy, NotifyEvent, OverlapPolicy
 from statemachine.model.targets import TARGET_TYPES
@@ -48,8 +48,9 @@ def _one_of(*values: Any) -> Callable[[Draw], Any]:
 
 def _args(draw: Draw) -> Json:
     """Return args that script the target (see target.py). `n` lets the oracle tell definitions apart."""
-    outcome = draw.pick("succeeded", "succeeded", "succeeded", "failed", "failed", "busy", "flaky", "accepted")
+    outcome = draw.pick("succeeded", "succeeded", "succeeded", "failed", "failed", "busy", "busy", "flaky", "accepted")
     outcome = draw.pick(outcome, "never", "gone") if outcome == "failed" else outcome
+    outcome = draw.pick("limited", *REFUSALS) if outcome == "busy" else outcome
     return {"takes_s": draw.pick(0, 0.02, 0.9, 2.5, 7), "outcome": outcome, "n": draw.randrange(100)}
 
 
@@ -148,6 +149,7 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "args": _args,
     "timeout_s": _one_of(0.001, 1, 5),
     "max_retries": _one_of(0, 0, 1, 2),
+    "outage_retries": _one_of(0, 1, 2),
     "delivery": _one_of("at_least_once", "at_most_once", "at_most_once"),
     "backoff_base_s": _one_of(0, 0.5, 0.5, 3, 3, 40),
     "backoff_multiplier": _one_of(1, 3),

@@ -41,7 +41,7 @@ THEMES = (
     ("misfire_policy", "misfire_grace_s", "max_runs", "overlap_policy"),
     ("max_runs", "after_completion", "run_at", "ends_at", "jitter_s"),
     ("overlap_policy", "max_concurrent", "start_deadline_s", "run_timeout_s", "run_on"),
-    ("delivery", "max_retries", "pause_on_failure", "max_runs"),
+    ("delivery", "max_retries", "outage_retries", "pause_on_failure", "max_runs"),
     ("keep_runs", "keep_days", "jitter_s", "run_at"),
     ("backoff_multiplier", "backoff_max_s", "backoff_jitter", "timeout_s", "notify"),
     ("priority", "labels", "source", "notify"),
@@ -222,7 +222,7 @@ class _Generator:
         fleet |= {"max_retries": 2, "backoff_base_s": 0.5, "backoff_multiplier": 3}
         fleet |= {
             "target": TARGETS[0](complete) | moved,
-            "args": {"outcome": complete.pick("uneven", "uneven", "busy")},
+            "args": {"outcome": complete.pick("uneven", "uneven", "busy", "limited")},
         }
         actions.append(("POST", "/v1/jobs", fleet))
         # A scenario is too short for a change of the clocks, so this job is checked only through its preview.

@@ -6,11 +6,11 @@ import json
 import re
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from math import inf
+from math import ceil, inf
 from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
-from chaos.checkers.obstacles import THROTTLED_S
+from chaos.checkers.obstacles import RETURNS_PER_S, THROTTLED_S
 from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.scenario import Json
 from chaos.fuzz.target import Call, Notification
@@ -97,6 +97,13 @@ class Revision:
 
     def __getitem__(self, name: str) -> Any:
         return self.definition[name]
+
+    @property
+    def outage_retries(self) -> int:
+        """The job's `outage_retries`, or its documented default."""
+        if (retries := self.definition.get("outage_retries")) is not None:
+            return int(retries)
+        return 0 if self["max_retries"] == 0 or self["delivery"] == "at_most_once" else 7
 
     @property
     def nodes(self) -> list[str]:
@@ -309,18 +316,27 @@ class Model:
         )
 
     def refusals(self, job: JobModel) -> list[Call]:
-        """Return the job's calls after which a run may wait for its destination instead of using a retry."""
-        calls = self.calls if "at_least_once" in job.ever("delivery") else ()
-        return [call for call in calls if call.is_unavailable and call.assignment.job_id == job.job_id]
+        """Return the job's calls after which a run may wait for its destination."""
+        may_repeat = "at_least_once" in job.ever("delivery")
+        has_outage_retries = any(one.outage_retries for one in job.revisions)
+        calls = (call for call in self.calls if call.assignment.job_id == job.job_id)
+        return [
+            call for call in calls if (call.is_rate_limited and may_repeat) or (call.is_outage and has_outage_retries)
+        ]
+
+    def return_ms(self, first_ms: float, last_ms: float) -> float:
+        """Return how long a refused run may wait for its turn in an interval: a round for every ten that return."""
+        returned = sum(first_ms <= call.at_ms <= last_ms and call.assignment.attempt > 1 for call in self.calls)
+        return 1000 * max(ceil(returned / RETURNS_PER_S), 1)
 
     def may_wait(self, job: JobModel, revision: Revision, first_ms: float, last_ms: float) -> bool:
         """Return True if a quota, a group, the destination, a missing node or another run may have held a run back."""
-        if job.ever("group") or self._is_throttled(job, revision, last_ms):
+        if job.ever("group") or self.is_throttled(job, revision, last_ms):
             return True
         teams = self.values(f"/v1/teams/{job.team}", first_ms - PROMPT_MS, last_ms)
         return any(team.get("max_concurrent") for team in teams) or not revision.nodes or job.has_overlap_limit
 
-    def _is_throttled(self, job: JobModel, revision: Revision, until_ms: float) -> bool:
+    def is_throttled(self, job: JobModel, revision: Revision, until_ms: float) -> bool:
         """Return True if an HTTP target has lately refused the job's team, and one was still working for it."""
         if revision["target"]["type"] != "http":
             return False

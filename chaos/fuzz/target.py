@@ -1,8 +1,8 @@
 """Scripted targets and notification receivers. They record every call, and a target behaves as the job's args say.
 
 `takes_s` is the duration of a call. `outcome` is succeeded (the default), failed, flaky (the first attempt fails),
-uneven (it fails on n2), busy (an outage: four attempts get 503 with Retry-After), never (a failure with Horae-Retry),
-gone (one with status 410), or accepted (the target answers 202 and leaves the result to a later request).
+uneven (it fails on n2), never (a failure with Horae-Retry), gone (one with status 410), accepted (the target answers
+202 and leaves the result to a later request), or one of REFUSALS, which the first four attempts get.
 
 HTTP attempts go through the real executor, over connections in memory. The path `/moved/STATUS/HOST` redirects.
 """
@@ -15,6 +15,7 @@ import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from math import inf
 from types import SimpleNamespace
 from typing import Any, NamedTuple
@@ -31,12 +32,20 @@ from node.alerts.sender import AlertSender
 
 STATUSES = {"2xx": (200, 500), "202-204": (204, 200), "202,4xx": (404, 201)}
 """The status of a success and of a failure, for each value of `success_codes`."""
-NO_RETRY_STATUSES = {None: {410}, "410": {410}, "none": set(), "200-201,5xx": {200, 201, 500, 503}}
+NO_RETRY_STATUSES = {None: {410}, "410": {410}, "none": set(), "200-201,5xx": {200, 201, 500, 502, 503, 504}}
 """The failures that each value of an HTTP target's `no_retry_codes` lists."""
-FAILURE_CODES = {"failed": 1, "busy": 1, "never": 3, "gone": 3}
+RETRY_AFTER_S = 4
+REFUSALS = {
+    "limited": f"429\r\nRetry-After: {RETRY_AFTER_S}",
+    "crashed": "502",
+    "busy": f"503\r\nRetry-After: {RETRY_AFTER_S}",
+    "stalled": "504",
+    "broken": "",
+}
+"""The status and headers of a rate limit and of each outage answer. Without a status, the connection breaks."""
+FAILURE_CODES = {"failed": 1, "never": 3, "gone": 3} | dict.fromkeys(REFUSALS, 14) | {"limited": 8}
 """The exit code or gRPC status code of each scripted failure."""
 NO_RETRY_CODES = "2-3"
-RETRY_AFTER_S = 4
 BUSY_ATTEMPTS = 4
 CONFIDENTIAL = "hush"
 """A part of every secret, which no response of the API may contain."""
@@ -78,11 +87,23 @@ class Call:
     retry_after_s: float = 0
     refuses_retry: bool = False
     has_output: bool = False
+    refusal: str | None = None
+    """The one of REFUSALS with which an HTTP or gRPC server answered."""
 
     @property
-    def is_unavailable(self) -> bool:
-        """True if the answer was a 503 that allows another attempt, and no redirect came before it."""
-        return bool(self.retry_after_s) and not self.refuses_retry and len(self.requests) <= 1
+    def is_rate_limited(self) -> bool:
+        """True if the answer was a 429 or RESOURCE_EXHAUSTED, and no redirect came before it."""
+        return self.refusal == "limited" and len(self.requests) <= 1
+
+    @property
+    def is_outage(self) -> bool:
+        """True for an outage answer that allows another attempt."""
+        return self.refusal not in (None, "limited") and not self.refuses_retry
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        """True if an HTTP server got the request, and nothing has told its caller that the work has ended."""
+        return bool(self.requests) and (self.outcome == "timed_out" or self.refusal in ("stalled", "broken"))
 
     @property
     def output(self) -> str:
@@ -132,8 +153,10 @@ def _script(assignment: Assignment, node: str, slack_s: float = 0) -> tuple[floa
     takes_s, outcome = script.get("takes_s", 0), script.get("outcome", "succeeded")
     if outcome == "flaky":
         outcome = "failed" if assignment.attempt == 1 else "succeeded"
-    elif outcome == "busy" and assignment.attempt > BUSY_ATTEMPTS:
+    elif outcome in REFUSALS and assignment.attempt > BUSY_ATTEMPTS:
         outcome = "succeeded"
+    elif outcome == "limited" and "4xx" in assignment.target.get("success_codes", ""):
+        outcome = "busy"  # A 429 would be a success.
     elif outcome == "uneven":
         outcome = "failed" if node == "n2" else "succeeded"
     return takes_s, "timed_out" if takes_s > assignment.timeout_s + slack_s else outcome
@@ -144,6 +167,7 @@ def _end(call: Call, output: OutputSink) -> Outcome:
     code = FAILURE_CODES.get(outcome)
     call.outcome = OutcomeKind("failed" if code else "succeeded" if outcome == "accepted" else outcome)
     call.refuses_retry = code == 3 and call.assignment.target["no_retry_codes"] == NO_RETRY_CODES
+    call.refusal = outcome if outcome in REFUSALS and call.assignment.target["type"] == "grpc" else None
     output.write(call.output.encode())
     call.has_output = True
     return Outcome(kind=call.outcome, status=code)
@@ -219,7 +243,8 @@ class _HttpTarget(_Target, HttpExecutor):
             scripted = "failed"
         call.outcome = OutcomeKind("failed" if scripted in FAILURE_CODES else scripted)
         call.refuses_retry &= scripted in FAILURE_CODES
-        call.retry_after_s = RETRY_AFTER_S if scripted == "busy" else 0
+        call.refusal = scripted if scripted in REFUSALS else None
+        call.retry_after_s = RETRY_AFTER_S if "Retry-After" in REFUSALS.get(scripted, "") else 0
 
     def _respond(self, request: Request) -> tuple[float, str, str]:
         """Return the delay in seconds, the status with any headers, and the body of the response."""
@@ -235,13 +260,15 @@ class _HttpTarget(_Target, HttpExecutor):
             return 0, f"{moved[1]}\r\nLocation: //{moved[2]}/final", ""
         takes_s, outcome = _script(call.assignment, call.node, slack_s=inf)
         success, failure = STATUSES[call.assignment.target["success_codes"]]
-        special = {"accepted": "202\r\nHorae-Completion: async", "busy": f"503\r\nRetry-After: {RETRY_AFTER_S}"}
+        special = {"accepted": "202\r\nHorae-Completion: async", **REFUSALS}
         special |= {"never": f"{failure}\r\nHorae-Retry: never", "gone": str(failure if success == 404 else 410)}
         status = special.get(outcome, str(failure if outcome == "failed" else success))
         listed = NO_RETRY_STATUSES[call.assignment.target["no_retry_codes"]]
-        call.refuses_retry = outcome == "never" or int(status[:3]) in listed
+        call.refuses_retry = outcome == "never" or int(status[:3] or 0) in listed
         echo = " ".join(request.headers.get(name, "") for name in ("x-key", "authorization"))
-        call.has_output = request.method != "HEAD" and status != "204" and takes_s <= call.assignment.timeout_s
+        call.has_output = (
+            request.method != "HEAD" and status not in ("204", "") and takes_s <= call.assignment.timeout_s
+        )
         return takes_s, status, call.output + echo if call.has_output else ""
 
 
@@ -286,7 +313,13 @@ class _ServerTransport(asyncio.Transport):
         headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
         delay_s, status, text = self._respond(Request(self._endpoint, method, path, headers, body))
         response = f"HTTP/1.1 {status}\r\nContent-Length: {len(text)}\r\n\r\n{text}"
-        asyncio.get_running_loop().call_later(delay_s, self._send, response.encode())
+        send = partial(self._send, response.encode()) if status else self._break
+        asyncio.get_running_loop().call_later(delay_s, send)
+
+    def _break(self) -> None:
+        """Reset the connection after the first bytes of a response, so that it cannot pass for a stale one."""
+        self._send(b"HTTP/1.1 ")
+        self._client.connection_lost(ConnectionResetError())
 
     def _send(self, response: bytes) -> None:
         if self._client.is_open:

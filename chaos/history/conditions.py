@@ -55,7 +55,7 @@ class Conditions:
         return fault.at_s, min(until_s or inf, self._history.healed_s)
 
     def without_egress(self, node: str, longer_s: float = 0.0) -> Periods:
-        """Return when the node could not use its targets, with `longer_s` added to each period."""
+        """Return when the node could not connect to its targets, with `longer_s` added to each period."""
         faults = (fault for fault in self._history.faults if fault.kind in EGRESS_FAULTS and _hits(fault, node))
         return union(during(from_s, until_s + longer_s) for from_s, until_s in map(self._span_s, faults))
 
@@ -108,4 +108,6 @@ class Conditions:
 
 
 def _hits(fault: Fault, node: str) -> bool:
-    return fault.kind == "destination-down" or node in fault.description.split()
+    """A proxy that answers for a destination accepts every connection."""
+    words = fault.description.split()
+    return "proxy" not in words if fault.kind == "destination-down" else node in words

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Literal
 
 from chaos.history.allowances import OBSERVATION_LAG_S
@@ -17,6 +18,8 @@ from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Backfill, Job, Run, RunState
 
+OUTAGE_STATUSES = (502, 503, 504)
+"""The statuses that may use one of a job's `outage_retries`."""
 HOSTILE_TEAM, BYSTANDER_TEAM = "hostile", "bystander"
 """The teams of the hostile-tenant workload, and the names of their clients."""
 BYSTANDER_GROUP = "bystander"
@@ -292,8 +295,6 @@ class Finished:
     """True if the node reported that it could not reach the target."""
     is_unconfirmed: bool = False
     """True if the target may still have been working, and so may report a result of its own."""
-    may_wait: bool = False
-    """True if the node reported the destination as unavailable."""
     status: int | None = None
     """The status of the response that the node received, if any."""
 
@@ -481,8 +482,22 @@ class TargetCallEnd:
     outcome: str
     refuses_retry: bool = False
     """True if the target failed with status 410 or `Horae-Retry: never`."""
-    is_unavailable: bool = False
-    """True if the target failed with status 503."""
+    status: int | None = None
+    """The status of the target's response, if the harness recorded one."""
+
+    @property
+    def is_rate_limit(self) -> bool:
+        return self.status == HTTPStatus.TOO_MANY_REQUESTS
+
+    @property
+    def is_outage(self) -> bool:
+        """True for an answer that may use one of `outage_retries`."""
+        return self.status in OUTAGE_STATUSES or self.outcome == "lost"
+
+    @property
+    def is_confirmed(self) -> bool:
+        """True if the caller got an answer that says that the work has ended."""
+        return self.outcome in ("succeeded", "failed") and self.status != HTTPStatus.GATEWAY_TIMEOUT
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -37,6 +37,17 @@ class Attempt:
     """The time at which it gave up its locks."""
     is_retried: bool = False
 
+    @property
+    def answer(self) -> TargetCallEnd | None:
+        """The end of the call, if its node reported it as a failure."""
+        is_failure = isinstance(self.report, Finished) and self.report.outcome == "failed"
+        return self.call_end if is_failure else None
+
+    @property
+    def is_refused(self) -> bool:
+        """True if the answer may make the run wait for its destination, and the run had no ordinary retry instead."""
+        return self.answer is not None and (self.answer.is_rate_limit or self.answer.is_outage) and not self.is_retried
+
 
 @dataclass(kw_only=True, slots=True, eq=False)
 class Lifetime:
@@ -70,9 +81,9 @@ class Lifetime:
 
     @property
     def has_ended_unexecuted(self) -> bool:
-        """True if it has ended, and any call that its target received was refused as unavailable."""
+        """True if it has ended, and any call that its target received got a rate limit."""
         ends = (attempt.call_end for attempt in self.attempts if attempt.call)
-        return self.end is not None and all(end is not None and end.is_unavailable for end in ends)
+        return self.end is not None and all(end is not None and end.is_rate_limit for end in ends)
 
     @property
     def unfinished(self) -> Periods:

@@ -22,8 +22,6 @@ from chaos.history.events import (
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job, Run
 
-UNAVAILABLE_STATUSES = (429, 502, 503)
-"""The statuses after which a run waits for its destination."""
 _EMPTY = FinalState(node="", applied_index=0, digest="", jobs={}, next_ms={}, runs={})
 
 
@@ -125,6 +123,13 @@ def requested_retries(definition: JobRequest | Job) -> int:
     if definition.max_retries is not None:
         return definition.max_retries
     return 0 if definition.delivery == "at_most_once" else 3
+
+
+def requested_outage_retries(definition: JobRequest | Job) -> int:
+    """Return `outage_retries`, or its documented default."""
+    if definition.outage_retries is not None:
+        return definition.outage_retries
+    return 0 if definition.delivery == "at_most_once" or requested_retries(definition) == 0 else 7
 
 
 def jobs_with_constant(history: History, *fields: str) -> list[Job]:

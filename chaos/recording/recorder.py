@@ -269,7 +269,6 @@ def _of_command(
                 code=reply.code,
                 is_unsent=isinstance(command, c.FinishUnsent),
                 is_unconfirmed=getattr(command, "is_unconfirmed", isinstance(command, c.Abandon)),
-                may_wait=isinstance(command, c.FinishUnsent) or getattr(command, "answer", None) == "rate_limit",
                 status=command.status if isinstance(command, c.Finish) else None,
             )
         ]

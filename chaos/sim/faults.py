@@ -15,7 +15,7 @@ from typing import Any
 from chaos.history.events import Claimed, Fault
 from chaos.sim.environment.disk import CORRUPTIONS, DISK_FAULTS
 from chaos.sim.environment.network import CONNECTION_TIMEOUT_S, NO_PROCESS, Link
-from chaos.sim.environment.targets import TARGET_CRASH_POINTS
+from chaos.sim.environment.targets import REFUSALS, TARGET_CRASH_POINTS
 from chaos.sim.environment.world import World
 from chaos.sim.hosts.host import Host
 from chaos.sim.hosts.node import SimulatedNode
@@ -612,16 +612,20 @@ def no_egress(faults: FaultInjector) -> str:
 
 
 def destination_down(faults: FaultInjector) -> str:
-    """Make the targets unavailable to every host: connections fail or time out, or a proxy answers 503."""
-    seconds = faults.rng.choice(NO_EGRESS_S)
-    name, value = faults.rng.choice(
-        (("connect_fails_after_s", 0.001), ("connect_fails_after_s", CONNECT_TIMEOUT_S), ("proxy_status", 503))
+    """Make the targets unavailable to every host: connections fail or time out, or a proxy answers in their place."""
+    seconds, answer = faults.rng.choice(NO_EGRESS_S), faults.rng.choice(list(REFUSALS))
+    delay_s = faults.rng.choice((0.001, CONNECT_TIMEOUT_S))
+    name, value, description = faults.rng.choice(
+        (
+            ("connect_fails_after_s", delay_s, f"connections fail after {delay_s}s"),
+            ("proxy_answer", answer, f"a proxy answers {answer}"),
+        )
     )
     faults.world.trace_event("destination down")
     for host in (*faults.nodes.values(), *faults.workers.values()):
         setattr(host.target_faults, name, value)
         faults.later(seconds, setattr, host.target_faults, name, None)
-    return f"{name}={value} for {seconds}s"
+    return f"{description} for {seconds}s"
 
 
 def target(faults: FaultInjector) -> str:

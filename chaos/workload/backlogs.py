@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from chaos.history.application import APPLICATION
 from chaos.workload.jobs import ATTEMPT_S, LATER, LIMITED_TEAM
-from chaos.workload.policies import LEASE_S, MISSED_AFTER_S
+from chaos.workload.policies import BACKOFF, LEASE_S, MISSED_AFTER_S, OUTAGE_RETRIES
 from chaos.workload.requests import Requests
 from node.base.clock import rfc3339
 from node.policy.resources import GroupRequest, TeamRequest
@@ -48,10 +48,12 @@ class BacklogWorkload:
             pass  # The cluster is still starting.
         await asyncio.gather(*(self._put_group(name, limits) for name, limits in GROUPS.items()))
         ends_at = rfc3339(self._epoch_ms + 1000 * TICKS_UNTIL_S)
-        jobs = [replace(job, ends_at=ends_at) for job in _recurring_jobs(self._requests.rng)]
+        rng = self._requests.rng
+        jobs = [replace(job, ends_at=ends_at) for job in _recurring_jobs(rng)]
         for at_s in REMINDERS_S:  # Each has its own host, so no other run's call can end its wait.
             job = _job(f"once-{at_s}", "quick", None, run_at=rfc3339(self._epoch_ms + 1000 * at_s))
-            jobs.append(replace(job, target=HttpTarget(url=f"http://{job.name}.example/quick")))
+            target = HttpTarget(url=f"http://{job.name}.example/quick")
+            jobs.append(replace(job, target=target, max_retries=at_s % 2, outage_retries=rng.choice(OUTAGE_RETRIES)))
         await asyncio.gather(*map(self._create_and_change, jobs))
 
     async def _put_group(self, name: str, limits: GroupSpec) -> None:
@@ -84,6 +86,7 @@ def _recurring_jobs(rng: random.Random) -> list[JobRequest]:
     """Return jobs that ask for about one and a half times what each limit allows."""
     jobs = [
         _job("serial", "slow", 1, overlap_policy="queue_all"),
+        _job("patient", "quick", 2, outage_retries=3, misfire_grace_s=MISSED_AFTER_S),
         _job("pair", "slow", 1, overlap_policy=rng.choice(["skip", "queue_one"]), max_concurrent=2),
         _job("behind", "slow", 1, misfire_policy="catch_up", misfire_grace_s=MISSED_AFTER_S),
         _job("detached", LATER, 5, group="pool", max_retries=1),
@@ -107,6 +110,6 @@ def _job(name: str, script: str, every_s: int | None, max_retries: int = 0, **fi
         timeout_s=ATTEMPT_S,
         lease_s=LEASE_S,
         max_retries=max_retries,
-        backoff_base_s=1.0,
+        **BACKOFF,
         **fields,
     )

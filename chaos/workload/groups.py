@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from chaos.history.events import BYSTANDER_GROUP, Operation
 from chaos.workload.jobs import ATTEMPT_S, LATER
-from chaos.workload.policies import LEASE_S
+from chaos.workload.policies import BACKOFF, LEASE_S, OUTAGE_RETRIES
 from chaos.workload.requests import Call, Requests
 from chaos.workload.workload import Client
 from node.policy.resources import GroupRequest
@@ -34,6 +34,8 @@ ACTIVE_S, PAUSED_S = (2.0, 10.0), (0.5, 3.0)
 TOGGLES = 0.5
 """Fraction of changes that pause or resume a group. The others change its limits, also while it is paused."""
 REQUEST_EVERY_S = 1.5
+BEYOND_LEASE_S = LEASE_S + 4
+"""A timeout that keeps the lock of a broken call for longer than its lease does."""
 RUN_ON: tuple[dict[str, str], ...] = ({}, {}, {"zone": "a"}, {"zone": "b"})
 
 
@@ -116,10 +118,11 @@ def _job(group: str, number: int, script: str, rng: random.Random) -> JobRequest
         group=group,
         schedule="@every 1s" if script == "quick" else "@every 3s",
         target=CommandTarget(argv=("sleep", "1.1")) if script == COMMAND else http,
-        timeout_s=ATTEMPT_S,
+        timeout_s=BEYOND_LEASE_S if script == "failing" else ATTEMPT_S,
         lease_s=LEASE_S,
         max_retries=rng.choice([0, 1, 2]),
-        backoff_base_s=1.0,
+        outage_retries=rng.choice(OUTAGE_RETRIES),
+        **BACKOFF,
     )
     if group == BYSTANDER_GROUP:
         return job

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from chaos.workload.hostile import INTERIM, STALL
-from chaos.workload.policies import LASTING, LASTING_S, LEASE_S, PolicyJobGenerator
+from chaos.workload.policies import BACKOFF, LASTING, LASTING_S, LEASE_S, OUTAGE_RETRIES, PolicyJobGenerator
 from node.policy.resources import TeamRequest
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.targets import CommandTarget, HttpTarget, NoopTarget
@@ -126,7 +126,7 @@ class JobGenerator:
             timeout_s=ATTEMPT_S,
             lease_s=LEASE_S,
             max_retries=self._dice.choice([0, 1]),
-            backoff_base_s=1.0,
+            **BACKOFF,
             schedule=f"@every {STEADY_S}s",
             args={"of": serial},
             notify=FOLLOWS_HEALTH,
@@ -164,7 +164,8 @@ class JobGenerator:
             timeout_s=ATTEMPT_S,
             lease_s=LEASE_S,
             max_retries=self._dice.choice([0, 2]),
-            backoff_base_s=1.0,
+            outage_retries=OUTAGE_RETRIES[serial % len(OUTAGE_RETRIES)],
+            **BACKOFF,
             delivery="at_most_once" if self._dice.random() < AT_MOST_ONCE else "at_least_once",
             priority=self._dice.choice([2, 5, 9]),
             overlap_policy=self._dice.choice(["allow", "allow", "skip", "queue_one", "queue_all", "replace"]),
@@ -202,7 +203,7 @@ class JobGenerator:
             timeout_s=ATTEMPT_S,
             lease_s=LEASE_S,
             max_retries=1,
-            backoff_base_s=1.0,
+            **BACKOFF,
             schedule=f"@every {self._dice.choice(LIMITED_PERIODS_S)}s",
         )
 

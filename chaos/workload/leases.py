@@ -12,7 +12,7 @@ from itertools import cycle
 from msgspec.structs import replace
 
 from chaos.workload.hostile import STALL
-from chaos.workload.policies import LEASE_S
+from chaos.workload.policies import BACKOFF, LEASE_S
 from chaos.workload.workload import Client
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import CommandTarget, HttpTarget
@@ -61,5 +61,5 @@ def _definition(name: str, script: str) -> JobRequest:
         timeout_s=LONG_ATTEMPT_S,
         lease_s=LEASE_S,
         max_retries=0,
-        backoff_base_s=1.0,
+        **BACKOFF,
     )

@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.history.events import Operation, OperationKind
+from chaos.workload.policies import BACKOFF
 from chaos.workload.requests import Named, Requests
 from node.base.clock import rfc3339
 from node.interface.jobs import JobName, JobPut
@@ -60,7 +61,7 @@ class NameClient:
                 run_at=rfc3339(self._epoch_ms + round(self._requests.now() + 2) * 1000),
                 target=HttpTarget(url="http://sink.example/quick"),
                 misfire_grace_s=3600,
-                backoff_base_s=1.0,
+                **BACKOFF,
                 after_completion="delete",
             )
             for _ in range(REPEATS):

@@ -17,6 +17,9 @@ LEASE_S = 10.0
 """The `lease_s` of the jobs in all workloads: short, so that many faults outlast it."""
 LASTING, LASTING_S = "lasting", 7.0
 """Script and duration of a target that outlasts a session."""
+BACKOFF: dict[str, Any] = {"backoff_base_s": 1.0, "backoff_max_s": 4.0}
+"""The backoff of the jobs in all workloads: short, so that a run ends within the test however often it is refused."""
+OUTAGE_RETRIES = (None, 0, 2)
 RUNS_MAX = (1, 2, 5)
 FAILURES_MAX = (1, 2, 3)
 STARTS_IN_S, ENDS_IN_S = (1.0, 10.0), (4.0, 25.0)
@@ -51,7 +54,7 @@ class PolicyJobGenerator:
         return JobRequest(
             lease_s=LEASE_S,
             name=f"{self._client}-{serial}",
-            backoff_base_s=1.0,
+            **BACKOFF,
             args={"of": serial},
             **{**usual, **self._dice.choice(kinds)(now_s)},
         )

@@ -115,9 +115,9 @@ MUTANTS: dict[str, Mutant] = {
         BACKLOGS,
     ),
     "one-off-dies-in-target-outage": Mutant(
-        "statemachine.dispatch.destinations:finish_unavailable",
-        "or run.lease is not None or",
-        "or run.lease is not None or job.run_at_ms or",
+        "statemachine.dispatch.unsent:finish_unsent",
+        "if run.stop is not None:",
+        "if run.stop is not None or (job and job.run_at_ms):",
         TARGET_OUTAGES,
     ),
     "group-ignores-priority": Mutant(
@@ -140,8 +140,8 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "destination-never-probed": Mutant(
         "statemachine.dispatch.destinations:release_runs",
-        "count += DESTINATION_PROBES << 2 * known.clean_rounds",
-        "count = 0",
+        "DESTINATION_PROBES if known",
+        "0 if known",
         TARGET_OUTAGES,
     ),
     "parked-runs-never-woken": Mutant(
@@ -233,6 +233,26 @@ MUTANTS: dict[str, Mutant] = {
     "one-retry-too-few": Mutant(
         "statemachine.runs.lifecycle:attempt_policy", "job.max_retries", "max(job.max_retries - 1, 0)"
     ),
+    "one-outage-retry-too-many": Mutant(
+        "statemachine.runs.refusals:takes_outage_retry", "< outage_retries(job)", "<= outage_retries(job)", FUZZ
+    ),
+    "one-outage-retry-too-few": Mutant(
+        "statemachine.runs.refusals:takes_outage_retry", "< outage_retries(job)", "< outage_retries(job) - 1", FUZZ
+    ),
+    "outage-retries-without-retries": Mutant(
+        "statemachine.model.job_spec:outage_retries", "job.max_retries and ", "", TARGET_OUTAGES
+    ),
+    "rate-limit-uses-retry": Mutant("statemachine.runs.refusals:is_rate_limited", '"at_least_once"', '"never"', FUZZ),
+    "rate-limit-repeats-at-most-once": Mutant(
+        "statemachine.runs.refusals:is_rate_limited", ' and run.delivery == "at_least_once"', "", FUZZ
+    ),
+    "rate-limit-holds-back-others": Mutant(
+        "statemachine.store.destinations:Destinations.note_refusal", "failed_ms=now_ms", "down_ms=now_ms", FUZZ
+    ),
+    "refusal-does-not-grow-backoff": Mutant(
+        "statemachine.runs.refusals:wait_after_answer", "run.backoffs + 1", "run.backoffs", FUZZ
+    ),
+    "failed-tick-counts-as-missed": Mutant("statemachine.runs.destinations:give_way", "tick.retries", "False", FUZZ),
     "unsent-attempt-not-rerouted": Mutant(
         "statemachine.dispatch.reroute:may_reroute", "< REROUTES_MAX", "< 0", TARGET_OUTAGES
     ),
@@ -380,7 +400,9 @@ MUTANTS: dict[str, Mutant] = {
     "success-codes-ignored": Mutant(
         "executor.http.request:build_call", 'target.get("success_codes", "2xx")', '"2xx"', FUZZ
     ),
-    "refused-retry-ignored": Mutant("statemachine.runs.attempts:end_attempt", "refusal is not None", "False"),
+    "refused-retry-ignored": Mutant(
+        "statemachine.runs.attempts:end_attempt", "ending.no_retry_reason is not None", "False"
+    ),
     "backoff-one-step-ahead": Mutant("node.policy.retry:backoff_s", "attempt - 1, 0", "attempt, 0", FUZZ),
     "retry-after-ignored": Mutant("node.policy.retry:retry_at_ms", "retry_after_s is not None", "False", FUZZ),
     # The promises of settings, chosen by someone who had not seen the checkers
@@ -496,6 +518,10 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "lock-freed-unconfirmed": Mutant(
         "statemachine.runs.locks:holds_lock", "if run.turn is not None and", "return False\n    if", GROUPS
+    ),
+    "lock-ends-before-timeout": Mutant("statemachine.runs.locks:_lock_lease", "in CALL_TYPES", "in ()", GROUPS),
+    "throttle-keeps-its-place": Mutant(
+        "statemachine.runs.locks:holds_lock", "group)].max_concurrent == 1", "group)].max_concurrent", GROUPS
     ),
     "group-rate-too-high": Mutant("statemachine.model.groups:Group.interval_us", "1_000_000", "750_000", GROUPS),
     "group-starts-late-claims": Mutant(

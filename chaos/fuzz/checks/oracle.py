@@ -16,12 +16,7 @@ from math import inf
 from chaos.fuzz.model import AHEAD_MS, FINAL, PROMPT_MS, Finding, JobModel, Model, Revision
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
-from chaos.history.allowances import Allowance
 from node.base.clock import unix_ms
-
-PROBE_EVERY_MS = Allowance(15_000, "concepts/delivery.md#when-a-destination-is-unavailable", "every 15 seconds")
-PASSED_OVER_MAX = Allowance(3, "concepts/delivery.md#when-a-destination-is-unavailable", "three more times")
-"""The documented number of refusals that never use a retry."""
 
 
 def check_model(model: Model) -> Iterator[Finding]:
@@ -46,7 +41,7 @@ class _JobOracle:
             if run["kind"] == "node":
                 self.node_runs[run["parent_run_id"]].append(run)
         self.may_fail_unsent = partial(model.may_fail_unsent, job)
-        self.refusals = Counter(call.assignment.run_id for call in model.refusals(job))
+        self.refusals = {call.assignment.run_id for call in model.refusals(job)}
 
     def findings(self) -> Iterator[Finding]:
         yield from self._check_ticks()
@@ -186,8 +181,12 @@ class _JobOracle:
         return [call.at_ms for (call,) in firsts] if all(firsts) else []
 
     def _is_admitted(self, run: Json) -> bool:
-        """Return whether the target received a call of the run, and did not refuse it as unavailable."""
-        return len(self.calls[run["run_id"]]) > self.refusals[run["run_id"]]
+        """Return whether the target received a call of the run, and did not answer it with a rate limit."""
+        return not all(self._is_free(run, call) for call in self.calls[run["run_id"]])
+
+    def _is_free(self, run: Json, call: Call) -> bool:
+        """Return True if the call got a rate limit that may have used no retry."""
+        return call.is_rate_limited and any(one["delivery"] == "at_least_once" for one in self._origins(run))
 
     def _may_be_exhausted(self, revision: Revision, tick: int) -> bool:
         """Return True if the job may have reached max_runs before this tick, counting executed and waiting runs."""
@@ -324,11 +323,16 @@ class _JobOracle:
         if self._redrives(run) or self._completions(run):
             return
         counted = [call for call in calls[:-1] if not self._may_be_lost(call)]
-        allowed = max(self._retry_limits(run)) + self.refusals[run["run_id"]]
-        if len(counted) > allowed or any(call.outcome == "succeeded" for call in counted):
+        if self._exceeds_retries(run, counted) or any(call.outcome == "succeeded" for call in counted):
             yield Finding("extra-attempt", f"was called {len(calls)} times")
         if any(call.refuses_retry for call in counted):
             yield Finding("refused-retry", "was retried, although its target refused that")
+
+    def _exceeds_retries(self, run: Json, repeated: list[Call]) -> bool:
+        """Return True if more calls were repeated than `max_retries` and, after outage answers, `outage_retries`."""
+        failed = [call for call in repeated if not self._is_free(run, call)]
+        retries, further = max(self._retry_limits(run)), max(one.outage_retries for one in self._origins(run))
+        return len(failed) > retries + further or sum(not call.is_outage for call in failed) > retries
 
     def _may_be_lost(self, call: Call) -> bool:
         """Return True if a fault or a quarantine came before the call's result was certainly recorded."""
@@ -399,12 +403,11 @@ class _JobOracle:
             limits_s = [
                 one[name] or inf for one in self._origins(run) for name in ("start_deadline_s", "run_timeout_s")
             ]
-            # "New runs of a group join behind its waiting runs" (delivery.md), without a call of their own.
-            waits = run["run_id"] in self.refusals or bool(
-                self.job.ever("group")
-                and any(call.is_unavailable and call.at_ms <= self._end_ms(run) for call in self.model.calls)
-            )
-            return waits and self._end_ms(run) >= unix_ms(run["due_at"]) + 1000 * min(limits_s)
+            due_ms = unix_ms(run["due_at"])
+            has_failed = any(call.is_outage for call in self.calls[run["run_id"]])
+            has_given_way = has_failed and self._may_stop_waiting(run, due_ms)
+            is_overdue = self._end_ms(run) >= due_ms + 1000 * min(limits_s)
+            return run["run_id"] in self.refusals and (is_overdue or has_given_way)
         if reason == "node_unavailable":
             is_unmatched = self._redrives(run) and run["node"] not in self._revision_of(run).nodes
             return run["kind"] == "node" and (is_unmatched or self._is_disturbed(run))
@@ -416,12 +419,19 @@ class _JobOracle:
             reports = self.model.requested(f"/v1/runs/{run['run_id']}:complete")
             is_reported = any(body["outcome"] == "failed" and body.get("retry") is False for body in reports)
             return is_reported or any(call.refuses_retry for call in self.calls[run["run_id"]][-1:])
-        calls = self.calls[run["run_id"]]
-        may_repeat = all(one["delivery"] == "at_least_once" for one in self._origins(run)) and not self.job.deleted
-        if may_repeat and 0 < len(calls) <= PASSED_OVER_MAX and calls[-1].is_unavailable and not self._completions(run):
-            return self.may_fail_unsent(run)
+        return self.may_fail_unsent(run) or self._has_used_its_retries(run)
+
+    def _has_used_its_retries(self, run: Json) -> bool:
+        calls, origins = self.calls[run["run_id"]], self._origins(run)
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
-        return self.may_fail_unsent(run) or failures > min(self._retry_limits(run))
+        limit = min(self._retry_limits(run))
+        if self.job.deleted:  # Its runs wait for nothing.
+            return failures > limit
+        if all(one["delivery"] == "at_least_once" for one in origins):
+            failures -= sum(call.is_rate_limited for call in calls)
+        if calls and calls[-1].is_outage and not self._completions(run):
+            limit += min(one.outage_retries for one in origins)
+        return failures > limit
 
     def _next_backoff_s(self, run: Json) -> float:
         """Return the longest delay that may follow the run's failed attempts, or 0 if none failed."""
@@ -445,10 +455,11 @@ class _JobOracle:
             return True
         if self._is_dropped_on_request(run, tick, reason):
             return True
-        if reason == "misfire" and run["run_id"] in self.refusals and self._may_stop_waiting(run, tick):
+        if reason == "misfire" and run["run_id"] in self.refusals and self._may_be_missed_in_a_wait(run, tick):
             return True
         if self.calls[run["run_id"]] and not self._is_disturbed(run):
-            return False
+            has_failed = run["kind"] == "node" and self.calls[run["run_id"]][-1].outcome in ("failed", "timed_out")
+            return has_failed and self._may_withdraw_node_run(run, reason)  # Its next attempt has no node.
         if reason == "overlap":
             return self.job.has_overlap_limit and self._has_rival(run)
         if reason == "deadline":
@@ -468,6 +479,11 @@ class _JobOracle:
             return False
         is_withdrawn = run["kind"] == "scheduled" and reason in ("paused", "superseded", "calendar")
         return is_withdrawn and not any(self._owes(one, tick) for one in self.active)
+
+    def _may_be_missed_in_a_wait(self, run: Json, tick: int) -> bool:
+        """Return True if a tick that only got rate limits may have given way. One that has failed is dead instead."""
+        answered = (call for call in self.calls[run["run_id"]] if not self._may_be_lost(call))
+        return all(call.is_rate_limited for call in answered) and self._may_stop_waiting(run, tick)
 
     def _may_stop_waiting(self, run: Json, tick: int) -> bool:
         """Return True if a tick that waited for its destination was left to the misfire policy."""
@@ -525,8 +541,11 @@ class _JobOracle:
             return any(other["state"] not in FINAL and not other.get("parked") for other in self._rivals(run))
         times = [unix_ms(run[name]) for name in ("release_at", "retry_at", "lease_until") if name in run]
         times += [int(call.at_ms + call.assignment.timeout_s * 1000) for call in self.calls[run["run_id"]]]
-        if run["run_id"] in self.refusals:  # Waiting runs take turns, so it is enough that the probes continue.
-            times += [call.at_ms + round(PROBE_EVERY_MS) for call in self.model.calls if call.is_unavailable]
+        if run["run_id"] in self.refusals:
+            call = self.calls[run["run_id"]][-1]
+            lock_s = max(*self.job.ever("lease_s"), *self.job.ever("timeout_s")) if call.is_unconfirmed else 0
+            ready_ms = call.at_ms + call.duration_ms + 1000 * max(self._next_backoff_s(run), lock_s)
+            times.append(round(ready_ms + self.model.return_ms(ready_ms, inf)))
         if run["state"] == "claimed" and run["attempts"]:  # A retry that is claimed ahead no longer shows its time.
             job = self._revision_of(run)
             wait_s = max(self.job.ever("backoff_max_s")) * (1 + job["backoff_jitter"]) + job["lease_s"]

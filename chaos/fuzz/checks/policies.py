@@ -91,14 +91,27 @@ class _Policies:
         path, calls = f"/v1/runs/{run['run_id']}", self.calls[run["run_id"]]
         if run["state"] != "dead" or self.settings["run_timeout_s"] or self.model.requested("/v1/runs:redrive"):
             return
-        if any(call in calls for call in self.model.refusals(self.job)):
-            return  # The oracle checks the runs that waited for their destination.
-        expected, limit = 0, 1 + self.settings["max_retries"]
-        for _ in range(1 + len(self.model.requested(f"{path}:redrive"))):
-            cycle = calls[expected : expected + limit]
-            expected += next((number for number, call in enumerate(cycle, 1) if call.refuses_retry), limit)
+        redrives = len(self.model.requested(f"{path}:redrive"))
+        has_waited = any(call in calls for call in self.model.refusals(self.job))
+        if has_waited and (redrives or self.job.deleted or run["reason"].startswith("unavailable")):
+            return  # The oracle checks the runs that may have ended in a wait for their destination.
+        expected = 0
+        for _ in range(1 + redrives):
+            expected += self._calls_until_death(calls[expected:])
         if len(calls) != expected and not self.model.requested(f"{path}:complete"):
             yield Finding("attempts", f"died after {len(calls)} calls, not {expected}")
+
+    def _calls_until_death(self, calls: list[Call]) -> int:
+        """Return the number of the call that leaves a run dead, which is beyond `calls` if none does."""
+        failures, settings = 0, self.settings
+        for number, call in enumerate(calls, start=1):
+            if call.is_rate_limited and settings["delivery"] == "at_least_once":
+                continue
+            failures += 1
+            retries = settings["max_retries"] + (settings.outage_retries if call.is_outage else 0)
+            if call.refuses_retry or failures > retries:
+                return number
+        return len(calls) + 1
 
     def _check_overlap(self, run: Json) -> Iterator[Finding]:
         """Check the concurrency limit, that `replace` stops a run, and that a backfill's runs wait for their turn."""

@@ -100,8 +100,10 @@ def _idle(model: Model, run: _Run, release_ms: int) -> Periods:
     team = [other for other in model.jobs.values() if other.team == job.team]
     if revision is None or not revision.nodes or job.ever("max_runs") or model.has_fault(0, run.start_ms):
         return NEVER
-    if any(model.may_fail_unsent(other) or model.refusals(other) or other.quarantines for other in team):
-        return NEVER  # The runs of a destination wait behind each other.
+    if any(model.may_fail_unsent(other) or other.quarantines for other in team):
+        return NEVER  # Their attempts use places without a call.
+    if model.is_throttled(job, revision, run.start_ms):
+        return NEVER
     idle = _during(release_ms, run.start_ms)
     for other in job.runs.values() if job.has_overlap_limit else ():
         if (
@@ -131,7 +133,7 @@ def _attempts(model: Model, jobs: list[JobModel]) -> Iterator[Periods]:
     for call in model.calls:
         if (runs := records.get(call.assignment.job_id)) is not None:
             until_ms = call.at_ms + call.duration_ms
-            if call.outcome not in ("succeeded", "failed"):
+            if call.outcome not in ("succeeded", "failed") or call.is_unconfirmed:
                 finished_at = runs.get(call.assignment.run_id, {}).get("finished_at")
                 until_ms = unix_ms(finished_at) if finished_at else inf
             yield _during(call.at_ms, until_ms + 1000 * JITTER_S)
@@ -143,12 +145,8 @@ def _during(first_ms: float, last_ms: float) -> Periods:
 
 def _check_retries(model: Model, run: _Run) -> Iterator[Finding]:
     job = run.under("backoff_base_s", "backoff_multiplier", "backoff_max_s", "backoff_jitter", "run_on")
-    refusals = [call for call in model.refusals(run.job) if call in run.calls]
-    for before, call in pairwise(run.calls):
-        asked_ms = before.at_ms + before.duration_ms + 1000 * before.retry_after_s
-        if call.at_ms < asked_ms - ROUNDING_MS and before in refusals and not run.is_changed(before.at_ms, call.at_ms):
-            yield Finding("backoff", f"was called at {second(call.at_ms)}, before the end of its Retry-After")
-    for failures, (before, call) in enumerate(pairwise(() if refusals else run.calls)):
+    refusals = model.refusals(run.job)
+    for failures, (before, call) in enumerate(pairwise(run.calls)):
         if job is None or before.outcome not in ("failed", "timed_out"):
             continue
         backoff_s = min(job["backoff_base_s"] * job["backoff_multiplier"] ** failures, job["backoff_max_s"])
@@ -156,13 +154,23 @@ def _check_retries(model: Model, run: _Run) -> Iterator[Finding]:
             before.at_ms + before.duration_ms + 1000 * max(delay_s, before.retry_after_s)
             for delay_s in (backoff_s, backoff_s * (1 + job["backoff_jitter"]))
         )
-        if before.reported == "timed_out" and before.requests and "allow" not in run.job.ever("overlap_policy"):
-            first_ms = max(first_ms, before.at_ms + before.duration_ms + 1000 * min(run.job.ever("lease_s")))
+        if before.is_unconfirmed and _is_locked(run.job):
+            lease_s, timeout_s = (min(run.job.ever(name)) for name in ("lease_s", "timeout_s"))
+            first_ms = max(first_ms, before.at_ms + max(before.duration_ms + 1000 * lease_s, 1000 * timeout_s))
+        if before in refusals:
+            if run.is_changed(before.at_ms, call.at_ms):
+                continue  # An edit, such as a new target, can end the wait.
+            last_ms += model.return_ms(first_ms, call.at_ms)
         is_late = call.at_ms > last_ms + PROMPT_MS and not model.may_wait(run.job, job, before.at_ms, call.at_ms)
         if is_late or call.at_ms < first_ms - ROUNDING_MS:
             yield Finding(
                 "backoff", f"was retried at {second(call.at_ms)}, not {second(first_ms)} to {second(last_ms)}"
             )
+
+
+def _is_locked(job: JobModel) -> bool:
+    """Return True if the job has always had a concurrency limit of one."""
+    return "allow" not in job.ever("overlap_policy") and set(job.ever("max_concurrent")) <= {1}
 
 
 def _check_timeouts(model: Model, run: _Run) -> Iterator[Finding]:

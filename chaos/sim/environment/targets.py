@@ -8,7 +8,6 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from http import HTTPStatus
 
 from chaos.history.events import Notification, TargetCall, TargetCallEnd
 from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notifications
@@ -22,6 +21,16 @@ NEVER = Outcome(kind=OutcomeKind.FAILED, status=500, refuses_retry=True)
 STALE = Outcome(kind=OutcomeKind.LOST, detail="the connection was closed without a response")
 STALE_SHARE = 0.1
 """Fraction of the failures on pooled connections that are stale connections."""
+REFUSALS = {
+    "429": Outcome(kind=OutcomeKind.FAILED, status=429),
+    "502": Outcome(kind=OutcomeKind.FAILED, status=502),
+    "503": Outcome(kind=OutcomeKind.FAILED, status=503),
+    "504": Outcome(kind=OutcomeKind.FAILED, status=504, is_unconfirmed=True),
+    "reset": Outcome(kind=OutcomeKind.FAILED, detail="the connection was reset", is_broken=True, is_unconfirmed=True),
+}
+"""The rate limit and the outage answers."""
+REFUSED_SHARE = 0.5
+"""Fraction of the plain failures of /failing that are one of these."""
 QUEUED_ONE_IN, QUEUED_S = 8, 0.2
 """Share of the calls that wait for a connection, and the length of the wait."""
 LONG_OUTPUT = b"more\n" * 300_000
@@ -71,9 +80,9 @@ class RecordingTarget:
                 node=node,
                 run_id=assignment.run_id,
                 token=assignment.fence_token,
-                outcome=result,
+                outcome="lost" if response is not None and response.is_broken else result,
                 refuses_retry=response in (GONE, NEVER),
-                is_unavailable=response is not None and response.status == HTTPStatus.SERVICE_UNAVAILABLE,
+                status=None if response is None else response.status,
             )
         )
 
@@ -106,16 +115,16 @@ class TargetFaults:
     """One of TARGET_CRASH_POINTS at which the next call kills the host, or None."""
     connect_fails_after_s: float | None = None
     """Time after which each connection to a target fails, or None if the host has egress."""
-    proxy_status: int | None = None
-    """The status with which every call is refused, if any."""
+    proxy_answer: str | None = None
+    """The one of REFUSALS that every call gets, if any."""
 
 
 class ScriptedHttp:
     """An HTTP executor whose behaviour is selected by the URL path.
 
-    The paths are /quick, /slow, /hang, /failing (usually fails), /broken (always fails), /refusing (also refuses
-    retries), /deadly (may kill the node before it reports the result), /long (large output) and /later (completes
-    asynchronously).
+    The paths are /quick, /slow, /hang, /failing (usually fails, in every way), /broken (always fails), /refusing (also
+    refuses retries), /deadly (may kill the node before it reports the result), /long (large output) and /later
+    (completes asynchronously).
     """
 
     def __init__(
@@ -158,8 +167,8 @@ class ScriptedHttp:
         return outcome
 
     async def _act(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        if self._faults.proxy_status is not None:
-            return Outcome(kind=OutcomeKind.FAILED, status=self._faults.proxy_status)
+        if self._faults.proxy_answer is not None:
+            return REFUSALS[self._faults.proxy_answer]
         script = str(assignment.target["url"]).rpartition("/")[2]
         if script == "deadly" and self._rng.random() < KILL_RATE:
             self._faults.crash_point = AFTER_CALL
@@ -177,7 +186,10 @@ class ScriptedHttp:
             share, refusals = draw / self._failure_rate(script), REFUSAL_SHARES.get(script, 0)
             if share > 1 - 2 * refusals:
                 return GONE if share > 1 - refusals else NEVER
-            return STALE if assignment.may_redeliver and share < STALE_SHARE else FAILED
+            if assignment.may_redeliver and share < STALE_SHARE:
+                return STALE
+            is_refused = script == "failing" and self._rng.random() < REFUSED_SHARE
+            return self._rng.choice(list(REFUSALS.values())) if is_refused else FAILED
         if script == "long":
             output.write(LONG_OUTPUT)
         return SUCCEEDED

@@ -104,7 +104,7 @@ class Host(ABC):
             self._world.loop.resume(process)
         self.clock.repair()
         self.target_faults.slowdown, self.target_faults.crash_point = 1.0, None
-        self.target_faults.connect_fails_after_s = self.target_faults.proxy_status = None
+        self.target_faults.connect_fails_after_s = self.target_faults.proxy_answer = None
         self.boot()
 
     def _executors(self, rng: random.Random) -> dict[str, Executor]:

@@ -42,7 +42,7 @@ def dead(steps: str, reason: str = "failed", at_s: float = 30, **fields: Any) ->
         if step == "unsent":
             timeline.report(step_s, "failed")
         elif step not in ("lost", "committed"):
-            timeline.call(step_s, step_s, "failed", refuses_retry=step == "410", is_unavailable=step == "503")
+            timeline.call(step_s, step_s, "failed", refuses_retry=step == "410", status=int(step))
     return timeline.becomes("dead", at_s, reason)
 
 
@@ -64,7 +64,10 @@ EDGES = [
     needs("overlap", 9.7, lambda s: overlapped("skip", s)),
     needs("delete", 20, lambda s: skipped("superseded", s).request("delete", 20)),
     needs("losses", 9.5, lambda n: dead("lost " * int(n), "lost").fault("kill", 5, 30), "LOSSES_MAX", 0.5),
-    needs("refusals", 3.5, lambda n: dead("503 " * int(n)).due(10).runs(11), "REFUSALS_MAX", 0.5),
+    needs("outage retries", 3.5, lambda n: dead("503 " * int(n), max_retries=1, outage_retries=2), step=0.5),
+    needs("default outage retries", 8.5, lambda n: dead("504 " * int(n), max_retries=1), step=0.5),
+    needs("wait after a rate limit", 15.7, lambda s: dead("429", "unavailable", s, start_deadline_s=6.0)),
+    needs("failed tick gives way", 69.7, lambda s: dead("502", "unavailable", s, outage_retries=1).due(20)),
     needs("retries", 2.5, lambda n: dead("500 " * int(n), max_retries=2), step=0.5),
 ]
 WITHOUT_CAUSE = {
@@ -93,7 +96,12 @@ WITHOUT_CAUSE = {
     .becomes("retrying", 10)
     .becomes("dead", 30, "timed_out"),
     "dead of an unsent call": dead("unsent").fault(*DOWN),
-    "dead of refusals by a target that serves nobody": dead("503 " * 9).fault(*DOWN),
+    "dead of rate limits": dead("429 " * 9).due(10).runs(11),
+    "rate limit used a retry": dead("429 500", max_retries=1),
+    "newest tick gave way": dead("502", "unavailable", 80, outage_retries=1),
+    "missed tick is dead": dead("429", "unavailable", 80).due(20),
+    "failed tick is skipped": dead("502", outage_retries=1).becomes("skipped", 80, "misfire").due(20),
+    "held back by a proxy's answers": skipped("misfire").due(20).fault("destination-down a proxy answers 503", 5, 90),
     "gave up without a deadline": dead("unsent", "unavailable").fault(*DOWN),
     "gave up on a target that was up": dead("unsent", "unavailable", start_deadline_s=6.0),
     "loss used a retry": dead("lost 500", max_retries=1).fault("kill", 5, 30),
@@ -114,7 +122,9 @@ WITH_CAUSE = {
     .call(20, 21, "failed")
     .log(Redriven, 30, run_id="a1", dead=run(19)),
     "retry refused": dead("410", max_retries=2),
-    "at_most_once refused": dead("503", **ONCE),
+    "at_most_once refused": dead("429", **ONCE),
+    "outage answer without retries": dead("503"),
+    "other failure after an outage answer": dead("503 500", max_retries=1),
     "at_most_once lost": dead("committed", "lost", **ONCE).fault("kill", 5, 30),
 }
 INVALID: list[InvalidCase] = [(name, checker, one.history(), "justifies") for name, one in WITHOUT_CAUSE.items()]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -31,7 +32,17 @@ def repeated_after(*events: Truth) -> History:
     return replace(dead_run_history("called called", max_retries=0), truth=[FIRST, *events, claimed(8, 2)])
 
 
+def answered(steps: str, **fields: Any) -> History:
+    """Return the history of a run with one retry and two more for outages, which is called again after the steps."""
+    return dead_run_history(f"{steps} called", **{"max_retries": 1, "outage_retries": 2} | fields)
+
+
 INVALID: list[InvalidCase] = [
+    ("extra outage retry", retries_stay_within_budget, answered("502 503 504 503"), "at-least-once"),
+    ("eighth outage retry", retries_stay_within_budget, answered("502 " * 9, outage_retries=None), "at-least-once"),
+    ("outage retry for a 500", retries_stay_within_budget, answered("503 500"), "at-least-once"),
+    ("no retries", retries_stay_within_budget, answered("502", max_retries=0, outage_retries=None), "at-least-once"),
+    ("at_most_once limited", retries_stay_within_budget, answered("429 429", **ONCE), "at-least-once"),
     ("was sent after all", unsent_attempts_send_nothing, dead_run_history("misreported"), "at-least-once"),
     ("extra retry", retries_stay_within_budget, dead_run_history("failed called", max_retries=0), "at-least-once"),
     ("reported failure", retries_stay_within_budget, repeated_after(FAILED), "at-least-once"),
@@ -42,6 +53,9 @@ INVALID: list[InvalidCase] = [
     ("repeated", at_most_once_is_not_repeated, dead_run_history("called called", **ONCE), "at-least-once"),
 ]
 VALID: list[ValidCase] = [
+    ("outage retries", retries_stay_within_budget, answered("500 502 504")),
+    ("seven outage retries", retries_stay_within_budget, answered("502 " * 8, outage_retries=None)),
+    ("rate limits", retries_stay_within_budget, answered("429 " * 9 + "500")),
     ("redrive after a refusal", refused_runs_are_not_retried, dead_run_history("failed refused redrive failed")),
     ("losses exceed the budget", retries_stay_within_budget, dead_run_history("called called failed", max_retries=0)),
     ("failure after a lost session", retries_stay_within_budget, repeated_after(SESSION_ENDED, FAILED)),

@@ -64,14 +64,21 @@ COMPLETE = change_op("complete", 11.5, 11.6, subject=detached().run_id, token=1)
 FAULT = Fault(at_s=3.0, description="pause n1")
 
 
-def unanswered(next_s: float, *reports: Any) -> History:
+def unanswered(next_s: float, *reports: Any, timeout_s: float = 5) -> History:
     """Return a history in which the lock's first call has no result, and its second arrives at `next_s`."""
-    jobs = {JOB: a_job(JOB, target=HttpTarget(url="http://a"), lease_s=30)}
+    jobs = {JOB: a_job(JOB, target=HttpTarget(url="http://a"), lease_s=30, timeout_s=timeout_s)}
     truth = [claimed(2), *reports, replace(claimed(3), token=2)]
     return calls([(10, 11), (next_s, next_s)], LOCK, truth=truth, states=[replace(GOOD.states[0], jobs=jobs)])
 
 
+def failed(status: int) -> History:
+    """Return a history in which the lock's second call comes 2 s after the first one has failed."""
+    history = unanswered(13, replace(finished(2), outcome="failed", at_s=11.0))
+    return replace(history, call_ends=[replace(history.call_ends[0], outcome="failed", status=status)])
+
+
 INVALID: list[InvalidCase] = [
+    ("call after a 504", lease, failed(504), "within the lease"),
     ("call within a lease", lease, unanswered(13), "within the lease"),
     ("two jobs hold a lock", concurrency, calls(TOGETHER, LOCK), "concurrency-limits"),
     ("third of two", concurrency, calls([*TOGETHER, (12.5, 13)], put(max_concurrent=2)), "concurrency-limits"),
@@ -106,6 +113,7 @@ INVALID: list[InvalidCase] = [
 VALID: list[ValidCase] = [
     ("call after a lease", lease, unanswered(41)),
     ("answered call", lease, unanswered(13, detached())),
+    ("call after a 502", lease, failed(502)),
     ("turns", concurrency, calls(APART, LOCK)),
     ("raise without a response", concurrency, calls(TOGETHER, LOCK, put(5, 2, "info"))),
     ("completed attempt", concurrency, calls(APART, LOCK, COMPLETE, truth=[detached()])),
@@ -157,6 +165,7 @@ EDGES = [
     ),
     Edge("lock of a resumed node", "", concurrency, lambda s: calls(TOGETHER, LOCK, outages=[paused(11, 14 - s)]), 1),
     Edge("kept lock", "", lease, given_up, 0.3),
+    Edge("lock until the timeout", "", lease, lambda s: unanswered(108 - s, timeout_s=100), 6.3),
     Edge("kept lock in a live test", "OBSERVATION_LAG_S", lease, lambda s: given_up(s, metadata=LIVE), 1.3),
     Edge("kept lock with a wrong clock", "", lease, lambda s: given_up(s, clock_errors=[wrong_clock(1)]), 1.3),
     Edge("kept lock after a wrong clock", "", lease, lambda s: given_up(1, clock_errors=[wrong_clock(1, 11 - s)]), 30),

@@ -35,8 +35,8 @@ DELETED: dict[str, Any] = {**DELETE, "deleted_ms": at_ms(9)}
 RESUMED: dict[str, Any] = {"pause_on_failure": 2, "version": 3, "operations": [operation("resume", JOB)]}
 REFUSED = replace(
     dead_run_history("failed", max_runs=1),
-    call_ends=[replace(target_call_end(8, 1, outcome="failed"), is_unavailable=True)],
-    states=[state([run(8, RunState.SKIPPED, attempts=(Attempt(attempt=1, node="n1", outcome=FAILED, status=503),))])],
+    call_ends=[replace(target_call_end(8, 1, outcome="failed"), status=429)],
+    states=[state([run(8, RunState.SKIPPED, attempts=(Attempt(attempt=1, node="n1", outcome=FAILED, status=429),))])],
 )
 DEAD = [run(due_s, RunState.DEAD) for due_s in (2, 4)]
 AUTO_DELETED = JobAutoChanged(index=8, at_s=8.0, job_id=JOB, version=None)

@@ -299,7 +299,7 @@ def test_valid_history_passes(checker: Checker, history: History) -> None:
 
 def unavailable(claimed_s: float) -> History:
     """Return a history in which an unavailable destination is notified at 5 s."""
-    truth = [claimed(2, at_s=claimed_s), replace(finished(2), outcome="failed", may_wait=True)]
+    truth = [claimed(2, at_s=claimed_s), replace(finished(2), outcome="failed", is_unsent=True)]
     return replace(history(DEAD, sent=(notification("failed", reason="unavailable"),)), truth=truth)
 
 

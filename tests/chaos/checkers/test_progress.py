@@ -39,6 +39,17 @@ def failed(outcome: str = "failed", **fields: Any) -> Timeline:
     return due(backoff_base_s=4.0, backoff_jitter=0.25, **fields).claim(10).call(10, 11, outcome)
 
 
+def limited(times: int = 1, others: int = 0) -> Timeline:
+    """Return a timeline in which a run gets its last 429 at 11 s, and `others` get one at the same time."""
+    timeline = Timeline(backoff_base_s=4.0, backoff_jitter=0.25)
+    for _ in range(others):
+        timeline.due(10).claim(10).call(10, 11, "failed", status=429).becomes("queued", 11).runs(16)
+    timeline.due(10)
+    for _ in range(times):
+        timeline.claim(11).call(11, 11, "failed", status=429).becomes("queued", 11)
+    return timeline
+
+
 def accepted(**fields: Any) -> Timeline:
     """Return a timeline in which the target accepts a call just before an outage, and never reports."""
     timeline = due(**fields).claim(10).call(10, 10, "accepted")
@@ -174,6 +185,12 @@ EDGES = [
     starts_by("slow target has recovered", 12, lambda: slow_target(successes=12), "SLOW_SUCCESSES"),
     starts_by("slow target below its share", 12, lambda: slow_target(held=3), "SLOW_SHARE"),
     starts_by("backoff", 18, lambda: failed().becomes("retrying", 11)),
+    starts_by("rate limit", 19, limited),
+    starts_by("second rate limit", 24, lambda: limited(times=2)),
+    starts_by("ten waiting runs", 19, lambda: limited(others=9)),
+    starts_by("eleven waiting runs", 20, lambda: limited(others=10), "RETURNS_PER_S"),
+    starts_by("rate limit of another run", 14, lambda: limited().runs(16).due(12)),
+    starts_by("proxy's answers", 12, lambda: due().fault("destination-down a proxy answers 503", 9, 20)),
     starts_by("redrive", 32, lambda: failed().becomes("dead", 11).log(Redriven, 30, run_id="a0")),
     calls_by("claim in a full group", 12, lambda: due(group="g").group(max_concurrent=1)),
     calls_by("ten calls in flight", 22, lambda: behind(10)),
@@ -186,7 +203,9 @@ EDGES = [
     ),
     ends_by("result", 13, lambda: failed(overlap_policy="skip")),
     ends_by("timeout without a lock", 13, lambda: failed("timed_out")),
-    ends_by("timeout under a lock", 23, lambda: failed("timed_out", overlap_policy="skip")),
+    ends_by("timeout under a lock", 23, lambda: failed("timed_out", overlap_policy="skip", timeout_s=1.0)),
+    ends_by("timeout under a throttle", 13, lambda: failed("timed_out", overlap_policy="skip", max_concurrent=2)),
+    ends_by("504 under a lock", 32, lambda: due(overlap_policy="skip").claim(10).call(10, 11, "failed", status=504)),
     ends_by("lease after a fault", 57, lambda: failed("lost").fault("kill-all", 10.5, 20), "OUTAGE_LEASE_S"),
     ends_by("report after a fault", 57, accepted),
     ends_by("lock after a report was due", 67, lambda: accepted(overlap_policy="skip")),

@@ -80,9 +80,9 @@ def died(secret_deleted_after_s: float) -> Model:
     return model
 
 
-def refused(state: str, times: int = 1, for_s: float = 30) -> Model:
-    model, _, run, call = recorded(max_retries=0)
-    call.outcome, call.retry_after_s = OutcomeKind.FAILED, 1
+def refused(state: str, times: int = 1, for_s: float = 30, refusal: str = "busy") -> Model:
+    model, _, run, call = recorded(max_retries=1, outage_retries=2, backoff_base_s=10, backoff_jitter=0)
+    call.outcome, call.refusal = OutcomeKind.FAILED, refusal
     call.assignment = msgspec.structs.replace(call.assignment, timeout_s=1)
     run["state"], model.calls, model.end_ms = state, [call] * times, at(6 + for_s)
     return model
@@ -94,11 +94,11 @@ def claimed_retry(for_s: float) -> Model:
     return model
 
 
-def died_behind_a_refusal(refused_after_s: float) -> Model:
-    model, _, run, call = recorded(group="g", start_deadline_s=1)
-    run |= {"state": "dead", "reason": "unavailable", "finished_at": rfc3339(at(7))}
-    call.outcome, call.retry_after_s, call.at_ms = OutcomeKind.FAILED, 1, at(7 + refused_after_s)
-    call.assignment = msgspec.structs.replace(call.assignment, job_id="other", run_id="other")
+def gave_way(after_s: float) -> Model:
+    """Return a model in which the first tick dies in its wait after an outage answer. The next tick is due at 18 s."""
+    model, _, run, call = recorded(misfire_grace_s=20)
+    call.outcome, call.refusal = OutcomeKind.FAILED, "crashed"
+    run |= {"state": "dead", "reason": "unavailable", "finished_at": rfc3339(at(6 + after_s))}
     return model
 
 
@@ -153,9 +153,10 @@ EDGES = [
     Edge("run timeout", "", only("unjustified-dead"), timed_out, 1.5),
     Edge("retry after the run timeout", "", only("unjustified-dead"), lambda s: timed_out(s, OutcomeKind.FAILED), 6.5),
     Edge("missing secret", "", only("unjustified-dead"), died, 1.5),
-    Edge("refusals", "PASSED_OVER_MAX", only("unjustified-dead"), lambda n: refused("dead", int(-n)), -4),
-    Edge("waiting behind a group's runs", "", only("unjustified-dead"), died_behind_a_refusal, 0, step=0.1),
-    Edge("probes", "PROBE_EVERY_MS", only("unjustified-queued"), lambda s: refused("queued", for_s=s), 18),
+    Edge("outage retries left", "", only("unjustified-dead"), lambda n: refused("dead", int(-n)), -3.5, step=0.5),
+    Edge("outage retries", "", only("extra-attempt"), lambda n: refused("dead", int(n)), 4.5, step=0.5),
+    Edge("failed tick gives way", "", only("unjustified-dead"), lambda s: gave_way(-s), -20),
+    Edge("rate limit", "", only("unjustified-queued"), lambda s: refused("queued", for_s=s, refusal="limited"), 14),
     Edge("claimed retry", "", only("unjustified-claimed"), claimed_retry, 23),
     Edge("quarantine", "AHEAD_MS", only("quarantine", check_receivers), quarantined, 10),
     Edge("group pause", "", only("group-pause", check_policies), lambda s: paused_group(s, -60), 1.5),

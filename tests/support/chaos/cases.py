@@ -80,7 +80,7 @@ def dead_run_history(steps: str, **requested: Any) -> History:
 
     A step is a claim that was lost while `unstarted`, after its start was `committed` or after the target was `called`;
     a claim that `failed` at the target, or `refused` a retry; a `phantom` failure with no call; an `unsent` attempt;
-    a failure that was `misreported` as unsent; or a `redrive`.
+    a failure that was `misreported` as unsent; a call that failed with a status, such as `503`; or a `redrive`.
     """
     truth: list[Truth] = []
     calls, ends = [], []
@@ -97,6 +97,10 @@ def dead_run_history(steps: str, **requested: Any) -> History:
         if step == "refused":
             truth.append(replace(finished(8, token), outcome="failed", status=410))
             ends.append(replace(target_call_end(8, token, outcome="failed"), refuses_retry=True))
+        if step.isdigit():
+            calls.append(target_call(8, token, at_s=8.0 + token))
+            truth.append(replace(finished(8, token), outcome="failed", status=int(step)))
+            ends.append(replace(target_call_end(8, token, outcome="failed"), status=int(step)))
         if step == "failed":
             ends.append(target_call_end(8, token, outcome="failed"))
     states = [state([run(8, RunState.DEAD)])]
