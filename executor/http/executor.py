@@ -386,7 +386,9 @@ class _Attempt(Request):
             return self._outcome(OutcomeKind.ACCEPTED, None)
         is_unsent = isinstance(error, ConnectFailed) and self._is_unsent()
         outcome = self._outcome(OutcomeKind.FAILED, describe_error(error), is_unsent=is_unsent, is_cut_off=True)
-        return replace(outcome, is_broken=not is_unsent and isinstance(error, ConnectionBroken | ConnectFailed))
+        is_broken = not is_unsent and isinstance(error, ConnectionBroken | ConnectFailed)
+        has_error_status = self.response.status >= 400  # It stands, even if its page is cut off.
+        return replace(outcome, is_broken=is_broken and not has_error_status)
 
     def timed_out(self) -> Outcome:
         part = "the response was not complete" if self.response.status or self._status else "no response"
