@@ -206,7 +206,7 @@ def test_a_stale_connection_uses_no_retry(
 
 
 @pytest.mark.parametrize(
-    "fields", [{}, {"max_retries": 0}, {"overlap_policy": "skip"}, {"max_concurrent": 2}, {"delivery": "at_most_once"}]
+    "fields", [{}, {"max_retries": 0}, {"overlap_policy": "skip"}, {"max_concurrent": 1}, {"delivery": "at_most_once"}]
 )
 def test_only_a_run_with_a_retry_and_no_lock_risks_an_old_connection(
     cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any]

@@ -19,7 +19,7 @@ CATCH_UP = {"schedule": "@every 1s", "misfire_policy": "catch_up", "misfire_grac
 LABEL = {"labels": {"a": "b"}}
 FROM_PAUSE = {"from": "paused_at"}
 REFUSED = Outcome(kind=OutcomeKind.FAILED, is_unsent=True, detail="connection refused")
-UNAVAILABLE = Outcome(kind=OutcomeKind.FAILED, status=503)
+RATE_LIMITED = Outcome(kind=OutcomeKind.FAILED, status=429)
 
 
 async def catching_up(site: Site, name: str) -> tuple[str, list[int]]:
@@ -206,12 +206,12 @@ async def calendar_added_during_a_pause(site: Site, policy: str = "catch_up") ->
     ("outage", "path", "fields"),
     [
         (REFUSED, "0", {}),
-        (UNAVAILABLE, "0", {}),
+        (RATE_LIMITED, "0", {}),
         (REFUSED, "0", {"overlap_policy": "skip"}),
         (REFUSED, "0", {"overlap_policy": "replace"}),
-        (UNAVAILABLE, "2500", {"overlap_policy": "replace"}),
+        (RATE_LIMITED, "2500", {"overlap_policy": "replace"}),
         (REFUSED, "0", {"start_deadline_s": 1}),
-        (UNAVAILABLE, "0", {"all_nodes": True}),
+        (RATE_LIMITED, "0", {"all_nodes": True}),
     ],
 )
 def test_an_outage_does_not_use_up_max_runs(tmp_path: Path, outage: Outcome, path: str, fields: Any) -> None:
@@ -309,7 +309,7 @@ def test_a_job_keeps_few_earlier_limits(tmp_path: Path) -> None:
 @pytest.mark.parametrize("cause", ["destination", "node"])
 def test_a_stricter_misfire_policy_counts_the_waiting_runs(tmp_path: Path, cause: str, edit: Any) -> None:
     async def scenario(site: Site) -> None:
-        first_ms, site.outage = site.now_ms() // 1000 * 1000 + 2000, UNAVAILABLE
+        first_ms, site.outage = site.now_ms() // 1000 * 1000 + 2000, REFUSED
         fields = CATCH_UP | {"starts_at": rfc3339(first_ms), "ends_at": rfc3339(first_ms + 5000)}
         job = await site.create("a", **fields, run_on={"zone": "none"} if cause == "node" else {})
         await sleep(12)

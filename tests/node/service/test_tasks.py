@@ -114,6 +114,19 @@ async def a_limit_holds_across_keys_workers_and_nodes(site: Site) -> None:
     await sleep(3)
     first, second = Worker(site, "a", capacity=9), Worker(site, "b", 1, capacity=9)
     [one, _], waiting = await first.take(), create_task(second.take(20))
+    await sleep(2.5)
+    assert not waiting.done() and "task_concurrency" in await findings(site, jobs[3])
+    await site.send("POST", f"/v1/runs/{one['run_id']}:cancel")
+    await sleep(0.1)
+    assert not one["holds_lock"] and len(waiting.result()) == 1
+
+
+async def a_cancelled_task_keeps_its_lock_until_it_has_stopped(site: Site) -> None:
+    await register(site, "1", limit=1)
+    jobs = [await schedule(site, key, key / 100) for key in range(4)]
+    await sleep(3)
+    first, second = Worker(site, "a", capacity=9), Worker(site, "b", 1, capacity=9)
+    [one], waiting = await first.take(), create_task(second.take(20))
     await site.send("POST", f"/v1/runs/{one['run_id']}:cancel")
     assert (await first.poll(heartbeats=[attempt(one)]))["fenced"] == [attempt(one)]
     await sleep(2.5)
@@ -229,6 +242,7 @@ async def a_group_paces_workers(site: Site) -> None:
         a_finished_task_is_found_by_its_key,
         runs_wait_through_an_outage_and_say_why,
         a_limit_holds_across_keys_workers_and_nodes,
+        a_cancelled_task_keeps_its_lock_until_it_has_stopped,
         a_repeated_poll_gets_the_same_runs_on_any_node,
         a_newer_poll_ends_an_open_one,
         only_a_failure_uses_a_retry,
