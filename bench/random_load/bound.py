@@ -31,15 +31,18 @@ def lower_bound(workload: Workload, costs: Mapping[str, Sequence[Cost]]) -> tupl
     """Return the seconds from the first tick, and the resource that needs them. `costs` is from `measure_costs`."""
     needs = defaultdict(float, {name: _cpu_bound_s(workload, by_host) for name, by_host in costs.items()})
     for index, host in enumerate(workload.hosts):
-        work_s = longest_s = 0.0
+        work_s = longest_s = limited = 0.0
         for job in (job for job in workload.jobs if job.host == index):
             ticks = job.required_ticks
             work_s, longest_s = work_s + len(ticks) * job.busy_s, max(longest_s, job.latency_s)
+            limited += len(ticks) * job.attempts * job.limited
             slowest = f"the slowest job of host {index}"
-            needs[slowest] = max(needs[slowest], _job_end_s(job, host))
+            needs[slowest] = max(needs[slowest], _job_end_s(job, host, is_locked=workload.locks(job)))
             if job.grouped:
-                held_s = job.busy_s + job.leases * LEASE_S
+                held_s = job.busy_s + workload.locks(job) * job.timeouts * LEASE_S
                 needs[f"the group of team {job.team}"] += len(ticks) * held_s / workload.groups[job.team]
+        if limited:
+            needs[f"the rate limit of host {index}"] = math.ceil(limited / host.customer_per_s) - 1
         if host.workers and work_s:
             # Calls that started before an outage continue into it.
             end_s, idle_from_s = work_s / host.workers, max(host.down_from_s + longest_s, 0)
@@ -48,13 +51,13 @@ def lower_bound(workload: Workload, costs: Mapping[str, Sequence[Cost]]) -> tupl
     return max((seconds, name) for name, seconds in needs.items())
 
 
-def _job_end_s(job: Job, host: Host) -> float:
-    end_s = 0.0
+def _job_end_s(job: Job, host: Host, *, is_locked: bool) -> float:
+    end_s, leases_s = 0.0, job.timeouts * LEASE_S * (is_locked or job.overlap != "allow")
     for tick in job.required_ticks:
         start_s = max(tick * TICK_EVERY_S, 0 if job.overlap == "allow" else end_s)
         if host.down_from_s <= start_s < host.down_until_s:
             start_s = host.down_until_s
-        end_s = start_s + job.busy_s + max((job.attempts - 1) * job.backoff_s, job.leases * LEASE_S)
+        end_s = start_s + job.busy_s + max((job.attempts - 1) * job.backoff_s, leases_s)
     return max(end_s, (job.ticks - 1) * TICK_EVERY_S)
 
 
@@ -63,7 +66,7 @@ def _cpu_bound_s(workload: Workload, costs: Sequence[Cost]) -> float:
     calls_s = area = 0.0
     for job in workload.jobs:
         cost, ticks = costs[job.host], len(job.required_ticks)
-        calls_s += ticks * cost.call_s * (job.errors <= job.retries)
+        calls_s += ticks * cost.call_s * (job.errors < job.attempts)
         if workload.hosts[job.host].kind == "sync":
             calls_s += ticks * job.attempts * cost.connection_s
         else:

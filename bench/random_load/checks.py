@@ -12,6 +12,7 @@ from bench.random_load.server import DRAWN_ERRORS, Request
 from bench.random_load.workload import TICK_EVERY_S, Job
 
 REJECTIONS = (429, 503)
+OUTAGE_ANSWERS = (502, 503)
 RECORDING_S = 1.0
 """The time for which a finished run may still count as overlapping, because its result is not yet committed."""
 SESSION_METRICS = ("horae_member_sessions_ended", "horae_lease_expired_total")
@@ -53,7 +54,7 @@ def check_calls(jobs: Sequence[Job], calls: Sequence[Sequence[Call]], bound_s: f
     """Yield a message, with an example, for each check that fails on a host. `calls` is indexed by job and tick."""
     failed = defaultdict(list)
     for index, (job, ticks) in enumerate(zip(jobs, calls, strict=True)):
-        overlapped = ticks[0].finished_s > TICK_EVERY_S - RECORDING_S
+        overlapped = ticks[0].finished_s - job.start_s > TICK_EVERY_S - RECORDING_S
         for tick, call in enumerate(ticks):
             for check in _failed_checks(job, call, bound_s, may_drop=overlapped and tick not in job.required_ticks):
                 failed[check, job.host].append((call.finished_s, index, tick))
@@ -66,16 +67,29 @@ def check_calls(jobs: Sequence[Job], calls: Sequence[Sequence[Call]], bound_s: f
 def _failed_checks(job: Job, call: Call, bound_s: float, *, may_drop: bool) -> Iterator[str]:
     statuses = [request.status for request in call.requests]
     admitted = [status for status in statuses if status not in REJECTIONS]
-    if len(statuses if job.at_most_once else admitted) > job.attempts or 200 in statuses[:-1]:
+    allowed = _requests_allowed(job, statuses)
+    if len(admitted) > job.attempts or len(statuses) > allowed or 200 in statuses[:-1]:
         yield "repeated without cause"
-    if call.state == "dead":
-        # A job with retries must outlast rejections: the sender can slow down, or wait for the outage to end.
-        causes = DRAWN_ERRORS if job.retries else DRAWN_ERRORS + REJECTIONS
-        if sum(status in causes for status in statuses) <= job.retries or 200 in statuses:
-            yield "died without cause"
+    if call.state == "dead" and (len(statuses) < allowed or 200 in statuses):
+        yield "died without cause"
     if call.state in ("skipped", "cancelled") and not may_drop:
         yield "dropped without cause"
     if call.state == "succeeded" and 200 not in statuses:
         yield "succeeded without delivery"
-    if max([call.finished_s, *(request.arrived_s for request in call.requests)]) > deadline_s(bound_s):
+    if max([call.finished_s, *(request.arrived_s for request in call.requests)]) > job.start_s + deadline_s(bound_s):
         yield "late"
+
+
+def _requests_allowed(job: Job, statuses: Sequence[int | None]) -> float:
+    """Return the number of the request whose failure uses up the job's retries, or inf if none does."""
+    retries, outage_retries = job.retries, job.outage_retries
+    for number, status in enumerate(statuses, 1):
+        if status not in DRAWN_ERRORS + REJECTIONS or (status == 429 and not job.at_most_once):
+            continue
+        if retries:
+            retries -= 1
+        elif status in OUTAGE_ANSWERS and outage_retries:
+            outage_retries -= 1
+        else:
+            return number
+    return math.inf

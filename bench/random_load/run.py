@@ -79,7 +79,7 @@ async def _run(workload: Workload, cluster: LocalCluster, tls: ssl.SSLContext, s
 
         servers = [Server(host, jobs, HOSTS[index], tls, now_s) for index, host in enumerate(workload.hosts)]
         serving = [group.create_task(server.serve()) for server in servers]
-        fields = [job_fields(job, servers[job.host].url(index), due_s) for index, job in enumerate(jobs)]
+        fields = [job_fields(job, servers[job.host].url(index), due_s + job.start_s) for index, job in enumerate(jobs)]
         try:
             async with asyncio.timeout(-now_s()):
                 job_ids = await create_jobs(api, names("job", len(jobs)), fields.__getitem__)
@@ -88,7 +88,8 @@ async def _run(workload: Workload, cluster: LocalCluster, tls: ssl.SSLContext, s
         show(f"the jobs were created {-now_s():.1f} s before their tick")
         cpu_s = cpu_time_s()
         await asyncio.sleep(bound_s - now_s())
-        while now_s() < deadline_s(bound_s) + OVERTIME_S and await _finished_runs(api) < workload.calls:  # noqa: ASYNC110
+        stop_s = max(job.start_s for job in jobs) + deadline_s(bound_s) + OVERTIME_S
+        while now_s() < stop_s and await _finished_runs(api) < workload.calls:  # noqa: ASYNC110
             await asyncio.sleep(1)
         show(f"the targets used {cpu_time_s() - cpu_s:.1f} s of CPU time")
         cluster.check_alive()
@@ -104,7 +105,7 @@ async def _run(workload: Workload, cluster: LocalCluster, tls: ssl.SSLContext, s
     calls = _match_calls(dict(zip(job_ids, jobs, strict=True)), servers, runs, due_s)
     for index, server in enumerate(servers):
         show(f"host {index} saw {_traffic(server)}")
-    end_s = max(call.finished_s for ticks in calls for call in ticks)
+    end_s = max(call.finished_s - job.start_s for job, ticks in zip(jobs, calls, strict=True) for call in ticks)
     ended = f"ended after {end_s:.1f} s of {deadline_s(bound_s):.1f}" if end_s < math.inf else "did not end"
     show(f"the work {ended}: {dict(Counter(call.state for ticks in calls for call in ticks))}")
     return [*failures, *check_metrics(metrics), *check_calls(jobs, calls, bound_s)]
@@ -151,7 +152,10 @@ async def _finished_runs(api: Api) -> float:
 
 
 def _match_calls(jobs: dict[str, Job], servers: Sequence[Server], runs: Sequence[Json], due_s: int) -> list[list[Call]]:
-    by_id = {job_id: {due_s + n * TICK_EVERY_S: Call() for n in range(job.ticks)} for job_id, job in jobs.items()}
+    by_id = {
+        job_id: {due_s + job.start_s + n * TICK_EVERY_S: Call() for n in range(job.ticks)}
+        for job_id, job in jobs.items()
+    }
     by_index = list(by_id.values())
     for server in servers:
         for (index, due_at), requests in server.requests.items():

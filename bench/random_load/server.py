@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import re
 import socket
 import ssl
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import cast
@@ -16,7 +17,7 @@ from bench.random_load.workload import Host, Job
 
 BACKLOG = 8_192
 NO_RESPONSE = 0
-DRAWN_ERRORS = (500, NO_RESPONSE)
+DRAWN_ERRORS = (500, 502, NO_RESPONSE)
 _HEAD = re.compile(rb"POST /\d+\?job=(\d+) .*?\r\nHorae-Due-At: (\S+)", re.DOTALL | re.IGNORECASE)
 _LENGTH = re.compile(rb"\r\nContent-Length: (\d+)", re.IGNORECASE)
 
@@ -43,6 +44,8 @@ class Server:
         self._tls = tls if host.tls else None
         self._loop = asyncio.get_running_loop()
         self._busy = 0
+        self._of_customer = Counter[int]()
+        """The requests of limited jobs in each second."""
         self._queue = deque[tuple[asyncio.Transport, Job, Request, list[Request]]]()
         self._socket = socket.socket()
         self._socket.setblocking(False)
@@ -51,7 +54,7 @@ class Server:
         if not host.refuses:
             self._socket.listen(BACKLOG)
         head = b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n" + (b"Connection: close\r\n" if host.kind == "sync" else b"")
-        sizes = {200: host.response_bytes, 429: 2, 500: 2, 503: 2}
+        sizes = {200: host.response_bytes, 429: 2, 500: 2, 502: 2, 503: 2}
         self._responses = {status: head % (status, size) + b"\r\n" + b"x" * size for status, size in sizes.items()}
 
     def url(self, job: int) -> str:
@@ -97,13 +100,21 @@ class Server:
     def _receive(self, transport: asyncio.Transport, job: int, due_at: bytes) -> None:
         request, of_tick = Request(self._now_s()), self.requests[job, due_at]
         of_tick.append(request)
-        if self._host.kind == "shed" and self._busy >= self._host.workers:
-            request.status = self._host.shed_status
+        request.status = self._rejection(self._jobs[job])
+        if request.status is not None:
             self._respond(transport, request.status)
         else:
             self._queue.append((transport, self._jobs[job], request, of_tick))
             self.most_at_once = max(self.most_at_once, self._busy + len(self._queue))
             self._start_queued()
+
+    def _rejection(self, job: Job) -> int | None:
+        """Return the status with which a request is turned away at once, or None."""
+        host, second = self._host, math.floor(self._now_s())
+        if host.kind == "shed" and self._busy >= host.workers:
+            return host.shed_status
+        self._of_customer[second] += job.limited
+        return 429 if job.limited and self._of_customer[second] > host.customer_per_s else None
 
     def _start_queued(self) -> None:
         """Give requests to the free workers. Like a real server, they do the work even if the client has left."""
@@ -117,9 +128,10 @@ class Server:
             elif fails and job.hangs:
                 request.status = NO_RESPONSE
             else:
-                request.status = 500 if fails else 200
+                request.status = job.error_status if fails else 200
                 self._busy += 1
-                self._loop.call_later(job.latency_s, self._finish, transport, request.status)
+                latency_s = job.latency_s * host.slowdown(self._now_s()) / host.slowdown(job.start_s)
+                self._loop.call_later(latency_s, self._finish, transport, request.status)
 
     def _finish(self, transport: asyncio.Transport, status: int) -> None:
         self._busy -= 1

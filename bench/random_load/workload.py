@@ -15,6 +15,13 @@ RESPONSE_BYTES_MAX = 100_000_000
 LEASE_S = 10
 GROUP_TURNS_MAX = 20
 """Calls per slot of a group. Each turn needs a Raft commit, which the lower bound treats as free."""
+DRIFT_S = 6
+"""The time in which a drifting host reaches its final latency. Its jobs are spread over that time."""
+OUTAGE_RETRIES = 7
+ALWAYS = 100
+"""The `errors` of a job whose every request fails."""
+ALWAYS_CRASHING_MAX = 3
+"""Such jobs at a host. Their refused runs may return at only ten a second."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -30,12 +37,21 @@ class Host:
     paths_s: tuple[float, ...] = (0.0,)
     """The mean latency of each path."""
     jitter: float = 0.0
+    drift: float = 1.0
+    """The factor by which every latency rises in DRIFT_S, whatever the load."""
+    customer_per_s: int = 0
+    """The requests of `limited` jobs that it accepts in each second. The others get 429."""
     error_share: float = 0.0
+    error_status: int = 500
+    """502 stands for a proxy whose handler crashes after its work."""
     response_bytes: int = 2
     down_until_s: float = -math.inf
     down_from_s: float = -math.inf
     refuses: bool = False
     """Whether the outage refuses connections instead of responding with 503. Such an outage has no start."""
+
+    def slowdown(self, at_s: float) -> float:
+        return 1 + (self.drift - 1) * min(max(at_s, 0) / DRIFT_S, 1)
 
     def __str__(self) -> str:
         start = f" from {self.down_from_s:g} s" if self.down_from_s > 0 else ""
@@ -45,7 +61,9 @@ class Host:
             f"excess gets {self.shed_status}": self.kind == "shed",
             f"{'/'.join(f'{path_s * 1000:.0f}' for path_s in self.paths_s)} ms ±{self.jitter:.0%}": True,
             f"{self.response_bytes:,} bytes": True,
-            f"{self.error_share:.0%} errors": self.error_share,
+            f"becomes {self.drift:.0f} times as slow": self.drift > 1,
+            f"one customer gets {self.customer_per_s} calls/s": self.customer_per_s,
+            f"{self.error_share:.0%} fail with {self.error_status}": self.error_share,
             f"{'refuses' if self.refuses else '503'}{start} until {self.down_until_s:g} s": self.down_until_s > 0,
         }
         return ", ".join(text for text, applies in parts.items() if applies)
@@ -58,9 +76,14 @@ class Job:
     team: int = 0
     host: int = 0
     path: int = 0
+    start_s: int = 0
+    """The time of its first tick. Its other times, such as its deadline, count from there."""
     latency_s: float = 0.0
+    """The latency at that time."""
+    limited: bool = False
     errors: int = 0
-    """The number of requests of each tick that fail before one succeeds. They get 500, or no response if `hangs`."""
+    """The number of requests of each tick that fail before one succeeds. They get `error_status`, unless `hangs`."""
+    error_status: int = 500
     hangs: bool = False
     recurring: bool = False
     ticks: int = 1
@@ -73,20 +96,25 @@ class Job:
     grouped: bool = False
 
     @property
+    def outage_retries(self) -> int:
+        """The default of the job field."""
+        return OUTAGE_RETRIES if self.retries and not self.at_most_once else 0
+
+    @property
     def attempts(self) -> int:
         """The number of requests that each tick needs."""
-        return min(self.errors, self.retries) + 1
+        is_outage = self.error_status == 502 and not self.hangs
+        return min(self.errors, self.retries + is_outage * self.outage_retries) + 1
 
     @property
     def busy_s(self) -> float:
         """The total duration of those requests."""
-        timeouts = min(self.errors, self.attempts) if self.hangs else 0
-        return timeouts * self.timeout_s + (self.attempts - timeouts) * self.latency_s
+        return self.timeouts * self.timeout_s + (self.attempts - self.timeouts) * self.latency_s
 
     @property
-    def leases(self) -> int:
-        """The number of those requests that time out under a lock, and so keep it for LEASE_S more."""
-        return min(self.errors, self.attempts) if self.hangs and (self.grouped or self.overlap != "allow") else 0
+    def timeouts(self) -> int:
+        """The number of those requests that time out. Under a lock, each keeps it for LEASE_S more."""
+        return min(self.errors, self.attempts) if self.hangs else 0
 
     @property
     def required_ticks(self) -> list[int]:
@@ -96,7 +124,7 @@ class Job:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Workload:
-    """Jobs that all have their first tick at the same time. `workers` stateless workers join the three nodes."""
+    """Jobs and their hosts. `workers` stateless workers join the three nodes."""
 
     hosts: list[Host]
     jobs: list[Job]
@@ -108,6 +136,10 @@ class Workload:
     def lead_s(self) -> float:
         """The time from the start of job creation to the first tick."""
         return 6 + len(self.jobs) / 800
+
+    def locks(self, job: Job) -> bool:
+        """Return whether the job's group is a lock, which an attempt keeps while its end is unconfirmed."""
+        return job.grouped and self.groups[job.team] == 1
 
     @property
     def calls(self) -> int:
@@ -145,10 +177,19 @@ def draw_workload(seed: int) -> Workload:
     shares = {policy: rng.choice([0, 0, 0, 0.1, 0.5, 1]) for policy in policies}
     weights, used = [rng.paretovariate(1) for _ in hosts], [0.0] * len(hosts)
     jobs: list[Job] = []
+    limited, crashing = Counter[int](), Counter[int]()
     while calls > 0 and any(weights):
         [index], [team] = rng.choices(range(len(hosts)), weights), rng.choices(range(len(teams)), teams)
         host = hosts[index]
         job = _draw_job(rng, host, {policy for policy, share in shares.items() if rng.random() < share})
+        if rng.random() < 0.5 and limited[index] + job.ticks * job.attempts <= host.customer_per_s * span_s:
+            job = replace(job, limited=True)
+            limited[index] += job.ticks * job.attempts
+        elif (
+            job.errors > 1 and job.error_status == 502 and job.latency_s < 0.1 and crashing[index] < ALWAYS_CRASHING_MAX
+        ):
+            job = replace(job, errors=ALWAYS, backoff_s=0.2)
+            crashing[index] += 1
         jobs.append(replace(job, host=index, team=team))
         calls -= job.ticks
         of_time = job.busy_s / host.workers / span_s if host.workers else 0
@@ -172,9 +213,14 @@ def _draw_host(rng: Random, tls_share: float) -> Host:
         tls=rng.random() < tls_share,
         paths_s=tuple(sorted(_log_uniform(rng, 0.01, slowest_s) for _ in range(rng.choice([1, 1, 2, 4])))),
         jitter=rng.choice([0, 0.1, 0.5]),
+        customer_per_s=rng.choice([0, 0, 0, round(_log_uniform(rng, 5, 100))]),
         error_share=rng.choice([0, 0, 0, 0.01, 0.1]),
+        error_status=rng.choice([500, 502]),
         response_bytes=rng.choices([2, 1_000, 30_000, 1_000_000], [8, 8, 3, 1])[0],
     )
+    if kind == "large" and rng.random() < 0.25:
+        paths_s = tuple(path_s / 30 for path_s in host.paths_s)
+        return replace(host, paths_s=paths_s, drift=rng.uniform(1, slowest_s) / paths_s[-1])
     down = replace(host, down_until_s=rng.randint(10, 40) / 10, refuses=rng.random() < 0.6)
     interrupted = replace(host, down_from_s=rng.randint(2, 10) / 10, down_until_s=rng.randint(15, 30) / 10)
     return rng.choices([host, down, interrupted], [16, 3, 1])[0]
@@ -182,21 +228,24 @@ def _draw_host(rng: Random, tls_share: float) -> Host:
 
 def _draw_job(rng: Random, host: Host, policies: set[str]) -> Job:
     path = rng.randrange(len(host.paths_s))
-    latency_s = round(host.paths_s[path] * (1 + rng.uniform(-host.jitter, host.jitter)), 3)
+    start_s = rng.randint(0, DRIFT_S) if host.drift > 1 else 0
+    latency_s = round(host.paths_s[path] * host.slowdown(start_s) * (1 + rng.uniform(-host.jitter, host.jitter)), 3)
     # Only quick calls fail, and backoffs are short. One long series of retries would relax the deadline for all.
-    errors = rng.choice([1, 1, 4]) if rng.random() < host.error_share and latency_s < 0.5 else 0
+    errors = rng.choice([1, 1, 4]) if rng.random() < host.error_share and latency_s * host.drift < 0.5 else 0
     hangs = errors == 1 and host.kind == "large" and "timeout" in policies
     return Job(
         path=path,
+        start_s=start_s,
         latency_s=latency_s,
         errors=errors,
+        error_status=host.error_status,
         hangs=hangs,
         recurring=bool(policies & {"recurring", "ticks"}),
         ticks=2 if "ticks" in policies else 1,
         at_most_once="at_most_once" in policies,
         retries=0 if policies & {"at_most_once", "no retries"} else 3,
         backoff_s=rng.choice([0.2, 0.5]),
-        timeout_s=3 if hangs else round(3 + 5 * host.paths_s[-1]) if "timeout" in policies else 60,
+        timeout_s=3 if hangs else round(3 + 5 * host.paths_s[-1] * host.drift) if "timeout" in policies else 60,
         overlap=rng.choice(["skip", "queue_one", "queue_all", "replace"]) if "overlap" in policies else "allow",
         priority=rng.randrange(10) if "priority" in policies else 5,
         grouped="group" in policies,

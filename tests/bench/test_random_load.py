@@ -14,14 +14,22 @@ from bench.random_load.bound import Cost, lower_bound, measure_costs
 from bench.random_load.checks import Call, check_calls, check_log, check_metrics
 from bench.random_load.run import server_context
 from bench.random_load.server import NO_RESPONSE, Request, Server
-from bench.random_load.workload import Host, Job, Workload, draw_workload
+from bench.random_load.workload import ALWAYS, Host, Job, Workload, draw_workload
 from horae.cli.tools.bench import bench
 
 ONCE, SECOND = Job(at_most_once=True, retries=0), Job(latency_s=1)
+CRASHING = Job(errors=ALWAYS, error_status=502)
 
 
 def call(state: str, *statuses: int | None, at_s: float = 0.5) -> Call:
     return Call(requests=[Request(0, status) for status in statuses], state=state, finished_s=at_s)
+
+
+def test_seeds_draw_drift_rate_limits_and_crashing_handlers() -> None:
+    workloads = [draw_workload(seed) for seed in range(10)]
+    jobs = [(workload.hosts[job.host], job) for workload in workloads for job in workload.jobs]
+    assert any(job.limited for _, job in jobs) and any(job.errors == ALWAYS for _, job in jobs)
+    assert max(host.slowdown(job.start_s) for host, job in jobs) > 10
 
 
 def test_seed_fixes_the_workload() -> None:
@@ -42,6 +50,18 @@ def test_seed_fixes_the_workload() -> None:
         (Job(errors=4), [call("dead", 500, 500, 500, 500)], ""),
         (Job(errors=4), [call("dead", 500, 500, 500)], "died"),
         (Job(), [call("dead", 503, 503, 503, 503)], "died"),
+        (Job(), [call("dead", *[503] * 10, 429)], "died"),
+        (Job(), [call("dead", *[503] * 11)], ""),
+        (Job(errors=1), [call("dead", 503, 503, 503, 500)], ""),
+        (CRASHING, [call("dead", *[502] * 11)], ""),
+        (CRASHING, [call("dead", *[502] * 12)], "repeated"),
+        (CRASHING, [call("dead", *[502] * 4)], "died"),
+        (replace(CRASHING, retries=0), [call("dead", 502)], ""),
+        (replace(CRASHING, retries=0), [call("dead", 502, 502)], "repeated"),
+        (Job(retries=0), [call("succeeded", 503, 200)], "repeated"),
+        (Job(retries=0), [call("succeeded", *[429] * 20, 200)], ""),
+        (Job(retries=0), [call("dead", 429)], "died"),
+        (ONCE, [call("dead", 429)], ""),
         (Job(retries=0), [call("dead", 429, 200)], "died"),
         (ONCE, [call("dead")], "died"),
         (Job(), [call("succeeded")], "succeeded"),
@@ -52,6 +72,8 @@ def test_seed_fixes_the_workload() -> None:
         (Job(overlap="replace"), [call("cancelled", at_s=2)], "dropped"),
         (Job(), [call("succeeded", 200, at_s=11)], ""),
         (Job(), [call("succeeded", 200, at_s=11.1)], "late:"),
+        (Job(start_s=4), [call("succeeded", 200, at_s=15)], ""),
+        (Job(start_s=4), [call("succeeded", 200, at_s=15.1)], "late:"),
         (Job(), [Call()], "late:"),
     ],
 )
@@ -77,6 +99,10 @@ def test_lease_checks() -> None:
         (Host(kind="queue", workers=10, down_until_s=4), SECOND, (0, 0), 14),
         (Host(kind="queue", workers=10, down_from_s=1, down_until_s=4), SECOND, (0, 0), 12),
         (Host(kind="queue", workers=100, down_from_s=1, down_until_s=4), SECOND, (0, 0), 1),
+        (Host(), replace(CRASHING, latency_s=1), (0, 0), 21),
+        (Host(customer_per_s=10), replace(SECOND, limited=True), (0, 0), 9),
+        (Host(), Job(errors=1, hangs=True, timeout_s=3, overlap="skip"), (0, 0), 13),
+        (Host(), Job(errors=1, hangs=True, timeout_s=3, grouped=True), (0, 0), 60),
         (Host(), SECOND, (0.05, 0), 5),
         (Host(kind="sync", workers=10), Job(), (0, 0.1), 9),
         (Host(), SECOND, (0, 1.6125), 10),  # Ten connections take the 6.125 s before the tick and 10 s after it.
@@ -100,6 +126,7 @@ def test_costs_grow_with_the_response(tmp_path: Path) -> None:
         (Host(kind="queue", workers=1), [200, 200, 500], 3),
         (Host(kind="sync", workers=1, tls=True), [200, 200, 500], 1),
         (Host(kind="shed", workers=1), [429, 429, 500], 1),
+        (Host(customer_per_s=2), [200, 429, 500], 2),
         (Host(down_until_s=60), [503] * 3, 1),
         (Host(down_until_s=60, refuses=True), [-1] * 3, 0),
     ],
@@ -113,7 +140,8 @@ def test_server_under_three_requests(tmp_path: Path, host: Host, statuses: list[
             return -1
 
     async def run() -> None:
-        server = Server(host, [Job(latency_s=0.03, errors=1)], "127.0.0.1", server_context(tmp_path, 1), lambda: 0)
+        job = Job(latency_s=0.03, errors=1, limited=host.customer_per_s > 0)
+        server = Server(host, [job], "127.0.0.1", server_context(tmp_path, 1), lambda: 0)
         async with asyncio.TaskGroup() as group, aiohttp.ClientSession() as session:
             serving = group.create_task(server.serve())
             assert sorted(await asyncio.gather(*(post(session, server.url(0)) for _ in range(3)))) == statuses
