@@ -52,18 +52,18 @@ class Registration(NamedTuple):
     """The optional dependency whose installation enables this type."""
     slots_max: int | None = None
     """Concurrent attempts per node. Further ones would queue inside the executor, which is not fair to teams."""
-    overload_codes: Collection[int] = ()
-    """The statuses with which a destination asks for fewer calls. Only types that have them get an adaptive limit."""
     rate_limit_codes: Collection[int] = ()
     """The statuses with which a target refuses a call without working on it."""
     outage_codes: Collection[int] = ()
     """The statuses with which a proxy or a server reports an outage. The work may have been done."""
 
+    def turns_away(self, status: int) -> bool:
+        """Return whether a status can come from in front of the target, so that its latency says nothing."""
+        return status in self.rate_limit_codes or status in self.outage_codes
+
 
 REGISTRY = {
-    "http": Registration(
-        check_http, HTTP_STATUSES, overload_codes=(429, 503), rate_limit_codes=(429,), outage_codes=(502, 503, 504)
-    ),
+    "http": Registration(check_http, HTTP_STATUSES, rate_limit_codes=(429,), outage_codes=(502, 503, 504)),
     "container": Registration(
         lambda target, _: check_container(target), setting="docker_socket", slots_max=CONTAINERS_MAX
     ),
@@ -74,7 +74,6 @@ REGISTRY = {
         GRPC_CODES,
         extra="grpc",
         slots_max=CALLS_MAX,
-        overload_codes=(8, 14),
         rate_limit_codes=(8,),
         outage_codes=(14,),
     ),

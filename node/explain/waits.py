@@ -5,17 +5,19 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import islice
 
 from node.base.wording import plural
 from node.explain.evidence import LATE_MS, Evidence, duration, instant, place_of, sentence
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.interface.explanations import Finding, Severity
-from node.policy.pending_reasons import current_wait, describe_wait
+from node.policy.pending_reasons import current_wait, describe_wait, is_overdue_claim
 from statemachine.dispatch.obstacles import format_tags
 from statemachine.model.records import (
     DISCONNECTED,
     FINAL_STATES,
     Destination,
+    Job,
     Run,
     RunKind,
     RunState,
@@ -27,6 +29,9 @@ from statemachine.model.workers import WorkerSession
 from statemachine.store.keys import kind_of_lane
 
 HOLDERS_NAMED_MAX = 3
+CLAIMS_READ_MAX = 100
+"""The oldest claims of each member that are searched for a waiting call."""
+_LACK_OF_SLOTS = ("slots_reserved", "no_free_slot")
 _STATUS = "horae cluster status"
 _STOP_EVERY_RUN = ("cluster_paused", "quarantined", "outage")
 """Unlike these, a job's pause stops only ticks that have not started."""
@@ -35,7 +40,11 @@ _STOP_EVERY_RUN = ("cluster_paused", "quarantined", "outage")
 def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
     """Explain a due run that is scheduled, queued or claimed."""
     found = [one for one in current_interruptions(evidence) if one.code in _STOP_EVERY_RUN or run.waits_for_resume]
-    if (wait := current_wait(evidence.view, run)) is not None:
+    wait = current_wait(evidence.view, run)
+    if wait is not None and wait.cause in _LACK_OF_SLOTS and (earlier := _waiting_call(evidence)) is not None:
+        message = f"The run is queued behind calls to the same destination, which wait on node {earlier.node}."
+        found.append(_paced_finding(evidence, run, message))
+    elif wait is not None:
         finding = wait_finding(evidence, wait)
         if wait.cause == "destination_unavailable" and (known := evidence.view.destination_of(run)):
             finding = replace(finding, message=sentence(_destination_clause(run, known)))
@@ -48,9 +57,41 @@ def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
         return found
     if run.job_version != evidence.job.version and not run.retries and run.state is RunState.SCHEDULED:
         return []  # Its release skips it, or moves it to the new version.
+    if is_overdue_claim(evidence.view, run) and _destination(evidence.job) is not None:
+        return [_paced_finding(evidence, run, f"The run waits on node {run.node}, which has not reported a start.")]
     where = f"assigned to node {run.node}, which has not reported a start" if run.node else run.state.value
     message = f"The run is {where}. No quota, missing node or lack of slots accounts for the wait."
-    return [_check_node(evidence, run, Finding(code="waiting", severity="warning", message=message, run_id=run.run_id))]
+    return [_check_cluster(Finding(code="waiting", severity="warning", message=message, run_id=run.run_id))]
+
+
+def _destination(job: Job | None) -> str | None:
+    return job.target.destination() if job is not None and isinstance(job.target, HttpTarget | GrpcTarget) else None
+
+
+def _waiting_call(evidence: Evidence) -> Run | None:
+    """Return a call of the job's team and destination that waits on a member. Its claim counts as a slot meanwhile."""
+    view, job = evidence.view, evidence.job
+    if (destination := _destination(job)) is None:
+        return None
+    for session in view.sessions():
+        for run_id, _ in islice(view.claims_of(session.node, session.incarnation), CLAIMS_READ_MAX):
+            run = view.run(run_id)
+            is_waiting = run is not None and run.team == job.team and is_overdue_claim(view, run)
+            if run is not None and is_waiting and _destination(view.job(run.job_id)) == destination:
+                return run
+    return None
+
+
+def _paced_finding(evidence: Evidence, run: Run, message: str) -> Finding:
+    pace = f"A node sends calls only as fast as {_destination(evidence.job)} answers them."
+    return Finding(
+        code="waiting",
+        severity="warning",
+        message=f"{message} {pace}",
+        remedy="Check the capacity of that service. If it is idle, check the health and load of the nodes.",
+        commands=["horae doctor"],
+        run_id=run.run_id,
+    )
 
 
 def first_start_ms(run: Run) -> int | None:
@@ -70,7 +111,8 @@ def why_late(evidence: Evidence, run: Run, until_ms: int) -> list[Finding]:
     causes = interruptions_between(evidence, ready_ms, until_ms)
     if run.kind is not RunKind.SCHEDULED:
         causes = [one for one in causes if one.code in _STOP_EVERY_RUN]
-    causes += [wait_finding(evidence, wait, is_past=True) for wait in run.waits]
+    waits = [wait for wait in run.waits if wait.cause not in _LACK_OF_SLOTS or _waiting_call(evidence) is None]
+    causes += [wait_finding(evidence, wait, is_past=True) for wait in waits]
     causes += _other_delays(evidence, run, ready_ms, until_ms)
     if not causes and run.state is not RunState.SKIPPED and not run.attempts[1:] and first_start_ms(run) is not None:
         message = "No pause, outage, overlap, quota or lack of nodes was recorded while it waited."
@@ -117,10 +159,10 @@ def _other_delays(evidence: Evidence, run: Run, ready_ms: int, until_ms: int) ->
 
 def _check_node(evidence: Evidence, run: Run, finding: Finding) -> Finding:
     """Add the remedy for a wait on a node. A node's limit for a destination is not replicated, so it is no evidence."""
-    finding, target = _check_cluster(finding), evidence.job.target
-    if run.node is None or not isinstance(target, HttpTarget | GrpcTarget):
+    finding, destination = _check_cluster(finding), _destination(evidence.job)
+    if run.node is None or destination is None:
         return finding
-    hint = f"A node sends calls only as fast as {target.destination()} answers them, so check its capacity too."
+    hint = f"A node sends calls only as fast as {destination} answers them, so check its capacity too."
     return replace(finding, remedy=f"{finding.remedy} {hint}")
 
 
@@ -150,6 +192,8 @@ def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False) -> Fi
     clause = describe_wait(wait, evidence.job.team)
     remedy, commands = _remedy(evidence, wait)
     if is_past:
+        if wait.cause in _LACK_OF_SLOTS and (destination := _destination(evidence.job)) is not None:
+            remedy = f"Check the capacity of {destination} first, because calls that wait for it hold slots. {remedy}"
         message = f"Recorded at {instant(wait.at_ms)}: {clause}."
         if wait.cause == "no_matching_node" and wait.about != format_tags(evidence.job.run_on):
             return Finding(code=wait.cause, severity="warning", message=f"{message} Its run_on has changed since.")

@@ -15,7 +15,7 @@ from statemachine.dispatch.groups import group_wait
 from statemachine.dispatch.obstacles import Obstacles
 from statemachine.model.health import WAITING
 from statemachine.model.records import Destination, JobError, Run, RunKind, RunState, Wait
-from statemachine.model.targets import TARGET_TYPES
+from statemachine.model.targets import CALL_TYPES, TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import KIND_MASK, kind_of_lane
 from statemachine.store.sessions import NodeState
@@ -151,16 +151,22 @@ def _merged(alike: list[Destination]) -> Destination:
     return replace(largest, waiting=sum(one.waiting for one in alike))
 
 
+def is_overdue_claim(view: ReadView, run: Run) -> bool:
+    """Return whether a run waits on the node that has claimed it."""
+    due_ms = max(run.release_ms, run.claimed_ms or 0)
+    return run.state is RunState.CLAIMED and due_ms + START_REPORTED_MS < (view.clock_ms() or 0)
+
+
 def _node_queue(view: ReadView, run: Run) -> Wait | None:
     """Explain an overdue claim on a node that has more claims than unreserved slots.
 
-    The node's own queue is not replicated, so this is inferred from the counts.
+    The node's own queue is not replicated, so this is inferred from the counts. They say nothing about a call, which
+    may be waiting for its destination while the slots are free.
     """
-    clock_ms = view.clock_ms() or 0
-    if max(run.release_ms, run.claimed_ms or 0) + START_REPORTED_MS >= clock_ms:
+    kind = TARGET_TYPES[run.lane[1] & KIND_MASK]
+    if kind in CALL_TYPES or not is_overdue_claim(view, run):
         return None
     session = None if run.node is None else view.session(run.node)
-    code = run.lane[1] & KIND_MASK
-    if session is None or spare_fraction(NodeState(session), TARGET_TYPES[code]) >= 0:
+    if session is None or spare_fraction(NodeState(session), kind) >= 0:
         return None
-    return Wait(cause="slots_reserved", at_ms=clock_ms, about=session.node)
+    return Wait(cause="slots_reserved", at_ms=view.clock_ms() or 0, about=session.node)

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from executor.base import watchdog
 from executor.base.interface import Assignment, Executor, PreparingExecutor, Remote
 from executor.base.run_values import RunValues
-from executor.registry import REGISTRY
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.config import NodeConfig
@@ -299,7 +298,7 @@ class AttemptBuilder:
         definition = Definition(
             job=job, target=target, needs_secrets=b"${" in _pack(target), run_values=run_values, size_bytes=size_bytes
         )
-        if REGISTRY[definition.kind].overload_codes:
+        if definition.kind in CALL_TYPES:
             definition.destination = sys.intern(job.target.canonical_destination() or "")
         if not watchdog.pause_s(job.team):
             with suppress(watchdog.Stalled):  # An attempt that is not prepared does this work itself.

@@ -6,9 +6,9 @@ An attempt that this node kills is lost, and its run is redelivered. An attempt 
 cancelled. An attempt that finished is always reported under its own fencing token,
 even after a pause, so that the state machine can reject and count stale results.
 
-A claim with `commit_start` takes its slot and stays pending until its start is committed and its destination's cap has
-room. A pending attempt has not started and can be withdrawn like any waiting one. So can an attempt that is queued in
-its executor, such as a call that waits for a connection. Its start time is the end of that wait.
+A claim with `commit_start` takes its slot and stays pending until its start is committed. A pending attempt has not
+started and can be withdrawn like any waiting one. So can an attempt that is queued in its executor, such as a call that
+waits for a connection. Its start time is the end of that wait.
 
 Killing a remote attempt (RemoteExecutor) only stops following it. The cluster then has a node take it over.
 """
@@ -45,7 +45,7 @@ from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
 from executor.registry import REGISTRY, describe_missing
 from node.base.clock import Clock
 from node.base.isolation import contain
-from node.runner.assignment import ClaimedAttempt, FlowKey
+from node.runner.assignment import ClaimedAttempt
 from node.runner.backlog import Backlog, Slots
 from node.runner.buffered_log import AttemptLogs, BufferedLog
 from node.runner.outcomes import INTERNAL_ERROR
@@ -183,7 +183,7 @@ class Attempts:
         self.backlog = Backlog(self.slots)
         self._running: dict[ClaimKey, Running] = {}
         self._pending: dict[ClaimKey, ClaimedAttempt] = {}
-        self._granted: dict[FlowKey, deque[ClaimKey]] = {}
+        self._granted: deque[ClaimKey] = deque()
         """The pending attempts whose start is committed. A withdrawn one stays until it is first."""
         self._isolated: ClaimKey | None = None
         self._awaiting_isolation: FairQueue[str, ClaimedAttempt] = FairQueue()
@@ -207,7 +207,7 @@ class Attempts:
     @property
     def waiting(self) -> int:
         """Number of due claims waiting for a slot or for their destination."""
-        return len(self.backlog) + len(self._awaiting_isolation) + sum(map(len, self._granted.values()))
+        return len(self.backlog) + len(self._awaiting_isolation) + len(self._granted)
 
     def running_by_kind(self) -> dict[str, int]:
         return dict.fromkeys(self._executors, 0) | self.slots.used_by_kind
@@ -240,11 +240,11 @@ class Attempts:
     def remove_blocked(self, count: int) -> list[ClaimedAttempt]:
         """Remove and return the attempts that waited too long for a slot, unless a lower priority would take it.
 
-        If `count` or more lack a slot, the other nodes are probably full too, and they stay. Attempts that their
-        destination keeps refusing are also returned, because they wait more cheaply without a claim.
+        If `count` or more lack a slot, the other nodes are probably full too, and they stay.
         """
         now_ms, movable = self._clock.wall_ms(), list(islice(self.backlog.without_slot(), count))
-        movable = [*(movable if len(movable) < count else ()), *islice(self.backlog.refused(), count)]
+        if len(movable) >= count:
+            return []
         lowest = min((one.claim.priority for one in movable if not _is_blocked(one, now_ms)), default=inf)
         keys = {one.key for one in movable if one.claim.priority <= lowest and _is_blocked(one, now_ms)}
         return self.backlog.remove(lambda one: one.key in keys) if keys else []
@@ -287,27 +287,22 @@ class Attempts:
         if attempt.kind in self._remote:
             handle = self._remote[attempt.kind].new_handle(attempt.definition.target, attempt.definition.job.name)
             attempt.remote = Remote(handle=handle)
-        self._pending[attempt.key], attempt.queued_ms = attempt, self._clock.wall_ms()
+        self._pending[attempt.key] = attempt
         self._reserve(attempt, 1)
         self._sink.commit_start(attempt)
 
     def _reserve(self, attempt: ClaimedAttempt, change: int) -> None:
         self.slots.count(attempt, change)
         if attempt.limit is not None:
-            attempt.limit.count_committing(change)
+            attempt.limit.reserved += change
 
     def _is_isolating(self) -> bool:
         return self._isolated in self._running or self._isolated in self._pending
 
     def grant_start(self, key: ClaimKey) -> None:
         """Let the next step start a pending attempt, if it is still pending and the lease still holds."""
-        if (attempt := self._pending.get(key)) is None:
-            return
-        now_ms = self._clock.wall_ms()
-        if attempt.limit is not None:
-            attempt.limit.commit_s = (now_ms - attempt.queued_ms) / 1000
-        attempt.queued_ms = now_ms
-        self._granted.setdefault(attempt.flow, deque()).append(key)
+        if key in self._pending:
+            self._granted.append(key)
 
     def drop_pending(self, key: ClaimKey) -> ClaimedAttempt | None:
         """Remove a pending attempt and free its slot. Return None if it was already removed."""
@@ -317,26 +312,9 @@ class Attempts:
         return attempt
 
     def _start_granted(self) -> None:
-        for flow, queue in list(self._granted.items()):
-            while queue and self._may_start() and self._leaves_pending(queue[0]):
-                queue.popleft()
-            if not queue:
-                del self._granted[flow]
-
-    def _leaves_pending(self, key: ClaimKey) -> bool:
-        """Start a granted attempt if its cap has room. Withdraw one that keeps waiting: a crash would lose it."""
-        if (attempt := self._pending.get(key)) is None:
-            return True
-        now_s, now_ms = self._clock.monotonic(), self._clock.wall_ms()
-        has_room = attempt.limit is None or attempt.limit.under_cap(attempt.team, now_s) >= 1
-        if not has_room and 0 <= now_ms - attempt.queued_ms < BLOCKED_MS:
-            return False
-        self.drop_pending(key)
-        if has_room:
-            self._start(attempt, now_s, now_ms)
-        else:
-            self._sink.missed(attempt.claim)
-        return True
+        while self._granted and self._may_start():
+            if (attempt := self.drop_pending(self._granted.popleft())) is not None:
+                self._start(attempt, self._clock.monotonic(), self._clock.wall_ms())
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""
@@ -643,23 +621,18 @@ class Attempts:
             self._dequeue(attempt)
         if limit is None:
             return
-        if outcome is None or (outcome.is_unsent and self._clock.wall_ms() < running.started_ms + BLOCKED_MS):
-            limit.dropped(key)  # Calls that fail at once empty the queue by themselves.
+        if outcome is None:
+            limit.dropped(key)
         elif outcome.kind in _ANSWERED:
             limit.answered(key, self._clock.monotonic())
             if limit.reserved > limit.in_flight:
                 self.backlog.extend_turn(attempt)
-        elif (
-            outcome.is_unsent
-            or outcome.kind is OutcomeKind.TIMED_OUT
-            or outcome.status in REGISTRY[attempt.kind].overload_codes
-        ):
-            is_final = attempt.definition.job.delivery == "at_most_once"
-            limit.refused(key, attempt.team, self._clock.monotonic(), is_final=is_final)
-        elif outcome.status is not None:
-            limit.failed(key, self._clock.monotonic())
+        elif outcome.kind is OutcomeKind.TIMED_OUT:
+            limit.timed_out(key)
+        elif outcome.status is None or REGISTRY[attempt.kind].turns_away(outcome.status):
+            limit.dropped(key)  # A refusal may concern one path or customer, so it must not slow the other calls.
         else:
-            limit.dropped(key)
+            limit.failed(key, self._clock.monotonic())
 
     def _report_starts(self) -> None:
         now_s = self._clock.monotonic()

@@ -11,7 +11,6 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import count, islice
-from math import inf
 
 from executor.base import watchdog
 from executor.registry import REGISTRY
@@ -145,11 +144,6 @@ class Backlog:
         """Yield the attempts that do not wait for their destination."""
         return (attempt for flow in self._flows.values() if flow.rank is not None for _, attempt in flow.queue)
 
-    def refused(self) -> Iterator[ClaimedAttempt]:
-        """Yield the attempts whose destination refuses their team's calls even one at a time."""
-        flows = (flow for one in self._limited for flow in one.blocked if one.limit.is_refusing(flow.key[0]))
-        return (attempt for flow in flows for _, attempt in flow.queue)
-
     def is_small(self, destination: str | None) -> bool:
         """Return whether a destination has turned out to take only a few calls at a time."""
         known = self._destinations.get(destination or "")
@@ -212,7 +206,7 @@ class Backlog:
     def _destination(self, name: str) -> _Destination:
         destinations = self._destinations
         for old_name, old in list(islice(destinations.items(), 2 * (len(destinations) > DESTINATIONS_KEPT_MAX))):
-            if old.waiting or old.limit.in_flight or old.limit.reserved or old.limit.committing:
+            if old.waiting or old.limit.in_flight or old.limit.reserved:
                 destinations.move_to_end(old_name)
             else:
                 del destinations[old_name]
@@ -228,11 +222,13 @@ class Backlog:
         for destination in self._limited:
             limit = destination.limit
             limit.note_backlog(now_s, wall_s)
-            with_room = (flow for flow in destination.blocked if limit.cap == inf or limit.room(flow.key[0], now_s))
             # Equal shares also give a place back to the team that has just freed it, and so has a connection.
-            for flow in heapq.nsmallest(limit.room("", now_s), with_room, lambda one: self._slots.held_in(one.key)):
+            for flow in heapq.nsmallest(limit.room(now_s), destination.blocked, self._held_in):
                 del destination.blocked[flow]
                 self._make_ready(flow)
+
+    def _held_in(self, flow: _Flow) -> int:
+        return self._slots.held_in(flow.key)
 
     def _load(self, name: str) -> float:
         """Return the team's slots relative to its weight, and drop the obsolete entries before its first flows."""
@@ -258,16 +254,13 @@ class Backlog:
     def _room(self, flow: _Flow, now_s: float, wall_s: float) -> int:
         if (destination := flow.destination) is None:
             return flow.queue.size
-        if destination not in self._limited and destination.waiting > destination.limit.room(flow.key[0], now_s):
+        if destination not in self._limited and destination.waiting > destination.limit.room(now_s):
             self._limited[destination] = None
             destination.limit.note_backlog(now_s, wall_s)
-        excess = 0.0
-        if flow.is_new:  # Its first call does not wait for other teams' calls, which may be stuck.
-            excess = inf if self._slots.is_crowded_out(flow.key) else WINDOW_INITIAL * bool(destination.blocked)
-        room = destination.limit.room(flow.key[0], now_s, excess=excess)
-        if not room and flow.queue.first().claim.commit_start:  # One at a time, because the next may need no commit.
-            return min(destination.limit.room(flow.key[0], now_s, commits=True), 1)
-        return room
+        if (room := destination.limit.room(now_s)) > 0 or not flow.is_new:
+            return max(room, 0)
+        # A flow's first call does not wait for other teams' calls, which may be stuck.
+        return int(self._slots.is_crowded_out(flow.key) or (bool(destination.blocked) and room > -WINDOW_INITIAL))
 
     def _note_removed(self, flow: _Flow, removed: int) -> None:
         self._length -= removed

@@ -11,7 +11,7 @@ import pytest
 from executor.grpc.executor import GrpcExecutor
 from executor.http.egress import EgressRules
 from node.runner.attempts import Attempts
-from node.runner.concurrency_limit import PAUSE_S, WINDOW_INITIAL
+from node.runner.concurrency_limit import FIRST_CALL_ALONE_S, WINDOW_INITIAL
 from statemachine.model.targets import GrpcTarget
 from tests.support.executor.grpc_server import ANY, REPORTS, RPC, descriptor_set, grpc_server
 from tests.support.node.runner import NO_SECRETS, Clock, RecordingSink, claimed
@@ -55,18 +55,18 @@ async def calls_per_round(executor: GrpcExecutor, codes: list[grpc.StatusCode]) 
                 sink.has_ended.clear()
                 await sink.has_ended.wait()
             counts.append(len(server.calls) - sum(counts))
-            clock.now_s += 2 * PAUSE_S
+            clock.now_s += 2 * FIRST_CALL_ALONE_S
     return counts
 
 
-async def test_limit_grows_with_answers_and_shrinks_only_for_overload() -> None:
+async def test_limit_grows_with_answers_and_ignores_refusals() -> None:
     executor = GrpcExecutor(EgressRules())
     try:
         for code in (OK, grpc.StatusCode.INVALID_ARGUMENT):
             counts = await calls_per_round(executor, [code] * 4)
             assert counts[0] == 1 and WINDOW_INITIAL <= counts[-1] < 64, (code, counts)
         for code in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE):
-            counts = await calls_per_round(executor, [code] * 4 + [OK] * 4)
-            assert counts[1] == WINDOW_INITIAL and counts[3] == 1 < counts[-1], (code, counts)
+            counts = await calls_per_round(executor, [code] * 4 + [OK] * 2)
+            assert counts[1:5] == [WINDOW_INITIAL] * 4 and counts[5] > WINDOW_INITIAL, (code, counts)
     finally:
         await executor.close()

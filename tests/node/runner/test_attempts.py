@@ -15,6 +15,7 @@ from executor.noop import NoopExecutor
 from node.runner import buffered_log
 from node.runner.assignment import ClaimedAttempt
 from node.runner.attempts import Attempts
+from node.runner.concurrency_limit import WINDOW_INITIAL
 from statemachine.model.records import GroupTurn
 from statemachine.model.targets import ContainerTarget, NoopTarget
 from tests.support.node.runner import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
@@ -359,34 +360,30 @@ def calling(run_id: str, destination: str) -> ClaimedAttempt:
 
 
 @pytest.mark.parametrize(
-    ("outcome", "slows_down"),
+    "outcome",
     [
-        (Outcome(kind=OutcomeKind.FAILED, status=429), True),
-        (Outcome(kind=OutcomeKind.FAILED, status=503), True),
-        (Outcome(kind=OutcomeKind.TIMED_OUT), True),
-        (Outcome(kind=OutcomeKind.FAILED, status=500), False),
-        (Outcome(kind=OutcomeKind.FAILED, is_unsent=True), False),
+        Outcome(kind=OutcomeKind.FAILED, status=429),
+        Outcome(kind=OutcomeKind.FAILED, status=503),
+        Outcome(kind=OutcomeKind.FAILED, status=500),
+        Outcome(kind=OutcomeKind.FAILED, is_unsent=True),
+        Outcome(kind=OutcomeKind.TIMED_OUT),
     ],
 )
-async def test_refusals_slow_down_only_their_destination_and_return_its_claims(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch, outcome: Outcome, slows_down: bool
+async def test_failures_do_not_hold_up_other_calls_to_their_destination(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, outcome: Outcome
 ) -> None:
     async def run(assignment: Assignment, output: OutputSink) -> Outcome:
         return outcome if assignment.run_id.startswith("bad") else Outcome(kind=OutcomeKind.SUCCEEDED)
 
     monkeypatch.setattr(harness.gate, "run", run)
-    harness.attempts.take(calling(f"{name}{number}", name) for name in ("bad", "good") for number in range(40))
+    harness.attempts.take(calling(f"{name}{number}", "host") for name in ("bad", "good") for number in range(40))
     for _ in range(80):
         harness.attempts.step()
         await settle()
-    harness.clock.now_s += 1000
-    returned = harness.attempts.remove_blocked(100)
-    assert sum(name.startswith("good") for name in harness.sink.began) == 40
-    assert (len(returned) > 20 if slows_down else not returned) and not harness.attempts.waiting
+    assert len(harness.sink.began) == 80
 
 
-async def capped_at_two(harness: Harness) -> Attempts:
-    """Return attempts of 40 calls that commit their starts, to a destination that answers in 10 ms and takes two."""
+async def test_a_start_keeps_its_place_at_the_destination_while_it_is_committed(harness: Harness) -> None:
     attempts = Attempts(
         slots=100,
         start_report_after_s=1.0,
@@ -398,47 +395,18 @@ async def capped_at_two(harness: Harness) -> Attempts:
         secrets=NO_SECRETS,
     )
     calls = [calling(f"{number:02}", "small") for number in range(40)]
-    calls = [replace(one, claim=msgspec.structs.replace(one.claim, commit_start=True)) for one in calls]
-    attempts.take(calls)
-    limit = calls[0].limit
-    assert limit is not None
-    now_s = harness.clock.now_s
-    limit.sent("answered", now_s - 0.01)
-    limit.answered("answered", now_s)
-    limit.note_backlog(now_s, now_s)
-    limit.window = 20
-    for _ in range(8):
-        limit.sent("refused", now_s)
-        limit.refused("refused", calls[0].team, now_s, is_final=True)
-    attempts.step()
-    assert harness.sink.intents == ["00", "01"]
-    harness.clock.now_s += 0.041
+    attempts.take(replace(one, claim=msgspec.structs.replace(one.claim, commit_start=True)) for one in calls)
+    for _ in range(2):
+        attempts.step()
+        harness.clock.now_s += 1
+    assert len(harness.sink.intents) == WINDOW_INITIAL
     attempts.grant_start(calls[0].key)
     attempts.drop_pending(calls[1].key)
     attempts.step()
-    for one in calls[2:]:
-        attempts.grant_start(one.key)
-    attempts.step()
     await settle()
-    return attempts
-
-
-async def test_starts_are_committed_ahead_of_a_cap_and_sent_within_it(harness: Harness) -> None:
-    """The free place could have served four calls during the last commit."""
-    attempts = await capped_at_two(harness)
-    assert (harness.sink.intents[2:], harness.sink.began) == (["02", "03", "04", "05"], ["00", "02"])
-    await harness.gate.let("02")
-    attempts.step()
-    assert harness.sink.began[2] == "03"
-
-
-async def test_committed_starts_are_returned_if_their_destination_stops_answering(harness: Harness) -> None:
-    attempts = await capped_at_two(harness)
-    assert not harness.sink.misses
-    harness.clock.now_s += 1
-    attempts.step()
-    assert (harness.sink.misses, harness.sink.began) == (["03", "04", "05"], ["00", "02"])
-    assert attempts.waiting == 40 - len(harness.sink.intents)
+    assert (len(harness.sink.intents), harness.sink.began) == (WINDOW_INITIAL + 1, ["00"])
+    harness.clock.now_s += 1000
+    assert attempts.remove_blocked(100) == []
 
 
 @pytest.mark.parametrize(

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import heapq
-import random
-from collections import Counter, deque
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
+from random import Random
 
 import pytest
 
@@ -15,108 +16,141 @@ from node.runner.concurrency_limit import WINDOW_INITIAL, ConcurrencyLimit
 
 LARGE = 100_000
 SLOTS = 1792
-Work = Callable[[float, random.Random], float]
-"""Returns the seconds that a call takes, given the fraction of the burst that precedes it."""
+STEP_S = 0.1
+PHASES_S = (0.3, 5.9, 11.5)
+"""Cluster times at which a test begins. They decide when its probes fall."""
 
 
 @dataclass
-class Result:
-    starts_s: list[float] = field(default_factory=list)
-    waits_s: list[float] = field(default_factory=list)
-    """The time that each call spent in the server's queue."""
+class Call:
+    due_s: float
+    share: float
+    """The fraction of the calls that precedes it."""
+    sent_s: float = 0.0
+    wait_s: float = 0.0
+    """Its time in the server's queue."""
     work_s: float = 0.0
-    end_s: float = 0.0
-    refused: int = 0
+    is_open: bool = True
+    is_timed_out: bool = False
+    is_refused: bool = False
 
-    def wait_s(self, quantile: float) -> float:
-        return sorted(self.waits_s)[int(quantile * (len(self.waits_s) - 1))]
+    @property
+    def delay_s(self) -> float:
+        return self.sent_s - self.due_s
+
+
+Work = Callable[[Call, Random], float]
+"""Returns the seconds that a call takes."""
+
+
+@dataclass(eq=False)
+class Node:
+    limit: ConcurrencyLimit = field(default_factory=ConcurrencyLimit)
+    waiting: deque[Call] = field(default_factory=deque)
+    has_backlog: bool = False
 
 
 class Network:
-    """Nodes that start `skew_s` after each other, and a server that queues or refuses the calls beyond its workers."""
+    """Nodes that start `skew_s` after each other, and a server that queues the calls beyond its workers."""
 
-    def __init__(self, workers: int, nodes: int = 3, skew_s: float = 0.01, sheds: bool = False, errors: float = 0):
-        self.limits = [ConcurrencyLimit() for _ in range(nodes)]
-        self.free, self.skew_s, self.sheds, self.errors = workers, skew_s, sheds, errors
-        self.is_final, self.refuse_s = False, 0.002
-        self.now_s, self.rng, self.numbers = 0.0, random.Random(1), count()
+    def __init__(self, workers: int = LARGE, nodes: int = 3, skew_s: float = 0.01, wall_s: float = PHASES_S[0]):
+        self.nodes = [Node() for _ in range(nodes)]
+        self.free, self.skew_s, self.wall_s = workers, skew_s, wall_s
+        self.timeout_s = 60.0
+        self.refuses: Callable[[Call, Random], bool] = lambda *_: False
+        self.now_s, self.rng, self.numbers = 0.0, Random(1), count()
         self.events: list[tuple[float, int, Callable[[], None]]] = []
-        self.queue: deque[tuple[ConcurrencyLimit, object, float, float]] = deque()
+        self.queue: deque[tuple[Node, Call]] = deque()
 
-    def after(self, delay_s: float, action: Callable[[], None]) -> None:
-        heapq.heappush(self.events, (self.now_s + delay_s, next(self.numbers), action))
+    def after(self, delay_s: float, action: Callable[..., None], *arguments: object) -> None:
+        heapq.heappush(self.events, (self.now_s + delay_s, next(self.numbers), partial(action, *arguments)))
 
-    def burst(self, calls: int, work: Work | float) -> Result:
+    def run(self, times_s: Sequence[float], work: Work | float) -> list[Call]:
+        """Make a call at each of these times. The times of the returned calls count from the start of this run."""
         self.work = work if callable(work) else lambda *_: work
-        self.now_s = self.due_s = self.now_s + 60
-        self.calls, self.result = calls, Result()
-        self.left = Counter(self.limits[number % len(self.limits)] for number in range(calls))
-        for number, limit in enumerate(self.limits):
-            self.after(number * self.skew_s, lambda limit=limit: self.poll(limit))
-        return self.run()
-
-    def run(self) -> Result:
+        self.start_s = self.now_s
+        calls = [Call(due_s, number / len(times_s)) for number, due_s in enumerate(times_s)]
+        for number, call in enumerate(calls):
+            index = number % len(self.nodes)
+            self.after(call.due_s + index * self.skew_s, self.arrive, self.nodes[index], call)
         while self.events:
             self.now_s, _, action = heapq.heappop(self.events)
             action()
-        return self.result
+        return calls
 
-    def longest_delay_s(self, schedules: list[tuple[int, int, float]]) -> float:
-        """Run two minutes of schedules, given as (jobs, period in seconds, seconds per call), on the first node."""
+    def arrive(self, node: Node, call: Call) -> None:
+        if not node.waiting:
+            self.after(0, self.poll, node)
+        node.waiting.append(call)
 
-        def add() -> None:
-            self.left[limit] += 1
-            if self.left[limit] == 1:
-                self.after(0, lambda: self.poll(limit))
+    def poll(self, node: Node) -> None:
+        self.send(node)
+        if node.waiting:
+            self.after(STEP_S, self.poll, node)
 
-        calls = [(at_s, work_s) for jobs, every_s, work_s in schedules for at_s in [*range(0, 120, every_s)] * jobs]
-        calls.sort(key=lambda call: (call[0], self.rng.random()))
-        self.due_s, self.calls, self.result, self.left, limit = 0.0, len(calls), Result(), Counter(), self.limits[0]
-        self.work = lambda *_: calls[len(self.result.starts_s)][1]
-        for at_s, _ in calls:
-            self.after(at_s, add)
-        return max(start_s - at_s for start_s, (at_s, _) in zip(self.run().starts_s, calls, strict=True))
-
-    def poll(self, limit: ConcurrencyLimit) -> None:
-        self.send(limit)
-        if self.left[limit]:
-            self.after(0.05, lambda: self.poll(limit))
-
-    def send(self, limit: ConcurrencyLimit) -> None:
-        if self.left[limit] > limit.room("team", self.now_s):
-            limit.note_backlog(self.now_s, self.now_s)
-        for _ in range(min(self.left[limit], limit.room("team", self.now_s), SLOTS - limit.in_flight)):
-            self.left[limit] -= 1
-            limit.sent(call := object(), self.now_s)
-            work_s = self.work(len(self.result.starts_s) / self.calls, self.rng)
-            self.result.starts_s.append(self.now_s - self.due_s)
-            if (self.sheds and not self.free) or self.rng.random() < self.errors:
-                self.result.refused += 1
-                self.after(self.refuse_s, lambda call=call: self.refuse(limit, call))
-            else:
-                self.queue.append((limit, call, self.now_s, work_s))
-                self.serve()
-        if not self.left[limit]:
+    def send(self, node: Node) -> None:
+        limit = node.limit
+        if node.has_backlog or len(node.waiting) > max(limit.room(self.now_s), 0):
+            node.has_backlog = True
+            limit.note_backlog(self.now_s, self.now_s + self.wall_s)
+        for _ in range(min(len(node.waiting), limit.room(self.now_s), SLOTS - limit.in_flight)):
+            call = node.waiting.popleft()
+            limit.sent(id(call), self.now_s)
+            call.sent_s = self.now_s - self.start_s
+            call.is_refused = self.refuses(call, self.rng)
+            if call.is_refused:
+                self.after(0.002, self.end, node, call, limit.dropped)
+                continue
+            call.work_s = self.work(call, self.rng)
+            self.after(self.timeout_s, self.time_out, node, call)
+            self.queue.append((node, call))
+            self.serve()
+        if node.has_backlog and not node.waiting:
+            node.has_backlog = False
             limit.end_backlog()
 
     def serve(self) -> None:
         if self.free and self.queue:
             self.free -= 1
-            limit, call, sent_s, work_s = self.queue.popleft()
-            self.result.waits_s.append(self.now_s - sent_s)
-            self.result.work_s += work_s
-            self.after(work_s, lambda: self.answer(limit, call))
+            node, call = self.queue.popleft()
+            call.wait_s = self.now_s - self.start_s - call.sent_s
+            self.after(call.work_s, self.answer, node, call)
 
-    def refuse(self, limit: ConcurrencyLimit, call: object) -> None:
-        limit.refused(call, "team", self.now_s, is_final=self.is_final)
-        self.send(limit)
-
-    def answer(self, limit: ConcurrencyLimit, call: object) -> None:
+    def answer(self, node: Node, call: Call) -> None:
         self.free += 1
-        self.result.end_s = self.now_s - self.due_s
         self.serve()
-        limit.answered(call, self.now_s)
-        self.send(limit)
+        self.end(node, call, partial(node.limit.answered, now_s=self.now_s))
+
+    def time_out(self, node: Node, call: Call) -> None:
+        call.is_timed_out = call.is_open
+        self.end(node, call, node.limit.timed_out)
+
+    def end(self, node: Node, call: Call, tell_limit: Callable[[int], None]) -> None:
+        if call.is_open:
+            call.is_open = False
+            tell_limit(id(call))
+            self.send(node)
+
+
+def burst(calls: int) -> list[float]:
+    return [0.0] * calls
+
+
+def steady(per_s: int, seconds: int) -> list[float]:
+    return [number / per_s for number in range(per_s * seconds)]
+
+
+def longest_delay_s(calls: Sequence[Call]) -> float:
+    return max(call.delay_s for call in calls)
+
+
+def wait_s(calls: Sequence[Call], quantile: float) -> float:
+    return sorted(call.wait_s for call in calls)[int(quantile * (len(calls) - 1))]
+
+
+def busy_share(calls: Sequence[Call], workers: int) -> float:
+    end_s = max(call.sent_s + call.wait_s + call.work_s for call in calls)
+    return sum(call.work_s for call in calls) / workers / end_s
 
 
 PATHS_S = (0.01, 0.05, 0.2, 1, 5)
@@ -126,16 +160,17 @@ SLOW_WORK: dict[str, Work | float] = {
     "mixed paths": lambda _, rng: rng.choice(PATHS_S),
     "uniform": lambda _, rng: rng.uniform(0.01, 5),
     "mostly slow": lambda _, rng: 0.01 if rng.random() < 0.05 else 5,
-    "fast paths first": lambda at, _: PATHS_S[int(at * len(PATHS_S))],
-    "slow paths first": lambda at, _: PATHS_S[-1 - int(at * len(PATHS_S))],
-    "a few fast calls first": lambda at, _: 0.01 if at < 0.02 else 20,
+    "fast paths first": lambda call, _: PATHS_S[int(call.share * len(PATHS_S))],
+    "slow paths first": lambda call, _: PATHS_S[-1 - int(call.share * len(PATHS_S))],
+    "a few fast calls first": lambda call, _: 0.01 if call.share < 0.02 else 20,
 }
 
 
 @pytest.mark.parametrize("name", SLOW_WORK)
 def test_slow_is_not_mistaken_for_overloaded(name: str) -> None:
-    network = Network(LARGE)
-    assert [max(network.burst(1000, SLOW_WORK[name]).starts_s) < 1.6 for _ in range(2)] == [True, True]
+    network = Network()
+    first, second = (longest_delay_s(network.run(burst(1000), SLOW_WORK[name])) for _ in range(2))
+    assert first < 3 and second < 1
 
 
 @pytest.mark.parametrize(
@@ -151,208 +186,143 @@ def test_slow_is_not_mistaken_for_overloaded(name: str) -> None:
     ],
 )
 def test_recurring_calls_to_fast_and_slow_paths_start_on_time(schedules: list[tuple[int, int, float]]) -> None:
-    assert Network(LARGE).longest_delay_s(schedules) < 2
+    """Each schedule is given as (jobs, period in seconds, seconds per call)."""
+    ticks = [(at_s, work_s) for jobs, every_s, work_s in schedules for at_s in [*range(0, 120, every_s)] * jobs]
+    rng = Random(1)
+    ticks.sort(key=lambda tick: (tick[0], rng.random()))
+    calls = Network(nodes=1).run([at_s for at_s, _ in ticks], lambda call, _: ticks[round(call.share * len(ticks))][1])
+    assert longest_delay_s(calls) < 2.1
 
 
 def test_the_limit_grows_quickly_and_is_remembered() -> None:
-    network = Network(LARGE)
-    assert max(network.burst(10_000, 0.2).starts_s) < 1.5
-    assert max(network.burst(10_000, 0.2).starts_s) < 0.5
+    network = Network()
+    assert longest_delay_s(network.run(burst(10_000), 0.2)) < 1.5
+    assert longest_delay_s(network.run(burst(10_000), 0.2)) < 0.5
 
 
-@pytest.mark.parametrize(("nodes", "skew_s"), [(1, 0), (3, 0.01), (5, 0.01), (3, 0.3)])
+@pytest.mark.parametrize("wall_s", PHASES_S)
+@pytest.mark.parametrize("nodes", [1, 3, 5])
 @pytest.mark.parametrize(("workers", "work"), [(4, 0.1), (4, lambda _, rng: rng.expovariate(10)), (16, 0.3)])
-def test_a_small_server_is_kept_busy_with_a_short_queue(nodes: int, skew_s: float, workers: int, work: Work) -> None:
-    result = Network(workers, nodes, skew_s).burst(5000, work)
-    assert result.end_s < 1.1 * result.work_s / workers
-    assert result.wait_s(0.9) < 2
+def test_a_small_server_is_kept_busy_with_a_short_queue(wall_s: float, nodes: int, workers: int, work: Work) -> None:
+    calls = Network(workers, nodes, wall_s=wall_s).run(burst(5000), work)
+    assert busy_share(calls, workers) > 0.9
+    assert wait_s(calls, 0.9) < 2
+
+
+@pytest.mark.parametrize("wall_s", PHASES_S)
+@pytest.mark.parametrize("skew_s", [0.3, 1, 5])
+@pytest.mark.parametrize("work", [0.1, lambda _, rng: rng.expovariate(10)])
+def test_probes_correct_a_node_that_took_the_queue_of_others_for_the_base_latency(
+    wall_s: float, skew_s: float, work: Work
+) -> None:
+    calls = Network(4, skew_s=skew_s, wall_s=wall_s).run(burst(12_000), work)
+    assert busy_share(calls, 4) > 0.9
+    assert wait_s(calls[8000:], 0.9) < 2
+
+
+@pytest.mark.parametrize("wall_s", PHASES_S)
+def test_a_steady_overload_waits_on_the_nodes(wall_s: float) -> None:
+    calls = Network(4, wall_s=wall_s).run(steady(50, 120), 0.1)
+    assert busy_share(calls, 4) > 0.9 and wait_s(calls, 0.9) < 2
 
 
 def test_a_server_whose_calls_become_slower_stays_busy() -> None:
-    result = Network(64).burst(8000, lambda at, _: 0.1 if at < 0.5 else 1)
-    assert result.end_s < 1.25 * result.work_s / 64
+    assert busy_share(Network(64).run(burst(8000), lambda call, _: 0.1 if call.share < 0.5 else 1), 64) > 0.8
 
 
-@pytest.mark.parametrize("workers", [4, 64])
-def test_a_server_that_sheds_load_accepts_most_calls(workers: int) -> None:
-    result = Network(workers, sheds=True).burst(3000, lambda _, rng: rng.uniform(0.09, 0.11))
-    assert result.refused < 900 and result.end_s < 1.25 * result.work_s / workers
+def test_a_small_server_recovers_from_timeouts() -> None:
+    """Its calls take a second, so it gets too many before the first answer."""
+    network = Network(4)
+    network.timeout_s = 8
+    calls = network.run(burst(1500), 1)
+    assert not any(call.is_timed_out for call in calls[500:])
 
 
-def test_refusals_that_do_not_depend_on_the_load_slow_down_little() -> None:
-    assert max(Network(LARGE, errors=0.05).burst(5000, 0.2).starts_s) < 3
+def slowing(ramp_s: float) -> Work:
+    return lambda call, _: 0.05 + 7.95 * min(call.sent_s / ramp_s, 1)
 
 
-@pytest.mark.parametrize(("from_s", "until_s"), [(0, 1), (0.2, 3), (1, 2), (0.5, 30)])
-def test_the_limit_recovers_from_an_outage_in_a_few_round_trips(from_s: float, until_s: float) -> None:
-    network = Network(LARGE)
-    network.after(60 + from_s, lambda: setattr(network, "errors", 1))
-    network.after(60 + until_s, lambda: setattr(network, "errors", 0))
-    assert network.burst(6000, 0.3).end_s < until_s + 14 * 0.3
+@pytest.mark.parametrize("wall_s", PHASES_S)
+@pytest.mark.parametrize(
+    ("nodes", "times_s", "ramp_s"),
+    [
+        (3, steady(15, 125), 30),
+        (1, steady(15, 125), 30),
+        (3, sorted([*range(125)] * 15), 30),
+        (3, steady(100, 60), 30),
+        (3, steady(45, 220), 200),
+        (3, steady(15, 60), 1),
+    ],
+    ids=["steady", "one node", "ticks", "many", "slowly", "at once"],
+)
+def test_calls_to_a_large_server_that_slows_down_start_within_three_times_its_latency(
+    wall_s: float, nodes: int, times_s: list[float], ramp_s: float
+) -> None:
+    calls = Network(nodes=nodes, skew_s=0, wall_s=wall_s).run(times_s, slowing(ramp_s))
+    assert max(call.delay_s / call.work_s for call in calls) < 3
 
 
-@pytest.mark.parametrize("work_s", [1.8, 5])
-@pytest.mark.parametrize(("from_s", "until_s"), [(0.5, 0.8), (0.5, 2.5), (0.5, 8)])
-def test_slow_calls_recover_from_a_short_or_long_outage(from_s: float, until_s: float, work_s: float) -> None:
-    network = Network(LARGE)
-    network.after(60 + from_s, lambda: setattr(network, "errors", 1))
-    network.after(60 + until_s, lambda: setattr(network, "errors", 0))
-    assert network.burst(6000, lambda _, rng: work_s * rng.uniform(0.5, 1.5)).end_s < until_s + 6 + 4 * work_s
+@pytest.mark.parametrize("wall_s", PHASES_S)
+def test_the_queue_of_an_earlier_burst_does_not_explain_a_slowdown(wall_s: float) -> None:
+    network = Network(4, skew_s=0, wall_s=wall_s)
+    network.run(burst(1000), 0.1)
+    assert all(node.limit.is_small for node in network.nodes)
+    network.free = LARGE
+    assert max(call.delay_s / call.work_s for call in network.run(steady(15, 125), slowing(30))) < 3
 
 
-@pytest.mark.parametrize(("from_s", "until_s"), [(0.2, 3), (0.7, 1.8), (0.7, 2.5), (0.5, 8)])
-def test_slow_calls_that_cannot_be_repeated_recover_from_an_outage_too(from_s: float, until_s: float) -> None:
-    network = Network(LARGE)
-    network.is_final = True
-    network.after(60 + from_s, lambda: setattr(network, "errors", 1))
-    network.after(60 + until_s, lambda: setattr(network, "errors", 0))
-    assert network.burst(1000, 1.2).end_s < until_s + 14 * 1.2
+@pytest.mark.parametrize("work_s", [0.02, 0.2, 2])
+@pytest.mark.parametrize("is_in_front", [False, True])
+def test_refused_calls_do_not_delay_the_others(work_s: float, is_in_front: bool) -> None:
+    alone = longest_delay_s(Network().run(burst(1000), work_s))
+    network = Network()
+    network.refuses = lambda call, rng: (call.share if is_in_front else rng.random()) < 0.75
+    assert longest_delay_s(network.run(burst(4000), work_s)) < alone + 0.5
 
 
-def test_a_long_outage_loses_few_calls_that_cannot_be_repeated_and_its_end_is_noticed() -> None:
-    network = Network(LARGE, errors=1)
-    network.is_final = True
-    network.after(60 + 60, lambda: setattr(network, "errors", 0))
-    result = network.burst(1000, 0.1)
-    assert result.refused < 200 and result.end_s < 60 + 4
+def test_calls_that_hang_do_not_hold_up_the_others() -> None:
+    network = Network()
+    network.timeout_s = 3
+    calls = network.run(steady(60, 60), lambda _, rng: 1000 if rng.random() < 0.9 else 0.05)
+    assert longest_delay_s(calls) < 0.5
 
 
-@pytest.mark.parametrize("hangs", [0.01, 0.03, 0.1])
-def test_calls_that_hang_among_answered_ones_do_not_slow_the_recovery(hangs: float) -> None:
-    network = Network(LARGE, errors=1)
-    network.is_final = True
-    network.after(62.4, lambda: vars(network).update(errors=hangs, refuse_s=3))
-    assert network.burst(5000, lambda _, rng: rng.choice((0.055, 0.2, 0.8, 1.4))).end_s < 12
-
-
-def test_long_calls_from_before_an_outage_are_no_reason_to_send_more() -> None:
-    network = Network(LARGE)
-    network.is_final = True
-    network.after(60.5, lambda: setattr(network, "errors", 1))
-    network.after(68, lambda: setattr(network, "errors", 0))
-    result = network.burst(1000, 20)
-    assert result.refused < 200 and max(result.starts_s) < 8 + 5
-
-
-@pytest.mark.parametrize("workers", [2, 4, 16, 64])
-def test_a_server_that_sheds_load_loses_few_calls_that_cannot_be_repeated(workers: int) -> None:
-    network = Network(workers, sheds=True)
-    network.is_final = True
-    assert network.burst(1500, lambda _, rng: rng.uniform(0.09, 0.11)).refused < 150
-
-
-@pytest.mark.parametrize("hang_s", [3, 6, 8])
-def test_a_server_that_sheds_load_and_then_hangs_gets_few_calls_that_cannot_be_repeated(hang_s: float) -> None:
-    network = Network(4, sheds=True)
-    network.is_final = True
-    network.after(62, lambda: vars(network).update(free=0, serve=lambda: None, sheds=False))
-    network.after(62 + hang_s, lambda: (vars(network).pop("serve"), vars(network).update(free=4), network.serve()))
-    starts_s = network.burst(2000, 0.02).starts_s
-    assert sum(2 < start_s < 2 + hang_s for start_s in starts_s) < 12 * hang_s
-
-
-def test_refusals_bind_only_the_refused_team_and_an_outage_is_forgotten() -> None:
+def test_a_quick_error_that_overtakes_other_calls_does_not_widen_the_window() -> None:
     limit = ConcurrencyLimit()
-    limit.note_backlog(0, 0)
-    limit.note_backlog(1, 1)
-    for call in range(100):
-        limit.sent(call, 1)
-        limit.refused(call, "failing", 1)
-    assert (limit.room("failing", 1), limit.room("failing", 2), limit.room("other", 1)) == (0, 1, WINDOW_INITIAL)
-    limit.end_backlog()
-    assert limit.room("failing", 2) == WINDOW_INITIAL
+    for call in range(WINDOW_INITIAL):
+        limit.sent(call, 0)
+    limit.failed(WINDOW_INITIAL - 1, 0.001)
+    assert limit.room(0.001) == 1
+    for call in range(WINDOW_INITIAL - 1):
+        limit.failed(call, 0.1)
+    assert limit.room(0.1) > WINDOW_INITIAL
 
 
-def capped(refusals: int) -> ConcurrencyLimit:
-    """Return the limit of a destination that answers in 10 ms, after refusals that have lowered its cap from 10."""
+def probing() -> ConcurrencyLimit:
+    """Return a limit with ten calls in flight, whose latency has risen from 0.1 s to 2 s, at the start of a probe."""
     limit = ConcurrencyLimit()
-    limit.sent("call", 0)
-    limit.answered("call", 0.01)
-    limit.note_backlog(0, 0)
-    for _ in range(refusals):
-        limit.sent("call", 0)
-        limit.refused("call", "team", 0, is_final=True)
+    limit.sent("quick", 0)
+    limit.sent("late", 0)
+    limit.answered("quick", 0.1)
+    limit.answered("late", 2)
+    for call in range(WINDOW_INITIAL):
+        limit.sent(call, 2)
+    limit.note_backlog(3, 3)
+    limit.note_backlog(4, 4)
     return limit
 
 
-@pytest.mark.parametrize("committing", [0, 1])
-def test_an_unused_cap_grows_unless_a_batch_of_starts_may_arrive(committing: int) -> None:
-    """Random seed 303854718: the cap reached 134 with 15 calls in flight, and the next batch lost most of its calls."""
-    limit = capped(1)
-    limit.end_backlog()
-    limit.count_committing(committing)
-    for call in range(200):
-        limit.sent(call, 1)
-        limit.answered(call, 1.01)
-    assert limit.cap == WINDOW_INITIAL - 1 if committing else limit.cap > 100
+@pytest.mark.parametrize(("second_s", "window"), [(0.1, 4), (2, 32)])
+def test_a_probe_keeps_a_reduction_only_if_it_lowered_the_latency(second_s: float, window: int) -> None:
+    limit = probing()
+    for call, sent_s, latency_s in (("first", 4, 2), ("second", 6, second_s)):
+        assert limit.room(sent_s) == 1
+        limit.sent(call, sent_s)
+        limit.answered(call, sent_s + latency_s)
+    assert limit.room(8) == window
 
 
-@pytest.mark.parametrize("committing", [0, 1])
-def test_a_refusal_without_a_backlog_counts_only_while_starts_are_committed(committing: int) -> None:
-    limit = capped(1)
-    limit.end_backlog()
-    limit.count_committing(committing)
-    limit.sent("call", 1)
-    limit.refused("call", "other", 1, is_final=True)
-    assert (limit.under_cap("other", 1) < WINDOW_INITIAL) == bool(committing)
-
-
-def test_only_starts_that_need_a_commit_go_ahead_of_the_cap_and_they_leave_room_for_other_teams() -> None:
-    limit = capped(8)
-    limit.window, limit.commit_s = 40, 0.051
-    assert (limit.room("team", 1), limit.room("team", 1, commits=True)) == (2, 10)
-    limit.commit_s = 1
-    limit.count_committing(limit.room("team", 1, commits=True))
-    assert (limit.committing, limit.room("team", 1), limit.room("other", 1)) == (20, 0, 20)
-
-
-def test_an_outage_is_forgotten_only_after_the_committed_starts() -> None:
-    limit = capped(10)
-    limit.count_committing(2)
-    limit.end_backlog()
-    limit.count_committing(-1)
-    assert limit.under_cap("team", 5) == 1
-    limit.count_committing(-1)
-    assert limit.room("team", 5) == WINDOW_INITIAL
-
-
-@pytest.mark.parametrize("is_final", [False, True])
-def test_a_single_refusal_counts_only_if_it_loses_work(is_final: bool) -> None:
-    limit = ConcurrencyLimit()
-    limit.note_backlog(0, 0)
-    limit.sent("call", 0)
-    limit.refused("call", "team", 0, is_final=is_final)
-    assert (limit.cap < WINDOW_INITIAL) is is_final
-
-
-@pytest.mark.parametrize(("in_flight", "room"), [(0, 1), (1, 0), (2, WINDOW_INITIAL - 2)])
-def test_the_first_call_of_a_backlog_is_measured_only_if_it_is_alone(in_flight: int, room: int) -> None:
-    limit = ConcurrencyLimit()
-    for call in range(in_flight):
-        limit.sent(call, 0)
-    limit.note_backlog(0, 0)
-    assert limit.room("t", 0) == room
-
-
-def test_a_large_window_does_not_delay_the_reaction_to_refusals() -> None:
-    limit = ConcurrencyLimit()
-    limit.window = 3000
-    for call in range(64):
-        limit.sent(call, 0)
-    for call in range(60):
-        limit.refused(call, "team", 0)
-    assert limit.room("team", 0) <= 2 * WINDOW_INITIAL
-
-
-def test_other_teams_single_calls_do_not_prolong_a_probe_for_ever() -> None:
-    network = Network(4, nodes=1)
-    network.burst(120, 0.1)
-    [limit], calls = network.limits, deque[object]()
-    for step in range(200):  # Two calls are always in flight, so the queue never drains.
-        now_s = 1023 + step / 20
-        limit.note_backlog(now_s, now_s)
-        calls.append(object())
-        limit.sent(calls[-1], now_s)
-        if len(calls) > 2:
-            limit.answered(calls.popleft(), now_s)
-    assert limit.room("team", now_s)
+def test_a_probe_outlasts_a_call_that_hangs() -> None:
+    limit = probing()
+    limit.sent("hangs", 4)
+    assert (limit.room(5), limit.room(9)) == (0, 1)

@@ -12,7 +12,6 @@ import pytest
 
 from executor.base.interface import Assignment, Outcome
 from node.runner.concurrency_limit import WINDOW_INITIAL
-from node.runner.reporter import Reporter
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import CancelRun
@@ -49,7 +48,7 @@ def test_excess_of_a_burst_is_delivered(site: Site, failure: Outcome, limit: int
         return OK if sum(site.cluster.now_s - at_s < window_s for at_s, _ in site.delivered) < limit else failure
 
     site.answer = answer
-    site.create(120, max_retries=3, backoff_base_s=1, backoff_max_s=2, outage_retries=100)
+    site.create(120, backoff_base_s=1, backoff_max_s=2, outage_retries=100)
     site.cluster.run(1.5 * 120 / limit * window_s + 2)
     assert len(site.delivered) == 120
     assert site.calls.total() < 4 * 120
@@ -130,21 +129,3 @@ def test_recurring_jobs_only_probe_and_keep_their_recent_ticks(site: Site) -> No
     site.cluster.run(30)
     assert site.calls.total() <= 12
     assert sum(run.waits_for_destination for run in site.runs()) == 8
-
-
-def test_claims_are_returned_no_faster_than_the_log_takes_them(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those that a node still holds when a short outage ends start at once."""
-    report = Reporter._report
-
-    async def slowly(*arguments: Any) -> None:
-        await asyncio.sleep(10)
-        await report(*arguments)
-
-    monkeypatch.setattr(Reporter, "_report", slowly)
-    monkeypatch.setattr("node.runner.runner.BURST_STARTS", 20)
-    site.answer = lambda _: refusal(503)
-    site.create(450)
-    site.cluster.run(5)
-    site.answer = lambda _: OK
-    site.cluster.run(5)
-    assert len(site.delivered) >= 100

@@ -202,6 +202,18 @@ def test_slot_reserve_and_slow_target_limit(horae: Horae, server: Server) -> Non
     assert explain(horae, "--run", throttled).keys() == {"slow_target"}
 
 
+def test_calls_that_wait_for_their_destination_are_not_blamed_on_slots(horae: Horae, server: Server) -> None:
+    add_node(server, slots=4)
+    server.backend.create_job(target=HTTP)
+    runs = [run_now(horae) for _ in range(4)]
+    server.backend.clock.now_ms += 6_000
+    renew(server)
+    for run in (runs[0], runs[-1]):  # The first is claimed, and the last is queued behind the claims.
+        findings = explain(horae, "--run", run)
+        assert findings.keys().isdisjoint({"slots_reserved", "no_free_slot"})
+        assert "a.example" in findings["waiting"]["message"]
+
+
 def test_limit_on_node_runs(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.dispatch.fan_out.TEAM_NODE_RUNS_MAX", 1)
     server.backend.create_job(all_nodes=True)
