@@ -92,12 +92,20 @@ def release_runs(ctx: ApplyContext) -> None:
     keys = dict.fromkeys([*due, *ctx.destinations.successes])
     for key in keys:
         known = ctx.destinations[key]
-        count = DESTINATION_RUNS_PER_SUCCESS * ctx.destinations.successes.get(key, 0)
-        if key in due:
-            count += DESTINATION_PROBES if known.is_down(ctx.now_ms) else DESTINATION_ROUND_RUNS
-            ctx.destinations.update(key, probe_ms=ctx.now_ms + _round_interval_ms(ctx, known))
         share = max(BULK_RUNS_MAX // len(keys), DESTINATION_PROBES)
-        _release_from(ctx, key, min(count, share))
+        starts_ms = [ctx.now_ms] * (DESTINATION_RUNS_PER_SUCCESS * ctx.destinations.successes.get(key, 0))
+        if key in due:
+            starts_ms += _round_starts_ms(ctx, known)
+            ctx.destinations.update(key, probe_ms=ctx.now_ms + _round_interval_ms(ctx, known))
+        _release_from(ctx, key, starts_ms[:share])
+
+
+def _round_starts_ms(ctx: ApplyContext, known: Destination) -> list[int]:
+    """Return the start times of a round's runs. A server with two workers would refuse eight of ten at one instant."""
+    if known.is_down(ctx.now_ms):
+        return [ctx.now_ms] * DESTINATION_PROBES
+    gap_ms = DESTINATION_PROBE_MS_MIN // DESTINATION_ROUND_RUNS
+    return [ctx.now_ms + number * gap_ms for number in range(DESTINATION_ROUND_RUNS)]
 
 
 def _round_interval_ms(ctx: ApplyContext, known: Destination) -> int:
@@ -108,9 +116,11 @@ def _round_interval_ms(ctx: ApplyContext, known: Destination) -> int:
     return min(max(age_ms // 4, DESTINATION_PROBE_MS_MIN), longest_ms)
 
 
-def _release_from(ctx: ApplyContext, key: bytes, count: int) -> None:
-    """Release up to `count` runs in order. One of the probes in an outage is the run that was tried longest ago."""
-    released, known = 0, ctx.destinations[key]
+def _release_from(ctx: ApplyContext, key: bytes, starts_ms: list[int]) -> None:
+    """Release a run for each start time, in order. One probe in an outage is the run that was tried longest ago."""
+    known = ctx.destinations[key]
+    count = len(starts_ms)
+    released = 0
     is_down = known.is_down(ctx.now_ms)
     for order, limit in ((IN_ORDER, count - is_down), (BY_TIME, count)):
         rows = islice(ctx.destinations.queue(key, order), count + DESTINATION_SPARE_ROWS)
@@ -120,7 +130,7 @@ def _release_from(ctx: ApplyContext, key: bytes, count: int) -> None:
             ctx.subject = run_id
             run = _listed_run(ctx, run_id, ctx.tables.destination_queue, row)
             if run is not None and goes_on_waiting(ctx, run, is_refused=is_down):
-                release_waiting(ctx, run)
+                release_waiting(ctx, run, starts_ms[released])
                 released += 1
             ctx.subject = None
 

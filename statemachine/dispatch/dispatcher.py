@@ -438,6 +438,8 @@ def claim_event(run: Run) -> RunClaimed:
         event = replace(event, previous_success_ms=run.previous_success_ms)
     if run.turn is not None:
         event = replace(event, turn=run.turn)
+    elif run.destination_wait is not None:  # A group would have set its own start time.
+        event = replace(event, release_ms=max(run.release_ms, run.destination_wait.next_ms))
     if not (run.attempts or run.retries or run.losses):
         return event
     start_by_ms = None if run.has_started else run.start_by_ms

@@ -30,10 +30,10 @@ def with_evidence(ctx: ApplyContext, run: Run, wait: DestinationWait) -> tuple[W
     return with_wait(run, Wait(cause="destination_unavailable", at_ms=ctx.now_ms, about=wait.name))
 
 
-def release_waiting(ctx: ApplyContext, run: Run) -> None:
-    """Queue a run that has waited for its destination, at its old place."""
+def release_waiting(ctx: ApplyContext, run: Run, start_ms: int) -> None:
+    """Queue a run that has waited for its destination, at its old place. Its holder starts it at `start_ms`."""
     assert run.destination_wait is not None
-    moved = replace(run, destination_wait=replace(run.destination_wait, released_ms=ctx.now_ms))
+    moved = replace(run, destination_wait=replace(run.destination_wait, released_ms=ctx.now_ms, next_ms=start_ms))
     move_times(ctx, run, with_turn(ctx, replace(moved, **waiting_fields(ctx, moved))))
 
 

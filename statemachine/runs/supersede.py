@@ -128,7 +128,7 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
         fields["jitter_until_ms"] = run.first_release_ms(before)
     is_moved = (before.target, before.run_on, before.group) != (job.target, job.run_on, job.group)
     if run.destination_wait is not None and is_moved:
-        fields["destination_wait"] = replace(run.destination_wait, released_ms=ctx.now_ms)
+        fields["destination_wait"] = replace(run.destination_wait, released_ms=ctx.now_ms, next_ms=0)
     run = replace(run, job_version=job.version, priority=job.priority, **fields)
     if run.destination_wait is not None:  # Its next claim, which would set the limit, may be hours away.
         run = replace(run, end_by_ms=end_by_ms(ctx, job, run))

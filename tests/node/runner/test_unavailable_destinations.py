@@ -54,6 +54,19 @@ def test_excess_of_a_burst_is_delivered(site: Site, failure: Outcome, limit: int
     assert site.calls.total() < 4 * 120
 
 
+def test_refused_runs_do_not_return_at_one_instant(site: Site) -> None:
+    """A server that takes one call at a time would accept one run of each round."""
+
+    def answer(_: Assignment) -> Outcome:
+        is_busy = any(site.cluster.now_s - at_s < 0.08 for at_s, _ in site.delivered)
+        return refusal(429) if is_busy else OK
+
+    site.answer, site.call_s = answer, 0.08
+    site.create(40, backoff_base_s=0.2, backoff_max_s=0.2)
+    site.cluster.run(14)
+    assert len(site.delivered) == 40
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("call_s", "delivered_min"), [(0.2, 40), (1, 2 * 6)])
 def test_flapping_destination_gets_calls_whenever_it_is_up(site: Site, call_s: float, delivered_min: int) -> None:
