@@ -47,6 +47,7 @@ nav:
           - repository/examples/README.md
       - Look after jobs:
           - how-to/managing-jobs.md
+          - how-to/calendars-and-backfills.md
           - how-to/dashboard.md
           - how-to/notifications.md
           - how-to/troubleshooting.md

@@ -49,7 +49,6 @@ from statemachine.jobs.fire import fire
 from statemachine.jobs.groups import delete_group, put_group
 from statemachine.jobs.pause import pause_job, resume_job
 from statemachine.jobs.reschedule import reschedule
-from statemachine.misfires import track_absences
 from statemachine.model import cluster_version
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.protocol import commands as c
@@ -73,7 +72,7 @@ from statemachine.runs.attempts import (
     withdraw,
 )
 from statemachine.runs.cancel import cancel_run
-from statemachine.runs.overlap import promote_freed
+from statemachine.runs.promotion import promote_freed
 from statemachine.runs.redrive import redrive
 from statemachine.runs.release import deadline, release, run_now
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
@@ -352,7 +351,6 @@ def apply_to_overlay(overlay: Transaction, proposer: str, data: bytes) -> bytes:
 
 def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | bytes]) -> list[bytes]:
     replies = [command if isinstance(command, bytes) else _execute(ctx, command) for command in commands]
-    track_absences(ctx)
     _maintain(ctx, roll_up_excess)
     _dispatch(ctx)
     return replies
@@ -371,7 +369,7 @@ def _recover_command(recovery: Recovery, command: c.Command) -> bytes:
     recovery.proposer_ms = command.now_ms
     inner = _decode(command.command) if isinstance(command, c.Audited) else None
     named = inner if isinstance(inner, c.Command) else command
-    reply = recovery.run(str(named.__struct_config__.tag), partial(_execute_alone, command=command))
+    reply = recovery.run(str(named.__struct_config__.tag), partial(_execute, command=command))
     if reply is not None:
         return reply
     failed = c.PlainReply(code="internal_error")
@@ -396,12 +394,6 @@ def _execute(ctx: ApplyContext, command: c.Command) -> bytes:
     promote_freed(ctx)
     ctx.subject = None
     return _OK if reply is OK else encode_reply(reply)
-
-
-def _execute_alone(ctx: ApplyContext, command: c.Command) -> bytes:
-    reply = _execute(ctx, command)
-    track_absences(ctx)
-    return reply
 
 
 def _maintain(ctx: ApplyContext, step: Step) -> None:

@@ -55,7 +55,9 @@ BOUND_MS = Allowance(10_000, "runbooks/diagnose.md#findings", "are 10 s late")
 FIRED_AHEAD_MS = Allowance(60_000, "concepts/how-it-works.md#life-of-a-run", "up to ten minutes for a burst")
 """Maximum time by which a run is created ahead of its tick."""
 WITHDRAWN = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
-CALENDAR_LAG_S = Allowance(20.0, "concepts/policies.md#exclude-days-with-a-calendar", "ticks that have not been fired")
+CALENDAR_LAG_S = Allowance(
+    20.0, "how-to/calendars-and-backfills.md#exclude-days-with-a-calendar", "ticks that have not been fired"
+)
 """Time for which a replaced calendar may still apply, because a proposal that used it can be pending this long."""
 _DEFAULTED = ("tz", "timeout_s", "misfire_policy", "interval_mode")
 """Fields that the server chooses when the request omits them."""

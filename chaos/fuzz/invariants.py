@@ -224,7 +224,7 @@ def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
         assert bucket == bucket_of(run.job_id)
     for key in driver.table("waiting"):
         run = runs[split_waiting_key(key)[3]]
-        assert key == waiting_key(run.lane, run.team, run.release_ms, run.run_id)
+        assert key == waiting_key(run.lane, run.team, run.queue_ms, run.run_id)
         assert run.lane[0] == 9 - run.priority
     jobs = {job.job_id: job for job in map(decode_job, driver.table("jobs").values())}
     for key in driver.table("waiting"):

@@ -600,7 +600,7 @@ async def pause(api: Scheduler, job_id: str, body: PauseBody, version: IfMatch, 
 async def resume(api: Scheduler, job_id: str, body: ResumeBody, version: IfMatch, key: IdempotencyKey) -> web.Response:
     """Resume a job.
 
-    From `now`, the ticks that are due are dropped, including those that were waiting before the pause.
+    From `now`, a schedule's ticks during the pause are skipped. Waiting runs and the time of a one-off job are kept.
     Resuming a job that is not paused has no effect.
     """
     return _changed(await api.jobs.resume(job_id, since=body.since, expected_version=version, idempotency_key=key))

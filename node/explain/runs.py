@@ -19,8 +19,7 @@ from node.explain.waits import (
 )
 from node.interface.explanations import Explanation, Finding, Severity
 from statemachine.model.records import (
-    DESTINATION_MISFIRE,
-    GROUP_FULL,
+    OVERDUE,
     AttemptOutcome,
     Run,
     RunKind,
@@ -160,10 +159,6 @@ def _why_cancelled(evidence: Evidence, run: Run) -> Finding:
 def _why_skipped(evidence: Evidence, run: Run, tick_ms: int) -> list[Finding]:
     reason, _, detail = (run.reason or "").partition(": ")
     skipped_ms = run.finished_ms or run.created_ms
-    if run.reason == GROUP_FULL:
-        message = "Its group's queue was full, and another run of the job was waiting in it."
-        remedy = "Resume the group or raise its limits."
-        return [Finding(code="overlap", severity="warning", message=message, remedy=remedy)]
     if reason == SkipReason.OVERLAP:
         return [overlap_finding(evidence, next(iter(related_run_ids(run)), ""), is_skipped=True)]
     if reason == SkipReason.CALENDAR:
@@ -210,13 +205,13 @@ def calendar_finding(evidence: Evidence, tick_ms: int) -> Finding:
 
 
 def _misfire(evidence: Evidence, run: Run, detail: str) -> Finding:
-    if run.reason == DESTINATION_MISFIRE:  # It may have waited for less than the grace, and run_once skips it too.
-        message = "The tick's run was skipped while it waited for its destination."
-        remedy = "To run every tick after an outage, set `--misfire-policy catch_up`."
-        is_set = evidence.job.misfire_policy == "catch_up"
-        return Finding(code="misfire", severity="warning", message=message, remedy=None if is_set else remedy)
     job = evidence.view.job_version(run.job_id, run.job_version)
     grace = "" if job is None else f" of {duration(job.misfire_grace_s * 1000)}"
+    if run.reason == OVERDUE:
+        message = f"The tick's run was still waiting after its misfire_grace_s{grace}, so a newer tick took its place."
+        remedy = "To run every tick, set `--misfire-policy catch_up`."
+        is_set = evidence.job.misfire_policy == "catch_up"
+        return Finding(code="misfire", severity="warning", message=message, remedy=None if is_set else remedy)
     message = f"The scheduler reached the tick only at {instant(run.created_ms)}, after its misfire_grace_s{grace}."
     if run.until_ms is None:
         message = f"The tick's run had not started within its misfire_grace_s{grace}."

@@ -95,5 +95,4 @@ class PauseEnds:
             expected_version=job.version,
             first_due_ms=first_ms,
             skip=skip,
-            keeps_backlog=True,
         )

@@ -5,20 +5,17 @@ Apply visits the runs of a changed job lazily, so a dropped run may be skipped a
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
-from operator import attrgetter
+from collections.abc import Iterator
 
 from node.cron.schedule import InvalidSchedule
 from node.policy.misfire import account_ticks
 from node.policy.plans import make_plan
-from statemachine.model.records import DESTINATION_MISFIRE, AttemptOutcome, Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import AttemptOutcome, Job, Run, RunState, SkipReason
 from statemachine.queries.read_view import ReadView
 from statemachine.runs.cutoffs import cutoff_reason
-from statemachine.store.keys import is_tick, run_id_of
+from statemachine.store.keys import run_id_of
 
 _WAITING = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED, RunState.RETRYING)
-_misfire_settings = attrgetter("misfire_policy", "misfire_grace_s", "misfire_window_s")
 
 
 def dropped_runs(view: ReadView, job: Job) -> Iterator[int]:
@@ -29,7 +26,6 @@ def dropped_runs(view: ReadView, job: Job) -> Iterator[int]:
         elif job.paused_ms is None and (before := view.job_version(job.job_id, job.version - 1)) is not None:
             if before.paused_ms is None:
                 yield max(_misfires(job, job) - _misfires(job, before), 0)
-                yield from _dropped_in_outage(view, job, before)
             else:
                 yield from _dropped_by_resume(view, job, before.paused_ms)
     except InvalidSchedule:  # This node may not know the time zone.
@@ -51,36 +47,6 @@ def _dropped_by_resume(view: ReadView, job: Job, paused_ms: int) -> Iterator[int
         is_past = run.was_due_at(job.updated_ms) and (job.first_due_ms is None or run.due_ms < job.first_due_ms)
         yield run.count if is_past and (is_withdrawn or _is_skipped(run, SkipReason.PAUSED, paused_ms)) else 0
     yield _misfires(job, job)
-
-
-def _dropped_in_outage(view: ReadView, job: Job, before: Job) -> Iterator[int]:
-    """Count the runs that wait for a destination or a node, and that only the new misfire policy skips."""
-    if _misfire_settings(job) == _misfire_settings(before):
-        return
-    ages_ms, has_skipped, is_destination = defaultdict[str | None, list[int]](list), False, False
-    jitter_ms = make_plan(job).jitter_ms
-    for run in view.stored_runs_of_job(job.job_id):
-        is_misfire = run.state is RunState.SKIPPED and str(run.reason).startswith(SkipReason.MISFIRE)
-        is_skipped = is_misfire and run.created_ms < job.updated_ms <= (run.finished_ms or 0)
-        is_waiting = run.state in _WAITING[:-1] and run.fan_out is None
-        if is_tick(run) and not run.retries and run.was_due_at(job.updated_ms) and (is_skipped or is_waiting):
-            ages_ms[run.node if run.kind is RunKind.NODE else None].append(job.updated_ms - run.due_ms - jitter_ms)
-            has_skipped |= is_skipped
-            is_destination |= run.destination_wait is not None or run.reason == DESTINATION_MISFIRE
-        yield 0  # The caller can pause.
-    for ages in ages_ms.values() if has_skipped or is_destination else ():
-        new, old = (_outdated(ages, policy, keeps_newest=is_destination) for policy in (job, before))
-        yield max(new - old, 0)
-
-
-def _outdated(ages_ms: Sequence[int], policy: Job, *, keeps_newest: bool) -> int:
-    """Count the waiting ticks that a misfire policy skips. statemachine/misfires.py decides this for each."""
-    missed = [age_ms for age_ms in ages_ms if age_ms > policy.misfire_grace_s * 1000]
-    in_window = sum(policy.misfire_window_s is None or age_ms <= policy.misfire_window_s * 1000 for age_ms in missed)
-    if policy.misfire_policy == "catch_up":
-        return len(missed) - in_window
-    keeps_one = policy.misfire_policy == "run_once" or (keeps_newest and len(missed) == len(ages_ms))
-    return len(missed) - min(keeps_one, in_window)
 
 
 def _is_skipped(run: Run, reason: SkipReason, since_ms: int) -> bool:

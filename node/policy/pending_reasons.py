@@ -33,7 +33,7 @@ _HEADROOM = "the free slots are reserved for teams that use fewer"
 
 def with_pending_reason(view: ReadView, run: Run) -> Run:
     """Return the run, with a `reason` added if it is due but blocked, for example by a quota or a missing node tag."""
-    reason = _pending_reason(view, run) if run.reason is None or run.parked else None
+    reason = _pending_reason(view, run) if run.reason is None else None
     return run if reason is None else msgspec.structs.replace(run, reason=f"waiting: {reason}")
 
 

@@ -192,14 +192,18 @@ def resume_point(before: Before, since: ResumeFrom, now_ms: int) -> tuple[int | 
     """Return a paused job's next tick, if it has one, and the range that is skipped to get there.
 
     From `now`, the ticks released during the pause are skipped. From `paused_at`, the misfire policy handles them.
-    A pause that has run out skips no tick from its end on, however late the resume is.
+    A pause that has run out skips no tick from its end on, however late the resume is. No resume skips a `run_at`.
     """
     if before.job.paused_ms is None:
         return None, None
     plan = make_plan(before.job)
-    if since == "now":
+    run_at_ms = before.job.run_at_ms
+    has_schedule = run_at_ms is None or bool(before.job.earlier_schedules)
+    if since == "now" and has_schedule:
         until_ms = before.job.paused_until_ms
         released_ms = (now_ms if until_ms is None else min(now_ms, until_ms - 1)) - plan.jitter_ms
+        if run_at_ms is not None and before.unrecorded_ms is not None and before.unrecorded_ms <= run_at_ms:
+            released_ms = min(released_ms, run_at_ms - 1)
         first_ms = before.job.first_due_ms  # The ticks behind a stop by `max_runs` have not become due.
         skip = skipped_range(plan.due_ticks, first_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
         if before.job.earlier_schedules and before.unrecorded_ms is not None:

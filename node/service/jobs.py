@@ -567,7 +567,7 @@ class Jobs(BaseService):
         expected_version: int | None = None,
         idempotency_key: str | None = None,
     ) -> JobChanged:
-        """Resume a job from `now`, dropping all due ticks, or `paused_at`, treating those of the pause as misfires."""
+        """Resume a job from `now`, skipping the ticks of the pause, or from `paused_at`, treating them as missed."""
 
         def command(before: Before) -> ResumeJob:
             now_ms = self._clock.wall_ms()
@@ -578,7 +578,6 @@ class Jobs(BaseService):
                 expected_version=before.job.version if expected_version is None else expected_version,
                 first_due_ms=first_due_ms,
                 skip=skip,
-                keeps_backlog=since == "paused_at",
                 idempotency_key=idempotency_key,
                 body_digest=request_digest("resume", job_id=job_id, since=None if since == "now" else since),
             )

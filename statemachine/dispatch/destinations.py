@@ -27,7 +27,7 @@ from statemachine.model.limits import (
 from statemachine.model.records import Destination, Job, Run, RunKind
 from statemachine.runs.abort import abort_run
 from statemachine.runs.deadlines import end_by_ms
-from statemachine.runs.destinations import release_waiting, skip_outdated_ticks, wait_for, with_evidence
+from statemachine.runs.destinations import release_waiting, wait_for, with_evidence
 from statemachine.runs.finished_queue import record_unavailable
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lifecycle import RUN_ID_AT, move_times, reschedule
@@ -62,7 +62,6 @@ def hold_back(ctx: ApplyContext, run: Run) -> bool:
     move_times(ctx, run, waiting)
     if is_down and run.destination_wait is None:
         record_unavailable(ctx, run, known.error)
-    skip_outdated_ticks(ctx, job, waiting)
     return True
 
 

@@ -32,7 +32,7 @@ from statemachine.runs.cancel import RUN_TIMEOUT, stop
 from statemachine.runs.deadlines import end_by_ms, is_past_run_timeout, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, next_token, skip
-from statemachine.runs.overlap import apply_misfire_policy
+from statemachine.runs.overlap import end_if_stale
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
@@ -379,7 +379,7 @@ def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:
         stop(ctx, run, RUN_TIMEOUT)  # After an outage, dispatch can come before the Deadline command.
     elif run.due_ms < ctx.now_ms and run.fan_out is None:
         job = ctx.job(run.job_id)
-        return job is not None and apply_misfire_policy(ctx, job, run)
+        return job is not None and end_if_stale(ctx, job, run)
     else:
         return False
     return True

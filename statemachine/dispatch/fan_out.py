@@ -13,18 +13,18 @@ from itertools import islice, takewhile
 from msgspec.structs import replace
 
 from statemachine.dispatch.dispatcher import skip_if_obsolete
-from statemachine.dispatch.unavailable import end_if_unavailable
+from statemachine.dispatch.unavailable import end_if_left
 from statemachine.model.limits import (
     FAN_OUT_MAX,
     FAN_OUT_TEAMS_MAX,
     TEAM_FAN_OUT_PER_S_MAX,
     TEAM_NODE_RUNS_MAX,
 )
-from statemachine.model.records import FINAL_STATES, FanOut, Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, FanOut, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
-from statemachine.runs.lifecycle import attempt_policy, change, create, skip
+from statemachine.runs.lifecycle import attempt_policy, change, create
 from statemachine.runs.node_runs import (
     node_matches,
     pending_key,
@@ -33,7 +33,9 @@ from statemachine.runs.node_runs import (
     update_parent,
     write_use,
 )
-from statemachine.runs.overlap import apply_overlap_policy, promote_freed
+from statemachine.runs.overdue import give_way
+from statemachine.runs.overlap import apply_overlap_policy
+from statemachine.runs.promotion import promote_freed
 from statemachine.runs.redrive import restart
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
@@ -100,22 +102,16 @@ def _step(ctx: ApplyContext, key: bytes, budget: int) -> int:
     use, second = read_use(ctx, parent.team), (ctx.clock_ms or 0) // 1000
     visited = use.visited if use.second == second else 0
     if visited >= TEAM_FAN_OUT_PER_S_MAX or (parent.state is RunState.QUEUED and use.unfinished >= TEAM_NODE_RUNS_MAX):
-        return _PARENT_COST if _skip_if_missed(ctx, parent) else 0
+        return _PARENT_COST if _gives_way(ctx, parent) else 0
     count = _visit(ctx, parent, min(budget, TEAM_FAN_OUT_PER_S_MAX - visited))
     write_use(ctx, parent.team, read_use(ctx, parent.team)._replace(second=second, visited=visited + count))
     return _PARENT_COST + count
 
 
-def _skip_if_missed(ctx: ApplyContext, parent: Run) -> bool:
-    """Skip a tick that has waited too long for its team's limits, so that such ticks do not pile up."""
+def _gives_way(ctx: ApplyContext, parent: Run) -> bool:
+    """End a tick that has waited too long for its team's limits, if a newer one is due."""
     job = ctx.job(parent.job_id)
-    if parent.state is not RunState.QUEUED or parent.kind is not RunKind.SCHEDULED or parent.catch_up or parent.retries:
-        return False
-    assert job is not None, "the run is not superseded"
-    if job.misfire_policy != "skip" or ctx.now_ms - parent.release_ms <= ctx.grace_ms(job, parent.release_ms):
-        return False
-    skip(ctx, parent, f"{SkipReason.MISFIRE.value}: team {parent.team} has reached its limit on node runs")
-    return True
+    return job is not None and give_way(ctx, job, parent)
 
 
 def _visit(ctx: ApplyContext, parent: Run, limit: int) -> int:
@@ -189,7 +185,7 @@ def _create(ctx: ApplyContext, job: Job, parent: Run, node: str) -> None:
         created_ms=ctx.now_ms,
         run_on=job.run_on,
     )
-    if not end_if_unavailable(ctx, job, create(ctx, run)):
+    if not end_if_left(ctx, job, create(ctx, run)):
         apply_overlap_policy(ctx, run)
 
 

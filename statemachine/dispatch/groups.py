@@ -32,6 +32,7 @@ from statemachine.runs.abort import abort_run
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import RUN_ID_AT, move_times, with_wait
+from statemachine.runs.overdue import give_way
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.groups import CHANGED_JOBS, QueueHead
@@ -94,13 +95,13 @@ def _due_heads(ctx: ApplyContext, key: bytes) -> Iterator[QueueHead]:
     now_ms = ctx.now_ms
 
     def order(head: QueueHead) -> tuple[int, int, QueueHead]:
-        return max(head.class_ - (now_ms - head.release_ms >= AGED_AFTER_MS), 0), head.release_ms, head
+        return max(head.class_ - (now_ms - head.queue_ms >= AGED_AFTER_MS), 0), head.queue_ms, head
 
-    heap = sorted(order(head) for head in ctx.groups.heads(key) if head.release_ms <= now_ms)
+    heap = sorted(order(head) for head in ctx.groups.heads(key) if head.queue_ms <= now_ms)
     while heap:
         yield (head := heappop(heap)[-1])
         after = next(ctx.groups.heads(key, head.key), None)
-        if after is not None and after.class_ == head.class_ and after.release_ms <= now_ms:
+        if after is not None and after.class_ == head.class_ and after.queue_ms <= now_ms:
             heappush(heap, order(after))
 
 
@@ -117,7 +118,7 @@ def _offer(ctx: ApplyContext, group: Group, run: Run, start_ms: int) -> None:
 
 
 def _current_run(ctx: ApplyContext, run_id: str, table: Any, row: bytes) -> Run | None:
-    """Return the run of a queue's row. If its job has changed or is quarantined, move or end the run instead."""
+    """Return the run of a queue's row. If it must not start as it is, move or end the run instead."""
     ctx.items += 1
     if ctx.is_quarantined(run_id):
         ctx.transaction.delete(row, db=table)
@@ -128,7 +129,9 @@ def _current_run(ctx: ApplyContext, run_id: str, table: Any, row: bytes) -> Run 
     if is_superseded(ctx, run):
         supersede(ctx, run)
         return None
-    return run
+    job = ctx.job(run.job_id)
+    assert job is not None, "the runs of a deleted job are superseded"
+    return None if give_way(ctx, job, run) else run
 
 
 # Claims
@@ -152,8 +155,8 @@ def admits(ctx: ApplyContext, run: Run, *, by_ms: int | None = None) -> bool:
 def _would_overtake(ctx: ApplyContext, group: Group, run: Run) -> bool:
     """Return whether an earlier run of the same priority has gone back to the group's queue since this one's offer."""
     heads = ctx.groups.heads(group_key(group.team, group.name))
-    place = run.ready_ms, run.run_id
-    return any(head.class_ == 9 - run.priority and (head.release_ms, head.run_id) < place for head in heads)
+    place = run.place_ms, run.run_id
+    return any(head.class_ == 9 - run.priority and (head.queue_ms, head.run_id) < place for head in heads)
 
 
 def take_turn(ctx: ApplyContext, run: Run, token: int) -> dict[str, Any]:

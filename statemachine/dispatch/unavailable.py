@@ -1,19 +1,14 @@
-"""End the node runs whose node cannot take them, because no other node may."""
+"""End the node runs whose node is not coming back, because no other node may take them."""
 
 from __future__ import annotations
 
-from itertools import islice
-
-from statemachine.misfires import may_misfire
-from statemachine.model.limits import CATCH_UP_PARKED_MAX
-from statemachine.model.records import Job, Run, RunState, Session
+from statemachine.model.records import Job, Run, Session
 from statemachine.model.transitions import Transition
 from statemachine.model.workers import WorkerSession
 from statemachine.runs.lifecycle import change
 from statemachine.runs.node_runs import node_matches
-from statemachine.runs.overlap import parked_ids
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import kind_of_lane, overlap_scope
+from statemachine.store.keys import kind_of_lane
 
 NODE_UNAVAILABLE = "node_unavailable"
 NODE_LEFT = "node_left"
@@ -38,36 +33,19 @@ def end_if_unmatched(ctx: ApplyContext, run: Run) -> bool:
     return True
 
 
-def end_if_unavailable(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """End a new or waiting node run if its node has been unavailable for over `misfire_grace_s`. Return whether it did.
+def end_if_left(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Cancel a node run if its worker was shut down over `misfire_grace_s` ago. Return whether it did.
 
-    The run is dead, unless its node is a worker that was shut down, as when a pool is scaled in: then it is cancelled.
-    A tick keeps waiting if the job's misfire policy may still run it.
+    That happens whenever a pool is scaled in. A node that is merely down is waited for, like any other obstacle.
     """
-    node, kind = str(run.node), kind_of_lane(run.lane) if run.lane else job.target_type
-    session = ctx.session(node)
-    if session.live:
-        since_ms = run.release_ms if run.token or run.retries or run.turn else run.created_ms
-    else:
-        since_ms = session.renewed_ms if isinstance(session, WorkerSession) else session.off_at_ms or session.wall_ms
-    problem = unavailability(session, kind)
-    if problem is None or ctx.now_ms - since_ms <= ctx.grace_ms(job, since_ms):
+    session = ctx.session(str(run.node))
+    if not isinstance(session, WorkerSession) or not session.draining:
         return False
-    if isinstance(session, WorkerSession) and session.draining:
-        _end(ctx, run, Transition.CANCEL, f"{NODE_LEFT}: worker {node} was shut down")
-    elif _runs_when_missed(ctx, job, run):
+    since_ms = max(run.ready_ms, run.created_ms) if session.live else session.renewed_ms
+    if ctx.now_ms - since_ms <= ctx.grace_ms(job, since_ms):
         return False
-    else:
-        _end(ctx, run, Transition.EXHAUST, f"{NODE_UNAVAILABLE}: node {node} {problem}")
+    _end(ctx, run, Transition.CANCEL, f"{NODE_LEFT}: worker {run.node} was shut down")
     return True
-
-
-def _runs_when_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """Return whether the misfire policy keeps the node run. Few may wait, as they count against the team's limit."""
-    if job.misfire_policy == "skip" or not may_misfire(run):
-        return False
-    parked = islice(parked_ids(ctx, overlap_scope(run)), CATCH_UP_PARKED_MAX - 1, None)
-    return run.state is RunState.QUEUED or not any(parked)
 
 
 def _end(ctx: ApplyContext, run: Run, move: Transition, reason: str) -> None:

@@ -4,7 +4,7 @@ Each session renewal scans the next LATE_ROWS_MAX rows of the ready queue; 50,00
 that is reported as late is marked, so that it is not reported again when it starts.
 
 The scan also removes superseded and quarantined runs that the dispatcher never reaches because no node can run them,
-ends node runs whose node is unavailable, and applies the misfire policy to ticks that have no node. It records why
+ends node runs whose node is gone, and lets overdue ticks give way. It records why
 each run waits, so that a late start can be explained.
 """
 
@@ -15,14 +15,14 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from statemachine.dispatch.obstacles import Obstacles, format_tags
-from statemachine.dispatch.unavailable import end_if_unavailable, end_if_unmatched
+from statemachine.dispatch.unavailable import end_if_left, end_if_unmatched
 from statemachine.model.health import WAITING, WAITING_DETAIL
 from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS
 from statemachine.model.records import Job, JobError, Run, RunKind, Wait
 from statemachine.runs.abort import abort_run
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lifecycle import with_wait
-from statemachine.runs.overlap import apply_misfire_policy
+from statemachine.runs.overlap import end_if_stale
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import last_resume_ms
@@ -91,19 +91,18 @@ def _scan(ctx: ApplyContext, position: bytes, end: bytes, recorder: _WaitRecorde
         key = ctx.waiting.first_from(position)
         if key is None or key >= end:
             return b""
-        lane, _, release_ms, run_id = split_waiting_key(key)
-        late_ms = ctx.now_ms - release_ms
-        if late_ms < LATE_THRESHOLD_MS:
+        lane, _, queue_ms, run_id = split_waiting_key(key)
+        if ctx.now_ms - queue_ms < LATE_THRESHOLD_MS:
             position = queue_of(key) + lane[:1] + LANE_END  # the team's other runs in this lane are newer
         else:
             ctx.subject = run_id
-            _check(ctx, key, run_id, late_ms, recorder)
+            _check(ctx, key, run_id, recorder)
             ctx.subject = None
             position = key + SEPARATOR
     return position
 
 
-def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _WaitRecorder) -> None:
+def _check(ctx: ApplyContext, key: bytes, run_id: str, recorder: _WaitRecorder) -> None:
     if ctx.is_quarantined(run_id):
         ctx.waiting.discard(key)
         abort_run(ctx, run_id)
@@ -113,20 +112,18 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int, recorder: _
     if job is None or is_superseded(ctx, run):
         supersede(ctx, run)
         return
-    if run.kind is RunKind.NODE and (end_if_unmatched(ctx, run) or end_if_unavailable(ctx, job, run)):
+    if run.kind is RunKind.NODE and (end_if_unmatched(ctx, run) or end_if_left(ctx, job, run)):
         return
     run = recorder.record(key, run)
-    # Under `skip`, the node run of a node that stays down ends as dead instead, which may take a few seconds longer.
-    ends_dead = run.kind is RunKind.NODE and job.misfire_policy == "skip" and not ctx.session(str(run.node)).live
-    if not ends_dead and apply_misfire_policy(ctx, job, run):
-        return
-    note_late(ctx, job, run, late_ms)
+    if not end_if_stale(ctx, job, run):
+        note_late(ctx, job, run)
 
 
-def note_late(ctx: ApplyContext, job: Job, run: Run, late_ms: int) -> None:
+def note_late(ctx: ApplyContext, job: Job, run: Run) -> None:
     """Make the job of a waiting run late, and queue its `late` notification, once each is due."""
     _mark_job(ctx, job, run)
     notify = ctx.notify_of(job)
+    late_ms = ctx.now_ms - run.release_ms
     if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:
         return
     if run.has_started or run.late_noted:

@@ -1,7 +1,7 @@
 """Make a job late if its work is stuck outside the ready queue, which lateness.py scans.
 
 A tick or an unfinished run is always in `due`, `timers`, `parked`, `group_queue`, `claims` or that queue, so the two
-scans find every stop, whatever its cause. They only report it: repair/ intervenes, much later. A run in
+scans find every stop, whatever its cause. They report it, and repair/ intervenes, much later. A run in
 `destination_queue` has already made its job failing.
 """
 
@@ -18,9 +18,11 @@ from statemachine.model.health import LOST_TICK_DETAILS, UNFIRED, UNREPORTED, WA
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, LATE_ROWS_MAX, STALL_MIN_MS, STALL_ROWS_MAX
 from statemachine.model.records import Job, JobError, RunState
 from statemachine.protocol.codec import decode_job
+from statemachine.runs.blocked import note_parked
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lifecycle import RUN_ID_AT
-from statemachine.runs.overlap import note_parked, parked_keys_of_job
+from statemachine.runs.overdue import give_way
+from statemachine.runs.scopes import parked_keys_of_job
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import last_resume_ms, read_outages
 from statemachine.store.job_health import HealthChange, index_health, late_after_ms, mark_late, read_error, store_late
@@ -90,6 +92,8 @@ class _Scan:
     def check_grouped(self, job: Job, run_id: str, _key: bytes) -> None:
         ctx, run = self._ctx, self._ctx.run(run_id)
         if run is None or run.turn is None or is_backfill_id(run_id):
+            return
+        if give_way(ctx, job, run):  # A paused group visits none of its runs.
             return
         if self._is_late(job, queued_since_ms(run)):
             detail = f"the run is due, but waits for group {run.turn.group}"

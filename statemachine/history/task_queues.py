@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.history.lateness import note_late, queued_since_ms
-from statemachine.misfires import has_worker
+from statemachine.history.lateness import note_late
 from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS, STALL_ROWS_MAX
 from statemachine.runs.lifecycle import with_wait
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, SEPARATOR, U64
 from statemachine.store.tables import LATE_TASKS_KEY, TASKS_SCANNED_KEY
 from statemachine.store.tasks import QueueRow
-from statemachine.tasks.waits import current_run, end_if_abandoned, task_wait
+from statemachine.tasks.liveness import has_worker
+from statemachine.tasks.waits import current_run, task_wait
 
 
 def scan_task_queues(ctx: ApplyContext) -> None:
@@ -55,7 +55,7 @@ def _scan(ctx: ApplyContext, prefix: bytes, position: bytes, limit: int) -> byte
         row = QueueRow.of(found[0])
         # While a task runs, its results make maintenance frequent, and each step delays the polls.
         limit -= LATE_ROWS_MAX // STALL_ROWS_MAX if ctx.tasks[row.task].running else 1
-        if ctx.now_ms - row.release_ms < LATE_THRESHOLD_MS:
+        if ctx.now_ms - row.queue_ms < LATE_THRESHOLD_MS:
             position = row.lane + LANE_END
         else:
             ctx.subject = row.run_id
@@ -68,10 +68,8 @@ def _check(ctx: ApplyContext, row: QueueRow) -> None:
     if (found := current_run(ctx, row)) is None:
         return
     job, run = found
-    if end_if_abandoned(ctx, run, max(queued_since_ms(run), job.updated_ms)):
-        return
     team, held = ctx.team_record(run.team), ctx.usage[run.team].held
     wait = task_wait(run, ctx.tasks[row.task], team, held, ctx.now_ms, has_worker=has_worker(ctx, row.task))
     if (waits := with_wait(run, wait)) != run.waits:
         ctx.put_run(run := replace(run, waits=waits))
-    note_late(ctx, job, run, ctx.now_ms - row.release_ms)
+    note_late(ctx, job, run)

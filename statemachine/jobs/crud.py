@@ -34,7 +34,8 @@ from statemachine.recovery.quarantine import clear_quarantine
 from statemachine.runs.cutoffs import next_cutoffs
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import delete_budget, start_budget
-from statemachine.runs.overlap import has_active_runs, mark_active_runs
+from statemachine.runs.overlap import mark_active_runs
+from statemachine.runs.scopes import has_active_runs
 from statemachine.runs.supersede import has_moved, supersede, supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.checksums import Transaction

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from statemachine.jobs.post_run import maybe_remove
 from statemachine.jobs.skips import collides, is_valid_skip, record_skip
-from statemachine.misfires import has_no_node, has_worker
 from statemachine.model.limits import (
     BURST_AHEAD_MAX_MS,
     CATCH_UP_PARKED_MAX,
@@ -22,25 +21,24 @@ from statemachine.model.limits import (
     JOB_ID_LENGTH_MAX,
     TIME_MS_MAX,
 )
-from statemachine.model.records import FINAL_STATES, Job, RunKind, RunState, SkipReason
-from statemachine.model.targets import TaskTarget
+from statemachine.model.records import FINAL_STATES, Job, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.early_release import is_out_of_order, may_release_early
 from statemachine.runs.lanes import lane_of
-from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, create, is_held, reason_code
+from statemachine.runs.lifecycle import activate, change, create, is_held, reason_code
 from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.misdated import is_unused_tick
-from statemachine.runs.overlap import apply_overlap_policy, parked_keys_of_job
+from statemachine.runs.overdue import clear_overdue_ticks
+from statemachine.runs.overlap import apply_overlap_policy, is_behind
+from statemachine.runs.scopes import parked_keys_of_job
 from statemachine.runs.supersede import is_rearmed_by
 from statemachine.runs.ticks import rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.destinations import ticks_prefix
 from statemachine.store.job_health import watch_overdue
 from statemachine.store.keys import SEPARATOR, bucket_of, due_key, pack_row, run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import is_archived_tick, set_next_due
-from statemachine.store.tasks import application_key, task_key
 
 _QUEUED = RunState.QUEUED  # see runs/lifecycle.py
 _is_catch_up = attrgetter("catch_up")
@@ -69,7 +67,7 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
         return "stale_version"
     if _is_ahead_of(ctx, item):
         return "clock_off"
-    if _must_catch_up(ctx, job, item) and _is_backlogged(ctx, item.job_id):
+    if job is not None and _must_catch_up(ctx, job, item) and _is_backlogged(ctx, job):
         return "backlog"
     if item.skips and any(collides(ctx, item.job_id, ticks) for ticks in item.skips):
         return "not_due"
@@ -77,6 +75,9 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
         return "not_due"
     assert job is not None, "only live jobs are in the due index"
     _advance(ctx, job, item)
+    is_first_tick = job.version == 1 and item.expected_ms == job.first_due_ms
+    if not is_first_tick and (job := ctx.job(item.job_id)) is not None:
+        clear_overdue_ticks(ctx, job)
     return "ok"
 
 
@@ -97,30 +98,23 @@ def _is_ahead_of(ctx: ApplyContext, item: FireItem) -> bool:
     )
 
 
-def _must_catch_up(ctx: ApplyContext, job: Job | None, item: FireItem) -> bool:
-    """Return whether the ticks join a backlog: they were missed, or the job waits for a node, worker or destination."""
+def _must_catch_up(ctx: ApplyContext, job: Job, item: FireItem) -> bool:
+    """Return whether the ticks join a backlog: they were missed, or their job keeps an overdue run."""
     if any(map(_is_catch_up, item.runs)):
         return True
-    if job is None or job.misfire_policy != "catch_up" or job.all_nodes:
-        return False
-    if not ctx.transaction.has_prefix(job.job_id.encode(), db=ctx.tables.parked):  # This is the cheapest check.
-        return False
-    if isinstance(target := job.target, TaskTarget):
-        return not has_worker(ctx, task_key(application_key(job.team, target.application), target.task))
-    return has_no_node(ctx, job) or ctx.destinations.has_ticks(ticks_prefix(job.job_id, job.version))
+    return job.misfire_policy == "catch_up" and is_behind(ctx, job, job.job_id)
 
 
-def _is_backlogged(ctx: ApplyContext, job_id: str) -> bool:
+def _is_backlogged(ctx: ApplyContext, job: Job) -> bool:
     """Return whether catch-up must wait because the job has too many parked runs.
 
-    The node runs of an absent node do not count, because they would stop the job on the other nodes.
+    The node runs of a node that is behind do not count, because they would stop the job on the other nodes.
     """
     parked = 0
-    for _, keys in groupby(parked_keys_of_job(ctx, job_id), lambda key: key.partition(SEPARATOR)[0]):
-        first, *others = islice(keys, CATCH_UP_PARKED_MAX + 1)
-        job, run = ctx.job(job_id), ctx.run(RUN_ID_AT["parked"](first))
-        if not (job and run and run.kind is RunKind.NODE and has_no_node(ctx, job, run)):
-            parked += 1 + len(others)
+    for scope, keys in groupby(parked_keys_of_job(ctx, job.job_id), lambda key: key.partition(SEPARATOR)[0].decode()):
+        count = len(list(islice(keys, CATCH_UP_PARKED_MAX + 1)))
+        if scope == job.job_id or not is_behind(ctx, job, scope):
+            parked += count
         if parked > CATCH_UP_PARKED_MAX:
             return True
     return False

@@ -108,7 +108,7 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
         reason=job.pause_reason,
     )
     fields = dict.fromkeys(PAUSE_FIELDS) | {"interruptions": past, "first_due_ms": due_ms, "updated_ms": at_ms}
-    resumed = put_next_version(ctx, job, "resume", ctx.caller, drops_backlog=not command.keeps_backlog, **fields)
+    resumed = put_next_version(ctx, job, "resume", ctx.caller, **fields)
     if command.skip is not None:
         record_skip(ctx, resumed, command.skip, pack_row(resumed.version, due_ms))
     if due_ms is not None:
@@ -118,16 +118,14 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
     return resumed
 
 
-def put_next_version(
-    ctx: ApplyContext, job: Job, change: JobChange, by: str | None, *, drops_backlog: bool = False, **fields: Any
-) -> Job:
+def put_next_version(ctx: ApplyContext, job: Job, change: JobChange, by: str | None, **fields: Any) -> Job:
     """Store and return a new version of the job with these fields. The caller updates the `due` index."""
     archive(ctx, job)
     stamp = {"change": change, "updated_by": by, "updated_ms": ctx.now_ms, "restored_version": None}
     changed = msgspec.structs.replace(job, version=job.version + 1, **(stamp | fields))
     if job.stopped_ms is not None and changed.first_due_ms is not None:
         changed = msgspec.structs.replace(changed, stopped_ms=None)
-    changed = msgspec.structs.replace(changed, cutoffs=next_cutoffs(job, changed, drops_backlog=drops_backlog))
+    changed = msgspec.structs.replace(changed, cutoffs=next_cutoffs(job, changed))
     ctx.put_job(changed)
     unindex_pause(ctx, job)
     if changed.paused_ms is not None:

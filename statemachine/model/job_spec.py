@@ -317,7 +317,8 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
         ),
     ] = "skip"
     misfire_grace_s: Annotated[
-        float, doc("Seconds a tick may be late before it counts as missed.", "Misfire grace (s)", ge=0, le=366 * DAY_S)
+        float,
+        doc("Seconds a tick may be late before it is missed or overdue.", "Misfire grace (s)", ge=0, le=366 * DAY_S),
     ] = 60.0
     misfire_window_s: Annotated[
         float | None,

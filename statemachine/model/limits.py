@@ -133,10 +133,10 @@ BACKFILL_OUTSTANDING_MAX = 64
 """Unfinished runs per backfill."""
 CATCH_UP_PARKED_MAX = 64
 """Catch-up pauses while a job has more parked runs than this, on all nodes together."""
-LATER_TICKS_SCAN_MAX = 16
-"""Later ticks that are read to decide what becomes of a missed one."""
-LAST_HEARD_MAX_MS = 5_000
-"""An absence begins at its node's last report, but at most this long before it is noticed."""
+NEARBY_TICKS_MAX = 16
+"""A job's other runs that are read to decide what becomes of a missed or overdue one."""
+OVERDUE_TICKS_MAX = 64
+"""Overdue ticks that give way when their job is fired. A Fire item rarely creates more runs than this."""
 CALENDARS_MAX = 1000
 CALENDAR_NAME_LENGTH_MAX = 64
 CALENDAR_SPANS_MAX = 2000
@@ -145,8 +145,6 @@ JOB_CALENDARS_MAX = 8
 GROUP_NAME_LENGTH_MAX = 64
 GROUPS_MAX = 20_000
 TEAM_GROUPS_MAX = 500
-GROUP_WAITING_MAX = 100_000
-"""Runs in a group's queue from which a job that has one of them skips its ticks."""
 GROUP_COUNTED_MAX = 2_000
 """Due runs, and as many future ones, that a read of a group's queue length may count."""
 GROUP_AHEAD_MS = 1_000

@@ -71,11 +71,8 @@ class SkipReason(StrEnum):
 
 
 SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
-GROUP_FULL = "overlap: the group's queue is full"
-"""The reason of a tick that was skipped because of GROUP_WAITING_MAX."""
-DESTINATION_MISFIRE = "misfire: its destination was unavailable"
-"""The reason of a tick that the misfire policy skipped while it waited for its destination."""
-NO_WORKER_MISFIRE = "misfire: its task had no worker"
+OVERDUE = "misfire: it was overdue when a newer tick was due"
+"""The reason of a tick that has given way (runs/overdue.py)."""
 UNAVAILABLE = "unavailable"
 """The reason of a job's failure while a run waits for its destination, and of a run that died waiting."""
 NOT_RETRYABLE = "not_retryable"
@@ -494,8 +491,7 @@ class Run(Record, frozen=True, kw_only=True):
     priority: int
     state: RunState
     reason: str | None = None
-    """The reason for a skipped, dead or cancelled state, optionally followed by ": detail". A parked tick has the
-    reason for which it may still be skipped: a pause, or an overlap that is not yet certain."""
+    """The reason for a skipped, dead or cancelled state, optionally followed by ": detail"."""
     attempt: int = 1
     attempts_max: int = 1
     """The number of the last attempt allowed. Each lost or unreachable attempt raises it by one. An edit can lower it
@@ -582,6 +578,10 @@ class Run(Record, frozen=True, kw_only=True):
     """The tick's `first_release_ms`. An edit stores it, because the new definition may no longer tell."""
     outage_retries: Annotated[int, OMIT_DEFAULT] = 0
     """How many of its job's `outage_retries` the run has used since it was created or redriven."""
+    waits_for_resume: Annotated[bool, OMIT_DEFAULT] = False
+    """True for a parked tick that was already due when its job was paused."""
+    inherited_ms: Annotated[int | None, OMIT_DEFAULT] = None
+    """The place in line of an overdue tick that has given way to this one (runs/overdue.py)."""
 
     @property
     def ending(self) -> Ending | None:
@@ -606,11 +606,6 @@ class Run(Record, frozen=True, kw_only=True):
         return was_refused and self.attempts[-1].outcome is not AttemptOutcome.UNREACHABLE
 
     @property
-    def waits_for_resume(self) -> bool:
-        """Return whether the run is a tick that was already due when its job was paused."""
-        return self.parked and self.reason == SkipReason.PAUSED
-
-    @property
     def waits_for_group(self) -> bool:
         """Return whether the run is in the queue of its concurrency group."""
         return self.turn is not None and self.turn.is_waiting
@@ -620,12 +615,24 @@ class Run(Record, frozen=True, kw_only=True):
         """Return the release time without the delay that a concurrency group has added."""
         return self.release_ms if self.turn is None else min(self.release_ms, self.turn.ready_ms)
 
+    @property
+    def place_ms(self) -> int:
+        """Return the time by which the run is ordered among those that wait for the same thing."""
+        return self.ready_ms if self.inherited_ms is None else min(self.ready_ms, self.inherited_ms)
+
+    @property
+    def queue_ms(self) -> int:
+        """Return the time in the key of a queued run: its place, unless its group has given it a later start."""
+        if self.inherited_ms is None or self.release_ms > self.ready_ms:
+            return self.release_ms
+        return self.place_ms
+
     def first_release_ms(self, job: Job) -> int:
         """Return when the jitter of `job` let this tick start, or an upper bound. A promotion moves `release_ms`."""
         return self.jitter_until_ms or min(self.release_ms, self.due_ms + round(job.jitter_s * 1000))
 
     def was_due_at(self, at_ms: int) -> bool:
-        """Return whether the run was due. The release time of a node run moves with each claim, so it cannot tell."""
+        """Return whether the run was due. A node run exists only once its parent has been released."""
         return (self.due_ms if self.kind is RunKind.NODE else self.ready_ms) <= at_ms
 
     @property

@@ -54,8 +54,7 @@ class Task(Record, frozen=True, kw_only=True):
     """Its rows in `task_queue`, including ticks that were fired shortly before they are due."""
     running: int = 0
     seen_ms: int = 0
-    returned_ms: int = 0
-    """The last time that a worker knew the task, and the end of the last period in which none did."""
+    """The last time that a worker knew the task."""
 
     @property
     def is_full(self) -> bool:

@@ -314,8 +314,6 @@ class ResumeJob(Command, frozen=True, kw_only=True, tag="resume_job"):
     skip: FireSkip | None = None
     idempotency_key: IdempotencyKey | None = None
     body_digest: Digest = b""
-    keeps_backlog: Annotated[bool, OMIT_DEFAULT] = False
-    """True if the ticks that were waiting when the job was paused still run."""
 
 
 class ReleaseQuarantine(Command, frozen=True, kw_only=True, tag="release_quarantine"):

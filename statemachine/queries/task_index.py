@@ -93,7 +93,7 @@ class TaskIndex(TableReader):
         ends = [(head.lane, head.lane + U64.pack(now_ms + 1)) for head in heads]
         due = (row for lane, end in ends for row in self._transaction.rows_before(lane, end, db=table))
         future = (row for lane, end in ends for row in self._transaction.rows(lane, end, db=table))
-        age_ms, count = max([0, *(now_ms - head.release_ms for head in heads)]), 0
+        age_ms, count = max([0, *(now_ms - head.queue_ms for head in heads)]), 0
         while count < limit and next(future, None):
             if next(due, None) is None:
                 return Backlog(count, age_ms)
@@ -124,5 +124,5 @@ class TaskIndex(TableReader):
             room = max((task.max_concurrent or INT_MAX) - task.running, 0)
             for key, _ in islice(self._transaction.rows(head.lane, db=self._tables.task_queue), room):
                 yield (row := QueueRow.of(key))
-                if row.release_ms > now_ms:
+                if row.queue_ms > now_ms:
                     break

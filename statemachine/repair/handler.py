@@ -17,7 +17,7 @@ from statemachine.runs.attempts import expire_lease
 from statemachine.runs.deadlines import enforce
 from statemachine.runs.lifecycle import count_detached, hold, is_held, rows_of
 from statemachine.runs.losses import revoke_claim
-from statemachine.runs.overlap import promote_freed
+from statemachine.runs.promotion import promote_freed
 from statemachine.runs.release import release_run
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import overlap_scope, session_prefix, split_due_key, split_session_key

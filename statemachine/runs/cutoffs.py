@@ -12,11 +12,9 @@ _times = attrgetter("expressions", "run_at_ms", "tz", "dst_gap", "dst_fold", "in
 _bounds = attrgetter("starts_at_ms", "ends_at_ms", "exclude_calendars", "max_runs")
 
 
-def next_cutoffs(before: Job, job: Job, *, drops_backlog: bool = False) -> tuple[Cutoff, ...]:
+def next_cutoffs(before: Job, job: Job) -> tuple[Cutoff, ...]:
     """Return the cutoffs of `job`, the version that replaces `before`."""
-    if drops_backlog:
-        new = Cutoff(job.version, SkipReason.PAUSED.value)
-    elif job.paused_ms is not None and before.paused_ms is None:
+    if job.paused_ms is not None and before.paused_ms is None:
         new = Cutoff(job.version, SkipReason.PAUSED.value, job.paused_ms, _kept_until_ms(before))
     elif job.change == "reschedule" or (_times(before), _bounds(before)) != (_times(job), _bounds(job)):
         new = Cutoff(job.version, SkipReason.SUPERSEDED.value, job.updated_ms, _kept_until_ms(job))

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from itertools import islice
-
 from msgspec.structs import replace
 
-from statemachine.misfires import is_outdated
-from statemachine.model.limits import LATER_TICKS_SCAN_MAX
-from statemachine.model.records import DESTINATION_MISFIRE, UNAVAILABLE, DestinationWait, Job, Run, Wait
+from statemachine.model.records import UNAVAILABLE, DestinationWait, Job, Run, Wait
 from statemachine.model.transitions import Transition
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lanes import waiting_fields
-from statemachine.runs.lifecycle import change, move_times, skip, with_wait
+from statemachine.runs.lifecycle import change, move_times, with_wait
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.destinations import destination_of, prefix_by_job, waited_key
+from statemachine.store.destinations import destination_of, waited_key
 
 
 def wait_for(ctx: ApplyContext, job: Job, run: Run) -> DestinationWait:
@@ -42,22 +38,3 @@ def give_up(ctx: ApplyContext, run: Run) -> None:
     error = run.refusal_detail or ctx.destinations[waited_key(run)].error
     attempt = run.attempts[-1].attempt if run.attempts else run.attempt
     change(ctx, run, Transition.EXHAUST, reason=f"{UNAVAILABLE}: {error}", attempt=attempt, finished_ms=ctx.now_ms)
-
-
-def give_way(ctx: ApplyContext, tick: Run) -> None:
-    """End a waiting tick in favour of a newer one. It is missed, unless it has failed."""
-    if tick.retries:
-        give_up(ctx, tick)
-    else:
-        skip(ctx, tick, DESTINATION_MISFIRE)
-
-
-def skip_outdated_ticks(ctx: ApplyContext, job: Job, tick: Run) -> None:
-    """Apply the misfire policy to the oldest few ticks that wait before `tick`, which is due."""
-    prefix = prefix_by_job(tick)
-    rows = ctx.transaction.rows(prefix, db=ctx.tables.destination_queue_by_job)
-    for key, _ in list(islice(rows, LATER_TICKS_SCAN_MAX)):
-        run = ctx.run(key[len(prefix) :].decode())
-        if run is None or not run.waits_for_destination or not is_outdated(ctx, job, run):
-            return
-        give_way(ctx, run)

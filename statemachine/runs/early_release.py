@@ -14,7 +14,6 @@ from statemachine.model.limits import EARLY_RELEASE_SCAN_MAX, FIRE_AHEAD_MAX_MS
 from statemachine.model.records import Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.events import WithdrawRequested
-from statemachine.runs.groups import is_queue_full
 from statemachine.runs.lifecycle import activate, change, is_released_early, reschedule
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import parked_prefix, row_prefix, row_run_id, tick_row_key
@@ -53,8 +52,6 @@ def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
     # Only a long jitter rules a tick out, not the early firing of a burst.
     from_ms = max(ctx.now_ms, run.due_ms)
     if run.catch_up or job.all_nodes or run.release_ms - from_ms > FIRE_AHEAD_MAX_MS:
-        return False
-    if job.group is not None and is_queue_full(ctx, job):
         return False
     return not ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)
 

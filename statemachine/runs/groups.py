@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from statemachine.model.limits import GROUP_BACKOFF_MAX, GROUP_MISSES_MAX, GROUP_WAITING_MAX, GROUP_WINDOW_MS
-from statemachine.model.records import GroupTurn, Job, Run, RunState
+from statemachine.model.limits import GROUP_BACKOFF_MAX, GROUP_MISSES_MAX, GROUP_WINDOW_MS
+from statemachine.model.records import GroupTurn, Run, RunState
 from statemachine.protocol.commands import Withdraw
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, archive_key, group_key, is_backfill_id
@@ -33,21 +33,10 @@ def with_turn(ctx: ApplyContext, run: Run) -> Run:
 def queue_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
     """Yield the (table, key, value) of the rows of a run that waits for its group."""
     assert run.turn is not None
-    run_id, position = run.run_id.encode(), bytes((9 - run.priority,)) + U64.pack(run.release_ms)
+    run_id, position = run.run_id.encode(), bytes((9 - run.priority,)) + U64.pack(run.queue_ms)
     yield "group_queue", group_key(run.team, run.turn.group) + position + run_id, b""
     kind = bytes((is_backfill_id(run.run_id),))  # Backfills sort last, because they make no job late.
     yield "group_queue_by_job", archive_key(run.job_id, run.turn.job_version) + kind + run_id, b""
-
-
-def is_queue_full(ctx: ApplyContext, job: Job) -> bool:
-    """Return whether the job has a group with GROUP_WAITING_MAX waiting runs."""
-    return job.group is not None and ctx.groups[group_key(job.team, job.group)].waiting >= GROUP_WAITING_MAX
-
-
-def has_earlier_run(ctx: ApplyContext, tick: Run) -> bool:
-    """Return whether an earlier run of the same job version, other than a backfill's, waits for its group."""
-    prefix = archive_key(tick.job_id, tick.job_version) + b"\0"
-    return any(ctx.transaction.rows_before(prefix, prefix + tick.run_id.encode(), db=ctx.tables.group_queue_by_job))
 
 
 def index_turn(ctx: ApplyContext, run: Run, change: int) -> None:

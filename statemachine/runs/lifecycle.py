@@ -37,7 +37,6 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_rows
 from statemachine.store.keys import (
     SEPARATOR,
-    TAGS_BYTES,
     U64,
     bucket_of,
     dead_key,
@@ -114,12 +113,9 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
     if state is _QUEUED:
         fields |= waiting_fields(ctx, run)
     if run.parked and state is not _QUEUED:
-        fields["parked"] = False
+        fields["parked"] = fields["waits_for_resume"] = False
     if run.kind is _NODE:
         fields["node"] = run.node
-        keeps_place = move is Transition.PARK and run.catch_up  # Release times order parked runs.
-        if state is _QUEUED and run.token and not keeps_place:  # Its node gets the full time to become available again.
-            fields["release_ms"] = max(run.release_ms, ctx.now_ms)
     if run.attempts and fields.get("attempt", 0) > run.attempt:
         fields["earlier_claims"] = _with_current_claim(run)
     fields["state"] = state
@@ -344,7 +340,7 @@ def _enter(ctx: ApplyContext, run: Run) -> None:
         elif run.lane[1:2] == TASK_KIND:  # `is_task_run`, without a call for every run
             ctx.tasks.enqueue(run)
         else:
-            ctx.waiting.add(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
+            ctx.waiting.add(waiting_key(run.lane, run.team, run.queue_ms, run.run_id), run.priority)
     elif state in FINAL_STATES:
         _end(ctx, run)
     elif is_held(run):
@@ -410,7 +406,7 @@ def _stop_waiting(ctx: ApplyContext, run: Run) -> None:
         if run.lane[1:2] == TASK_KIND:
             ctx.tasks.dequeue(run)
         else:
-            ctx.waiting.remove(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
+            ctx.waiting.remove(waiting_key(run.lane, run.team, run.queue_ms, run.run_id), run.priority)
         return
     found = ctx.transaction.delete(parked_key(overlap_scope(run), run.release_ms, run.run_id), db=ctx.tables.parked)
     assert found, "a parked run must be in parked"
@@ -496,7 +492,7 @@ def _state_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
         yield "task_queue", task_queue_key(run), b""
     else:
         assert run.state is RunState.QUEUED
-        yield "waiting", waiting_key(run.lane, run.team, run.release_ms, run.run_id), b""
+        yield "waiting", waiting_key(run.lane, run.team, run.queue_ms, run.run_id), b""
 
 
 def _after_time(key: bytes) -> str:
@@ -518,7 +514,7 @@ RUN_ID_AT: dict[str, Callable[[bytes], str]] = {
     "claims": _after_number,
     "parked": _after_number,
     "group_queue_by_job": lambda key: key.partition(SEPARATOR)[2][U64.size + 1 :].decode(),
-    "destination_queue_by_job": lambda key: key.partition(SEPARATOR)[2][U64.size + TAGS_BYTES :].decode(),
+    "destination_queue_by_job": _after_number,
     "task_queue": lambda key: QueueRow.of(key).run_id,
     "active_by_job": _after_name,
     "backfill_runs": _after_name,

@@ -15,7 +15,8 @@ from statemachine.protocol.commands import PlainReply, Redrive, Reply
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change
 from statemachine.runs.misdated import ready_ms
-from statemachine.runs.overlap import apply_overlap_policy, is_backlog_full
+from statemachine.runs.overlap import apply_overlap_policy
+from statemachine.runs.scopes import is_backlog_full
 from statemachine.runs.supersede import has_moved
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import overlap_scope, parent_id_of
@@ -86,6 +87,7 @@ def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
         log_bytes=None,
         exclusive=False,
         catch_up=False,
+        inherited_ms=None,
         overlap_policy=None if job.overlap_policy == "allow" else "queue_all",
         start_by_ms=None,
         end_by_ms=None,

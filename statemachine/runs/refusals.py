@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.misfires import is_outdated
 from statemachine.model.job_spec import outage_retries
 from statemachine.model.limits import DESTINATION_PROBE_MS_MAX, DESTINATION_PROBE_MS_MIN, REFUSED_MS_MAX
 from statemachine.model.records import Attempt, AttemptOutcome, Ending, Job, Run
 from statemachine.model.transitions import Transition
-from statemachine.runs.destinations import give_up, give_way, skip_outdated_ticks, wait_for, with_evidence
+from statemachine.runs.destinations import give_up, wait_for, with_evidence
 from statemachine.runs.finished_queue import record_refused_start, record_unavailable
 from statemachine.runs.lifecycle import UNCLAIMED, change, deadline_ms, with_attempt
+from statemachine.runs.overdue import give_way
 from statemachine.runs.supersede import supersede
 from statemachine.runs.ticks import definition_at
 from statemachine.store.apply_context import ApplyContext
@@ -70,8 +70,7 @@ def _wait(ctx: ApplyContext, job: Job, run: Run, attempt: Attempt, next_ms: int)
     # Health and alerts see the failures of outage retries, and as many others as retries would give.
     if run.outage_retries or wait.failures <= max(run.attempts_max - run.attempt, 0):
         record_unavailable(ctx, run, attempt.detail)
-    if goes_on_waiting(ctx, waiting, is_refused=True):
-        skip_outdated_ticks(ctx, job, waiting)
+    goes_on_waiting(ctx, waiting, is_refused=True)
 
 
 def goes_on_waiting(ctx: ApplyContext, run: Run, *, is_refused: bool) -> bool:
@@ -87,8 +86,6 @@ def goes_on_waiting(ctx: ApplyContext, run: Run, *, is_refused: bool) -> bool:
         supersede(ctx, run)
     elif is_past_deadline or is_too_old:
         give_up(ctx, run)
-    elif is_outdated(ctx, job, run):
-        give_way(ctx, run)
     else:
-        return True
+        return not give_way(ctx, job, run)
     return False

@@ -99,7 +99,7 @@ def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
     is_parked = is_paused or run.catch_up or policy != "allow" or has_concurrency_limit(job)
     is_due = run.parked or run.kind is not RunKind.SCHEDULED or run.ready_ms <= ctx.now_ms
     release_ms = run.due_ms if run.exclusive and is_due else run.ready_ms  # A promotion has moved the release time.
-    new = replace(new, state=RunState.QUEUED, parked=is_parked, reason=SkipReason.PAUSED.value if is_paused else None)
+    new = replace(new, state=RunState.QUEUED, parked=is_parked, waits_for_resume=is_paused)
     new = replace(new, exclusive=False, release_ms=release_ms, turn=None, fan_out=None, destination_wait=None)
     move_times(ctx, run, new := with_turn(ctx, replace(new, end_by_ms=new.end_by_ms if run.has_started else None)))
     ctx.put_changed_run(new)
@@ -121,9 +121,6 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
         fields["start_by_ms"] = start_by_ms(job, max(run.ready_ms, job.updated_ms))
     if before.run_timeout_s != job.run_timeout_s:
         fields["end_by_ms"] = None
-    # The misfire grace counts from `created_ms`. A redriven run cannot misfire, and must match its archived copy.
-    if (before.run_on, before.target_type) != (job.run_on, job.target_type) and not run.retries:
-        fields["created_ms"] = ctx.now_ms
     if before.jitter_s and is_tick(run) and not run.retries:
         fields["jitter_until_ms"] = run.first_release_ms(before)
     is_moved = (before.target, before.run_on, before.group) != (job.target, job.run_on, job.group)

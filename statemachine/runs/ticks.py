@@ -12,7 +12,6 @@ from statemachine.model.records import Job, Run, RunKind, RunState, has_concurre
 from statemachine.model.transitions import Transition
 from statemachine.protocol.codec import decode_job
 from statemachine.runs.deadlines import start_by_ms
-from statemachine.runs.groups import is_queue_full
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import attempt_policy, change, deactivate
 from statemachine.store.apply_context import ApplyContext
@@ -37,8 +36,6 @@ def scheduled_run(
 ) -> Run:
     """Return a new run for a tick."""
     must_wait = catch_up or job.all_nodes or has_concurrency_limit(job)
-    if job.group is not None and is_queue_full(ctx, job):
-        must_wait = True  # Whether the tick is skipped is decided when it is due.
     policy = attempt_policy(job)
     run = Run(  # Python passes at most 15 keywords without building a dict, which takes three times as long.
         run_id=run_id,

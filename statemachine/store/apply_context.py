@@ -386,16 +386,6 @@ class ApplyContext:
             self._nodes = {node: NodeState(session) for node, session in self._stored_sessions.items()}
         return self._nodes
 
-    def changed_sessions(self) -> Iterator[tuple[str, Session | None, Session | None]]:
-        """Yield (node, stored session, new session) for the members that have changed in more than their claims."""
-        nodes, stored = self._nodes or {}, self._stored_sessions
-        for node, node_state in nodes.items():
-            if node_state.session is not (before := stored.get(node)):
-                yield node, before, node_state.session
-        for node, before in stored.items():
-            if node not in nodes:
-                yield node, before, None
-
     def node(self, node: str) -> NodeState | None:
         """Return the latest session of any node, including a stateless worker."""
         return (self._nodes or self.nodes).get(node) or self.workers.get(node)

@@ -20,11 +20,8 @@ from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
 from statemachine.store.groups import CHANGED_JOBS
 from statemachine.store.keys import (
-    TAGS_BYTES,
     U64,
     archive_key,
-    is_tick,
-    node_digest,
     pair_prefix,
     parked_prefix,
     team_prefix,
@@ -74,30 +71,13 @@ def waited_key(run: Run) -> bytes:
     return destination_key(run.team, DestinationId(run.destination_wait.name, run.destination_wait.connection))
 
 
-def ticks_prefix(job_id: str, version: int, node: str | None = None) -> bytes:
-    """Return the prefix in `destination_queue_by_job` of a job's ticks, or of their node runs on one node."""
-    return archive_key(job_id, version) + node_digest(node or "")
-
-
-def may_give_way(run: Run) -> bool:
-    """Return whether a waiting run ends in favour of a newer tick. One that still has `max_retries` left does not."""
-    return is_tick(run) and (not run.retries or run.outage_retries > 0)
-
-
-def prefix_by_job(run: Run) -> bytes:
-    """Return the run's prefix in `destination_queue_by_job`. Runs that cannot misfire are apart from the ticks."""
-    if not may_give_way(run):
-        return archive_key(run.job_id, run.job_version) + bytes(TAGS_BYTES)
-    return ticks_prefix(run.job_id, run.job_version, run.node if run.kind is RunKind.NODE else None)
-
-
 def destination_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
     """Yield the (table, key, value) of the rows of a run that waits for its destination."""
     wait, run_id = run.destination_wait, run.run_id.encode()
     assert wait is not None
     key, value = waited_key(run), U64.pack(wait.next_ms) + run_id
     yield "destination_queue", key + BY_TIME + value, value
-    yield "destination_queue_by_job", prefix_by_job(run) + run_id, b""
+    yield "destination_queue_by_job", archive_key(run.job_id, run.job_version) + run_id, b""
     if run.waits_after_answer:
         return
     yield "destination_queue", key + IN_ORDER + _position(run), value
@@ -110,7 +90,7 @@ def _group_prefix(key: bytes, group: str) -> bytes:
 
 
 def _position(run: Run) -> bytes:
-    return bytes((9 - run.priority,)) + U64.pack(run.ready_ms) + run.run_id.encode()
+    return bytes((9 - run.priority,)) + U64.pack(run.place_ms) + run.run_id.encode()
 
 
 class Destinations:
@@ -198,10 +178,6 @@ class Destinations:
         """Have the dispatcher revisit the job's waiting runs."""
         if self._transaction.has_prefix(parked_prefix(job_id), db=self._tables.destination_queue_by_job):
             self._transaction.put(CHANGED_JOBS + job_id.encode(), b"", db=self._tables.destination_timers)
-
-    def has_ticks(self, prefix: bytes) -> bool:
-        """Return whether a run with this `ticks_prefix` waits."""
-        return self._transaction.has_prefix(prefix, db=self._tables.destination_queue_by_job)
 
     def has_run_before(self, key: bytes, group: str, run: Run) -> bool:
         """Return whether a run of the group that dispatch would take before `run` waits, and was not answered."""

@@ -25,7 +25,7 @@ class QueueHead(NamedTuple):
     """The first run of one priority class in a group's queue."""
 
     class_: int
-    release_ms: int
+    queue_ms: int
     run_id: str
     key: bytes
 
@@ -117,7 +117,7 @@ class Groups:
     def flush(self, now_ms: int) -> None:
         """Write the changed groups and their timers."""
         for key, group in sorted(self.changed.items()):
-            wake_ms = min((head.release_ms for head in self.heads(key)), default=None) if group.is_open else None
+            wake_ms = min((head.queue_ms for head in self.heads(key)), default=None) if group.is_open else None
             if wake_ms is not None:
                 # Groups take turns in the order of their timers, so an overdue one keeps its place and gains none.
                 place_ms = min(group.wake_ms or now_ms, now_ms)

@@ -236,7 +236,7 @@ PAUSED_SCOPE = "@paused"
 
 def overlap_scope(run: Run) -> str:
     """Return what the run's overlap policy applies to: the job id or, for a node run, that and "@" and the node."""
-    if run.parked and run.waits_for_resume:
+    if run.waits_for_resume:
         return run.job_id + PAUSED_SCOPE
     return f"{run.job_id}@{run.run_id[-2 * TAGS_BYTES :]}" if run.kind is _NODE else run.job_id
 

@@ -146,7 +146,6 @@ class Workers:
         self._loaded: dict[str, WorkerState] = {}
         self._pools: dict[str, WorkerPool] | None = None
         self._changed_pools: dict[str, None] = {}
-        self._availability: dict[str, tuple[bool, int]] = {}
         self._positions: dict[bytes, bytes] = {}
         self._first_free: dict[bytes, bytes] = {}
 
@@ -206,14 +205,6 @@ class Workers:
                     self.reindex(worker)
                 self._count(worker, session)
 
-    def changed_availability(self) -> list[tuple[str, bool, int]]:
-        """Return the pools in which a worker was added, removed, or started or stopped taking claims.
-
-        Each item is (pool id, whether it had an available worker before, the last renewal of those workers).
-        """
-        self.reindex_all()
-        return [(pool_id, *change) for pool_id, change in self._availability.items()]
-
     def first_free(self, start: bytes) -> bytes:
         """Return the first key of `free_workers` from `start` on, or b"". Each claim repeats a few such seeks."""
         if (key := self._first_free.get(start)) is None:
@@ -245,9 +236,6 @@ class Workers:
         worker.counted = session
         if before != after:
             pool_id = worker.session.pool_id
-            if (before.known, before.available) != (after.known, after.available):
-                was_available, heard_ms = self._availability.get(pool_id, (self.pools[pool_id].totals.available > 0, 0))
-                self._availability[pool_id] = was_available, max(heard_ms, worker.session.renewed_ms)
             totals = WorkerTotals(*map(add, self.pools[pool_id].totals, map(sub, after, before)))
             self.pools[pool_id] = replace(self.pools[pool_id], totals=totals)
             if not totals.known:

@@ -95,7 +95,7 @@ class Tables:
     destinations: Any  # team \0 digests of name, connection → Destination, if it has refused runs (destinations.py)
     destination_counts: Any  # team \0 → number of its rows in destinations
     destination_queue: Any  # key of destinations, order, position → next_ms, run_id: waiting runs, in three orders
-    destination_queue_by_job: Any  # job_id \0 job version, digest of node, run_id → nothing: the same runs
+    destination_queue_by_job: Any  # job_id \0 job version, run_id → nothing: the same runs
     destination_queue_counts: Any  # team \0, or key of groups → number of those runs
     destination_timers: Any  # at_ms, key of destinations → nothing; or 0, job_id of a changed job
     team_use: Any  # team → TeamUse
@@ -153,7 +153,6 @@ class Tables:
     timeout_scales: Any  # node → the timeout scale of its latest session (1 byte), unless that is 1
     worker_pools: Any  # pool id → WorkerPool
     pool_workers: Any  # pool id, node → nothing (sessions.py)
-    absences: Any  # member or pool id → last period without claims, by target type (misfires.py)
     free_workers: Any  # kind, ahead, room, pool id, node → nothing (sessions.py)
     ended_sessions: Any  # node \0 incarnation → `started_until_ms`, if known: sessions with claims left to revoke
     replica_checks: Any  # node → ReplicaCheck

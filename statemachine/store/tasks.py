@@ -52,7 +52,7 @@ def task_key_of(run: Run) -> bytes:
 
 
 def task_queue_key(run: Run) -> bytes:
-    return task_key_of(run) + run.lane[:1] + U64.pack(run.release_ms) + run.run_id.encode()
+    return task_key_of(run) + run.lane[:1] + U64.pack(run.queue_ms) + run.run_id.encode()
 
 
 class QueueRow(NamedTuple):
@@ -61,7 +61,7 @@ class QueueRow(NamedTuple):
     key: bytes
     task: bytes
     class_: int
-    release_ms: int
+    queue_ms: int
     run_id: str
 
     @classmethod

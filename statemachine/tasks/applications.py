@@ -7,7 +7,6 @@ from itertools import islice
 from msgspec.structs import replace
 
 from statemachine.jobs.crud import delete_job, delete_rejection, put_job, put_rejection
-from statemachine.misfires import has_worker, silent_until_ms
 from statemachine.model.limits import (
     APPLICATION_WORKERS_MAX,
     JOB_ID_LENGTH_MAX,
@@ -32,6 +31,7 @@ from statemachine.runs.abort import QUARANTINED
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import team_prefix
 from statemachine.store.tasks import application_key, decode_application, decode_task_worker, task_key
+from statemachine.tasks.liveness import silent_until_ms
 
 _TOO_MANY = PlainReply(code="applications_limit")
 
@@ -173,8 +173,7 @@ def note_task_seen(ctx: ApplyContext, key: bytes) -> None:
     """Record that a worker knows the task. Of many workers, only a few cause a write."""
     task = ctx.tasks.get(key)
     if task is not None and abs(ctx.now_ms - task.seen_ms) >= TASK_WORKER_SEEN_MS // 2:
-        returned_ms = min(task.returned_ms, ctx.now_ms) if has_worker(ctx, key) else ctx.now_ms
-        ctx.tasks.update(key, seen_ms=ctx.now_ms, returned_ms=returned_ms)
+        ctx.tasks.update(key, seen_ms=ctx.now_ms)
 
 
 def _without_silent_workers(ctx: ApplyContext, key: bytes, application: Application) -> Application:

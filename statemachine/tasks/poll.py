@@ -174,13 +174,13 @@ def _due_rows(ctx: ApplyContext, team: str, tasks: list[bytes]) -> Iterator[Queu
     now_ms = ctx.now_ms
 
     def ranked(row: QueueRow) -> tuple[int, int, QueueRow]:
-        return max(row.class_ - (now_ms - row.release_ms >= AGED_AFTER_MS), 0), row.release_ms, row
+        return max(row.class_ - (now_ms - row.queue_ms >= AGED_AFTER_MS), 0), row.queue_ms, row
 
     heapify(heads := list(map(ranked, queue_heads(ctx.transaction, ctx.tables, tasks))))
     ctx.charge_rows(team, len(heads))
     while heads and not is_at_quota(ctx.team_record(team), ctx.usage[team].held):
         row = heappop(heads)[-1]
-        if row.release_ms <= now_ms and not ctx.tasks[row.task].is_full:
+        if row.queue_ms <= now_ms and not ctx.tasks[row.task].is_full:
             note_task_seen(ctx, row.task)
             yield row
             if following := next(ctx.transaction.rows(row.lane, db=ctx.tables.task_queue), None):

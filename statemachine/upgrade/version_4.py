@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from statemachine.model.records import TickCheck
-from statemachine.protocol.codec import decode_job, decode_session, decoder_of, encode
+from statemachine.protocol.codec import decode_job, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext, read_clock_ms
 from statemachine.store.checksums import Transaction
 from statemachine.store.expired_ticks import UNTRACKED, add_expired
@@ -23,8 +23,6 @@ from statemachine.upgrade.old_tables import OldTables
 
 _NEVER_CHECKED = TickCheck(epoch=-1, tzdata="")
 """No cluster has this epoch, so the leader checks the next ticks of all jobs."""
-_ALWAYS_ABSENT = {"": (0, None)}
-"""The row of `absences` for a node that has taken no runs of any target type since time 0."""
 
 
 class _Version(msgspec.Struct, gc=False):
@@ -43,7 +41,6 @@ _decode_version = decoder_of(_Version)
 def convert(old: OldTables, state: Transaction) -> None:
     _end_untracked_time(state)
     state.put(TICK_CHECK_KEY, encode(_NEVER_CHECKED), db=state.tables.meta, overwrite=False)
-    _add_absences(state)
     _add_pool_workers(state)
     _name_pauses(state)
 
@@ -53,13 +50,6 @@ def _end_untracked_time(state: Transaction) -> None:
     clock_ms = read_clock_ms(state, state.tables)
     if clock_ms is not None and read_version(state, state.tables) < 5:
         add_expired(ApplyContext(state, state.tables, ""), UNTRACKED, (0, clock_ms))
-
-
-def _add_absences(state: Transaction) -> None:
-    """Record the absence of the members that have been down ever since version 4."""
-    for node, value in state.cursor(db=state.tables.sessions):
-        if not decode_session(value).live:
-            state.put(node, encode(_ALWAYS_ABSENT), db=state.tables.absences, overwrite=False)
 
 
 def _add_pool_workers(state: Transaction) -> None:

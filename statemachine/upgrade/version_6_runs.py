@@ -1,11 +1,11 @@
-"""Give the unfinished runs of cluster versions 4 to 6 their backoff, and their place in a destination's queue."""
+"""Give the unfinished runs of cluster versions 4 to 6 their backoff, and the fields and rows of their waits."""
 
 from __future__ import annotations
 
 import msgspec
 from msgspec.structs import replace
 
-from statemachine.model.records import FINAL_STATES, Run, RunState
+from statemachine.model.records import FINAL_STATES, Run, RunState, SkipReason
 from statemachine.protocol.codec import decode_job, decode_run, decoder_of, encode
 from statemachine.queries.run_index import RunIndex
 from statemachine.runs.lifecycle import deadline_ms
@@ -42,6 +42,8 @@ def convert(state: Transaction) -> None:
         if old is None or old.state in FINAL_STATES:  # The repair scan removes such an orphaned row.
             continue
         run = replace(old, backoffs=old.retries + (old.state is RunState.RETRYING))
+        if run.parked:  # The reason said why it might still be skipped.
+            run = replace(run, reason=None, waits_for_resume=run.reason == SkipReason.PAUSED)
         if run.destination_wait is not None:
             destination = _destination(state, run)
             run = replace(run, destination_wait=replace(run.destination_wait, connection=destination.connection))
@@ -63,6 +65,7 @@ def _remove_destinations(state: Transaction) -> dict[tuple[str, str], str]:
         tables.destinations,
         tables.destination_counts,
         tables.destination_queue,
+        tables.destination_queue_by_job,
         tables.destination_queue_counts,
         tables.destination_timers,
     ):

@@ -17,7 +17,7 @@ from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
 from chaos.history.allowances import Allowance
 from node.base.clock import unix_ms
-from statemachine.model.records import DESTINATION_MISFIRE
+from statemachine.model.records import OVERDUE
 
 ROLLUP_MS = 3 * PROMPT_MS
 """A run's result affects its job within this time."""
@@ -158,7 +158,7 @@ class _Policies:
             if after.ended.first_ms > after.started.last_ms + ROLLUP_MS
             if not self.model.has_fault(release_ms, after.started.last_ms + ROLLUP_MS)
         ]
-        if run["kind"] != "scheduled" or not resumes or run["reason"] == DESTINATION_MISFIRE:
+        if run["kind"] != "scheduled" or not resumes or run["reason"] == OVERDUE:
             return
         policy, window_s = settings["misfire_policy"], settings["misfire_window_s"]
         limit_s = 0 if policy == "skip" else inf if window_s is None else window_s

@@ -106,8 +106,8 @@ def pause(server: str, output: str | None, selection: Selection, dry_run: bool, 
     type=click.Choice(["now", "paused_at"]),
     default="now",
     show_default=True,
-    help="Time from which to resume. 'now' drops every tick that is due. 'paused_at' keeps those that were waiting "
-    "before the pause, and applies the job's misfire policy to the others.",
+    help="Time from which to resume. 'now' skips a schedule's ticks during the pause, and 'paused_at' applies the "
+    "job's misfire policy to them. Waiting runs and one-off jobs are always kept.",
 )
 @_dry_run_option
 @version_option

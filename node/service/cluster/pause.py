@@ -18,11 +18,11 @@ from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.jobs import EFFECTIVE_POLL_MAX_S, EFFECTIVE_TIMEOUT_S
 from node.service.search.upcoming import JOBS_MAX, RUNS_MAX
 from raftlog.base.interface import Lane
-from statemachine.misfires import may_misfire
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.records import DISCONNECTED, ClusterPause, Job, Run, RunState
 from statemachine.protocol.commands import FIRE_RUNS_MAX, PauseCluster, ResumeCluster
 from statemachine.queries.read_view import ReadView
+from statemachine.runs.misfires import may_misfire
 
 CLOCK_WAIT_S = 8.0
 

@@ -104,8 +104,8 @@ class WaitingPolls(BaseService):
             rows, now_ms, sleep_s = set[bytes](), self._clock.wall_ms(), RECHECK_S
             with self._reads.open_at(0) as (view, read):
                 for row in view.task_index.next_rows(application, request.tasks, now_ms):
-                    if row.release_ms > now_ms:
-                        sleep_s = min(sleep_s, (row.release_ms - now_ms) / 1000)
+                    if row.queue_ms > now_ms:
+                        sleep_s = min(sleep_s, (row.queue_ms - now_ms) / 1000)
                     elif row.key not in state.reserved:
                         rows.add(row.key)
                         if len(rows) == request.capacity:

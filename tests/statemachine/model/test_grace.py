@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from statemachine.misfires import is_missed
 
 from statemachine.cluster.pause import begin_downtime
-from statemachine.misfires import is_missed
 from statemachine.model.grace import DOWNTIME_MARGIN_MS, DOWNTIME_MS_MAX, grace_ms
 from statemachine.model.records import Downtime
 from statemachine.protocol.commands import PauseCluster, SetClock

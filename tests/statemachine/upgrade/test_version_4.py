@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from statemachine.misfires import NO_NODE
 
 from chaos.fuzz import invariants
-from statemachine.misfires import NO_NODE
 from statemachine.model.records import TickCheck
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_job

@@ -1,0 +1,97 @@
+"""Apply the misfire policy to a tick whose run was created ahead, and that then fell due in an outage or a pause.
+
+The ticker applies the policy to the ticks that it fires late (node/policy/misfire.py). Firing ahead must not change
+the result. If the cluster is down from 01:59:58 to 09:00, the tick at 02:00 is missed, although it has a run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, NEARBY_TICKS_MAX
+from statemachine.model.records import Interruption, Job, Run, RunState, SkipReason
+from statemachine.runs.tick_rows import runs_after
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.interruptions import read_cluster_pauses, read_outages
+from statemachine.store.keys import is_tick
+
+INTERRUPTED = f"{SkipReason.MISFIRE.value}: the cluster was down or paused when it was due"
+NOT_LATEST = f"{INTERRUPTED}, and only the latest missed tick runs"
+TOO_OLD = f"{SkipReason.MISFIRE.value}: older than misfire_window_s"
+
+
+def may_misfire(run: Run) -> bool:
+    """Return whether the run is a tick that has never started. Retries, redrives and requested runs are not."""
+    return is_tick(run) and not run.has_started
+
+
+def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether the cluster was down or paused from before the tick was due until after its grace."""
+    release_ms = run.first_release_ms(job)
+    grace_ms = ctx.grace_ms(job, release_ms)
+    if ctx.now_ms - release_ms <= grace_ms or not may_misfire(run):
+        return False
+    due_ms = max(release_ms, run.created_ms)  # The ticker has judged the time before it fired the tick.
+    return any(since_ms < due_ms and due_ms + grace_ms < until_ms for since_ms, until_ms in _interruptions(ctx))
+
+
+def _interruptions(ctx: ApplyContext) -> Iterator[tuple[int, int]]:
+    """Yield the start and the end of the cluster's recent outages and pauses."""
+    ended: list[Interruption] = [*read_outages(ctx.transaction, ctx.tables)]
+    ended += read_cluster_pauses(ctx.transaction, ctx.tables)
+    for one in ended:
+        # An OpenSession can be dated ahead of the commands after it. A later end is from before the clock was set back.
+        if one.until_ms is not None and one.until_ms <= ctx.now_ms + CLOCK_SKEW_MAX_MS:
+            yield one.since_ms, one.until_ms
+
+
+def misfire_reason(ctx: ApplyContext, job: Job, run: Run) -> str | None:
+    """Return the reason to skip a missed run, or None if the job's misfire policy lets it run."""
+    if job.misfire_policy == "skip":
+        return INTERRUPTED
+    if is_past_window(ctx, job, run):
+        return TOO_OLD
+    if job.misfire_policy == "run_once" and _is_next_tick_missed(ctx, job, run):
+        return NOT_LATEST
+    return None
+
+
+def is_past_window(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether a tick is older than both its grace and its job's `misfire_window_s`."""
+    if job.misfire_window_s is None:
+        return False
+    age_ms = ctx.now_ms - run.first_release_ms(job)
+    return age_ms > 1000 * max(job.misfire_window_s, job.misfire_grace_s)
+
+
+def was_fired_late(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether the ticker has already applied the misfire policy to the tick."""
+    release_ms = run.first_release_ms(job)
+    return run.created_ms - release_ms > ctx.grace_ms(job, release_ms)
+
+
+def can_catch_up(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether a missed run can still go first, because no later tick has started or is about to."""
+    return all(_stays_behind(ctx, job, later) for later in _later_ticks(ctx, run))
+
+
+def _stays_behind(ctx: ApplyContext, job: Job, later: Run) -> bool:
+    if later.state is not RunState.QUEUED:
+        return later.state is RunState.SCHEDULED
+    return later.parked or later.catch_up or is_missed(ctx, job, later)
+
+
+def _is_next_tick_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    later = next(_later_ticks(ctx, run), None)
+    if later is None:
+        return False
+    return later.state is RunState.SKIPPED or was_fired_late(ctx, job, later) or is_missed(ctx, job, later)
+
+
+def _later_ticks(ctx: ApplyContext, run: Run) -> Iterator[Run]:
+    """Yield the runs of the next few ticks, except those that were dropped for another reason than a misfire."""
+    for later in filter(None, islice(runs_after(ctx, run), NEARBY_TICKS_MAX)):
+        is_dropped = later.state in (RunState.SKIPPED, RunState.CANCELLED)
+        if not is_dropped or str(later.reason).startswith(SkipReason.MISFIRE):
+            yield later

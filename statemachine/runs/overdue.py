@@ -1,0 +1,111 @@
+"""Let a tick that has waited for too long give way to a newer one. See "Overdue runs" in DESIGN.md.
+
+The obstacle does not matter: it may be a node, a worker, a slot, a quota, a group or a destination.
+"""
+
+from __future__ import annotations
+
+from itertools import islice, takewhile
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from statemachine.model.limits import NEARBY_TICKS_MAX, OVERDUE_TICKS_MAX
+from statemachine.model.records import OVERDUE, AttemptOutcome, Job, Run, RunState
+from statemachine.runs.destinations import give_up
+from statemachine.runs.lifecycle import move_times, skip
+from statemachine.runs.scopes import parked_ids
+from statemachine.runs.tick_rows import pinned_node, runs_between
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import is_tick, overlap_scope
+
+
+def is_overdue(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether a tick's run is still unstarted or refused at the end of its grace."""
+    return _is_waiting_tick(run) and _overdue_ms(ctx, job, run) <= ctx.now_ms
+
+
+def _is_waiting_tick(run: Run) -> bool:
+    """Return whether the run is a tick that its overlap policy has let through, and that has yet to be executed."""
+    if run.state is not RunState.QUEUED or run.parked or not is_tick(run):
+        return False
+    if run.destination_wait is not None:
+        # A retry that `max_retries` or a redrive has granted is kept, even if it is refused.
+        return not run.retries or run.outage_retries > 0
+    # A lost attempt may have begun, so it is redelivered.
+    return not run.has_started and all(one.outcome is not AttemptOutcome.LOST for one in run.attempts)
+
+
+def _overdue_ms(ctx: ApplyContext, job: Job, run: Run) -> int:
+    """Return the end of the grace. A promotion moves the release time, and a late tick counts from its creation."""
+    since_ms = max(run.ready_ms, run.created_ms)
+    return since_ms + ctx.grace_ms(job, since_ms)
+
+
+def _keeps_overdue_runs(job: Job, run: Run) -> bool:
+    is_caught_up = job.misfire_policy == "catch_up" or run.catch_up
+    return is_caught_up or job.overlap_policy == "queue_all"
+
+
+def give_way(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """End the run if it is overdue and a tick has fallen due since. Return whether it has ended."""
+    if not is_overdue(ctx, job, run) or _keeps_overdue_runs(job, run):
+        return False
+    if run.job_version != job.version:  # The edit may have raised the grace, or paused the job.
+        return False
+    successors = _successors(ctx, job, run)
+    if not successors:
+        return False
+    if run.retries:
+        give_up(ctx, run)
+    else:
+        skip(ctx, run, OVERDUE)
+    _pass_on_place(ctx, run, successors)
+    return True
+
+
+def _successors(ctx: ApplyContext, job: Job, run: Run) -> list[Run]:
+    """Return the newest ticks that have fallen due since the run became overdue, and that have run or still may.
+
+    A tick that was skipped does not count. Friday's run still waits on a Saturday that a calendar excludes.
+    """
+    jitter_ms = run.first_release_ms(job) - run.due_ms
+    from_ms = max(_overdue_ms(ctx, job, run) - jitter_ms, run.due_ms + 1)
+    runs = runs_between(ctx, run.job_id, pinned_node(run), from_ms, ctx.now_ms - jitter_ms)
+    return [one for one in filter(None, islice(runs, NEARBY_TICKS_MAX)) if _is_successor(ctx, job, one)]
+
+
+def _is_successor(ctx: ApplyContext, job: Job, later: Run) -> bool:
+    if later.state in (RunState.SKIPPED, RunState.CANCELLED):
+        return False
+    is_waiting = later.state in (RunState.SCHEDULED, RunState.QUEUED)
+    if is_waiting and later.job_version != job.version:  # An edit may yet withdraw it.
+        return False
+    return later.first_release_ms(job) <= ctx.now_ms
+
+
+def _pass_on_place(ctx: ApplyContext, run: Run, successors: list[Run]) -> None:
+    """Give the run's place in line to the tick that starts instead of it.
+
+    Otherwise a job that is due every minute would never reach the head of a queue that is two minutes long.
+    """
+    first_parked_id = next(parked_ids(ctx, overlap_scope(run)), None)
+    heirs = successors if first_parked_id is None else [ctx.listed_run(first_parked_id)]
+    # The dispatcher remembers the first run of each other lane, so only a run of this lane can move.
+    heirs = [one for one in heirs if one.state in (RunState.SCHEDULED, RunState.QUEUED) and one.lane in (b"", run.lane)]
+    heir = max(heirs, key=attrgetter("place_ms"), default=None)
+    if heir is not None and run.place_ms < heir.place_ms:
+        move_times(ctx, heir, replace(heir, inherited_ms=run.place_ms))
+
+
+def clear_overdue_ticks(ctx: ApplyContext, job: Job, node: str | None = None) -> None:
+    """Let the ticks give way that have just become overdue, so that no obstacle makes a job's runs pile up.
+
+    This reads back from the end of the grace, up to the first tick that does not wait.
+    """
+    until_ms = ctx.now_ms - round(job.misfire_grace_s * 1000)
+    runs = islice(runs_between(ctx, job.job_id, node, 0, until_ms), OVERDUE_TICKS_MAX)
+    waiting = list(takewhile(lambda run: run is not None and _is_waiting_tick(run), runs))
+    for run in filter(None, reversed(waiting)):
+        ctx.items += 1
+        give_way(ctx, job, ctx.listed_run(run.run_id))  # It may have inherited a place since it was read.
