@@ -44,7 +44,7 @@ RunId = Annotated[str, doc("Run ID.")]
 DueAt = Annotated[Instant, doc("Scheduled time of the tick.")]
 StartedAt = Annotated[Instant | None, doc("Start time, or null if no start has been reported.")]
 FinishedAt = Annotated[Instant | None, doc("Finish time, or null if unfinished.")]
-NextRunAt = Annotated[Instant | None, doc("Time of the next run, or null if there is none.")]
+NextRunAt = Annotated[Instant | None, doc("Start of the next run, after its jitter, or null if there is none.")]
 _DROPPED = doc("Due runs and ticks that will not run because of the change. Omitted if there are none.")
 _STARTED = doc(
     "True if a one-off job got a new time after its run at the old time had started, and that run has succeeded or "

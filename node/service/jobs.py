@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar, Unpack
 from msgspec.structs import replace
 
 from node.base.isolation import contain
+from node.cron.schedule import stable_jitter_ms
 from node.interface.access import HAS_CLIENT_LEFT
 from node.interface.edits import Step, find_pair
 from node.interface.errors import (
@@ -173,7 +174,7 @@ class Jobs(BaseService):
     ) -> JobPage:
         """List jobs, by default in creation order. A short or empty page can still have a next cursor.
 
-        `next_run_at` sorts by the next unfired tick, which can be a few seconds after a run that was created ahead.
+        `next_run_at` sorts by the next unfired tick, which can follow a run that was created ahead of its start.
         """
         index, after, limit = await self._reads.start_page(listing_of(sort), page)
         async with self._reads.scan_at(index) as (view, read):
@@ -732,8 +733,9 @@ def _as_digested(request: JobRequest) -> JobRequest:
 def job_view(view: ReadView, job: Job) -> JobView:
     """Return a live or deleted job with its status."""
     is_finished = False
+    jitter_ms = stable_jitter_ms(job.job_id, job.jitter_s)
     try:
-        next_ms = None if job.deleted_ms is not None else view.upcoming_ms(job)
+        next_ms = None if job.deleted_ms is not None else view.upcoming_ms(job, jitter_ms)
         is_finished = next_ms is None and view.first_unrecorded_ms(job.job_id) is None
         if next_ms is not None and job.exclude_calendars:
             next_ms = next_allowed(make_plan(job).ticks, excluded_days_of(view, job), next_ms - 1)
@@ -743,7 +745,7 @@ def job_view(view: ReadView, job: Job) -> JobView:
     stats, health = view.job_stats(job.job_id), view.job_health(job)
     return JobView(
         job=job,
-        next_run_ms=next_ms,
+        next_run_ms=None if next_ms is None else next_ms + jitter_ms,
         stats=stats,
         health=health,
         last_error=with_waiting_cause(view, view.last_error(job.job_id, health, stats)),
@@ -857,5 +859,8 @@ def put_result(job: Job, reply: AnyReply) -> JobCreated:
         _check_reply(job.name, reply)
     assert isinstance(reply, JobReply) and reply.job_id is not None
     return JobCreated(
-        job_id=reply.job_id, version=reply.version or 1, next_run_ms=reply.next_ms, created=reply.code == "ok"
+        job_id=reply.job_id,
+        version=reply.version or 1,
+        next_run_ms=None if reply.next_ms is None else reply.next_ms + stable_jitter_ms(reply.job_id, job.jitter_s),
+        created=reply.code == "ok",
     )

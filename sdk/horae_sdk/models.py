@@ -1314,7 +1314,7 @@ class JobResponse(TypedDict):
     misfire_policy: Literal["catch_up", "run_once", "skip"]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: float
-    """Seconds a tick may be late before it counts as missed."""
+    """Seconds a tick may be late before it is missed or overdue."""
     misfire_window_s: float | None
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: int | None
@@ -1380,7 +1380,7 @@ class JobResponse(TypedDict):
     version: int
     """Version, incremented by every change. It is also the `ETag`."""
     next_run_at: str | None
-    """Time of the next run, or null if there is none."""
+    """Start of the next run, after its jitter, or null if there is none."""
     created_at: str
     """Creation time."""
     updated_at: str
@@ -1471,7 +1471,7 @@ class JobChangedResponse(TypedDict):
     misfire_policy: Literal["catch_up", "run_once", "skip"]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: float
-    """Seconds a tick may be late before it counts as missed."""
+    """Seconds a tick may be late before it is missed or overdue."""
     misfire_window_s: float | None
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: int | None
@@ -1537,7 +1537,7 @@ class JobChangedResponse(TypedDict):
     version: int
     """Version, incremented by every change. It is also the `ETag`."""
     next_run_at: str | None
-    """Time of the next run, or null if there is none."""
+    """Start of the next run, after its jitter, or null if there is none."""
     created_at: str
     """Creation time."""
     updated_at: str
@@ -1585,7 +1585,7 @@ class JobCreatedResponse(TypedDict):
     job_id: str
     """Job ID."""
     next_run_at: str | None
-    """Time of the next run, or null if there is none."""
+    """Start of the next run, after its jitter, or null if there is none."""
     version: int
     """Version, incremented by every change. It is also the `ETag`."""
     warnings: NotRequired[list[str]]
@@ -1694,7 +1694,7 @@ class JobRequest(TypedDict):
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: NotRequired[timedelta | float | str]
-    """Seconds a tick may be late before it counts as missed."""
+    """Seconds a tick may be late before it is missed or overdue."""
     misfire_window_s: NotRequired[timedelta | float | str | None]
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: NotRequired[int | None]
@@ -1808,7 +1808,7 @@ class JobRequestPatch(TypedDict):
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: NotRequired[timedelta | float | str | None]
-    """Seconds a tick may be late before it counts as missed."""
+    """Seconds a tick may be late before it is missed or overdue."""
     misfire_window_s: NotRequired[timedelta | float | str | None | None]
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: NotRequired[int | None | None]
@@ -2876,7 +2876,7 @@ class TaskOptions(TypedDict):
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
     misfire_grace_s: NotRequired[timedelta | float | str]
-    """Seconds a tick may be late before it counts as missed."""
+    """Seconds a tick may be late before it is missed or overdue."""
     misfire_window_s: NotRequired[timedelta | float | str | None]
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: NotRequired[int | None]

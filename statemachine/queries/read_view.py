@@ -277,9 +277,9 @@ class ReadView(TableReader):
             return None
         return next_tick(self._transaction, self._tables, job)
 
-    def upcoming_ms(self, job: Job) -> int | None:
-        """Return when a live job next runs, including runs created ahead of time."""
-        return upcoming_ms(self._transaction, self._tables, job, self.clock_ms() or 0)
+    def upcoming_ms(self, job: Job, jitter_ms: int = 0) -> int | None:
+        """Return the tick of a live job's next run, which may have been created ahead or be waiting for `jitter_ms`."""
+        return upcoming_ms(self._transaction, self._tables, job, max((self.clock_ms() or 0) - jitter_ms, 0))
 
     def is_finished(self, job: Job) -> bool:
         """Return whether a live job has no tick left, and the runs of its last ticks have ended."""

@@ -10,11 +10,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from statemachine.model.limits import EARLY_RELEASE_SCAN_MAX, FIRE_AHEAD_MAX_MS
+from statemachine.model.limits import EARLY_RELEASE_SCAN_MAX
 from statemachine.model.records import Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.events import WithdrawRequested
 from statemachine.runs.lifecycle import activate, change, is_released_early, reschedule
+from statemachine.runs.ticks import has_long_jitter
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import parked_prefix, row_prefix, row_run_id, tick_row_key
 from statemachine.store.schedule_cursor import rows_before
@@ -49,9 +50,7 @@ def release_next_tick(ctx: ApplyContext, job_id: str) -> None:
 
 
 def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    # Only a long jitter rules a tick out, not the early firing of a burst.
-    from_ms = max(ctx.now_ms, run.due_ms)
-    if run.catch_up or job.all_nodes or run.release_ms - from_ms > FIRE_AHEAD_MAX_MS:
+    if run.catch_up or job.all_nodes or has_long_jitter(ctx, run.due_ms, run.release_ms):
         return False
     return not ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)
 

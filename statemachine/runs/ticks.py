@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
+from statemachine.model.limits import JITTER_AHEAD_MAX_MS
 from statemachine.model.records import Job, Run, RunKind, RunState, has_concurrency_limit
 from statemachine.model.transitions import Transition
 from statemachine.protocol.codec import decode_job
@@ -36,6 +37,8 @@ def scheduled_run(
 ) -> Run:
     """Return a new run for a tick."""
     must_wait = catch_up or job.all_nodes or has_concurrency_limit(job)
+    if release_ms != due_ms and has_long_jitter(ctx, due_ms, release_ms):
+        must_wait = True
     policy = attempt_policy(job)
     run = Run(  # Python passes at most 15 keywords without building a dict, which takes three times as long.
         run_id=run_id,
@@ -57,6 +60,11 @@ def scheduled_run(
     if catch_up or job.start_deadline_s is not None:
         return msgspec.structs.replace(run, catch_up=catch_up, start_by_ms=start_by_ms(job, release_ms))
     return run
+
+
+def has_long_jitter(ctx: ApplyContext, due_ms: int, release_ms: int) -> bool:
+    """Return whether a tick waits out its jitter on a timer. Being fired early, as in a burst, does not count."""
+    return release_ms - max(ctx.now_ms, due_ms) > JITTER_AHEAD_MAX_MS
 
 
 def rearm(ctx: ApplyContext, before: Run, run: Run) -> Run:
