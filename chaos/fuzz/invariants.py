@@ -34,6 +34,7 @@ from statemachine.store.keys import (
     dead_key,
     group_key,
     health_prefix,
+    is_tick,
     kind_of_lane,
     label_prefix,
     node_run_id,
@@ -433,10 +434,14 @@ def check_health_and_labels(driver: Driver) -> None:
 
 
 def check_parked_runs(runs: dict[str, Run]) -> None:
-    """Check that each parked run's job has an active run whose end will promote it (dkron#349)."""
+    """Check that each parked run's job has an active run whose end will promote it (dkron#349), or is paused."""
     parked = {overlap_scope(run) for run in runs.values() if run.parked and not run.waits_for_resume}
     active = {overlap_scope(run) for run in runs.values() if run.exclusive and run.state not in FINAL_STATES}
     assert parked <= active
+    held = [run for run in runs.values() if run.waits_for_resume]
+    assert all(run.parked and is_tick(run) and not run.retries for run in held), "a pause holds only waiting ticks"
+    assert all(run.reason is None for run in runs.values() if run.parked), "a reason is for a run that has ended"
+    assert all(is_tick(run) for run in runs.values() if run.inherited_ms is not None), "only a tick inherits a place"
 
 
 def check_node_runs(driver: Driver, runs: dict[str, Run]) -> None:

@@ -43,6 +43,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
         attempt_lease=None,
         stop=None,
         parked=False,
+        waits_for_resume=False,
         turn=None,
         destination_wait=None,
     )
