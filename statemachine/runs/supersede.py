@@ -101,6 +101,10 @@ def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
     release_ms = run.due_ms if run.exclusive and is_due else run.ready_ms  # A promotion has moved the release time.
     new = replace(new, state=RunState.QUEUED, parked=is_parked, waits_for_resume=is_paused)
     new = replace(new, exclusive=False, release_ms=release_ms, turn=None, fan_out=None, destination_wait=None)
+    was_limited = run.parked or run.exclusive
+    if was_limited and is_due and not is_parked and is_tick(run):
+        # The change lets it through, so its grace starts now, or the newest of a backlog would displace the rest.
+        new = replace(new, release_ms=max(run.ready_ms, job.updated_ms), inherited_ms=new.place_ms)
     move_times(ctx, run, new := with_turn(ctx, replace(new, end_by_ms=new.end_by_ms if run.has_started else None)))
     ctx.put_changed_run(new)
     ctx.freed.add(overlap_scope(new))
