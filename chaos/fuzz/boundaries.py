@@ -63,6 +63,31 @@ def _misfires(draw: Draw) -> Iterator[Step]:
             yield Step(21, "POST", f"/v1/jobs/{{{name}}}:resume", {"from": "paused_at"})
 
 
+def _waits(draw: Draw) -> Iterator[Step]:
+    """Let ticks wait beyond their grace for a node, a group and a quota, while their jobs go on ticking."""
+    hurried = {"misfire_grace_s": draw.pick(1, 3), **_every(2, 8, 22)}
+    yield Step(START_S, "PUT", "/v1/groups/closed", {"paused": True})
+    yield Step(draw.pick(19.9, 20.05, 21), "POST", "/v1/groups/closed:resume")
+    for policy in get_args(OverlapPolicy):
+        obstacle = draw.pick({"run_on": {"host": "w3"}}, {"group": "closed"})
+        yield _job(f"waiting_{policy}", **hurried, **obstacle, overlap_policy=policy)
+    yield _job("waiting_catch_up", **hurried, group="closed", misfire_policy="catch_up")
+    # The last tick of `frequent` has the place of its first, so it starts before `single`.
+    yield Step(START_S, "PUT", "/v1/teams/queued", {"max_concurrent": 1})
+    yield _job("occupying", team="queued", run_at=_at(7), args={"takes_s": 14})
+    yield _job("frequent", team="queued", **_every(5, 10, 20), misfire_grace_s=1, args={"takes_s": 2})
+    yield _job("single", team="queued", run_at=_at(12), args={"takes_s": 2})
+
+
+def _resumes(draw: Draw) -> Iterator[Step]:
+    """Pause jobs before their only time, and while their run waits for a node. A plain resume runs both."""
+    yield _job("postponed", run_at=_at(12), misfire_grace_s=draw.pick(1, 60))
+    yield _job("held", **_every(2, 8, 8), run_on={"host": "w3"}, misfire_grace_s=draw.pick(1, 60))
+    for name in ("postponed", "held"):
+        yield Step(10, "POST", f"/v1/jobs/{{{name}}}:pause")
+        yield Step(18, "POST", f"/v1/jobs/{{{name}}}:resume")
+
+
 def _overlaps(draw: Draw) -> Iterator[Step]:
     for policy in get_args(OverlapPolicy):
         yield _job(policy, **_every(2, 8, 12), overlap_policy=policy, args={"takes_s": draw.pick(4.5, 5.5)})
@@ -177,4 +202,6 @@ GROUPS: tuple[Callable[[Draw], Iterator[Step]], ...] = (
     _stalls,
     _concurrency_groups,
     _timed_pauses,
+    _waits,
+    _resumes,
 )

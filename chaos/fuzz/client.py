@@ -87,6 +87,7 @@ class Client:
                 self._model.workers[node] = token
                 cluster.start_worker(node, token.token_id)
                 cluster.run(0.5)
+                self._model.joined_ms.setdefault(node, cluster.now_ms)
         elif step.verb == "IMPOSTOR":
             if (token := self._token(step.subject)) is not None and token.team is not None:
                 self._report_foreign_runs(token)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from math import ceil, inf
@@ -106,6 +107,11 @@ class Revision:
         return 0 if self["max_retries"] == 0 or self["delivery"] == "at_most_once" else 7
 
     @property
+    def has_lock(self) -> bool:
+        """True if the job's concurrency limit is one."""
+        return self["max_concurrent"] == 1 or (self["max_concurrent"] is None and self["overlap_policy"] != "allow")
+
+    @property
     def nodes(self) -> list[str]:
         """The members that match `run_on`, and the workers that do and whose token allows the job."""
         wanted = (self["run_on"] or {}).items()
@@ -179,6 +185,24 @@ class JobModel:
         has_policy = set(self.ever("overlap_policy")) != {"allow"}
         return has_policy or bool(self.ever("max_concurrent")) or "catch_up" in self.ever("misfire_policy")
 
+    def revision_of(self, run: Json) -> Revision:
+        return self.revisions[int(run["job_version"]) - 1]
+
+    def revisions_during(self, first_ms: float, last_ms: float) -> list[Revision]:
+        """Return the revisions that may have been in force during an interval."""
+        return [one for one in self.revisions if one.started.first_ms <= last_ms and first_ms <= one.ended.last_ms]
+
+    def parent_of(self, run: Json) -> Json:
+        """Return the parent of a node run. Any other run is returned itself."""
+        return self.runs.get(run.get("parent_run_id", ""), run)
+
+    def rivals(self, run: Json) -> list[Json]:
+        """Return the other runs that share the run's overlap limit, which is per node for node runs."""
+        others = [one for one in self.runs.values() if one is not run and not one.get("nodes", {}).get("total")]
+        if run["kind"] == "node":
+            return [one for one in others if one["kind"] == "node" and one["node"] == run["node"]]
+        return [one for one in others if one["kind"] != "node"]
+
     def ever(self, name: str) -> list[Any]:
         """Return every non-null value that the client has given to a field."""
         bodies = [*(revision.definition for revision in self.revisions), *self.overrides]
@@ -243,6 +267,8 @@ class Model:
     tokens: list[Token] = field(default_factory=list)
     workers: dict[str, Token] = field(default_factory=dict)
     """The token of each worker, by node ID."""
+    joined_ms: dict[str, int] = field(default_factory=dict)
+    """The time by which each worker had started, by node ID."""
     exchanges: list[Exchange] = field(default_factory=list)
     notifications: list[Notification] = field(default_factory=list)
     halts: list[tuple[str | None, Span]] = field(default_factory=list)
@@ -258,6 +284,32 @@ class Model:
 
     def has_fault(self, first_ms: float, last_ms: float) -> bool:
         return any(fault.meets(first_ms, last_ms) for fault in self.faults)
+
+    def calls_by_run(self, job: JobModel) -> defaultdict[str, list[Call]]:
+        calls = defaultdict(list)
+        for call in self.calls:
+            if call.assignment.job_id == job.job_id:
+                calls[call.assignment.run_id].append(call)
+        return calls
+
+    def end_of(self, run: Json) -> int:
+        """Return when the run ended, or when the scenario did."""
+        return unix_ms(run["finished_at"]) if run["state"] in FINAL else self.end_ms
+
+    def is_disturbed(self, job: JobModel, run: Json) -> bool:
+        """Return True if a fault or a quarantine fell into the life of the run."""
+        span = unix_ms(run["due_at"]) - AHEAD_MS, self.end_of(run)
+        return self.has_fault(*span) or any(one.meets(*span) for one in job.quarantines)
+
+    def may_be_redriven(self, job: JobModel, run: Json) -> bool:
+        """Return True if the client may have redriven the run."""
+        paths = {"/v1/runs:redrive", *(f"/v1/runs/{one['run_id']}:redrive" for one in (run, job.parent_of(run)))}
+        times_ms = [at_ms for at_ms, path, _ in self.writes if path in paths]
+        if run["attempt"] > 1 or not times_ms:
+            return bool(times_ms)
+        # A run that died before it started keeps its attempt number, but gets a release time beyond its jitter.
+        released_ms = unix_ms(run["due_at"]) + min(one.jitter_ms for one in job.revisions)
+        return any(released_ms < at_ms <= unix_ms(run["release_at"]) for at_ms in times_ms)
 
     def groups(self) -> dict[tuple[str, str], list[tuple[Span, Json]]]:
         """Return the successive settings of each group, by team and name; `{}` stands for not existing."""
@@ -330,11 +382,19 @@ class Model:
         return 1000 * max(ceil(returned / RETURNS_PER_S), 1)
 
     def may_wait(self, job: JobModel, revision: Revision, first_ms: float, last_ms: float) -> bool:
-        """Return True if a quota, a group, the destination, a missing node or another run may have held a run back."""
+        """Return True if another run of the job, or anything that jobs share, may have held a run back."""
+        return job.has_overlap_limit or self.may_lack(job, revision, first_ms, last_ms)
+
+    def may_lack(self, job: JobModel, revision: Revision, first_ms: float, last_ms: float) -> bool:
+        """Return True if a run may have waited for a quota, a group, its destination or a node."""
         if job.ever("group") or self.is_throttled(job, revision, last_ms):
             return True
         teams = self.values(f"/v1/teams/{job.team}", first_ms - PROMPT_MS, last_ms)
-        return any(team.get("max_concurrent") for team in teams) or not revision.nodes or job.has_overlap_limit
+        return any(team.get("max_concurrent") for team in teams) or first_ms < self.first_node_ms(revision)
+
+    def first_node_ms(self, revision: Revision) -> float:
+        """Return the time from which the revision has a matching node, which is infinite if it never has."""
+        return min((self.joined_ms.get(node, 0) for node in revision.nodes), default=inf)
 
     def is_throttled(self, job: JobModel, revision: Revision, until_ms: float) -> bool:
         """Return True if an HTTP target has lately refused the job's team, and one was still working for it."""

@@ -16,6 +16,7 @@ from typing import get_args
 
 from chaos.fuzz import invariants
 from chaos.fuzz.checks.oracle import check_model
+from chaos.fuzz.checks.overdue import check_overdue
 from chaos.fuzz.checks.policies import check_policies
 from chaos.fuzz.checks.receivers import check_receivers
 from chaos.fuzz.checks.run_values import check_previous_successes
@@ -35,6 +36,7 @@ from statemachine.protocol.commands import RepairTable
 
 CHECK_EVERY_STEPS = 4
 SHRINK_TRIES_MAX = 150
+MODEL_CHECKS = (check_model, check_overdue, check_receivers, check_previous_successes, check_timing, check_policies)
 
 
 def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Finding]:
@@ -60,7 +62,7 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
                     return findings
             unaccounted = client.finish()
             findings += _check_state(cluster)
-            for check in (check_model, check_receivers, check_previous_successes, check_timing, check_policies):
+            for check in MODEL_CHECKS:
                 findings += check(model)
             findings += unaccounted
             if not findings:

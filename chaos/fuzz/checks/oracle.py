@@ -13,6 +13,7 @@ from functools import partial
 from itertools import pairwise
 from math import inf
 
+from chaos.fuzz.checks.overdue import OverdueRule
 from chaos.fuzz.model import AHEAD_MS, FINAL, PROMPT_MS, Finding, JobModel, Model, Revision
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
@@ -32,15 +33,15 @@ class _JobOracle:
         self.job = job
         self.active = [revision for revision in job.revisions if revision.paused is None]
         self.records = {unix_ms(run["due_at"]): run for run in job.runs.values() if run["kind"] == "scheduled"}
-        self.calls: defaultdict[str, list[Call]] = defaultdict(list)
-        for call in model.calls:
-            if call.assignment.job_id == job.job_id:
-                self.calls[call.assignment.run_id].append(call)
+        self.calls = model.calls_by_run(job)
         self.node_runs: defaultdict[str, list[Json]] = defaultdict(list)
         for run in job.runs.values():
             if run["kind"] == "node":
                 self.node_runs[run["parent_run_id"]].append(run)
         self.may_fail_unsent = partial(model.may_fail_unsent, job)
+        self.may_be_redriven = partial(model.may_be_redriven, job)
+        self.is_disturbed = partial(model.is_disturbed, job)
+        self.may_give_way = OverdueRule(model, job).may_give_way
         self.refusals = {call.assignment.run_id for call in model.refusals(job)}
 
     def findings(self) -> Iterator[Finding]:
@@ -75,9 +76,6 @@ class _JobOracle:
             for tick in sorted(self._due_ticks(revision) - covered.keys()):
                 if self._had_time_to_record(revision, tick) and not self._may_be_exhausted(revision, tick):
                     yield Finding("missing-tick", f"tick {second(tick)} of version {revision.version} has no record")
-
-    def _revision_of(self, run: Json) -> Revision:
-        return self.job.revisions[int(run["job_version"]) - 1]
 
     def _ticks_of(self, run: Json, *, may_race: bool = False) -> set[int]:
         """Return the ticks that a run record covers. A skipped range omits the ticks that have their own record.
@@ -137,8 +135,11 @@ class _JobOracle:
 
     def _is_catching_up(self, revision: Revision) -> bool:
         had_fault = self.model.has_fault(self.job.revisions[0].started.first_ms, revision.ended.last_ms)
-        missed = had_fault or any(one.resumed_from == "paused_at" or not one.nodes for one in self.active)
-        return revision["misfire_policy"] == "catch_up" and bool(missed or self.refusals)
+        may_lag = any(
+            one.resumed_from == "paused_at" or self.model.may_lack(self.job, one, one.started.first_ms, inf)
+            for one in self.active
+        )
+        return revision["misfire_policy"] == "catch_up" and bool(had_fault or may_lag or self.refusals)
 
     # No more than max_runs ticks execute.
 
@@ -207,11 +208,11 @@ class _JobOracle:
     def _may_count(self, run: Json, since_ms: float, at_ms: float) -> bool:
         if any(
             (self._is_admitted(one) if one["state"] == "skipped" else self.calls[one["run_id"]])
-            or (one["attempts"] and (self.may_fail_unsent(one) or self._is_disturbed(one)))
+            or (one["attempts"] and (self.may_fail_unsent(one) or self.is_disturbed(one)))
             for one in self._with_node_runs(run)
         ):
-            return self._end_ms(run) >= since_ms
-        return unix_ms(run["due_at"]) <= at_ms <= self._end_ms(run) + PROMPT_MS
+            return self.model.end_of(run) >= since_ms
+        return unix_ms(run["due_at"]) <= at_ms <= self.model.end_of(run) + PROMPT_MS
 
     # Backfills run each tick of their interval.
 
@@ -238,20 +239,16 @@ class _JobOracle:
     def _is_parent(self, run: Json) -> bool:
         return run["run_id"] in self.node_runs or (run["reason"] or "").startswith("no_matching_node")
 
-    def _parent_of(self, run: Json) -> Json:
-        """Return the parent of a node run. Any other run is returned itself."""
-        return self.job.runs.get(run.get("parent_run_id", ""), run)
-
     def _with_node_runs(self, run: Json) -> list[Json]:
         return [run, *self.node_runs.get(run["run_id"], ())]
 
     def _check_parent(self, run: Json) -> Iterator[Finding]:
-        node_runs, revision = self.node_runs.get(run["run_id"], []), self._revision_of(run)
+        node_runs, revision = self.node_runs.get(run["run_id"], []), self.job.revision_of(run)
         nodes, states = sorted(one["node"] for one in node_runs), {one["state"] for one in node_runs}
         if not revision["all_nodes"] or nodes != sorted(revision.nodes):
             yield Finding("node-runs", f"has node runs on {nodes}, which version {revision.version} does not imply")
         # An ordinary run becomes a parent if it is redriven or redelivered after `all_nodes` was set.
-        if self.calls[run["run_id"]] and not (self._redrives(run) or self._is_disturbed(run)):
+        if self.calls[run["run_id"]] and not (self.may_be_redriven(run) or self.is_disturbed(run)):
             yield Finding("extra-attempt", "was called itself, and has node runs")
         if not states <= set(FINAL):
             expected = "running"
@@ -269,12 +266,12 @@ class _JobOracle:
         for call in self.calls[run["run_id"]] if run["kind"] == "node" else ():
             active = [
                 other
-                for other in self._rivals(run)
+                for other in self.job.rivals(run)
                 for one in self.calls[other["run_id"]]
                 if one.outcome is not None and one.at_ms <= call.at_ms < one.at_ms + one.duration_ms - 1
             ]
             since_ms = min(unix_ms(one["due_at"]) for one in (run, *active))
-            are_ticks = all(self._parent_of(one)["kind"] == "scheduled" for one in (run, *active))
+            are_ticks = all(self.job.parent_of(one)["kind"] == "scheduled" for one in (run, *active))
             overrides = [] if are_ticks else self.job.overrides
             limit = max(
                 one["max_concurrent"] or (inf if (one.definition | body)["overlap_policy"] == "allow" else 1)
@@ -290,7 +287,7 @@ class _JobOracle:
         return reason == "superseded" and any(
             run["node"] not in one.nodes
             for one in self.job.revisions[run["job_version"] :]
-            if one.started.first_ms <= self._end_ms(run) + PROMPT_MS
+            if one.started.first_ms <= self.model.end_of(run) + PROMPT_MS
         )
 
     # The target received only calls that the client requested.
@@ -299,7 +296,7 @@ class _JobOracle:
         """Return the run's first target call in a list, or an empty list if that call may be a retry or a redrive."""
         calls = self.calls[run["run_id"]][:1]
         is_retry = calls and calls[0].assignment.attempt > 1 and self.may_fail_unsent(run)
-        return [] if is_retry or self._redrives(run) or self._redrives(self._parent_of(run)) else calls
+        return [] if is_retry or self.may_be_redriven(run) or self.may_be_redriven(self.job.parent_of(run)) else calls
 
     def _check_calls(self, run: Json) -> Iterator[Finding]:
         calls = self.calls[run["run_id"]]
@@ -311,16 +308,16 @@ class _JobOracle:
                 yield Finding("old-definition", f"was called at {second(call.at_ms)} under a replaced definition")
         if run["kind"] == "node" and any(call.node != run["node"] for call in calls):
             yield Finding("wrong-node", f"belongs to {run['node']}, but ran on {[call.node for call in calls]}")
-        cancelled_ms = min(self.model.cancelled_ms.get(one["run_id"], inf) for one in (run, self._parent_of(run)))
+        cancelled_ms = min(self.model.cancelled_ms.get(one["run_id"], inf) for one in (run, self.job.parent_of(run)))
         if calls and calls[-1].at_ms > cancelled_ms:
             yield Finding("cancel", f"started at {second(calls[-1].at_ms)}, after an effective cancellation")
         for before, call in pairwise(calls):
             if call.assignment.fence_token <= before.assignment.fence_token:
                 yield Finding("token", f"was called again at {second(call.at_ms)} without a higher token")
-            is_retry = before.outcome not in ("succeeded", None) or self._redrives(run) or self._completions(run)
+            is_retry = before.outcome not in ("succeeded", None) or self.may_be_redriven(run) or self._completions(run)
             if set(self.job.ever("delivery")) == {"at_most_once"} and not is_retry:
                 yield Finding("at-most-once", f"was repeated at {second(call.at_ms)}")
-        if self._redrives(run) or self._completions(run):
+        if self.may_be_redriven(run) or self._completions(run):
             return
         counted = [call for call in calls[:-1] if not self._may_be_lost(call)]
         if self._exceeds_retries(run, counted) or any(call.outcome == "succeeded" for call in counted):
@@ -354,7 +351,7 @@ class _JobOracle:
         is_node_run = run["kind"] == "node"
         if call.node not in revision.nodes or (revision["all_nodes"] and not is_node_run):
             return False
-        if self._parent_of(run)["kind"] != "scheduled":
+        if self.job.parent_of(run)["kind"] != "scheduled":
             return True
         # A tick that was due before an update runs under the new definition, unless a one-off job is moved.
         overdue = [
@@ -397,7 +394,7 @@ class _JobOracle:
     def _may_die(self, run: Json, reason: str) -> bool:
         if reason == "run_timeout":
             limit_s = min(one["run_timeout_s"] or inf for one in self._origins(run))
-            retry_ms = self._end_ms(run) + 1000 * self._next_backoff_s(run)  # No run waits for a late retry.
+            retry_ms = self.model.end_of(run) + 1000 * self._next_backoff_s(run)  # No run waits for a late retry.
             return bool(retry_ms + PROMPT_MS >= unix_ms(run["due_at"]) + 1000 * limit_s)
         if reason == "unavailable":
             limits_s = [
@@ -405,16 +402,15 @@ class _JobOracle:
             ]
             due_ms = unix_ms(run["due_at"])
             has_failed = any(call.is_outage for call in self.calls[run["run_id"]])
-            has_given_way = has_failed and self._may_stop_waiting(run, due_ms)
-            is_overdue = self._end_ms(run) >= due_ms + 1000 * min(limits_s)
-            return run["run_id"] in self.refusals and (is_overdue or has_given_way)
+            has_given_way = has_failed and self.may_give_way(run)
+            is_past_limit = self.model.end_of(run) >= due_ms + 1000 * min(limits_s)
+            return run["run_id"] in self.refusals and (is_past_limit or has_given_way)
         if reason == "node_unavailable":
-            is_unmatched = self._redrives(run) and run["node"] not in self._revision_of(run).nodes
-            return run["kind"] == "node" and (is_unmatched or self._is_disturbed(run))
+            return run["kind"] == "node" and run["node"] not in self.job.revision_of(run).nodes
         if reason == "quarantined":
-            return any(span.meets(self._end_ms(run), self._end_ms(run)) for span in self.job.quarantines)
+            return any(span.meets(self.model.end_of(run), self.model.end_of(run)) for span in self.job.quarantines)
         if reason == "lost":
-            return any(one["delivery"] == "at_most_once" for one in self._origins(run)) and self._is_disturbed(run)
+            return any(one["delivery"] == "at_most_once" for one in self._origins(run)) and self.is_disturbed(run)
         if reason == "not_retryable":
             reports = self.model.requested(f"/v1/runs/{run['run_id']}:complete")
             is_reported = any(body["outcome"] == "failed" and body.get("retry") is False for body in reports)
@@ -446,18 +442,20 @@ class _JobOracle:
     def _may_be_cancelled(self, run: Json, reason: str) -> bool:
         if reason == "replaced":
             return "replace" in self.job.ever("overlap_policy") and self._has_rival(run)
-        backfill_id = self._parent_of(run)["run_id"].rpartition("-b")[2]
+        backfill_id = self.job.parent_of(run)["run_id"].rpartition("-b")[2]
         return self._is_requested(run, "cancel") or bool(self.model.requested(f"/v1/backfills/{backfill_id}:cancel"))
 
     def _may_skip(self, run: Json, tick: int, reason: str) -> bool:
-        revision, end_ms = self._revision_of(run), self._end_ms(run)
+        revision, end_ms = self.job.revision_of(run), self.model.end_of(run)
         if self.job.deleted and reason == "superseded" and end_ms >= self.job.current.ended.first_ms - PROMPT_MS:
             return True
-        if self._is_dropped_on_request(run, tick, reason):
+        if reason == "superseded" and self._has_moved(run, tick):
             return True
-        if reason == "misfire" and run["run_id"] in self.refusals and self._may_be_missed_in_a_wait(run, tick):
+        # A run that has failed is dead instead, and one that was lost is redelivered.
+        is_unexecuted = all(self._is_free(run, call) for call in self.calls[run["run_id"]])
+        if reason == "misfire" and is_unexecuted and self.may_give_way(run):
             return True
-        if self.calls[run["run_id"]] and not self._is_disturbed(run):
+        if self.calls[run["run_id"]] and not self.is_disturbed(run):
             has_failed = run["kind"] == "node" and self.calls[run["run_id"]][-1].outcome in ("failed", "timed_out")
             return has_failed and self._may_withdraw_node_run(run, reason)  # Its next attempt has no node.
         if reason == "overlap":
@@ -468,48 +466,32 @@ class _JobOracle:
         if run["kind"] == "node" and reason != "misfire":
             return self._may_withdraw_node_run(run, reason)
         if reason == "misfire":
-            jitter_ms = min(one.jitter_ms for one in self._origins(run))  # An edit does not delay a due tick again.
-            is_late = end_ms >= tick + jitter_ms + revision["misfire_grace_s"] * 1000
-            is_behind = (
-                self._is_disturbed(run) or self._is_catching_up(revision) or self._may_be_exhausted(revision, tick)
-            )
-            settled_ms = revision.started.last_ms + (0 if revision.is_automatic else PROMPT_MS)
-            return is_late and (is_behind or not revision.nodes or tick < settled_ms)
+            return self._may_be_missed(run, tick)
         if reason == "calendar" and True not in self.model.exclusions(revision, tick, tick - AHEAD_MS, end_ms + 100):
             return False
         is_withdrawn = run["kind"] == "scheduled" and reason in ("paused", "superseded", "calendar")
         return is_withdrawn and not any(self._owes(one, tick) for one in self.active)
 
-    def _may_be_missed_in_a_wait(self, run: Json, tick: int) -> bool:
-        """Return True if a tick that only got rate limits may have given way. One that has failed is dead instead."""
-        answered = (call for call in self.calls[run["run_id"]] if not self._may_be_lost(call))
-        return all(call.is_rate_limited for call in answered) and self._may_stop_waiting(run, tick)
-
-    def _may_stop_waiting(self, run: Json, tick: int) -> bool:
-        """Return True if a tick that waited for its destination was left to the misfire policy."""
-        revision, end_ms = self._revision_of(run), self._end_ms(run)
-        if self._parent_of(run)["kind"] != "scheduled":
+    def _may_be_missed(self, run: Json, tick: int) -> bool:
+        """Return True if something kept the tick from firing within its grace, and the misfire policy may skip it."""
+        revision = self.job.revision_of(run)
+        jitter_ms = min(one.jitter_ms for one in self._origins(run))  # An edit does not delay a due tick again.
+        age_s = (self.model.end_of(run) - tick - jitter_ms) / 1000
+        is_behind = self.is_disturbed(run) or self._is_catching_up(revision) or self._may_be_exhausted(revision, tick)
+        settled_ms = revision.started.last_ms + (0 if revision.is_automatic else PROMPT_MS)
+        if age_s < revision["misfire_grace_s"] or not (is_behind or tick < settled_ms):
             return False
-        window_s, is_late = revision["misfire_window_s"], end_ms >= tick + 1000 * revision["misfire_grace_s"]
-        if is_late and window_s is not None and end_ms >= tick + 1000 * window_s:
-            return True
-        has_newer = any(tick < other <= end_ms + PROMPT_MS for other in self.records)
-        return (
-            has_newer and revision["misfire_policy"] != "catch_up" and (is_late or revision["overlap_policy"] == "skip")
-        )
+        policy, window_s = revision["misfire_policy"], revision["misfire_window_s"]
+        is_too_old = window_s is not None and age_s >= window_s
+        has_newer = any(tick < unix_ms(one.get("until_at") or one["due_at"]) for one in self.records.values())
+        return policy == "skip" or is_too_old or (policy == "run_once" and has_newer)
 
-    def _is_dropped_on_request(self, run: Json, tick: int, reason: str) -> bool:
-        """Return True if the client resumed the job from now, or gave its one-off work another time."""
-        return self._parent_of(run)["kind"] == "scheduled" and any(
-            (reason == "paused" and new.resumed_from == "now" and not new.is_automatic and tick <= new.started.last_ms)
-            or (
-                reason == "superseded"
-                and old["run_at"]
-                and old.ticks(tick, tick)
-                and new["run_at"] not in (None, old["run_at"])
-            )
+    def _has_moved(self, run: Json, tick: int) -> bool:
+        """Return True if the client gave the one-off work of this tick another time."""
+        return self.job.parent_of(run)["kind"] == "scheduled" and any(
+            old["run_at"] and old.ticks(tick, tick) and new["run_at"] not in (None, old["run_at"])
             for old, new in pairwise(self.job.revisions)
-            if new.version >= run["job_version"] and new.started.first_ms <= self._end_ms(run) + PROMPT_MS
+            if new.version >= run["job_version"] and new.started.first_ms <= self.model.end_of(run) + PROMPT_MS
         )
 
     def _owes(self, revision: Revision, tick: int) -> bool:
@@ -517,7 +499,7 @@ class _JobOracle:
         release_ms = tick + revision.jitter_ms
         if tick <= revision.ticks_after.last_ms or not revision.ticks(tick, tick):
             return False
-        if revision.resumed_from is not None:
+        if revision.resumed_from is not None and revision["run_at"] is None:  # No resume drops a single time.
             pause = self.job.revisions[revision.version - 2].paused
             assert pause is not None
             if release_ms <= (revision.started if revision.resumed_from == "now" else pause).last_ms:
@@ -525,6 +507,8 @@ class _JobOracle:
         start_ms = max(release_ms, revision.started.last_ms) + PROMPT_MS
         may_misfire = revision.started.last_ms + PROMPT_MS > release_ms + revision["misfire_grace_s"] * 1000
         may_misfire &= not revision.is_automatic  # The delay of a timed resume does not use up the grace.
+        if revision["run_at"] and revision["misfire_window_s"] is None:
+            may_misfire &= revision["misfire_policy"] == "skip"
         is_withdrawn = start_ms > revision.ended.first_ms and not self._outlasts_edits(revision, tick)
         if is_withdrawn or may_misfire or self.model.has_fault(release_ms, start_ms):
             return False
@@ -536,9 +520,9 @@ class _JobOracle:
         """Return True if the run may still be waiting for a timer, its target or another run when the scenario ends."""
         recent_ms = self.model.end_ms - 2 * PROMPT_MS
         if run["reason"] == "waiting: the job is paused":
-            return bool(self.job.current.paused) and not self.job.deleted
+            return bool(self.job.current.paused) and not self.job.deleted and self._may_be_held(run)
         if run.get("parked"):
-            return any(other["state"] not in FINAL and not other.get("parked") for other in self._rivals(run))
+            return any(other["state"] not in FINAL and not other.get("parked") for other in self.job.rivals(run))
         times = [unix_ms(run[name]) for name in ("release_at", "retry_at", "lease_until") if name in run]
         times += [int(call.at_ms + call.assignment.timeout_s * 1000) for call in self.calls[run["run_id"]]]
         if run["run_id"] in self.refusals:
@@ -547,30 +531,37 @@ class _JobOracle:
             ready_ms = call.at_ms + call.duration_ms + 1000 * max(self._next_backoff_s(run), lock_s)
             times.append(round(ready_ms + self.model.return_ms(ready_ms, inf)))
         if run["state"] == "claimed" and run["attempts"]:  # A retry that is claimed ahead no longer shows its time.
-            job = self._revision_of(run)
+            job = self.job.revision_of(run)
             wait_s = max(self.job.ever("backoff_max_s")) * (1 + job["backoff_jitter"]) + job["lease_s"]
             times.append(max(times) + 1000 * wait_s)
         return max(times) > recent_ms
 
-    def _rivals(self, run: Json) -> list[Json]:
-        """Return the other runs that share the run's overlap limit, which is per node for node runs."""
-        others = [one for one in self.job.runs.values() if one is not run and one["run_id"] not in self.node_runs]
-        if run["kind"] == "node":
-            return [one for one in others if one["kind"] == "node" and one["node"] == run["node"]]
-        return [one for one in others if one["kind"] != "node"]
+    def _may_be_held(self, run: Json) -> bool:
+        """Return True if the run is a tick that may have been unable to start whenever its job was active."""
+        release_ms = unix_ms(run["due_at"]) + max(one.jitter_ms for one in self.job.revisions)
+        has_had_its_turn = any(
+            since_ms + 2 * PROMPT_MS < one.ended.first_ms
+            and not self.model.may_wait(self.job, one, since_ms, one.ended.first_ms)
+            and not self.model.has_fault(since_ms, one.ended.first_ms)
+            for one in self.active
+            for since_ms in [max(release_ms, one.started.last_ms)]
+        )
+        may_start_late = run["run_id"] in self.refusals or self.job.ever("max_runs") or self.job.quarantines
+        return self.job.parent_of(run)["kind"] == "scheduled" and bool(may_start_late or not has_had_its_turn)
 
     def _has_rival(self, run: Json) -> bool:
         """Return True if another run of the job may have been unfinished at the same time as `run`."""
         return any(
-            unix_ms(other["due_at"]) <= self._end_ms(run) and unix_ms(run["due_at"]) <= self._end_ms(other) + PROMPT_MS
-            for other in self._rivals(run)
+            unix_ms(other["due_at"]) <= self.model.end_of(run)
+            and unix_ms(run["due_at"]) <= self.model.end_of(other) + PROMPT_MS
+            for other in self.job.rivals(run)
             # A run that executed can still end skipped, if a fault hid its call.
             if self.calls[other["run_id"]] or not (other["reason"] or "").startswith("overlap")
-        ) or self._is_disturbed(run)
+        ) or self.is_disturbed(run)
 
     def _origins(self, run: Json) -> list[Revision]:
         """Return the revisions under which the run may have had an attempt."""
-        shown, due_ms = self._revision_of(run), unix_ms(run["due_at"])
+        shown, due_ms = self.job.revision_of(run), unix_ms(run["due_at"])
         return [one for one in self.job.revisions[: shown.version] if one is shown or one.fenced_ms >= due_ms]
 
     def _retry_limits(self, run: Json) -> list[int]:
@@ -582,22 +573,5 @@ class _JobOracle:
     def _completions(self, run: Json) -> list[str]:
         return [body["outcome"] for body in self.model.requested(f"/v1/runs/{run['run_id']}:complete")]
 
-    def _redrives(self, run: Json) -> bool:
-        """Return True if the client may have redriven the run."""
-        paths = {"/v1/runs:redrive", *(f"/v1/runs/{one['run_id']}:redrive" for one in (run, self._parent_of(run)))}
-        times_ms = [at_ms for at_ms, path, _ in self.model.writes if path in paths]
-        if run["attempt"] > 1 or not times_ms:
-            return bool(times_ms)
-        # A run that died before it started keeps its attempt number, but gets a release time beyond its jitter.
-        released_ms = unix_ms(run["due_at"]) + min(one.jitter_ms for one in self.job.revisions)
-        return any(released_ms < at_ms <= unix_ms(run["release_at"]) for at_ms in times_ms)
-
     def _is_requested(self, run: Json, action: str) -> bool:
-        return any(self.model.requested(f"/v1/runs/{one['run_id']}:{action}") for one in (run, self._parent_of(run)))
-
-    def _is_disturbed(self, run: Json) -> bool:
-        span = unix_ms(run["due_at"]) - AHEAD_MS, self._end_ms(run)
-        return self.model.has_fault(*span) or any(one.meets(*span) for one in self.job.quarantines)
-
-    def _end_ms(self, run: Json) -> int:
-        return unix_ms(run["finished_at"]) if run["state"] in FINAL else self.model.end_ms
+        return any(self.model.requested(f"/v1/runs/{one['run_id']}:{action}") for one in (run, self.job.parent_of(run)))

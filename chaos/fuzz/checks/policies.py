@@ -6,18 +6,17 @@ policy allows only one result.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator
 from itertools import pairwise
 from math import inf
 
 from chaos.checkers.groups import BACKOFF_LASTS_S, LATE_START_S
+from chaos.fuzz.checks.overdue import OverdueRule
 from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Span
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
 from chaos.history.allowances import Allowance
 from node.base.clock import unix_ms
-from statemachine.model.records import OVERDUE
 
 ROLLUP_MS = 3 * PROMPT_MS
 """A run's result affects its job within this time."""
@@ -71,9 +70,8 @@ class _Policies:
         self.model = model
         self.job = job
         self.settings = job.revisions[0]
-        self.calls: defaultdict[str, list[Call]] = defaultdict(list)
-        for call in model.calls:
-            self.calls[call.assignment.run_id].append(call)
+        self.calls = model.calls_by_run(job)
+        self.may_give_way = OverdueRule(model, job).may_give_way
 
     def findings(self) -> Iterator[Finding]:
         yield from self._check_pauses()
@@ -158,7 +156,7 @@ class _Policies:
             if after.ended.first_ms > after.started.last_ms + ROLLUP_MS
             if not self.model.has_fault(release_ms, after.started.last_ms + ROLLUP_MS)
         ]
-        if run["kind"] != "scheduled" or not resumes or run["reason"] == OVERDUE:
+        if run["kind"] != "scheduled" or not resumes:
             return
         policy, window_s = settings["misfire_policy"], settings["misfire_window_s"]
         limit_s = 0 if policy == "skip" else inf if window_s is None else window_s
@@ -169,10 +167,14 @@ class _Policies:
         latest_ms = unix_ms(run.get("until_at") or run["due_at"])
         is_owed = policy == "catch_up" or not settings.ticks(latest_ms + 1, resumes[0].last_ms + PROMPT_MS)
         is_recent = resumes[0].last_ms + PROMPT_MS < last_ms + latest_ms - unix_ms(run["due_at"])
-        may_wait = settings["run_on"] or settings["max_runs"] or (policy == "catch_up" and run.get("count", 1) > 1)
+        may_wait = settings["max_runs"] or (policy == "catch_up" and run.get("count", 1) > 1)
+        if policy == "catch_up":  # Its window also applies to the ticks behind an overdue run.
+            may_wait = may_wait or (window_s is not None and unix_ms(run["finished_at"]) >= last_ms)
         is_by_next_pause = unix_ms(run["finished_at"]) > resumes[0].last_ms + PROMPT_MS
         reasons = ("misfire",) if is_by_next_pause else ("misfire", "paused")
         if (run["reason"] or "").startswith(reasons) and is_owed and is_recent and not may_wait:
+            if self.may_give_way(run):
+                return
             yield Finding("misfire", f"was skipped although the job was resumed at {second(resumes[0].last_ms)}")
 
     def _check_pauses(self) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise, permutations
 from math import inf
+from operator import itemgetter
 
 from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Revision, Span
 from chaos.fuzz.scenario import EPOCH_MS, Json, second
@@ -38,9 +39,7 @@ class _Run:
     def under(self, *fields: str) -> Revision | None:
         """Return a revision with the values that these fields had throughout the run, or None if they changed."""
         first_ms, last_ms = min(self.due_ms, self.start_ms) - PROMPT_MS, self.calls[-1].at_ms
-        first, *rest = (
-            one for one in self.job.revisions if one.started.first_ms <= last_ms and first_ms <= one.ended.last_ms
-        )
+        first, *rest = self.job.revisions_during(first_ms, last_ms)
         return first if all(one[name] == first[name] for one in rest for name in fields) else None
 
     def is_changed(self, first_ms: int, last_ms: int) -> bool:
@@ -104,7 +103,7 @@ def _idle(model: Model, run: _Run, release_ms: int) -> Periods:
         return NEVER  # Their attempts use places without a call.
     if model.is_throttled(job, revision, run.start_ms):
         return NEVER
-    idle = _during(release_ms, run.start_ms)
+    idle = _during(release_ms, run.start_ms) - _during(0, model.first_node_ms(revision))
     for other in job.runs.values() if job.has_overlap_limit else ():
         if (
             other is not run.record
@@ -194,15 +193,31 @@ def _check_timeouts(model: Model, run: _Run) -> Iterator[Finding]:
 
 
 def _check_order(runs: list[_Run]) -> Iterator[Finding]:
-    """Check that runs that waited for their team's quota started by priority, and then by release time."""
+    """Check that runs that waited for their team's quota started by priority, and then by their place in line."""
     waited = [
-        (run, -job["priority"], release_ms)
+        (run, -job["priority"], release_ms, _place(run, job))
         for run in runs
         if (release_ms := run.release_ms) is not None and run.start_ms > release_ms + PROMPT_MS
         if (job := run.under("priority")) and not run.job.has_overlap_limit and not run.job.ever("max_runs")
         if not run.job.ever("group")
     ]
-    for (run, *rank), (other, *other_rank) in permutations(waited, 2):
-        was_waiting = other_rank[1] + PROMPT_MS < run.start_ms < other.start_ms - PROMPT_MS
-        if run.job.team == other.job.team and other_rank < rank and was_waiting:
+    for (run, priority, _, place), (other, other_priority, other_release_ms, other_place) in permutations(waited, 2):
+        was_waiting = other_release_ms + PROMPT_MS < run.start_ms < other.start_ms - PROMPT_MS
+        is_ahead = (other_priority, other_place.last_ms) < (priority, place.first_ms)
+        if run.job.team == other.job.team and is_ahead and was_waiting:
             yield Finding("dispatch-order", f"{run} started before {other}")
+
+
+def _place(run: _Run, revision: Revision) -> Span:
+    """Return bounds on a tick's place in line: its release time, or the place of an overdue run that it displaced."""
+    ticks = sorted((one for one in run.job.rivals(run.record) if one["kind"] == "scheduled"), key=itemgetter("due_at"))
+    ended = [one for one in ticks if (one["reason"] or "").startswith(("misfire", "unavailable"))]
+    first_ms = min([run.due_ms, *(unix_ms(one["due_at"]) for one in ended)])
+    last_ms = run.due_ms
+    for one in reversed(ended):
+        # The heir is certain if no other tick fell due from the end of the grace until the run was skipped.
+        due_ms, end_ms = unix_ms(one["due_at"]), unix_ms(one["finished_at"])
+        heirs = revision.ticks(due_ms + max(1000 * revision["misfire_grace_s"], 1), end_ms - revision.jitter_ms)
+        if heirs == {last_ms} and not one["attempts"] and not run.is_changed(due_ms, run.start_ms):
+            last_ms = due_ms
+    return Span(first_ms + min(one.jitter_ms for one in run.job.revisions), last_ms + revision.jitter_ms)
