@@ -10,11 +10,12 @@ from collections.abc import Callable, Iterator
 from math import inf
 
 from chaos.checkers.obstacles import Obstacles
+from chaos.checkers.overdue import may_have_given_way, was_overdue
 from chaos.checkers.progress import IDLE_S, lag_s
 from chaos.history.allowances import JITTER_S, OBSERVATION_LAG_S, Allowance
 from chaos.history.events import Finished, History, Started, Violation
 from chaos.history.lifetimes import Attempt, Lifetime
-from chaos.history.periods import NEVER, during
+from chaos.history.periods import during
 from chaos.history.queries import backfill_id_of, is_recorded, requested_outage_retries, requested_retries
 from chaos.history.windows import CLOCK_ERROR_MAX_S
 from statemachine.model.records import RunState
@@ -59,7 +60,7 @@ class _Ending:
         causes: dict[str, Callable[[], bool]] = {
             "calendar": lambda: bool(job.exclude_calendars),  # `calendars_are_obeyed` checks the day.
             "deadline": lambda: self._has_lasted(job.start_deadline_s),
-            "misfire": lambda: self._was_missed() and not self._has_failed_in_a_wait(),
+            "misfire": self._was_displaced if self._life.has_given_way else self._was_missed,
             "overlap": lambda: self._has_overlapped() or self._was_replaced(),
             "paused": self._was_paused,
             "superseded": lambda: self._was_requested("delete"),  # No workload's edit moves a tick.
@@ -88,12 +89,18 @@ class _Ending:
         return any(one.overlap_policy == "replace" and one.run.run_id == self._detail for one in self._rivals())
 
     def _has_overlapped(self) -> bool:
-        life, rivals = self._life, self._rivals()
+        life = self._life
+        rivals = [one for one in self._rivals() if not self._has_displaced(one)]
         queued = {"skip": 0, "queue_one": 1}.get(
             life.overlap_policy, inf
         )  # No workload fills the queue of `queue_all`.
         is_named = any(one.run.run_id == self._detail for one in rivals)
         return is_named and len(rivals) >= (life.concurrency_limit or inf) + queued
+
+    def _has_displaced(self, rival: Lifetime) -> bool:
+        """Return whether this tick had to end an overdue run before its own overlap policy applied."""
+        life = self._life
+        return life.is_tick and was_overdue(self._obstacles, rival, life.due_s, until_s=life.end_s)
 
     def _rivals(self) -> list[Lifetime]:
         """Return the job's other runs that were unfinished while this one was due."""
@@ -101,33 +108,48 @@ class _Ending:
         return [one for one in self._others if one.due_s <= until_s and from_s <= one.end_s]
 
     def _was_paused(self) -> bool:
-        """A pause withdraws the ticks that are not due yet. Due ticks are dropped only by a resume from now."""
-        life, requests = self._life, self._conditions.requests(self._job.job_id, "pause", "resume")
-        sent = [op for op in requests if op.invoked_s <= life.end_s]
-        is_dropped = any(op.value == "now" and self._conditions.done_s(op) + self._error_s >= life.due_s for op in sent)
-        due_s = life.due_s + self._job.jitter_s + self._error_s
-        paused = self._conditions.paused(self._job.job_id) & during(
-            min(life.created_s, life.due_s) - self._error_s, due_s
-        )
-        return life.is_tick and any(op.kind == "pause" for op in sent) and (is_dropped or bool(paused))
+        """A pause withdraws the ticks that are not due yet. A resume from now skips a schedule's unfired ticks."""
+        life, job = self._life, self._job
+        sent = [op for op in self._conditions.requests(job.job_id, "pause", "resume") if op.invoked_s <= life.end_s]
+        if not life.is_tick or not any(op.kind == "pause" for op in sent) or self._is_dropped_one_off():
+            return False
+        resumes_s = (self._conditions.done_s(op) for op in sent if op.value == "now")
+        is_unfired = life.created_s == life.end_s
+        if is_unfired and any(resume_s + self._error_s >= life.due_s for resume_s in resumes_s):
+            return True
+        ahead = during(min(life.created_s, life.due_s) - self._error_s, life.due_s + job.jitter_s + self._error_s)
+        return bool(self._conditions.paused(job.job_id) & ahead)
+
+    def _is_dropped_one_off(self) -> bool:
+        """Return whether this is the last record of a `run_at` that had to run after its job's resume."""
+        job = self._job
+        is_owed = job.run_at_ms is not None and job.misfire_policy != "skip" and job.misfire_window_s is None
+        is_resumed = job.paused_ms is None and job.deleted_ms is None
+        ticks = [one for one in self._obstacles.by_job[job.job_id] if one.is_tick]
+        return is_owed and is_resumed and ticks[-1] is self._life
+
+    def _was_displaced(self) -> bool:
+        """An overdue run is skipped only if its target has executed none of its attempts."""
+        is_unexecuted = all(one.answer and one.answer.is_rate_limit for one in self._life.attempts if one.call)
+        return is_unexecuted and may_have_given_way(self._obstacles, self._life, self._error_s)
 
     def _was_missed(self) -> bool:
-        life, job, conditions = self._life, self._job, self._conditions
-        if not life.is_tick or (job.misfire_policy == "catch_up" and not self._has_lasted(job.misfire_window_s)):
+        """Only a fault or a pause makes a tick miss its grace. A lack of nodes or of a destination does not."""
+        life, job = self._life, self._job
+        is_past_window = self._has_lasted(job.misfire_window_s)
+        if (
+            not life.is_tick
+            or self._has_failed_in_a_wait()
+            or (job.misfire_policy == "catch_up" and not is_past_window)
+        ):
             return False
         due_s = life.due_s + ((life.run.until_ms or life.run.due_ms) - life.run.due_ms) / 1000
         has_successor = any(one.is_tick and due_s < one.due_s <= life.end_s + self._error_s for one in self._others)
-        if job.misfire_policy == "run_once" and not (has_successor or self._has_lasted(job.misfire_window_s)):
+        if job.misfire_policy == "run_once" and not (has_successor or is_past_window):
             return False
-        absent = (
-            conditions.disturbed
-            | self._obstacles.not_scheduled(life)
-            | self._obstacles.on_all_nodes(job.job_id, lambda _: NEVER)
-        )
+        unable = self._conditions.disturbed | self._obstacles.not_scheduled(life)
         waited, grace_s = during(due_s, life.end_s), min(one.misfire_grace_s for one in self._definitions)
-        if has_successor and self._has_waited():
-            return job.overlap_policy == "skip" or waited.seconds + self._error_s >= grace_s
-        return bool(absent & self._period) and (absent & waited).seconds + self._error_s >= grace_s
+        return bool(unable & self._period) and (unable & waited).seconds + self._error_s >= grace_s
 
     def _may_die(self) -> bool:
         job, attempts = self._job, self._life.attempts
@@ -137,7 +159,9 @@ class _Ending:
             return True  # The run's timeout cut its last attempt short.
         if self._reason == "unavailable":
             limit_s = min(job.start_deadline_s or inf, job.run_timeout_s or inf)  # No test lasts a day.
-            has_given_way = self._has_failed_in_a_wait() and self._was_missed()
+            has_given_way = self._has_failed_in_a_wait() and may_have_given_way(
+                self._obstacles, self._life, self._error_s
+            )
             return has_given_way or (self._has_lasted(limit_s) and self._has_waited())
         if not attempts or not is_recorded(self._history, job):
             return bool(attempts)

@@ -14,7 +14,7 @@ from chaos.history.events import Detached, History, Violation
 from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import NEVER, Periods, during
 from chaos.history.queries import claims_of, is_recorded, latest_state
-from chaos.history.windows import clock_spread_s
+from chaos.history.windows import CLOCK_ERROR_MAX_S, clock_spread_s
 
 IDLE_S = Allowance(2.0, "concepts/chaos.md#checks", "loses at most 2 s")
 STEP_COMMITS = Allowance(3, "concepts/chaos.md#checks", "and three commits")
@@ -101,7 +101,8 @@ def _in_progress(obstacles: Obstacles, life: Lifetime, attempt: Attempt) -> Peri
 def runs_start_in_order(history: History) -> Iterator[Violation]:
     """Check that no run overtakes one that waits for the same limits and has a higher priority, or was due earlier.
 
-    The ticks of a job that queues them or is catching up must also reach their target in order.
+    A tick that has given way stays in line until its job's next run is taken. The ticks of a job that queues them or
+    is catching up must also reach their target in order.
     """
     obstacles = Obstacles(history)
     queues = defaultdict(list)
@@ -119,13 +120,15 @@ def runs_start_in_order(history: History) -> Iterator[Violation]:
 
 def _overtakers(obstacles: Obstacles, life: Lifetime, queue: list[Lifetime]) -> Iterator[Lifetime]:
     history = obstacles.history
-    if min(life.start_s, history.end_s) - life.due_s <= IDLE_S:
+    left_s = _left_line_s(obstacles, life)
+    start_s = min(left_s if life.has_ended_uncalled else life.start_s, history.end_s)
+    if start_s - life.due_s <= IDLE_S:
         return
-    first_claim_s = next((one.claim.at_s for one in life.attempts if one.freed_s > life.due_s), life.end_s)
+    first_claim_s = next((one.claim.at_s for one in life.attempts if one.freed_s > life.due_s), left_s)
     in_line = during(max(life.due_s, life.created_s), first_claim_s) - obstacles.of_job(life)
     for other in queue:
         first = next((attempt for attempt in other.attempts if attempt.call), None)
-        if first is None or not life.due_s < other.start_s < min(life.start_s, history.end_s):
+        if first is None or not life.due_s < other.start_s < start_s:
             continue
         if first.claim.at_s in obstacles.conditions.disturbed:
             continue
@@ -137,6 +140,26 @@ def _overtakers(obstacles: Obstacles, life: Lifetime, queue: list[Lifetime]) -> 
             before = during(first.claim.at_s - slack_s, first.claim.at_s)
             if not before - in_line and _goes_first(obstacles, life, other, before, slack_s):
                 yield other
+
+
+def _left_line_s(obstacles: Obstacles, life: Lifetime) -> float:
+    """Return when a run that was never taken left the line: at its end, or that of the ticks that took its place."""
+    if not life.has_given_way or life.attempts:
+        return life.end_s
+    later = [one for one in obstacles.by_job[life.job.job_id] if one.is_tick and one.due_s > life.due_s]
+    claims_s = [attempt.claim.at_s for one in later for attempt in one.attempts]
+    ends_s = [one.end_s for one in later if not one.has_given_way]
+    return min((at_s for at_s in (*claims_s, *ends_s) if at_s >= life.end_s), default=life.end_s)
+
+
+def _place_s(obstacles: Obstacles, life: Lifetime) -> float:
+    """Return the earliest place in line that a run may have: its own, or one that overdue ticks have passed on."""
+    place_s = life.due_s
+    displaced = (one for one in obstacles.by_job[life.job.job_id] if one.has_given_way and one.due_s < life.due_s)
+    for one in sorted(displaced, key=lambda one: -one.due_s) if life.is_tick else ():
+        if place_s <= one.end_s + CLOCK_ERROR_MAX_S and one.end_s <= life.start_s:
+            place_s = one.due_s
+    return place_s
 
 
 def _is_serial(obstacles: Obstacles, life: Lifetime) -> bool:
@@ -154,8 +177,9 @@ def _is_serial(obstacles: Obstacles, life: Lifetime) -> bool:
 def _goes_first(obstacles: Obstacles, life: Lifetime, other: Lifetime, period: Periods, slack_s: float) -> bool:
     """Return whether `life` ranks before `other`, whichever definitions their jobs had in the period."""
     has_place = life.concurrency_limit is None and life.job.misfire_policy != "catch_up"  # Parking moves the release.
-    is_older = has_place and max(life.due_s + life.job.jitter_s, life.created_s) + slack_s < other.due_s
-    raised = other.start_s - other.due_s >= AGED_S
+    other_place_s = _place_s(obstacles, other)
+    is_older = has_place and max(life.due_s + life.job.jitter_s, life.created_s) + slack_s < other_place_s
+    raised = other.start_s - other_place_s >= AGED_S
     return all(
         mine.run_on.items() <= theirs.run_on.items() and int(mine.priority) + is_older > int(theirs.priority) + raised
         for mine in obstacles.conditions.definitions(life.job.job_id, period)

@@ -5,26 +5,24 @@ All times are compared with the true clock, which the history has and the nodes 
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from math import inf
 
 from chaos.history.allowances import MAINTENANCE_S, Allowance
-from chaos.history.conditions import RECOVERED_S
+from chaos.history.conditions import RECOVERED_S, Conditions
 from chaos.history.events import (
     Claimed,
     Defined,
     Finished,
     Fired,
     History,
-    Redriven,
-    SessionEnded,
-    SessionOpened,
     Started,
     Violation,
     Withdrawn,
 )
+from chaos.history.lifetimes import lifetimes_of
+from chaos.history.periods import during
 from chaos.history.queries import (
     Redrives,
     accepted_claims,
@@ -35,12 +33,9 @@ from chaos.history.queries import (
     latest_state,
 )
 from chaos.history.windows import clock_lag_s, clock_lead_s
-from statemachine.model.records import FINAL_STATES, RunKind, SkipReason
+from statemachine.model.records import FINAL_STATES, SkipReason
 
-_MISSED = "concepts/policies.md#missed-ticks"
-OUTAGE_EDGES_S = Allowance(6.0, _MISSED, "first and last seconds of an outage")
-SLOW_COMMIT_MAX_S = Allowance(18.0, _MISSED, "more so with slow disks")
-"""The most that slow disks add to the timeout of a proposal."""
+OUTAGE_EDGES_S = Allowance(6.0, "concepts/policies.md#missed-ticks", "first and last seconds of an outage")
 
 
 def no_early_misfires(history: History) -> Iterator[Violation]:
@@ -60,67 +55,27 @@ def no_early_misfires(history: History) -> Iterator[Violation]:
 
 
 def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
-    """Check the ticks that start after waiting, well beyond their grace period, while no matching node had a session.
+    """Check the ticks that start after every member was down from before their time until well beyond their grace.
 
-    With `skip` there are none, with `run_once` one per absence, and with `catch_up` they are catch-up runs. A tick
-    starts to wait anew if a change to its job creates its run again. A claim without a call or a result is no start:
-    an OpenSession that commits after an outage claims runs for a session that has already ended.
+    With `skip` there are none, with `run_once` one per outage, and with `catch_up` they are catch-up runs.
     """
-    state, graces_s = latest_state(history), _graces_s(history)
-    jobs = {job.job_id: job for job in jobs_with_constant(history, "misfire_policy", "run_on", "jitter_s")}
-    absences: dict[str, tuple[float, float]] = {}
-    incarnations: dict[str, int] = {}
-    fired_s: dict[tuple[str, int], float] = {}
-    claimed, redriven = set[str](), set[str]()
-    redrives = Redrives(history)
-    delivered = {(call.run_id, call.token) for call in history.calls} | accepted_claims(history, Finished)
-    started: defaultdict[tuple[str, float], set[str]] = defaultdict(set)
-    for entry in history.truth:
-        match entry:
-            case SessionEnded() if incarnations.get(entry.node, 0) <= entry.incarnation:
-                absences[entry.node] = (entry.at_s, inf)
-            case SessionOpened():
-                since_s, until_s = absences.get(entry.node, (0.0, inf))
-                absences[entry.node] = (since_s if until_s == inf else entry.at_s, entry.at_s)
-                incarnations[entry.node] = entry.incarnation
-            case Fired(at_s=float(at_s)):
-                fired_s |= {(entry.job_id, due_ms): at_s for due_ms in entry.runs_ms}
-            case Redriven():  # A redrive is never missed.
-                redriven.add(entry.run_id)
-            case Claimed() if entry.job_id in jobs and entry.run_id not in redriven:
-                job, run = jobs[entry.job_id], state.runs.get(entry.run_id)
-                if run is None or run.kind is not RunKind.SCHEDULED:
-                    continue
-                nodes = [node for node, tags in history.tags.items() if job.run_on.items() <= tags.items()]
-                periods = [absences.get(node, (0.0, inf)) for node in nodes or [entry.node]]
-                since_s, until_s = max(period[0] for period in periods), min(period[1] for period in periods)
-                release_s = (run.due_ms - history.epoch_ms) / 1000 + job.jitter_s
-                if job.group is not None:  # Waiting for a group is no misfire. The claim has the time of its turn.
-                    release_s = max(release_s, (entry.release_ms - history.epoch_ms) / 1000)
-                created_s = (run.created_ms - history.epoch_ms) / 1000
-                ready_s = max(release_s, fired_s.get((job.job_id, run.due_ms), inf), created_s)
-                may_have_begun = entry.run_id in claimed and ready_s <= since_s + OUTAGE_EDGES_S
-                claimed.add(entry.run_id)
-                versions = graces_s[job.job_id]
-                grace_s = versions[max(version for version in versions if version <= entry.job_version)]
-                late_s = until_s - _slow_commit_s(history, until_s) - max(since_s, ready_s) - grace_s
-                if (
-                    late_s <= OUTAGE_EDGES_S
-                    or may_have_begun
-                    or redrives.original(run).catch_up
-                    or (run.run_id, entry.token) not in delivered
-                ):
-                    continue
-                started[job.job_id, since_s].add(run.run_id)
-                if len(started[job.job_id, since_s]) > (job.misfire_policy == "run_once"):
-                    message = f"run {run.run_id} started {late_s:.0f} s after it was missed ({job.misfire_policy})"
-                    yield Violation("no-silent-skips", message)
-
-
-def _slow_commit_s(history: History, at_s: float) -> float:
-    """Return how long slow disks may have delayed a command that committed at `at_s`. It is dated when it was sent."""
-    slow = (one for one in history.faults if one.kind == "slow-disks" and one.at_s <= at_s <= (one.until_s or 0))
-    return min(max((at_s - one.at_s for one in slow), default=0.0), SLOW_COMMIT_MAX_S)
+    conditions, redrives = Conditions(history), Redrives(history)
+    outages = conditions.cluster_outages()
+    started: Counter[tuple[str, float]] = Counter()
+    for life in lifetimes_of(history) if outages else ():
+        if not life.is_tick or life.due_s not in outages or redrives.original(life.run).catch_up:
+            continue
+        from_s = (during(0.0, life.due_s) - outages).last_s
+        until_s = (during(life.due_s) - outages).first_s
+        grace_s = max(one.misfire_grace_s for one in conditions.definitions(life.job.job_id, life.unfinished))
+        late_s = until_s - life.due_s - life.job.jitter_s - grace_s
+        is_missed = from_s + clock_lead_s(history, from_s) < life.due_s and late_s > OUTAGE_EDGES_S
+        # A worker may start a run that it held when the outage began.
+        if is_missed and not life.has_ended_uncalled and until_s <= life.start_s < history.end_s:
+            started[life.job.job_id, from_s] += 1
+            if started[life.job.job_id, from_s] > (life.job.misfire_policy == "run_once"):
+                message = f"run {life.run.run_id} started {late_s:.0f} s after it was missed"
+                yield Violation("no-silent-skips", f"{message} ({life.job.misfire_policy})")
 
 
 def _graces_s(history: History) -> dict[str, dict[int, float]]:

@@ -19,6 +19,7 @@ from chaos.checkers import (
     locks,
     notifications,
     operations,
+    overdue,
     progress,
     reads,
     retention,
@@ -192,6 +193,7 @@ CHECKS: tuple[Check, ...] = (
     ),
     Check("no-silent-skips", timing.no_early_misfires, _entries(Fired), "fire commands"),
     Check("no-silent-skips", timing.missed_ticks_follow_policy, _entries(SessionEnded), "ended sessions"),
+    Check("no-silent-skips", overdue.displaced_runs_never_start, _calls, "target calls"),
     Check("no-silent-skips", ticks.max_runs_counts_executions, _calls, "target calls"),
     Check(
         "no-silent-skips",

@@ -8,7 +8,7 @@ from math import inf
 
 from chaos.history.allowances import Allowance
 from chaos.history.events import Fault, History, JobAutoChanged, Operation, SessionOpened
-from chaos.history.periods import ALWAYS, Periods, during, union
+from chaos.history.periods import ALWAYS, NEVER, Periods, at_least, during, union
 from chaos.history.queries import latest_state
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job
@@ -67,6 +67,13 @@ class Conditions:
         """Return when the node had joined the cluster and was running."""
         outages = (during(one.from_s, one.until_s) for one in self._history.outages if one.node == node)
         return during(self.first_sessions[node].at_s) - union(outages)
+
+    def cluster_outages(self) -> Periods:
+        """Return when all the nodes with a replica were down."""
+        members = self.first_sessions.keys() - set(self._history.workers)
+        downs = [one for one in self._history.outages if one.kind == "down"]
+        periods = (union(during(one.from_s, one.until_s) for one in downs if one.node == node) for node in members)
+        return at_least(len(members), periods) if members else NEVER
 
     def nodes_for(self, job: Definition) -> list[str]:
         """Return the nodes that match the job's `run_on`."""

@@ -18,7 +18,7 @@ from chaos.history.events import (
 )
 from chaos.history.periods import Periods, during, union
 from chaos.history.queries import Redrives, backfill_id_of, latest_state
-from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
+from statemachine.model.records import FINAL_STATES, OVERDUE, UNAVAILABLE, Job, Run, RunKind, RunState
 
 
 @dataclass(kw_only=True, slots=True)
@@ -47,6 +47,11 @@ class Attempt:
     def is_refused(self) -> bool:
         """True if the answer may make the run wait for its destination, and the run had no ordinary retry instead."""
         return self.answer is not None and (self.answer.is_rate_limit or self.answer.is_outage) and not self.is_retried
+
+    @property
+    def is_unsent(self) -> bool:
+        """True if its node reported that it could not reach the target."""
+        return isinstance(self.report, Finished) and self.report.is_unsent
 
 
 @dataclass(kw_only=True, slots=True, eq=False)
@@ -84,6 +89,12 @@ class Lifetime:
         """True if it has ended, and any call that its target received got a rate limit."""
         ends = (attempt.call_end for attempt in self.attempts if attempt.call)
         return self.end is not None and all(end is not None and end.is_rate_limit for end in ends)
+
+    @property
+    def has_given_way(self) -> bool:
+        """True if its recorded reason is one with which an overdue tick ends. causes.py checks the reason."""
+        reason = (self.end and self.end.reason) or ""
+        return self.is_tick and reason.startswith((OVERDUE, UNAVAILABLE))
 
     @property
     def unfinished(self) -> Periods:

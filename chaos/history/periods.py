@@ -40,6 +40,11 @@ class Periods:
         """The earliest moment, or infinity if there is none."""
         return ((self.bits & -self.bits).bit_length() - 1) / STEPS_PER_S if self else inf
 
+    @property
+    def last_s(self) -> float:
+        """The end of the latest period, or 0 if there is none."""
+        return inf if self.bits < 0 else self.bits.bit_length() / STEPS_PER_S
+
     def earliest(self, seconds: float) -> Periods:
         """Return the earliest moments, up to this total length."""
         later = self.bits

@@ -99,7 +99,18 @@ def _recurring_jobs(rng: random.Random) -> list[JobRequest]:
             _job(f"quota-{priority}", "slow", 2, priority=priority, run_on=run_on, team=LIMITED_TEAM),
             replace(_job(f"task-{priority}", "slow", 4, priority=priority), target=task),
         ]
-    return jobs
+    return jobs + _overdue_jobs()
+
+
+def _overdue_jobs() -> list[JobRequest]:
+    """Return jobs whose runs wait for longer than their grace, in a group's queue or in their team's."""
+    short: dict[str, Any] = {"misfire_grace_s": MISSED_AFTER_S}
+    return [
+        _job("paced-overdue", "quick", 2, group="paced", **short),
+        _job("quota-overdue", "quick", 2, team=LIMITED_TEAM, **short),
+        _job("one-overdue", "quick", 1, team=LIMITED_TEAM, overlap_policy="queue_one", **short),
+        _job("all-overdue", "quick", 4, group="paced", overlap_policy="queue_all", **short),
+    ]
 
 
 def _job(name: str, script: str, every_s: int | None, max_retries: int = 0, **fields: Any) -> JobRequest:

@@ -11,6 +11,7 @@ import pytest
 from chaos.checkers.progress import due_runs_make_progress, runs_start_in_order, runs_start_on_matching_nodes
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, QuotaSet, Redriven
+from statemachine.model.records import OVERDUE
 from statemachine.model.targets import TaskTarget
 from tests.support.chaos.cases import InvalidCase, assert_violation, params
 from tests.support.chaos.edges import Edge
@@ -63,6 +64,12 @@ def slow_target(timeouts: int = 3, successes: int = 11, held: int = 4) -> Timeli
     for at_s, takes_s in [(7, 0)] * successes + [(10, 10)] * held:
         timeline.due(at_s).runs(at_s, takes_s)
     return timeline.due(10)
+
+
+def after_giving_way(other_s: float, heir_s: float) -> History:
+    """Return a history in which a tick of 10 s gives way to one of 75 s, while another job's tick of 20 s waits."""
+    timeline = due().becomes("skipped", 75, OVERDUE).due(75).runs(heir_s)
+    return timeline.job("b").due(20).runs(other_s).history()
 
 
 def after_probe(probe_s: float, *, is_lost: bool) -> Timeline:
@@ -241,6 +248,7 @@ INVALID: list[InvalidCase] = [
         Timeline(misfire_policy="catch_up").due(10, catch_up=True).runs(21).due(11).runs(20).history(),
         "ahead of a0",
     ),
+    ("place of an overdue tick lost", runs_start_in_order, after_giving_way(90, 95), "ahead of a0"),
     ("wrong node", runs_start_on_matching_nodes, due(run_on=N2).runs(10).history(), "placement"),
 ]
 
@@ -253,6 +261,10 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize("fields", [{"priority": 6}, {"run_on": N1}, {"group": "g"}, {"team": "other"}], ids=str)
 def test_a_run_may_overtake_with_a_higher_priority_or_other_limits(fields: dict[str, Any]) -> None:
     assert list(runs_start_in_order(overtaken(315, 320, **fields))) == []
+
+
+def test_a_tick_may_start_in_the_place_of_the_one_that_it_displaced() -> None:
+    assert list(runs_start_in_order(after_giving_way(95, 90))) == []
 
 
 def test_a_call_may_be_seen_before_the_log_entry_that_allowed_it() -> None:

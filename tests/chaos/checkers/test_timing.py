@@ -18,14 +18,12 @@ from chaos.checkers.timing import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import (
-    Claimed,
     ClockError,
-    Defined,
     Fault,
     Fired,
     History,
-    SessionEnded,
-    SessionOpened,
+    Outage,
+    Redriven,
     Started,
     Truth,
     Withdrawn,
@@ -38,7 +36,6 @@ from tests.support.chaos.cases import (
     params,
     partition,
     paused,
-    redrive_of,
     wrong_clock,
 )
 from tests.support.chaos.edges import Edge
@@ -56,6 +53,7 @@ from tests.support.chaos.histories import (
     with_calls,
     with_truth,
 )
+from tests.support.chaos.timelines import Timeline
 
 
 def ending_with(final: Run) -> History:
@@ -82,43 +80,25 @@ UNSENT = replace(finished(4, 2), outcome="failed", is_unsent=True)
 WITHDRAWN = Withdrawn(index=6, run_id=f"4-{JOB}", token=2, code="ok")
 
 
-def after_absence(*dues_s: int, back_s: float = 30.0, called: bool = True, **fields: Any) -> History:
-    """Return a history in which the only node is away from 1 s on, and then starts these ticks. The grace is 2 s."""
-    truth = [
-        Defined(index=1, job_id=JOB, version=1, first_ms=None, misfire_grace_s=2.0),
-        Fired(index=2, at_s=0.5, job_id=JOB, runs_ms=[EPOCH_MS + due_s * 1000 for due_s in dues_s], skips=[]),
-        SessionEnded(index=3, at_s=1.0, node="n1", incarnation=1),
-        SessionOpened(index=4, at_s=back_s, node="n1", incarnation=2),
-        *(claimed(due_s, at_s=back_s) for due_s in dues_s),
-    ]
-    calls = [target_call(due_s, at_s=back_s) for due_s in dues_s if called]
-    states = [state(list(map(run, dues_s)), jobs={JOB: job(**fields)})]
-    return replace(GOOD, truth=truth, calls=calls, tags={"n1": {}}, states=states)
+def after_outage(
+    *dues_s: int, back_s: float = 30.0, nodes: str = "n1 n2", start_s: float = 40, **fields: Any
+) -> History:
+    """Return a history in which the nodes are down from 1 s on, and these ticks start afterwards. The grace is 2 s."""
+    timeline = Timeline(misfire_grace_s=2.0, **fields)
+    for due_s in dues_s:
+        timeline.due(due_s).runs(start_s)
+    outages = [Outage(node=node, kind="down", from_s=1.0, until_s=back_s) for node in nodes.split()]
+    return replace(timeline.history(), outages=outages)
 
 
 SOON_MS = EPOCH_MS + 6000
 LATER_MS = EPOCH_MS + 10_000_000
 
 
-def with_turn_at(turn_s: float) -> History:
-    history = after_absence(4, group="db")
-    turn_ms = history.wall_ms(turn_s)
-    return replace(
-        history, truth=[replace(one, release_ms=turn_ms) if isinstance(one, Claimed) else one for one in history.truth]
-    )
-
-
-def with_slow_disks(from_s: float, until_s: float) -> History:
-    return replace(after_absence(4), faults=[Fault(at_s=from_s, description="slow-disks +1.4s", until_s=until_s)])
-
-
 INVALID: list[InvalidCase] = [
-    ("missed before the disks slowed", missed_ticks_follow_policy, with_slow_disks(20, 35), "after it was missed"),
-    ("missed after the disks recovered", missed_ticks_follow_policy, with_slow_disks(2, 29), "after it was missed"),
-    ("missed after its turn in a group", missed_ticks_follow_policy, with_turn_at(5), "after it was missed"),
-    ("missed tick not skipped", missed_ticks_follow_policy, after_absence(4), "after it was missed"),
-    ("two missed ticks run", missed_ticks_follow_policy, after_absence(4, 6, misfire_policy="run_once"), "run_once"),
-    ("missed tick not in order", missed_ticks_follow_policy, after_absence(4, misfire_policy="catch_up"), "catch_up"),
+    ("missed tick not skipped", missed_ticks_follow_policy, after_outage(4), "after it was missed"),
+    ("two missed ticks run", missed_ticks_follow_policy, after_outage(4, 6, misfire_policy="run_once"), "run_once"),
+    ("missed tick not in order", missed_ticks_follow_policy, after_outage(4, misfire_policy="catch_up"), "catch_up"),
     (
         "early misfire",
         no_early_misfires,
@@ -159,11 +139,10 @@ INVALID: list[InvalidCase] = [
     ("late start that was lost", no_starts_after_deadline, redelivered(START, claimed_s=23.0), "13.0 s after"),
 ]
 VALID: list[ValidCase] = [
-    ("waited for its group", missed_ticks_follow_policy, with_turn_at(30)),
-    ("session delayed by slow disks", missed_ticks_follow_policy, with_slow_disks(11, 35)),
-    ("short absence", missed_ticks_follow_policy, after_absence(4, back_s=10.0)),
-    ("missed tick claimed but not started", missed_ticks_follow_policy, after_absence(4, called=False)),
-    ("one missed tick runs", missed_ticks_follow_policy, after_absence(4, misfire_policy="run_once")),
+    ("only one node was down", missed_ticks_follow_policy, after_outage(4, nodes="n1")),
+    ("due before the outage", missed_ticks_follow_policy, after_outage(1)),
+    ("started by a worker in the outage", missed_ticks_follow_policy, after_outage(4, start_s=4)),
+    ("one missed tick runs", missed_ticks_follow_policy, after_outage(4, misfire_policy="run_once")),
     ("finished run", deadlines_are_enforced, ending_with(run(4, end_by_ms=SOON_MS))),
     ("deadline not reached", deadlines_are_enforced, ending_with(run(4, RunState.QUEUED, start_by_ms=LATER_MS))),
     (
@@ -246,18 +225,12 @@ EDGES = [
         lambda s: replace(started(20), faults=[partition(20 - s)]),
         30,
     ),
-    Edge("missed tick", "OUTAGE_EDGES_S", missed_ticks_follow_policy, lambda s: after_absence(4, back_s=6 + s), 6),
-    Edge(
-        "missed tick on slow disks",
-        "SLOW_COMMIT_MAX_S",
-        missed_ticks_follow_policy,
-        lambda s: replace(after_absence(4, back_s=6 + s), faults=with_slow_disks(0, 50).faults),
-        24,
-    ),
+    Edge("missed tick", "OUTAGE_EDGES_S", missed_ticks_follow_policy, lambda s: after_outage(4, back_s=6 + s), 6),
 ]
 
 
 def test_missed_tick_may_start_only_after_its_redrive() -> None:
-    late, redrive = after_absence(4), redrive_of(run(4))
-    assert not any(missed_ticks_follow_policy(replace(late, truth=[redrive, *late.truth])))
+    late = after_outage(4)
+    created, redrive = late.truth[:1], Redriven(index=1, at_s=35.0, run_id="a0")
+    assert not any(missed_ticks_follow_policy(replace(late, truth=[*created, redrive, *late.truth[1:]])))
     assert any(missed_ticks_follow_policy(replace(late, truth=[*late.truth, redrive])))

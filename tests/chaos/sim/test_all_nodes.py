@@ -128,4 +128,4 @@ def test_every_tick_has_one_result_per_node(seed: int, tmp_path: Path) -> None:
     for node in nodes:
         slow = [one for one in calls if one.node == node and runs[one.run_id].exclusive]
         assert all(ends.get((one.run_id, one.token), 0) <= after.at_s for one, after in pairwise(slow))
-    assert {"node_unavailable", "overlap", "failed"} <= {str(one.reason).partition(":")[0] for one in runs.values()}
+    assert {"misfire", "overlap", "failed"} <= {str(one.reason).partition(":")[0] for one in runs.values()}

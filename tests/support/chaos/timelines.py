@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, Self
 
+from msgspec import structs
+
 from chaos.history.events import Detached, Fault, Finished, History, Operation, RunChanged, SessionOpened, Started
 from statemachine.model.groups import GroupSpec
 from statemachine.model.records import RunState
@@ -35,6 +37,11 @@ class Timeline:
         self._job_id, self._jobs[name] = name, job(name, **USUAL | fields)
         return self.edit(0.0, "create", **fields)
 
+    def stored(self, **fields: Any) -> Self:
+        """Set fields of the job's record that its request does not have."""
+        self._jobs[self._job_id] = structs.replace(self._jobs[self._job_id], **fields)
+        return self
+
     def edit(self, at_s: float, kind: str = "update", **fields: Any) -> Self:
         return self.request(kind, at_s, definition=create(**USUAL | fields).definition)
 
@@ -50,12 +57,12 @@ class Timeline:
         self._parts["faults"].append(Fault(at_s=from_s, until_s=until_s, description=description))
         return self
 
-    def due(self, at_s: float, **fields: Any) -> Self:
+    def due(self, at_s: float, created_s: float | None = None, **fields: Any) -> Self:
         """Add a tick. Its ID is the job's name and the number of runs so far, such as "a0"."""
         self._run_id = f"{self._job_id}{len(self._runs)}"
         usual = {"run_id": self._run_id, "job_id": self._job_id, "due_ms": at_ms(at_s), "token": 0}
         self._runs[self._run_id] = usual | fields
-        return self.becomes("queued", at_s - 5)
+        return self.becomes("queued", at_s - 5 if created_s is None else created_s)
 
     def becomes(self, name: str, at_s: float, reason: str | None = None) -> Self:
         self._runs[self._run_id] |= {"state": RunState(name), "reason": reason}
