@@ -127,9 +127,9 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.dispatch.dispatcher:_Dispatcher._head", "(stage, class_,", "(stage, 0,", BACKLOGS
     ),
     "new-ticks-overtake-catch-up": Mutant(
-        "statemachine.runs.overlap:apply_overlap_policy",
-        "if is_next and _may_start(run, limit, blockers):",
-        "if (limit is None and not run.catch_up) or (is_next and _may_start(run, limit, blockers)):",
+        "statemachine.runs.overlap_policy:decide",
+        "if is_next and has_room(run, others):",
+        "if (run.limit is None and not run.is_catching_up) or (is_next and has_room(run, others)):",
         BACKLOGS,
     ),
     "edit-keeps-old-run-on": Mutant(
@@ -139,10 +139,7 @@ MUTANTS: dict[str, Mutant] = {
         BACKLOGS,
     ),
     "destination-never-probed": Mutant(
-        "statemachine.dispatch.destinations:release_runs",
-        "DESTINATION_PROBES if known",
-        "0 if known",
-        TARGET_OUTAGES,
+        "statemachine.dispatch.destinations:_round_starts_ms", "* DESTINATION_PROBES", "* 0", TARGET_OUTAGES
     ),
     "parked-runs-never-woken": Mutant(
         "statemachine.runs.lifecycle:deactivate", "ctx.freed.add(overlap_scope(run))", "pass", BACKLOGS
@@ -163,11 +160,13 @@ MUTANTS: dict[str, Mutant] = {
     "group-rate-a-quarter-too-low": Mutant(
         "statemachine.model.groups:Group.interval_us", "1_000_000", "1_333_000", BACKLOGS
     ),
-    "job-limit-one-too-low": Mutant("statemachine.runs.overlap:_may_start", "< limit", "< max(limit - 1, 1)", BACKLOGS),
+    "job-limit-one-too-low": Mutant(
+        "statemachine.runs.overlap_policy:has_room", "< run.limit", "< max(run.limit - 1, 1)", BACKLOGS
+    ),
     "edit-keeps-old-priority": Mutant(
         "statemachine.runs.supersede:_with_definition", "priority=job.priority, ", "", BACKLOGS
     ),
-    "queue-all-holds-three": Mutant("statemachine.runs.overlap:is_backlog_full", "PARKED_MAX - 1", "2", BACKLOGS),
+    "queue-all-holds-three": Mutant("statemachine.runs.overlap_policy:decide", "PARKED_MAX", "3", BACKLOGS),
     "failure-keeps-lock": Mutant(
         "statemachine.runs.attempts:finish",
         "if not is_confirmed and",
@@ -175,7 +174,7 @@ MUTANTS: dict[str, Mutant] = {
         BACKLOGS,
     ),
     "newest-parked-run-goes-first": Mutant(
-        "statemachine.runs.overlap:_promote",
+        "statemachine.runs.promotion:promote",
         "next(parked_ids(ctx, scope), None)",
         "max(parked_ids(ctx, scope), default=None)",
         BACKLOGS,
@@ -252,7 +251,7 @@ MUTANTS: dict[str, Mutant] = {
     "refusal-does-not-grow-backoff": Mutant(
         "statemachine.runs.refusals:wait_after_answer", "run.backoffs + 1", "run.backoffs", FUZZ
     ),
-    "failed-tick-counts-as-missed": Mutant("statemachine.runs.destinations:give_way", "tick.retries", "False", FUZZ),
+    "failed-tick-counts-as-missed": Mutant("statemachine.runs.overdue:give_way", "run.retries", "False", FUZZ),
     "unsent-attempt-not-rerouted": Mutant(
         "statemachine.dispatch.reroute:may_reroute", "< REROUTES_MAX", "< 0", TARGET_OUTAGES
     ),
@@ -300,20 +299,40 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
-    "absent-node-never-misfires": Mutant("statemachine.misfires:may_misfire", "is_tick(run)", "False"),
-    "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_start", "< limit", "<= limit"),
+    "overlap-off-by-one": Mutant("statemachine.runs.overlap_policy:has_room", "< run.limit", "<= run.limit"),
     "busy-job-released-early": Mutant(
         "statemachine.runs.early_release:_is_eligible",
         "ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)",
         "False",
     ),
-    "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap:_may_start", "not blockers.active", "True"),
+    "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap_policy:has_room", "others.active == 0", "True"),
     "pause-on-failure-ignored": Mutant(
         "statemachine.jobs.post_run:run_post_run_actions", "job.pause_on_failure is None", "True"
     ),
     "backfill-drops-args": Mutant("statemachine.jobs.backfills:_create", "args=command.args", "args=None"),
     "dead-run-not-notified": Mutant(
         "statemachine.history.notifications:_end_events", "consecutive_failures >=", "consecutive_failures >"
+    ),
+    # Overdue runs
+    "overdue-run-never-gives-way": Mutant("statemachine.runs.overdue:give_way", "if not successors:", "if True:"),
+    "newest-tick-gives-way": Mutant("statemachine.runs.overdue:give_way", "if not successors:", "if False:"),
+    "overdue-at-half-the-grace": Mutant(
+        "statemachine.runs.overdue:_overdue_ms", "ctx.grace_ms(job, since_ms)", "ctx.grace_ms(job, since_ms) // 2"
+    ),
+    "grace-counts-while-parked": Mutant(
+        "statemachine.runs.overdue:_overdue_ms", "max(run.ready_ms, run.created_ms)", "run.due_ms", BACKLOGS
+    ),
+    "queue-all-gives-way": Mutant(
+        "statemachine.runs.overdue:_keeps_overdue_runs", ' or job.overlap_policy == "queue_all"', "", BACKLOGS
+    ),
+    "overdue-place-is-lost": Mutant(
+        "statemachine.runs.overdue:give_way", "_pass_on_place(ctx, run, successors)", "pass", BACKLOGS
+    ),
+    "overdue-run-blocks-next-tick": Mutant(
+        "statemachine.runs.overlap:_admit_tick",
+        "_clear_stale_blockers(ctx, job, overlap_scope(tick))",
+        "pass",
+        BACKLOGS,
     ),
     # Health and alerts
     "waiting-job-stays-healthy": Mutant("statemachine.history.lateness:note_late", "_mark_job(ctx, job, run)", "pass"),
@@ -536,7 +555,7 @@ MUTANTS: dict[str, Mutant] = {
         GROUPS,
     ),
     "group-strands-one-priority": Mutant(
-        "statemachine.dispatch.groups:_due_heads", "if head.release_ms", "if head.class_ and head.release_ms", GROUPS
+        "statemachine.dispatch.groups:_due_heads", "if head.queue_ms", "if head.class_ and head.queue_ms", GROUPS
     ),
     "task-limit-ignored": Mutant("statemachine.tasks.poll:_due_rows", " and not ctx.tasks[row.task].is_full", ""),
     "task-heartbeat-dropped": Mutant("statemachine.tasks.poll:_extend", ' and heartbeat(ctx, beat).code == "ok"', ""),

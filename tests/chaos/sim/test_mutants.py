@@ -69,10 +69,10 @@ def test_lease_workload_catches_mutant(name: str, checker: str) -> None:
 
 
 @pytest.mark.long
-def test_absent_tagged_node_catches_ticks_that_ignore_the_misfire_policy() -> None:
-    mutant = MUTANTS["absent-node-never-misfires"]
+def test_absent_tagged_node_catches_displaced_runs_that_start() -> None:
+    mutant = MUTANTS["overdue-run-never-gives-way"]
     mutant = replace(mutant, campaign=replace(ORDINARY, steps=4, faults=("absent-tagged",)))
-    assert "missed_ticks_follow_policy" in hunt(mutant, seeds=3).checkers
+    assert "displaced_runs_never_start" in hunt(mutant, seeds=3).checkers
 
 
 @pytest.mark.long
