@@ -14,6 +14,7 @@ from statemachine.model.limits import NEARBY_TICKS_MAX, OVERDUE_TICKS_MAX
 from statemachine.model.records import OVERDUE, AttemptOutcome, Job, Run, RunState
 from statemachine.runs.destinations import give_up
 from statemachine.runs.lifecycle import move_times, skip
+from statemachine.runs.misfires import is_missed, misfire_reason
 from statemachine.runs.scopes import parked_ids
 from statemachine.runs.tick_rows import pinned_node, runs_between
 from statemachine.store.apply_context import ApplyContext
@@ -29,11 +30,12 @@ def _is_waiting_tick(run: Run) -> bool:
     """Return whether the run is a tick that its overlap policy has let through, and that has yet to be executed."""
     if run.state is not RunState.QUEUED or run.parked or not is_tick(run):
         return False
-    if run.destination_wait is not None:
-        # A retry that `max_retries` or a redrive has granted is kept, even if it is refused.
-        return not run.retries or run.outage_retries > 0
-    # A lost attempt may have begun, so it is redelivered.
-    return not run.has_started and all(one.outcome is not AttemptOutcome.LOST for one in run.attempts)
+    is_refused = run.destination_wait is not None
+    if is_refused and run.outage_retries:
+        return True
+    # A retry, a redrive and the redelivery of an attempt that may have begun are kept, even if they are refused.
+    was_lost = run.losses > 0 or any(one.outcome is AttemptOutcome.LOST for one in run.attempts)
+    return not (run.retries or was_lost) and (is_refused or not run.has_started)
 
 
 def _overdue_ms(ctx: ApplyContext, job: Job, run: Run) -> int:
@@ -80,6 +82,8 @@ def _is_successor(ctx: ApplyContext, job: Job, later: Run) -> bool:
         return False
     is_waiting = later.state in (RunState.SCHEDULED, RunState.QUEUED)
     if is_waiting and later.job_version != job.version:  # An edit may yet withdraw it.
+        return False
+    if is_waiting and is_missed(ctx, job, later) and misfire_reason(ctx, job, later):  # It is about to be skipped.
         return False
     return later.first_release_ms(job) <= ctx.now_ms
 
