@@ -14,7 +14,7 @@ from node.policy import pending_reasons
 from statemachine.dead.causes import cause_of
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import Notify
-from statemachine.model.records import DESTINATION_MISFIRE, AttemptOutcome, JobError, Run
+from statemachine.model.records import OVERDUE, AttemptOutcome, JobError, Run
 from statemachine.model.targets import ContainerTarget, GrpcTarget, HttpTarget, KubernetesTarget, NoopTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification, decode_run
@@ -321,15 +321,16 @@ def test_run_dies_at_its_deadline(outage: Outage, fields: dict[str, Any], limit_
     ("fields", "delivered"),
     [
         ({}, [3]),
-        ({"overlap_policy": "skip", "misfire_grace_s": 600}, [3]),
-        ({"overlap_policy": "queue_all"}, [3]),
+        ({"overlap_policy": "skip"}, [3]),
+        ({"overlap_policy": "skip", "misfire_grace_s": 600}, [0]),
+        ({"overlap_policy": "queue_all"}, [0, 1, 2, 3]),
         ({"misfire_grace_s": 50}, [2, 3]),
         ({"misfire_policy": "run_once"}, [3]),
-        ({"misfire_policy": "run_once", "misfire_window_s": 1}, []),
+        ({"misfire_policy": "run_once", "misfire_window_s": 1}, [3]),
         ({"misfire_policy": "catch_up", "overlap_policy": "skip"}, [0, 1, 2, 3]),
     ],
 )
-def test_older_ticks_follow_the_misfire_policy(outage: Outage, fields: dict[str, Any], delivered: list[int]) -> None:
+def test_overdue_ticks_give_way(outage: Outage, fields: dict[str, Any], delivered: list[int]) -> None:
     outage.create(target=API, **{"misfire_grace_s": 1} | fields)
     ticks = []
     for number in range(4):
@@ -337,7 +338,7 @@ def test_older_ticks_follow_the_misfire_policy(outage: Outage, fields: dict[str,
         ticks.append(outage.tick())
         outage.fail()
     assert outage.recover() == [ticks[number] for number in delivered]
-    assert {run.reason for run in outage.runs()} <= {None, DESTINATION_MISFIRE}
+    assert {run.reason for run in outage.runs()} <= {None, OVERDUE, f"overlap: {ticks[0]}"}
 
 
 def test_waiting_frees_a_lock_and_keeps_the_order_of_its_group(outage: Outage) -> None:
@@ -362,9 +363,9 @@ def test_untried_runs_wait_behind_their_group(outage: Outage) -> None:
     assert [run_id for run_id in outage.recover() if run_id in runs] == runs
 
 
-@pytest.mark.parametrize(("policy", "grace_s"), [("allow", 1), ("skip", 600)])
-def test_tick_that_uses_its_outage_retries_dies_at_the_next_tick(outage: Outage, policy: str, grace_s: int) -> None:
-    outage.create(target=API, max_retries=0, outage_retries=5, overlap_policy=policy, misfire_grace_s=grace_s)
+@pytest.mark.parametrize("policy", ["allow", "skip"])
+def test_tick_that_uses_its_outage_retries_dies_at_the_next_tick(outage: Outage, policy: str) -> None:
+    outage.create(target=API, max_retries=0, outage_retries=5, overlap_policy=policy, misfire_grace_s=1)
     first = outage.tick()
     outage.fail(503, backoff_ms=3_600_000)
     outage.wait(30)
@@ -484,16 +485,14 @@ def test_corrected_address_is_called_at_once(outage: Outage, stage: str) -> None
 
 
 def test_operations_that_end_a_waiting_run(outage: Outage) -> None:
-    runs = outage.add(*"ABCDE", run_at_ms=NOW_MS)
+    runs = outage.add(*"ABDE", run_at_ms=NOW_MS)
     outage.fail()
     outage.send(c.CancelRun, run_id=runs[0])
     outage.send(c.DeleteJob, job_id="B")
-    outage.send(c.PauseJob, job_id="C")
-    outage.send(c.ResumeJob, job_id="C", expected_version=2, first_due_ms=None)
     outage.edit("D", run_at_ms=NOW_MS + 99_000, first_due_ms=NOW_MS + 99_000)
-    outage.send(c.ReportStall, run_id=runs[4], reason="x")
+    outage.send(c.ReportStall, run_id=runs[3], reason="x")
     outage.wait(0)
-    assert [run.reason for run in outage.runs()] == ["cancelled", "superseded", "paused", "superseded", "quarantined"]
+    assert [run.reason for run in outage.runs()] == ["cancelled", "superseded", "superseded", "quarantined"]
 
 
 @pytest.mark.parametrize("status", [None, 429])
@@ -507,7 +506,7 @@ def test_a_waiting_one_off_outlasts_a_pause(outage: Outage, status: int | None, 
     if is_probing:
         outage.send(c.Withdraw, run_id=run_id, token=2, reason="superseded")
     assert outage.recover() == []
-    outage.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=None, keeps_backlog=True)
+    outage.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=None)
     assert outage.recover() == [run_id_of("A", NOW_MS)]
 
 

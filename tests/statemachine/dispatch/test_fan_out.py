@@ -241,38 +241,48 @@ def test_run_waits_for_its_node_to_restart(cluster: Cluster, node: str, is_mid_r
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("node", "fault", "result", "detail"),
+    ("node", "fault", "detail"),
     [
-        ("n2", expire("n2"), ("dead", "node_unavailable"), "is down"),
-        ("n2", drain("n2"), ("dead", "node_unavailable"), "is draining"),
-        ("w1", expire("w1"), ("dead", "node_unavailable"), "is down"),
-        ("w1", renew_workers("w1", down=("http",)), ("dead", "node_unavailable"), "cannot run"),
-        ("w1", renew_workers("w1", wall_ms=1), ("dead", "node_unavailable"), "skewed"),
-        ("w1", renew_workers("w1", draining=True), ("cancelled", "node_left"), "shut down"),
+        ("n2", expire("n2"), "is down"),
+        ("n2", drain("n2"), "is draining"),
+        ("w1", expire("w1"), "is down"),
+        ("w1", renew_workers("w1", down=("http",)), "cannot run"),
+        ("w1", renew_workers("w1", wall_ms=1), "skewed"),
     ],
 )
-def test_run_ends_when_its_node_stays_unavailable(
-    cluster: Cluster, node: str, fault: c.Command, result: tuple[str, str], detail: str
+def test_run_outwaits_its_grace_while_its_node_is_unavailable(
+    cluster: Cluster, node: str, fault: c.Command, detail: str
 ) -> None:
     cluster.put()
     cluster.apply(fault)
     cluster.tick()
     cluster.finish(*(other for other in NODES if other != node))
-    cluster.wait(4)
-    assert cluster.states()[node] == "queued"
-    cluster.wait(3)
-    assert cluster.result(cluster.run(node).run_id) == result and detail in str(cluster.run(node).reason)
-    assert cluster.result() == (("dead", "failed") if result[0] == "dead" else ("succeeded", "partial"))
+    cluster.wait(7)
+    [wait] = cluster.run(node).waits
+    assert (cluster.states()[node], wait.cause) == ("queued", "node_unavailable") and detail in wait.about
+    assert cluster.result() == ("running", None)
 
 
-def test_run_on_a_node_that_has_long_been_down_is_dead_at_once(cluster: Cluster) -> None:
+def test_run_is_cancelled_once_its_worker_has_been_shut_down_for_the_grace(cluster: Cluster) -> None:
     cluster.put()
+    cluster.apply(renew_workers("w1", draining=True))
+    cluster.tick()
+    cluster.finish("n1", "n2")
+    cluster.wait(4)
+    assert cluster.states()["w1"] == "queued"
+    cluster.wait(3)
+    assert cluster.result(cluster.run("w1").run_id) == ("cancelled", "node_left")
+    assert cluster.result() == ("succeeded", "partial")
+
+
+@pytest.mark.parametrize(("was_shut_down", "state"), [(False, "queued"), (True, "cancelled")])
+def test_run_on_a_worker_that_has_long_been_gone(cluster: Cluster, was_shut_down: bool, state: str) -> None:
+    cluster.put()
+    cluster.apply(renew_workers("w1", draining=was_shut_down))
     cluster.expire("w1")
     cluster.wait(7)
     cluster.tick()
-    assert cluster.states() == {"n1": "claimed", "n2": "claimed", "w1": "dead"}
-    cluster.apply(redrive(node_run_id(TICK, "w1")))
-    assert cluster.driver.run(node_run_id(TICK, "w1")).attempt == 1
+    assert cluster.states() == {"n1": "claimed", "n2": "claimed", "w1": state}
 
 
 def test_run_ends_when_its_worker_is_forgotten(ticked: Cluster) -> None:
@@ -460,7 +470,7 @@ def test_args_of_manual_runs_and_backfills_reach_the_node_runs(cluster: Cluster)
     [
         (put_job(**JOB, version=2, timeout_s=1.0, overlap_policy="queue_all"), ("queued", None)),
         (put_job(**JOB, version=2, run_on={"a": "b"}), ("skipped", "superseded")),
-        (c.PauseJob(now_ms=NOW_MS, job_id="A"), ("queued", "paused")),
+        (c.PauseJob(now_ms=NOW_MS, job_id="A"), ("queued", None)),
         (c.DeleteJob(now_ms=NOW_MS, job_id="A"), ("skipped", "superseded")),
     ],
 )
@@ -473,6 +483,7 @@ def test_job_change_applies_to_waiting_node_runs(
     cluster.tick()
     assert cluster.apply(change).reply.code == "ok"
     assert (cluster.result(cluster.run("n2").run_id), cluster.run("n2").node) == (result, "n2")
+    assert cluster.run("n2").waits_for_resume is isinstance(change, c.PauseJob)
 
 
 @pytest.mark.parametrize("skip_missed", [False, True])
@@ -504,7 +515,7 @@ def test_quarantine_ends_the_parent_and_its_waiting_node_runs(
     cluster.apply(drain("n2"), run_now("BAD", "x"))
     parent = manual("BAD", "x")
     with monkeypatch.context() as patch:
-        plant_bug(patch, "statemachine.dispatch.unavailable.end_if_unavailable", "BAD")
+        plant_bug(patch, "statemachine.dispatch.unavailable.end_if_left", "BAD")
         cluster.apply(run_now("BAD", "y"))
     cluster.wait(2)
     cluster.finish("n1", "w1", parent=parent)
@@ -649,13 +660,6 @@ def test_team_at_its_limit_still_ends_its_parents(cluster: Cluster, monkeypatch:
     cluster.apply(redrive(TICK) if work == "redrive" else run_now("A", "x"))  # Its ID sorts first, and it has to wait.
     cluster.finish(*NODES, parent=manual("A", "z"))
     assert cluster.result(manual("A", "z")) == ("succeeded", None)
-
-
-def test_tick_that_waits_too_long_for_its_team_is_skipped(ticked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fan_out, "TEAM_NODE_RUNS_MAX", 1)
-    ticked.tick(NOW_MS + 1000)
-    ticked.wait(8)
-    assert ticked.result(run_id_of("A", NOW_MS + 1000)) == ("skipped", "misfire")
 
 
 @pytest.mark.parametrize(

@@ -269,7 +269,7 @@ def test_a_waiting_retry_follows_its_job_to_another_group(
 def test_a_waiting_tick_makes_its_job_late_and_survives_an_outage(driver: Driver, notify: Notify | None) -> None:
     run_id, later_ms = run_id_of("A", NOW_MS + 1000), NOW_MS + 600_000
     driver.apply(c.SetClock(now_ms=NOW_MS, epoch=0), put(paused=True), put_job("A", group="g", notify=notify))
-    driver.apply(fire(tick(NOW_MS + 1000)))
+    driver.apply(fire(tick(NOW_MS + 1000)), c.SetClock(now_ms=NOW_MS + 1000, epoch=0))  # It is due before the outage.
     for now_ms in range(later_ms, later_ms + 90_000, 10_000):
         driver.apply(c.SetClock(now_ms=now_ms, epoch=0))
     with driver.read_view() as view:
@@ -312,38 +312,6 @@ def test_groups_are_bounded_listed_and_separate_by_team(driver: Driver, monkeypa
     with driver.read_view() as view:
         assert [(one.team, one.name) for one in view.groups(after=("t", "a"))] == [("t", "b"), ("u", "a")]
         assert [one.team for one in view.groups("u")] == ["u"]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("fields", "own_runs", "is_resumed", "is_skipped"),
-    [
-        ({}, 1, False, True),
-        ({"max_runs": 5}, 1, False, True),
-        ({"all_nodes": True}, 1, False, True),
-        ({}, 0, False, False),
-        ({}, 1, True, False),
-        ({"overlap_policy": "queue_all"}, 1, False, False),
-    ],
-)
-def test_a_full_queue_skips_the_ticks_of_jobs_that_wait_in_it(
-    driver: Driver,
-    monkeypatch: pytest.MonkeyPatch,
-    fields: dict[str, Any],
-    own_runs: int,
-    is_resumed: bool,
-    is_skipped: bool,
-) -> None:
-    monkeypatch.setattr("statemachine.runs.groups.GROUP_WAITING_MAX", 3)
-    run_id = run_id_of("A", due_ms := NOW_MS + 1000)
-    driver.apply(put(paused=True), put_job("A", group="g", **fields), *[run_now("A", "1")] * own_runs)
-    submit(driver, "B", 4)
-    assert group(driver).waiting == 4 + own_runs
-    driver.apply(fire(tick(due_ms)))
-    check(driver)
-    driver.apply(put(paused=not is_resumed))
-    driver.apply(c.Release(now_ms=due_ms, run_id=run_id, token=0))
-    assert driver.run(run_id).state == ("skipped" if is_skipped else "claimed" if is_resumed else "queued")
 
 
 def test_claims_are_never_further_ahead_than_documented(driver: Driver) -> None:

@@ -277,7 +277,7 @@ def test_a_manual_pause_neither_stops_nor_recovers_a_job(line: Timeline) -> None
     line.send(c.PauseJob, job_id="A")
     line.wait(10)
     line.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=line.due_ms)
-    assert (line.health(), sent(line)) == ("new", ["unhealthy"])
+    assert (line.health(), sent(line)) == ("late", ["unhealthy"])
     line.send(c.DeleteJob, job_id="A")
     line.wait(2)
     assert not line.driver.table("incidents")

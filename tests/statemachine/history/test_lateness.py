@@ -144,14 +144,14 @@ def test_a_retry_that_no_node_can_run_follows_a_change_of_run_on(driver: Driver)
     assert (driver.run(run_id).state, driver.run(run_id).job_version) == (RunState.CLAIMED, 2)
 
 
-@pytest.mark.parametrize(
-    "fields",
-    [{}, {"misfire_grace_s": 5}, {"notify": replace(NOTIFY, late_s=300)}, {"notify": replace(NOTIFY, late_s=5)}],
-)
+@pytest.mark.parametrize("fields", [{}, {"notify": replace(NOTIFY, late_s=300)}, {"notify": replace(NOTIFY, late_s=5)}])
 def test_a_run_whose_machine_is_gone_is_reported_once(full: Driver, fields: dict[str, Any]) -> None:
-    run_id = waiting(full, run_on={"host": "gone"}, misfire_policy="skip", **fields)
-    for renewal in range(1, 13):
+    run_id, next_ms = f"{NOW_MS:012x}-A", NOW_MS + 70_000
+    full.put("A", first_due_ms=NOW_MS, run_on={"host": "gone"}, **{"notify": NOTIFY} | fields)
+    full.apply(fire(tick(NOW_MS, next_ms), tick(next_ms)))
+    for renewal in range(1, 11):
         renew(full, renewal, NOW_MS + renewal * 7000)
+    renew(full, 11, next_ms)
     assert full.run(run_id).state is RunState.SKIPPED
     assert [(one.event, one.run_id) for one in notifications(full)] == [("late", run_id)]
     with full.read_view() as view:

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.model.records import Attempt, JobStats, Run, RunState, Session
+from statemachine.model.records import OVERDUE, Attempt, JobStats, Run, RunState, Session
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_backfill, decode_run, decode_stats
@@ -24,6 +24,7 @@ from tests.support.statemachine.reference.histories import (
     commands,
     initial_commands,
     random_history,
+    ticking_commands,
 )
 from tests.support.statemachine.reference.model import Model
 
@@ -81,13 +82,14 @@ class Guarantees:
         return stop_ms is None or (stop_ms <= due_ms and (stop_ms > item.expected_ms or stop_ms == next_ms))
 
 
-def play(history: list[list[int]]) -> None:
+def play(history: list[list[int]], generate: Any = commands) -> Model:
     model, guarantees, now_ms = Model(), Guarantees(), 10_000_000
     with scratch_driver() as driver:
         compare(driver, model, guarantees, initial_commands(now_ms), "n1")
         for values in history:
-            sent, node, now_ms = commands(model, values, now_ms)
+            sent, node, now_ms = generate(model, values, now_ms)
             compare(driver, model, guarantees, sent, node)
+    return model
 
 
 def compare(driver: Driver, model: Model, guarantees: Guarantees, sent: list[c.Command], node: str) -> None:
@@ -209,12 +211,18 @@ def test_the_machine_matches_the_model_in_a_long_history(seed: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", [16, 17, 39])
+def test_the_machine_matches_the_model_when_runs_become_overdue(seed: int) -> None:
+    model = play(random_history(seed)[:60], ticking_commands)
+    assert any(run.reason == OVERDUE for run in model.runs.values())
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "steps"),
     [
         pytest.param(224, 24, id="a detached attempt times out while its node is down"),
         pytest.param(327, 50, id="a promoted run gets its current placement"),
-        pytest.param(222, 64, id="a missed tick stays parked until its job changes"),
         pytest.param(356, 91, id="late runs are scanned in lane order"),
         pytest.param(226, 141, id="a claim does not trigger pause_on_failure"),
     ],

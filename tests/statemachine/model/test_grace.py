@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from statemachine.misfires import is_missed
 
 from statemachine.cluster.pause import begin_downtime
 from statemachine.model.grace import DOWNTIME_MARGIN_MS, DOWNTIME_MS_MAX, grace_ms
 from statemachine.model.records import Downtime
 from statemachine.protocol.commands import PauseCluster, SetClock
+from statemachine.runs.misfires import is_missed
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, fire, put_job, tick
@@ -34,8 +34,9 @@ def test_grace_starts_when_the_cluster_is_back(policy, release_ms, missed_after_
 
 @pytest.mark.parametrize(("stopped_s", "expected"), [(50, False), (120, False), (3600, False), (3700, True)])
 def test_commands_before_the_first_session_miss_no_tick(owned, stopped_s, expected):
-    owned.put("A", first_due_ms=NOW_MS, misfire_grace_s=5, run_on={"host": "away"})
-    owned.apply(fire(tick(NOW_MS)))
+    due_ms = NOW_MS + 1000
+    owned.put("A", first_due_ms=due_ms, misfire_grace_s=5, run_on={"host": "away"})
+    owned.apply(SetClock(now_ms=NOW_MS, epoch=0), fire(tick(due_ms)))
     with owned.machine.begin(write=True) as transaction:
         begin_downtime(transaction, transaction.tables)
     now_ms = NOW_MS + stopped_s * 1000
@@ -43,7 +44,7 @@ def test_commands_before_the_first_session_miss_no_tick(owned, stopped_s, expect
     with owned.machine.begin(write=True) as transaction:
         ctx = ApplyContext(transaction, transaction.tables, "n1")
         ctx.observe_clock(now_ms)
-        assert is_missed(ctx, ctx.job("A"), ctx.run(run_id_of("A", NOW_MS))) is expected
+        assert is_missed(ctx, ctx.job("A"), ctx.run(run_id_of("A", due_ms))) is expected
 
 
 def downtime_after(driver, stopped_ms):

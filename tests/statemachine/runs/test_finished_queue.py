@@ -38,8 +38,9 @@ def test_a_late_start_is_notified_once(
 @pytest.mark.parametrize("limit", ["start_deadline_s", "misfire_grace_s"])
 def test_a_run_that_gives_up_before_late_s_is_late(owned: Driver, limit: str) -> None:
     (line := Timeline(owned)).create(notify=LATE, run_on={"no": "node"}, misfire_policy="skip", **{limit: 2})
+    line.period_ms = 8000
     run_id = line.tick()
-    line.wait(8)
+    line.tick()
     if at_ms := owned.run(run_id).start_by_ms:
         owned.apply(c.Deadline(now_ms=line.now_ms, run_id=run_id, at_ms=at_ms))
     assert (owned.run(run_id).state, notified_delays_ms(line)) == ("skipped", [10_000])

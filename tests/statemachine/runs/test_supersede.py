@@ -59,10 +59,8 @@ class Backlog:
         job = replace(job, paused_ms=None, change=None)
         self.change(c.PutJob(now_ms=NOW_MS, job=job, expected_version=old.version), withdraws=withdraws)
 
-    def resume(self, version: int = 2, *, keeps: bool = True) -> None:
-        self.change(
-            c.ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=version, first_due_ms=None, keeps_backlog=keeps)
-        )
+    def resume(self, version: int = 2) -> None:
+        self.change(c.ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=version, first_due_ms=None))
 
     def drain(self, outcome: AttemptOutcome = AttemptOutcome.SUCCEEDED) -> list[tuple[int, int]]:
         """Return the due time and the job version of each attempt, in order."""
@@ -158,8 +156,7 @@ def test_waiting_ticks_follow_all_nodes(backlog: Backlog) -> None:
 
 
 @pytest.mark.parametrize("line", [*LINES, {"all_nodes": True, "overlap_policy": "queue_all"}], ids=str)
-@pytest.mark.parametrize("keeps", [True, False])
-def test_due_ticks_wait_for_the_resume_and_block_no_manual_run(backlog: Backlog, line: Any, keeps: bool) -> None:
+def test_due_ticks_wait_for_the_resume_and_block_no_manual_run(backlog: Backlog, line: Any) -> None:
     ticks = backlog.fill(3, **line)
     backlog.change(PAUSE)
     backlog.driver.apply(replace(run_now("A", "x"), args=b"7"))
@@ -167,8 +164,8 @@ def test_due_ticks_wait_for_the_resume_and_block_no_manual_run(backlog: Backlog,
     assert backlog.drain() == [(NOW_MS, 3)] and backlog.driver.run(manual("A", "x")).args == b"7"
     with backlog.driver.read_view() as view:
         assert not list(find_stuck(view))
-    backlog.resume(3, keeps=keeps)
-    assert backlog.drain() == [(due_ms, 4) for due_ms in ticks if keeps]
+    backlog.resume(3)
+    assert backlog.drain() == [(due_ms, 4) for due_ms in ticks]
 
 
 def test_a_resume_moves_a_bounded_number_of_runs(backlog: Backlog, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,11 +17,9 @@ from tests.support.statemachine.tasks import SHOP, Shop, task
 
 
 @pytest.mark.parametrize("scans", [0, 1])
-@pytest.mark.parametrize(
-    ("policy", "is_busy", "ticks"), [("skip", False, [2]), ("run_once", False, [2]), ("skip", True, [0, 1, 2])]
-)
-def test_ticks_are_missed_only_without_a_worker(
-    shop: Shop, policy: str, is_busy: bool, ticks: list[int], scans: int
+@pytest.mark.parametrize(("policy", "is_busy"), [("skip", False), ("run_once", False), ("skip", True)])
+def test_overdue_ticks_give_way_whether_workers_are_absent_or_busy(
+    shop: Shop, policy: str, is_busy: bool, scans: int
 ) -> None:
     shop.put(first_due_ms=NOW_MS, misfire_policy=policy)
     for _ in range(3):
@@ -29,7 +27,7 @@ def test_ticks_are_missed_only_without_a_worker(
             shop.poll(capacity=0)
         shop.driver.apply(fire(tick(shop.now_ms, shop.now_ms + 80_000), now_ms=shop.now_ms))
         shop.wait(80, scans=scans)
-    assert [(due_ms_of(run_id) - NOW_MS) // 80_000 for run_id in shop.take()] == ticks
+    assert [(due_ms_of(run_id) - NOW_MS) // 80_000 for run_id in shop.take()] == [2]
 
 
 def release_ticks(shop: Shop, count: int, every_s: int, scans: int) -> list[str]:
@@ -47,7 +45,7 @@ def release_ticks(shop: Shop, count: int, every_s: int, scans: int) -> list[str]
 @pytest.mark.parametrize("scans", [0, 1])
 @pytest.mark.parametrize("fields", [{}, {"max_concurrent": 2, "overlap_policy": "queue_all"}, {"group": "g"}])
 @pytest.mark.parametrize("every_s", [14, 40])
-def test_ticks_catch_up_one_at_a_time_when_a_worker_returns(
+def test_newer_ticks_catch_up_one_at_a_time_behind_overdue_ones(
     shop: Shop, fields: dict[str, Any], scans: int, every_s: int
 ) -> None:
     shop.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=2))
@@ -55,9 +53,10 @@ def test_ticks_catch_up_one_at_a_time_when_a_worker_returns(
     shop.poll()
     run_ids = release_ticks(shop, 5, every_s, scans)
     assert len(run_ids) == 5
-    for run_id in run_ids:
-        assert [taken for _ in range(4) for taken in shop.take()] == [run_id]
-        shop.report(run_id)
+    for together in [run_ids[:2], *([run_id] for run_id in run_ids[2:])]:  # The second was due within the grace.
+        assert [taken for _ in range(4) for taken in shop.take()] == together
+        for run_id in together:
+            shop.report(run_id)
 
 
 def test_catch_up_defers_ticks_during_a_long_absence(shop: Shop) -> None:
@@ -65,7 +64,7 @@ def test_catch_up_defers_ticks_during_a_long_absence(shop: Shop) -> None:
     assert len(release_ticks(shop, CATCH_UP_PARKED_MAX + 5, 2, scans=1)) == CATCH_UP_PARKED_MAX + 2
 
 
-def test_a_run_alerts_and_dies_after_a_day_without_a_worker(shop: Shop) -> None:
+def test_a_run_alerts_and_outwaits_a_day_without_a_worker(shop: Shop) -> None:
     run_ids = shop.queue(notify=NOTIFY) + shop.queue("B", target=task("b"))
     shop.wait(61, scans=2)
     shop.wait(DAY_S - 62)
@@ -73,10 +72,10 @@ def test_a_run_alerts_and_dies_after_a_day_without_a_worker(shop: Shop) -> None:
     shop.poll(tasks=("b",), capacity=0)
     shop.wait(1)
     assert [(run.state, run.waits[-1].cause) for run in map(shop.driver.run, run_ids)] == [
-        ("dead", "no_task_worker"),
+        ("queued", "no_task_worker"),
         ("queued", "task_workers_busy"),
     ]
-    assert shop.driver.run(run_ids[0]).death.cause == "no worker"
+    assert shop.take() == run_ids
 
 
 def test_a_long_queue_does_not_hide_the_late_jobs_of_other_teams(shop: Shop) -> None:

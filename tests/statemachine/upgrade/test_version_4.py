@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from statemachine.misfires import NO_NODE
 
 from chaos.fuzz import invariants
 from statemachine.model.records import TickCheck
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_job
 from statemachine.store.expired_ticks import UNTRACKED
-from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
+from tests.support.statemachine.driver import NOW_MS, Driver
 from tests.support.statemachine.old_rows import clear_tables, convert_from, set_fields
 from tests.support.statemachine.runs import claims, open_node, run_now
 from tests.support.statemachine.workers import open_worker, worker_token
@@ -37,26 +35,6 @@ def test_next_ticks_that_were_never_checked_get_a_check(
     with driver.read_view() as view:
         check = view.tick_index().last_check()
     assert (check and check.epoch) == epoch
-
-
-@histories
-def test_a_tick_misfires_while_its_only_member_is_still_down(owned: Driver, versions: tuple[int, ...]) -> None:
-    open_node(owned, "n2", tags={"gpu": "yes"})
-    owned.apply(c.ExpireSession(now_ms=NOW_MS, node="n2", incarnation=1, renewal=0))
-    owned.put("A", run_on={"gpu": "yes"}, misfire_policy="skip", misfire_grace_s=1, first_due_ms=NOW_MS)
-    clear_tables(owned, "absences")
-    convert_from(owned, *versions)
-    assert list(owned.table("absences")) == [b"n2"]
-    owned.apply(fire(tick(NOW_MS)))
-    owned.apply(c.RenewSession(now_ms=NOW_MS + 5000, node="n1", incarnation=1, renewal=1))
-    assert owned.run(run_id_of("A", NOW_MS)).reason == NO_NODE
-
-
-def test_a_recorded_absence_is_kept(owned: Driver) -> None:
-    owned.apply(c.ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0))
-    recorded = owned.table("absences")
-    convert_from(owned, 4, 5)
-    assert owned.table("absences") == recorded
 
 
 @histories

@@ -152,7 +152,6 @@ def resume_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         expected_version=(1 if job is None else job.version) + (1 if numbers.rarely() else 0),
         first_due_ms=None if numbers.rarely() else first_due_ms,
         skip=skip,
-        keeps_backlog=skip is None,
         **_key(numbers),
     )
 
@@ -561,6 +560,30 @@ def commands(model: Model, values: list[int], now_ms: int) -> tuple[list[c.Comma
     # The leader advances the clock of an idle cluster, unless it is late.
     times_ms = () if numbers.rarely() else range(model.clock_ms + 8 * SECOND, now_ms, 8 * SECOND)
     return [*(c.SetClock(now_ms=at_ms, synced=NODES[:2]) for at_ms in times_ms), *sent], node, now_ms
+
+
+def ticking_commands(model: Model, values: list[int], now_ms: int) -> tuple[list[c.Command], str, int]:
+    """Like `commands`, but also fire and release the due ticks. They outnumber the slots, so runs become overdue."""
+    sent, node, now_ms = commands(model, values, now_ms)
+    if len(model.due) < 3:
+        sent.append(put_job(model, Numbers(values[::-1]), now_ms))
+    for job_id, due_ms in sorted(model.due.items()):
+        if due_ms > now_ms + SECOND:
+            continue
+        owner, epoch = model.owner_of(job_id)
+        item = c.FireItem(
+            job_id=job_id,
+            expected_ms=due_ms,
+            version=model.jobs[job_id].version,
+            epoch=epoch,
+            runs=(c.FireRun(due_ms=due_ms, release_ms=due_ms),),
+            next_ms=(max(due_ms, now_ms) // SECOND + 1) * SECOND,
+        )
+        sent.append(c.Fire(now_ms=now_ms, node=owner or node, items=(item,)))
+    for run_id, run in sorted(model.runs.items()):
+        if run.state is RunState.SCHEDULED and run.release_ms <= now_ms:
+            sent.append(c.Release(now_ms=now_ms, run_id=run_id, token=run.token))
+    return sent, node, now_ms
 
 
 def random_history(seed: int) -> list[list[int]]:

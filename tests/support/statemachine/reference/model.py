@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from hashlib import blake2b
+from itertools import takewhile
 from operator import attrgetter
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -19,6 +20,7 @@ from statemachine.dead.causes import cause_of
 from statemachine.model.fair_share import headroom
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import (
+    OVERDUE,
     Attempt,
     AttemptClaim,
     AttemptOutcome,
@@ -37,13 +39,13 @@ from statemachine.model.targets import TARGET_TYPES, CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import encode
-from tests.support.statemachine.reference.absences import ModelAbsences
 from tests.support.statemachine.reference.history import FINAL, Change, ModelHistory
 
 SECOND = 1000
 FREE: dict[str, Any] = {"node": None, "session": None, "ahead": False, "claimed_ms": None, "started_ms": None}
 MINUTE = 60_000
 HELD = (RunState.CLAIMED, RunState.RUNNING)
+INTERRUPTED = "misfire: the cluster was down or paused when it was due"
 
 
 class Need(NamedTuple):
@@ -75,17 +77,14 @@ class Model:
         self.buckets: dict[int, tuple[str | None, int]] = {}
         self.fired_by: dict[str, int] = {}
         self.keys: dict[tuple[str, str], tuple[bytes, str]] = {}
-        self.dropped_backlogs: set[tuple[str, int]] = set()
         self.redefined: set[str] = set()
         self.returned_by: dict[str, str | None] = {}
-        self.reviewed: dict[str, Job] = {}
-        """The jobs whose definition, parked runs and active runs have not changed since the last promotion."""
         self.scores: dict[tuple[str, str], tuple[int, bool]] = {}
         self.needs: dict[str, Need] = {}
         self.turns: dict[str, tuple[int, int]] = {}
         self.counts: Counter[str] = Counter()
         self.history = ModelHistory()
-        self.absences = ModelAbsences()
+        self.outages: list[tuple[int, int]] = []
         self.outbox: dict[int, tuple[int, int]] = {}
         self.clock_ms = 0
         self.index = self.proposer_ms = 0
@@ -101,7 +100,7 @@ class Model:
         self.index += 1
         self.redefined.clear()
         self.returned_by.clear()
-        replies, sessions = [], dict(self.sessions)
+        replies = []
         for command in commands:
             self.observe_clock(node, command.now_ms)
             handler: Callable[[Any], c.Reply] = getattr(self, command.__struct_config__.tag)
@@ -109,7 +108,6 @@ class Model:
             replies.append(handler(command))
             self.redefined |= {job_id for job_id, job in before.items() if self.jobs.get(job_id) is not job}
             self.promote()
-        self.absences.track(sessions, self.sessions, self.now_ms)
         self.dispatch()
         self.promote()
         self.drop_idle_teams()
@@ -127,7 +125,7 @@ class Model:
     def move_clock(self, to_ms: int) -> None:
         left_tick_overdue = any(self.clock_ms <= due_ms < to_ms for due_ms in self.due.values())
         if self.clock_ms and to_ms - self.clock_ms >= (5 * SECOND if left_tick_overdue else 15 * SECOND + 1):
-            self.absences.outage = (self.clock_ms, to_ms)
+            self.outages = [*self.outages, (self.clock_ms, to_ms)][-32:]
         self.clock_ms = max(self.clock_ms, to_ms)
 
     def set_clock(self, command: c.SetClock) -> c.Reply:
@@ -180,7 +178,7 @@ class Model:
         for number in range(version, self.jobs[run.job_id].version):
             old, new = self.versions[run.job_id, number], self.versions[run.job_id, number + 1]
             is_future = run.release_ms > new.updated_ms
-            if (run.job_id, new.version) in self.dropped_backlogs or (is_future and new.change == "pause"):
+            if is_future and new.change == "pause":
                 return "paused"
             if is_future and times(old) != times(new):
                 return "superseded"
@@ -188,7 +186,7 @@ class Model:
 
     def follow(self, run: Run, job: Job) -> bool:
         """Give a waiting run the current definition, and return whether it has kept its place."""
-        old, was_held = self.definition_of(run), run.reason == "paused"
+        old, was_held = self.definition_of(run), run.waits_for_resume
         left = run.attempts_max - run.attempt - old.max_retries if run.retries else 0
         run = self.set(
             run,
@@ -198,9 +196,6 @@ class Model:
             attempts_max=run.attempt + left + job.max_retries,
             commit_start=self.commits_start(job) or (run.commit_start and bool(run.attempts)),
             end_by_ms=run.end_by_ms if old.run_timeout_s == job.run_timeout_s else None,
-            created_ms=run.created_ms
-            if run.retries or (old.run_on, old.target_type) == (job.run_on, job.target_type)
-            else self.now_ms,
         )
         if old.start_deadline_s != job.start_deadline_s and (run.start_by_ms or run.kind is not RunKind.BACKFILL):
             run = self.set(run, start_by_ms=self.start_by_ms(job, max(run.release_ms, job.updated_ms)))
@@ -209,7 +204,6 @@ class Model:
         has_new_limit = (old.overlap_policy, old.max_concurrent) != (job.overlap_policy, job.max_concurrent)
         if not (is_held or was_held or (has_new_limit and run.state is RunState.QUEUED)):
             return True
-        self.reviewed.pop(run.job_id, None)
         if run.kind is RunKind.SCHEDULED and not (is_held or run.parked or self.is_due(run)):
             self.reschedule(run)
             return False
@@ -218,7 +212,7 @@ class Model:
             run,
             state=RunState.QUEUED,
             parked=is_held or is_limited,
-            reason="paused" if is_held else None,
+            waits_for_resume=is_held,
             exclusive=False,
             release_ms=run.due_ms if run.exclusive else run.release_ms,
             end_by_ms=run.end_by_ms if run.has_started else None,
@@ -241,8 +235,6 @@ class Model:
 
     def rearm(self, run: Run, job: Job, release_ms: int, *, catch_up: bool) -> None:
         fresh = self.new_run(job, run.run_id, run.kind, run.due_ms)
-        if self.place_in_line(run):
-            self.reviewed.pop(run.job_id, None)
         self.runs[run.run_id] = replace(
             fresh,
             release_ms=release_ms,
@@ -328,7 +320,7 @@ class Model:
         if fields.get("state", run.state) not in HELD or fields.get("lease") is not None:
             fields["attempt_lease"] = None
         if fields.get("state", RunState.QUEUED) is not RunState.QUEUED:
-            fields["parked"] = False
+            fields["parked"] = fields["waits_for_resume"] = False
         if fields.get("state") in FINAL and run.budget_id is not None and not run.attempts:
             self.refund(run)
             fields["budget_id"] = None
@@ -336,8 +328,6 @@ class Model:
         if run.attempts and fields.get("attempt", 0) > run.attempt > max((one.attempt for one in claims), default=0):
             fields["earlier_claims"] = (*claims, AttemptClaim(run.attempt, run.job_version, run.token))
         self.runs[run.run_id] = replace(run, **fields)
-        if self.place_in_line(run) not in (None, self.place_in_line(self.runs[run.run_id])) or fields.get("parked"):
-            self.reviewed.pop(run.job_id, None)
         if fields.get("state") is RunState.QUEUED:
             self.needs[run.run_id] = self.need_now(self.runs[run.run_id])
         if run.state is not self.runs[run.run_id].state:
@@ -354,9 +344,6 @@ class Model:
                 self.now_ms - run.release_ms, int(notify.late_s * 1000)
             )
             self.history.changes.append(Change(before, replace(before, state=RunState.QUEUED)))
-
-    def place_in_line(self, run: Run) -> str | None:
-        return "parked" if run.parked else "active" if run.exclusive and run.state not in FINAL else None
 
     def runs_of(self, job_id: str) -> list[Run]:
         return [run for run in self.runs.values() if run.job_id == job_id]
@@ -551,8 +538,6 @@ class Model:
         if self.is_clock_skewed(command.now_ms):
             return c.JobReply(code="clock_off")
         self.next_version(job, {"paused_ms": None, "pause_reason": None, "first_due_ms": command.first_due_ms})
-        if not command.keeps_backlog:
-            self.dropped_backlogs.add((job.job_id, job.version + 1))
         if command.skip is not None:
             self.fire_skip(self.jobs[job.job_id], command.skip)
         self.history.job_changed(self.jobs[job.job_id])
@@ -763,6 +748,8 @@ class Model:
             is_overdue = run.state is RunState.SCHEDULED and tick.release_ms < self.now_ms
             if is_overdue and not self.follows_scheduled_tick(run):
                 self.apply_overlap_policy(run)
+        if job.job_id in self.jobs:
+            self.clear_overdue_ticks(self.jobs[job.job_id])
         return "ok"
 
     def limited(self, job: Job, item: c.FireItem) -> c.FireItem:
@@ -1314,7 +1301,7 @@ class Model:
         return c.PlainReply()
 
     def grace_ms(self, run: Run) -> int:
-        _, back_ms = self.absences.outage or (0, 0)
+        _, back_ms = self.outages[-1] if self.outages else (0, 0)
         if run.lease is None or back_ms <= (run.claimed_ms or 0):
             return 0
         return max(back_ms + 30 * SECOND, min(back_ms + run.lease.heartbeat_ms, run.lease.ends_ms))
@@ -1379,6 +1366,7 @@ class Model:
             release_ms=max(run.release_ms, self.now_ms),
             exclusive=False,
             catch_up=False,
+            inherited_ms=None,
             overlap_policy=None if job.overlap_policy == "allow" else "queue_all",
             **free,
             **gone,
@@ -1444,8 +1432,15 @@ class Model:
         if self.is_late(run):
             self.skip(run, "deadline")
             return
-        if self.must_catch_up(job, run) and run.kind is RunKind.SCHEDULED and not run.has_started:
-            run = self.set(run, catch_up=True)
+        if run.kind is RunKind.SCHEDULED and not run.has_started:
+            if self.is_missed(job, run) and job.misfire_policy == "skip":
+                self.skip(run, INTERRUPTED)
+                return
+            if job.misfire_policy == "catch_up":
+                run = self.set(run, catch_up=run.catch_up or self.is_missed(job, run) or self.is_behind(job))
+            else:
+                self.clear_stale_blockers(job)
+                run = self.runs[run.run_id]
         policy = run.overlap_policy or job.overlap_policy
         if not self.has_concurrency_limit(job) and policy == "allow" and not run.catch_up:
             self.set(self.begin_backfill_deadline(run, job), state=RunState.QUEUED)
@@ -1454,8 +1449,7 @@ class Model:
             self.mark_active(job, until_ms=self.now_ms)
         early = self.take_back(job, run)
         active, parked = self.active(job, early), self.parked(job)
-        before = active + parked if job.misfire_policy == "catch_up" else active
-        in_a_row = run.catch_up or (any(r.catch_up for r in before) and run.overlap_policy != "allow")
+        in_a_row = run.catch_up or (any(r.catch_up for r in active + parked) and run.overlap_policy != "allow")
         is_next = self.fits(run, job, early) and (not parked or (self.limit(job, policy) is None and not in_a_row))
         if is_next and self.fits(run, job):
             self.set(self.begin_backfill_deadline(run, job), state=RunState.QUEUED, exclusive=True)
@@ -1463,44 +1457,8 @@ class Model:
             self.set(run, state=RunState.QUEUED, parked=True)
         elif policy == "replace":
             self.replace(run, job, early)
-        elif policy == "skip" and run.kind is RunKind.SCHEDULED and len(active) == 1 and job.max_runs is None:
-            self.reviewed.pop(job.job_id, None)
-            if active[0].state is RunState.CLAIMED or self.now_ms > run.release_ms + SECOND:
-                self.set(run, state=RunState.QUEUED, parked=True, reason=f"overlap: {active[0].run_id}")
-            else:
-                self.skip(run, f"overlap: {active[0].run_id}")
         else:
             self.skip(run, f"overlap: {(parked if policy == 'queue_one' else active + parked)[0].run_id}")
-
-    def must_catch_up(self, job: Job, run: Run) -> bool:
-        early = [one for one in self.active(job)[:1] if not one.catch_up and one.started_ms is None]
-        is_missed = any(self.absences.is_missed(job, one, self.sessions, self.now_ms) for one in (run, *early))
-        return job.misfire_policy == "catch_up" and (is_missed or self.absences.has_no_node(job, self.sessions))
-
-    def is_overtaken(self, job: Job, run: Run) -> bool:
-        for later in self.runs_of(job.job_id):
-            is_dropped = later.state in (RunState.SKIPPED, RunState.CANCELLED) and "misfire" not in str(later.reason)
-            waits = later.parked or later.catch_up or self.absences.is_missed(job, later, self.sessions, self.now_ms)
-            is_behind = is_dropped or later.state is RunState.SCHEDULED or (later.state is RunState.QUEUED and waits)
-            if later.kind is RunKind.SCHEDULED and later.due_ms > run.due_ms and not is_behind:
-                return True
-        return False
-
-    def misfires(self, run: Run) -> bool:
-        """Apply the policy `skip` or `catch_up` to a queued run, and return whether it changed the run."""
-        job = self.jobs[run.job_id]
-        if not self.absences.is_missed(job, run, self.sessions, self.now_ms):
-            return False
-        if job.misfire_policy == "skip":
-            self.skip(run, "misfire: no node was available to run it")
-        elif run.catch_up or self.is_overtaken(job, run):
-            return False
-        else:
-            run = self.set(
-                run, state=RunState.SCHEDULED, parked=False, exclusive=False, release_ms=run.due_ms, reason=None
-            )
-            self.apply_overlap_policy(self.set(run, catch_up=True))
-        return True
 
     def replace(self, run: Run, job: Job, early: Run | None) -> None:
         kinds = set(RunKind) - {RunKind.BACKFILL} | {run.kind}
@@ -1523,46 +1481,28 @@ class Model:
                 self.set(run, exclusive=True)
 
     def promote(self) -> None:
-        """Promote parked runs until none can start. Time alone does not apply the misfire policy to a parked run."""
+        """Promote parked runs until none can start."""
         for job_id in sorted({run.job_id for run in self.runs.values() if run.parked}):
-            held = [run for run in self.runs_of(job_id) if run.parked and run.reason == "paused"]
+            held = [run for run in self.runs_of(job_id) if run.waits_for_resume]
             for run in sorted(held, key=lambda run: (run.release_ms, run.run_id)):
                 if not self.must_supersede(run):
                     break
                 self.supersede(run)
                 if self.runs[run.run_id].waits_for_resume:
                     break
-            has_changed = self.reviewed.get(job_id) is not self.jobs.get(job_id)
-            while self.promote_one(job_id, has_changed=has_changed):
-                pass
-        self.reviewed = dict(self.jobs)
+            self.promote_job(job_id)
 
-    def promote_one(self, job_id: str, *, has_changed: bool) -> bool:
-        parked = [run for run in self.runs_of(job_id) if run.parked and run.reason != "paused"]
-        if not parked:
-            return False
-        run = min(parked, key=lambda run: (run.release_ms, run.run_id))
-        job = self.jobs.get(job_id)
-        if job is None or job.version != run.job_version:
-            self.supersede(run)
-        elif has_changed and run.reason and self.has_overlapped(run, job):
-            self.skip(run, run.reason)
-        elif has_changed and self.misfires(run):
-            pass
-        elif self.fits(run, job):
-            release_ms = max(run.release_ms, self.now_ms)
-            run = self.begin_backfill_deadline(run, job)
-            self.set(run, state=RunState.QUEUED, parked=False, reason=None, exclusive=True, release_ms=release_ms)
-        else:
-            return False
-        return True
-
-    def has_overlapped(self, tick: Run, job: Job) -> bool:
-        other = self.runs.get(str(tick.reason).removeprefix("overlap: "))
-        if other is None or self.now_ms > tick.release_ms + job.misfire_grace_s * SECOND:
-            return True
-        starts_ms = [other.claimed_ms, *(one.started_ms for one in other.attempts)]
-        return any(at_ms and at_ms <= tick.release_ms < (other.finished_ms or 0) for at_ms in starts_ms)
+    def promote_job(self, job_id: str) -> None:
+        while parked := [run for run in self.runs_of(job_id) if run.parked and not run.waits_for_resume]:
+            run = min(parked, key=lambda run: (run.release_ms, run.run_id))
+            if self.must_supersede(run):
+                self.supersede(run)
+            elif self.fits(run, job := self.jobs[job_id]):
+                release_ms = max(run.release_ms, self.now_ms)
+                run = self.begin_backfill_deadline(run, job)
+                self.set(run, state=RunState.QUEUED, parked=False, exclusive=True, release_ms=release_ms)
+            else:
+                return
 
     def fits(self, run: Run, job: Job, early: Run | None = None) -> bool:
         active = self.active(job, early)
@@ -1581,8 +1521,107 @@ class Model:
         return sorted([run for run in active if run is not without], key=lambda run: run.run_id)
 
     def parked(self, job: Job) -> list[Run]:
-        parked = [run for run in self.runs_of(job.job_id) if run.parked and run.reason != "paused"]
+        parked = [run for run in self.runs_of(job.job_id) if run.parked and not run.waits_for_resume]
         return sorted(parked, key=lambda run: (run.release_ms, run.run_id))
+
+    # Missed and overdue ticks
+
+    def is_missed(self, job: Job, run: Run) -> bool:
+        """Return whether an unstarted tick fell due in an outage that outlasted its grace."""
+        grace_ms, due_ms = job.misfire_grace_s * SECOND, max(run.due_ms, run.created_ms)
+        if run.kind is not RunKind.SCHEDULED or run.has_started or self.now_ms - run.due_ms <= grace_ms:
+            return False
+        return any(since_ms < due_ms < until_ms - grace_ms for since_ms, until_ms in self.outages)
+
+    def is_waiting_tick(self, run: Run) -> bool:
+        may_have_begun = run.has_started or any(one.outcome is AttemptOutcome.LOST for one in run.attempts)
+        return run.kind is RunKind.SCHEDULED and run.state is RunState.QUEUED and not (run.parked or may_have_begun)
+
+    def overdue_ms(self, job: Job, run: Run) -> float:
+        return max(run.release_ms, run.created_ms) + job.misfire_grace_s * SECOND
+
+    def is_overdue(self, job: Job, run: Run) -> bool:
+        return self.is_waiting_tick(run) and self.overdue_ms(job, run) <= self.now_ms
+
+    def is_behind(self, job: Job) -> bool:
+        """Return whether the job's new ticks must catch up behind one of its active runs."""
+        return any(
+            self.is_overdue(job, run) or (run.started_ms is None and self.is_missed(job, run))
+            for run in self.active(job)
+        )
+
+    def ticks_of(self, job: Job) -> list[Run]:
+        """Return the runs of the job's ticks, newest first."""
+        ticks = [run for run in self.runs_of(job.job_id) if run.kind is RunKind.SCHEDULED]
+        return sorted(ticks, key=lambda run: -run.due_ms)
+
+    def displaces(self, job: Job, later: Run) -> bool:
+        """Return whether a due tick has run or still may."""
+        if later.state not in (RunState.SCHEDULED, RunState.QUEUED):
+            return later.state not in (RunState.SKIPPED, RunState.CANCELLED)
+        return later.job_version == job.version and not (job.misfire_policy == "skip" and self.is_missed(job, later))
+
+    def gives_way(self, job: Job, run: Run) -> bool:
+        """Skip an overdue run if a tick has fallen due since, and pass on its place. Return whether it has ended."""
+        is_kept = job.misfire_policy == "catch_up" or run.catch_up or job.overlap_policy == "queue_all"
+        if is_kept or run.job_version != job.version or not self.is_overdue(job, run):
+            return False
+        since = [one for one in self.ticks_of(job) if self.overdue_ms(job, run) <= one.due_ms <= self.now_ms]
+        successors = [one for one in since if self.displaces(job, one)]
+        if not successors:
+            return False
+        lane = self.lane_of(run)
+        self.skip(run, OVERDUE)
+        heirs = [
+            one
+            for one in self.parked(job)[:1] or successors
+            if one.state is RunState.SCHEDULED or (one.state is RunState.QUEUED and self.lane_of(one) == lane)
+        ]
+        heir = max(heirs, key=self.place_of, default=None)
+        if heir is not None and self.place_of(run) < self.place_of(heir):
+            self.set(heir, inherited_ms=self.place_of(run))
+        return True
+
+    def lane_of(self, run: Run) -> tuple[int, Need]:
+        return run.priority, self.need_of(run)
+
+    def place_of(self, run: Run) -> int:
+        return min(run.release_ms, run.inherited_ms or run.release_ms)
+
+    def clear_overdue_ticks(self, job: Job) -> None:
+        """Let the newest waiting ticks give way whose due time is a grace ago."""
+        old = [run for run in self.ticks_of(job) if run.due_ms <= self.now_ms - job.misfire_grace_s * SECOND]
+        for run in reversed(list(takewhile(self.is_waiting_tick, old))):
+            self.gives_way(job, self.runs[run.run_id])
+
+    def clear_stale_blockers(self, job: Job) -> None:
+        waiting = [run for run in self.active(job) if run.state is RunState.QUEUED and run.job_version == job.version]
+        has_ended = [self.misfires(self.runs[run.run_id]) for run in waiting]
+        if any(has_ended):
+            self.promote_job(job.job_id)
+
+    def is_overtaken(self, job: Job, run: Run) -> bool:
+        for later in self.ticks_of(job):
+            is_dropped = later.state in (RunState.SKIPPED, RunState.CANCELLED) and "misfire" not in str(later.reason)
+            waits = later.parked or later.catch_up or self.is_missed(job, later)
+            is_behind = is_dropped or later.state is RunState.SCHEDULED or (later.state is RunState.QUEUED and waits)
+            if later.due_ms > run.due_ms and not is_behind:
+                return True
+        return False
+
+    def misfires(self, run: Run) -> bool:
+        """Apply the policy `skip` or `catch_up` to a queued run, and return whether it changed the run."""
+        job = self.jobs[run.job_id]
+        if not self.is_missed(job, run):
+            return self.gives_way(job, run)
+        if job.misfire_policy == "skip":
+            self.skip(run, INTERRUPTED)
+        elif run.catch_up or self.is_overtaken(job, run):
+            return False
+        else:
+            run = self.set(run, state=RunState.SCHEDULED, exclusive=False, release_ms=run.due_ms)
+            self.apply_overlap_policy(self.set(run, catch_up=True))
+        return True
 
     # Teams
 
@@ -1644,8 +1683,8 @@ class Model:
         """Return the team's first dispatchable run. No run overtakes a blocked one with the same need."""
 
         def order(run: Run) -> tuple[int, int, int, str]:
-            priority = min(9, run.priority + (run.release_ms <= self.now_ms - 300 * SECOND))
-            return 2 if self.is_stale(run) else int(not self.is_due(run)), -priority, run.release_ms, run.run_id
+            priority = min(9, run.priority + (self.place_of(run) <= self.now_ms - 300 * SECOND))
+            return 2 if self.is_stale(run) else int(not self.is_due(run)), -priority, self.place_of(run), run.run_id
 
         blocked = set()
         for run in sorted((run for run in self.waiting() if run.team == team), key=order):
@@ -1699,6 +1738,8 @@ class Model:
             self.supersede(run)
         elif self.is_late(run):
             self.skip(run, "deadline")
+        elif run.end_by_ms is not None and run.end_by_ms <= self.now_ms:
+            self.stop(run, "run_timeout")
         elif self.misfires(run):
             pass
         elif self.need_now(run) != self.need_of(run):
@@ -1800,25 +1841,28 @@ class Model:
 
     def scan_late_runs(self) -> None:
         """Record each late waiting run once, in lane order."""
-        waiting = [run for run in self.runs.values() if run.state is RunState.QUEUED and not run.parked]
 
         def index(run: Run) -> tuple[object, ...]:
             need = self.need_of(run)
             lane = (need.missing is not None, need.placement is not None, need.slow, TARGET_TYPES.index(need.kind))
             missing = blake2b(encode(need.missing), digest_size=8).digest()  # Each tag has its own queue.
-            return (*lane, missing, run.team, -run.priority, run.release_ms, run.run_id)
+            return (*lane, missing, run.team, -run.priority, self.place_of(run), run.run_id)
 
-        for run in sorted(waiting, key=index):
-            job = self.jobs.get(run.job_id)
-            late_ms = self.now_ms - run.release_ms
-            if late_ms >= 1000 and self.must_supersede(run):
+        position: tuple[object, ...] = ()
+        while later := [run for run in self.waiting() if index(run) > position]:
+            run = min(later, key=index)
+            position = index(run)
+            if self.now_ms - self.place_of(run) < SECOND:
+                continue
+            if self.must_supersede(run):
                 self.supersede(run)
                 continue
-            if late_ms >= 1000 and self.misfires(run):
+            if self.misfires(run):
                 continue
-            if job is None or job.notify is None or "late" not in job.notify.on or run.late_noted or run.has_started:
+            job, late_ms = self.jobs[run.job_id], self.now_ms - run.release_ms
+            if job.notify is None or "late" not in job.notify.on or run.late_noted or run.has_started:
                 continue
-            if late_ms >= max(1000, job.notify.late_s * 1000) and (job.version == run.job_version or run.retries):
+            if late_ms >= job.notify.late_s * SECOND:
                 self.history.waiting[len(self.history.changes)] = late_ms
                 self.history.changes.append(Change(run, self.set(run, late_noted=True)))
 
