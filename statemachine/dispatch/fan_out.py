@@ -24,7 +24,8 @@ from statemachine.model.records import FINAL_STATES, FanOut, Job, Run, RunKind, 
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
-from statemachine.runs.lifecycle import attempt_policy, change, create
+from statemachine.runs.lifecycle import attempt_policy, change, create, skip
+from statemachine.runs.misfires import is_missed, misfire_reason
 from statemachine.runs.node_runs import (
     node_matches,
     pending_key,
@@ -97,21 +98,25 @@ def _step(ctx: ApplyContext, key: bytes, budget: int) -> int:
         return _PARENT_COST + _visit(ctx, parent, budget)
     if ctx.scheduling.pause is not None:
         return 0
-    if parent.state is RunState.QUEUED and skip_if_obsolete(ctx, parent):
+    if parent.state is RunState.QUEUED and (skip_if_obsolete(ctx, parent) or _skip_if_stale(ctx, parent)):
         return _PARENT_COST
     use, second = read_use(ctx, parent.team), (ctx.clock_ms or 0) // 1000
     visited = use.visited if use.second == second else 0
     if visited >= TEAM_FAN_OUT_PER_S_MAX or (parent.state is RunState.QUEUED and use.unfinished >= TEAM_NODE_RUNS_MAX):
-        return _PARENT_COST if _gives_way(ctx, parent) else 0
+        return 0
     count = _visit(ctx, parent, min(budget, TEAM_FAN_OUT_PER_S_MAX - visited))
     write_use(ctx, parent.team, read_use(ctx, parent.team)._replace(second=second, visited=visited + count))
     return _PARENT_COST + count
 
 
-def _gives_way(ctx: ApplyContext, parent: Run) -> bool:
-    """End a tick that has waited too long for its team's limits, if a newer one is due."""
+def _skip_if_stale(ctx: ApplyContext, parent: Run) -> bool:
+    """Skip a tick that is missed or gives way. Its node runs could not tell, because their grace starts afresh."""
     job = ctx.job(parent.job_id)
-    return job is not None and give_way(ctx, job, parent)
+    assert job is not None, "the runs of a deleted job are superseded"
+    if is_missed(ctx, job, parent) and (reason := misfire_reason(ctx, job, parent)):
+        skip(ctx, parent, reason)
+        return True
+    return give_way(ctx, job, parent)
 
 
 def _visit(ctx: ApplyContext, parent: Run, limit: int) -> int:
@@ -178,7 +183,7 @@ def _create(ctx: ApplyContext, job: Job, parent: Run, node: str) -> None:
         node=node,
         **attempt_policy(job),
         overlap_policy=parent.overlap_policy,
-        catch_up=parent.catch_up,
+        catch_up=parent.catch_up or (job.misfire_policy == "catch_up" and is_missed(ctx, job, parent)),
         start_by_ms=parent.start_by_ms,
         previous_success_ms=parent.previous_success_ms,
         jitter_until_ms=parent.jitter_until_ms,

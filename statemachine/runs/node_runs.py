@@ -72,7 +72,8 @@ def pending_key(parent: Run) -> bytes | None:
     assert fan_out is not None
     if fan_out.step is None and fan_out.unfinished:
         return None
-    return fan_out_key(parent.team, parent.run_id, adds_runs=fan_out.step in ("create", "redrive"))
+    adds_runs = fan_out.step in ("create", "redrive")
+    return fan_out_key(parent.team, parent.run_id, adds_runs=adds_runs, inherited_ms=parent.inherited_ms)
 
 
 def index_parent(ctx: ApplyContext, parent: Run, *, present: bool) -> None:

@@ -126,14 +126,18 @@ def is_backfill_id(run_id: str) -> bool:
     return "".join(run_id.split("-", 2)[2:]).startswith(("b", "nb"))
 
 
-def fan_out_key(team: str, run_id: str, *, adds_runs: bool) -> bytes:
-    """Return a key of `fan_outs`. Work that adds runs may have to wait, so it sorts last within its team."""
-    return team_prefix(team) + bytes((adds_runs,)) + run_id.encode()
+def fan_out_key(team: str, run_id: str, *, adds_runs: bool, inherited_ms: int | None = None) -> bytes:
+    """Return a key of `fan_outs`. Work that adds runs may have to wait, so it sorts last within its team.
+
+    A run id starts with its due time in hex. An inherited place in line goes before it in the same form.
+    """
+    place = b"" if inherited_ms is None else b"%012x" % inherited_ms + SEPARATOR
+    return team_prefix(team) + bytes((adds_runs,)) + place + run_id.encode()
 
 
 def split_fan_out_key(key: bytes) -> str:
     """Return the run id in a key of `fan_outs`."""
-    return key.partition(SEPARATOR)[2][1:].decode()
+    return key.partition(SEPARATOR)[2][1:].rpartition(SEPARATOR)[2].decode()
 
 
 def due_key(due_ms: int, bucket: int, job_id: str) -> bytes:

@@ -141,7 +141,7 @@ class Tables:
     redriven_runs: Any  # job_id \0 run_id → lowest current `retries`, time of the redrive (dead/redrives.py)
     active_by_job: Any  # scope \0 run_id → "c" if catch-up: runs that count against a concurrency limit
     parked: Any  # scope \0 release_ms run_id → "c" if catch-up: runs blocked by that limit
-    fan_outs: Any  # team \0 class run_id → nothing: parent runs with work to do (dispatch/fan_out.py)
+    fan_outs: Any  # team \0 class [place \0] run_id → nothing: parent runs with work to do (dispatch/fan_out.py)
     node_run_use: Any  # team → its use of the limits on node runs (runs/node_runs.py)
     outbox: Any  # next_ms, number → Notification
     outbox_counts: Any  # team \0 → number of its pending notifications
