@@ -208,7 +208,7 @@ class Model:
             self.reschedule(run)
             return False
         is_limited = self.has_concurrency_limit(job) or run.catch_up or run.overlap_policy not in (None, "allow")
-        self.set(
+        waiting = self.set(
             run,
             state=RunState.QUEUED,
             parked=is_held or is_limited,
@@ -217,6 +217,9 @@ class Model:
             release_ms=run.due_ms if run.exclusive else run.release_ms,
             end_by_ms=run.end_by_ms if run.has_started else None,
         )
+        if run.kind is RunKind.SCHEDULED and (run.parked or run.exclusive) and not waiting.parked:
+            # The change lets it through, which starts its grace.
+            self.set(waiting, release_ms=max(run.release_ms, job.updated_ms), inherited_ms=self.place_of(waiting))
         return False
 
     def refund(self, run: Run) -> None:

@@ -1,0 +1,450 @@
+"""An overdue run gives way to its job's next tick, whatever it waits for. See docs/concepts/policies.md."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import pytest
+
+from statemachine.dispatch import fan_out
+from statemachine.jobs import fire as fire_module
+from statemachine.model.records import OVERDUE, AttemptOutcome, RunState, Team
+from statemachine.model.targets import HttpTarget
+from statemachine.protocol import commands as c
+from statemachine.runs import scopes
+from tests.support.statemachine.driver import Driver, fire, put_job, skipped, tick
+from tests.support.statemachine.tasks import task
+from tests.support.statemachine.ticking import GRACE_S, Cluster, ms, one_by_one, second_of
+from tests.support.statemachine.workers import open_worker, renew_workers, worker_token
+
+Step = Callable[[Cluster], object]
+HTTP = {"target": HttpTarget(url="http://a")}
+TASK = {"target": task(), "run_on": {}, "lease_s": 600}
+GROUP = {"group": "g"}
+ALL_NODES = {"all_nodes": True}
+
+
+class Obstacle(NamedTuple):
+    fields: dict[str, Any]
+    """The job's fields that expose it to the obstacle."""
+    begin: Step
+    end: Step
+
+
+def set_quota(cluster: Cluster, limit: int | None) -> None:
+    cluster.send(c.PutTeam, team=Team(team="t", max_concurrent=limit))
+
+
+def limit_node_runs(cluster: Cluster) -> None:
+    """Use up the team's limit, which `one_node_run` has lowered."""
+    cluster.submit()
+
+
+def fill_the_slot(cluster: Cluster) -> None:
+    cluster.open(slots=1)
+    cluster.submit()
+
+
+def use_the_rate(cluster: Cluster) -> None:
+    cluster.set_group(max_per_s=0.001)
+    cluster.submit()
+    cluster.drain()
+
+
+def lift_the_rate(cluster: Cluster) -> None:
+    cluster.set_group()
+    cluster.wait(1, fires=False)
+
+
+def recover(cluster: Cluster) -> None:
+    cluster.status = None
+    cluster.wait(5, fires=False)
+
+
+def answer(status: int) -> Step:
+    return lambda cluster: setattr(cluster, "status", status)
+
+
+def take_tasks(slots: int) -> Step:
+    return lambda cluster: setattr(cluster, "task_slots", slots)
+
+
+def nothing(_cluster: Cluster) -> None:
+    """Leave it to `Cluster.drain`, which ends the run that is in the way."""
+
+
+OBSTACLES = {
+    "node down": Obstacle({}, Cluster.expire, Cluster.open),
+    "node drained": Obstacle({}, lambda cluster: cluster.renew(draining=True), Cluster.renew),
+    "node replaced": Obstacle({}, Cluster.expire, lambda cluster: cluster.open("n3")),
+    "target type down": Obstacle({}, lambda cluster: cluster.renew(down=("noop",)), Cluster.renew),
+    "no node with the tag": Obstacle({}, lambda cluster: cluster.open(tags={}), Cluster.open),
+    "no task worker": Obstacle(TASK, take_tasks(0), take_tasks(9)),
+    "full slots": Obstacle({}, fill_the_slot, nothing),
+    "quota": Obstacle({}, lambda cluster: set_quota(cluster, 0), lambda cluster: set_quota(cluster, None)),
+    "paused group": Obstacle(GROUP, lambda cluster: cluster.set_group(paused=True), Cluster.set_group),
+    "slow group": Obstacle(GROUP, use_the_rate, lift_the_rate),
+    "destination down": Obstacle(HTTP, answer(0), recover),
+    "429": Obstacle(HTTP, answer(429), recover),
+    "one of all_nodes down": Obstacle(ALL_NODES, Cluster.expire, Cluster.open),
+    "limit on node runs": Obstacle(ALL_NODES, limit_node_runs, nothing),
+}
+every_obstacle = pytest.mark.parametrize("name", OBSTACLES)
+
+
+@pytest.fixture(autouse=True)
+def one_node_run(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if "limit on node runs" in request.node.name:
+        monkeypatch.setattr(fan_out, "TEAM_NODE_RUNS_MAX", 1)
+
+
+def obstructed(driver: Driver, name: str, **fields: Any) -> Cluster:
+    cluster = Cluster(driver, **OBSTACLES[name].fields | fields)
+    OBSTACLES[name].begin(cluster)
+    return cluster
+
+
+def clear(cluster: Cluster, name: str) -> list[list[int]]:
+    """End the obstacle, and return the ticks that then start together."""
+    OBSTACLES[name].end(cluster)
+    return cluster.drain()
+
+
+# Every obstacle has the same result
+
+
+@every_obstacle
+@pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one"])
+def test_only_the_newest_tick_runs(driver: Driver, name: str, overlap: str) -> None:
+    cluster = obstructed(driver, name, every_s=4, overlap_policy=overlap)
+    cluster.wait(14)
+    assert clear(cluster, name) == [[12]]
+    assert cluster.skipped() == {4: OVERDUE, 8: OVERDUE}
+
+
+@every_obstacle
+def test_the_last_tick_outwaits_its_grace_and_window(driver: Driver, name: str) -> None:
+    cluster = obstructed(driver, name, misfire_window_s=1)
+    cluster.wait(1)
+    cluster.wait(3 * GRACE_S, fires=False)
+    assert clear(cluster, name) == [[1]]
+    assert cluster.run(1).retries == 0
+
+
+@every_obstacle
+@pytest.mark.parametrize("fields", [{"misfire_policy": "catch_up"}, {"overlap_policy": "queue_all"}], ids=str)
+def test_catch_up_and_queue_all_keep_overdue_runs(driver: Driver, name: str, fields: dict[str, Any]) -> None:
+    cluster = obstructed(driver, name, every_s=4, **fields)
+    cluster.wait(14)
+    assert clear(cluster, name) == one_by_one(4, 8, 12)
+
+
+@every_obstacle
+def test_no_displaced_run_starts_if_its_successor_was_fired_ahead(driver: Driver, name: str) -> None:
+    """The obstacle ends at the instant of the successor, so that no Fire or scan has seen both."""
+    cluster = obstructed(driver, name, every_s=4)
+    cluster.fire(2)
+    cluster.wait(7, fires=False)
+    cluster.second += 1
+    cluster.release()
+    assert clear(cluster, name) == [[8]]
+
+
+@pytest.mark.slow
+@every_obstacle
+def test_the_runs_of_a_frequent_job_do_not_pile_up(driver: Driver, name: str) -> None:
+    cluster = obstructed(driver, name)
+    for _ in range(4):
+        cluster.wait(10)
+        waiting = {second_of(run) for run in cluster.unfinished() if run.job_id == "A"}
+        assert min(waiting) >= cluster.second - GRACE_S - 1
+
+
+def test_the_runs_of_a_worker_pool_give_way_too(driver: Driver) -> None:
+    cluster, pool = Cluster(driver, run_on={"pool": "a"}, every_s=4), {"tags": {"pool": "a"}}
+    driver.apply(worker_token(), open_worker("w1", **pool), renew_workers("w1", draining=True))
+    cluster.wait(14)
+    cluster.apply(open_worker("w2", now_ms=cluster.now_ms, **pool))
+    assert cluster.drain() == [[12]]
+
+
+def test_an_absent_node_does_not_affect_the_others(driver: Driver) -> None:
+    cluster = obstructed(driver, "one of all_nodes down", run_on={}, every_s=4, overlap_policy="skip")
+    for second in (4, 8, 12):
+        cluster.wait(4)
+        assert cluster.drain() == [[second]]
+    assert [(run.node, second_of(run)) for run in cluster.runs(RunState.SKIPPED)] == [("n2", 4), ("n2", 8)]
+    assert clear(cluster, "one of all_nodes down") == [[12]]
+
+
+# The grace and the overlap policies
+
+
+@pytest.mark.parametrize(
+    ("overlap", "started"),
+    [
+        ("allow", [[6, 7, 8]]),
+        ("skip", [[7]]),
+        pytest.param("queue_one", one_by_one(4, 7), id="queue_one: a parked tick is let through at 4 and at 7"),
+        ("queue_all", one_by_one(*range(1, 9))),
+        ("replace", [[8]]),
+    ],
+)
+@pytest.mark.parametrize("policy", ["skip", "run_once"])
+def test_ticks_within_the_grace_follow_the_overlap_policy(
+    driver: Driver, policy: str, overlap: str, started: Any
+) -> None:
+    cluster = obstructed(driver, "node down", misfire_policy=policy, overlap_policy=overlap)
+    cluster.wait(8)
+    assert clear(cluster, "node down") == started
+
+
+def test_a_tick_within_the_grace_displaces_nothing_later(driver: Driver) -> None:
+    cluster = obstructed(driver, "node down")
+    cluster.wait(GRACE_S)
+    cluster.wait(3 * GRACE_S, fires=False)
+    assert clear(cluster, "node down") == [[1, 2, 3]]
+
+
+def test_the_grace_and_the_successor_count_from_the_jitter(driver: Driver) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, jitter_s=2)
+    for second in (4, 8):
+        cluster.fire(release_ms=ms(second + 2))
+    cluster.wait(9, fires=False)
+    assert not cluster.skipped()
+    cluster.wait(1, fires=False)
+    assert cluster.skipped() == {4: OVERDUE}
+
+
+@pytest.mark.parametrize("overlap", ["skip", "queue_one"])
+def test_a_tick_is_judged_by_the_runs_that_have_no_result_yet(driver: Driver, overlap: str) -> None:
+    """It does not matter that the first run was only claimed, or that the Release came late."""
+    cluster = Cluster(driver, overlap_policy=overlap)
+    cluster.wait(1)
+    cluster.fire()
+    cluster.second += 3
+    cluster.release()
+    assert cluster.drain() == (one_by_one(1, 2) if overlap == "queue_one" else [[1]])
+
+
+# The place in line
+
+
+QUEUES: dict[str, tuple[dict[str, Any], Step]] = {
+    "slots": ({}, lambda cluster: cluster.open(slots=1)),
+    "quota": ({}, lambda cluster: set_quota(cluster, 1)),
+    "group": (GROUP, lambda cluster: cluster.set_group(max_concurrent=1)),
+    "task": (TASK, take_tasks(1)),
+    "slots of one of all_nodes": (ALL_NODES, lambda cluster: cluster.open(slots=1)),
+    "limit on node runs": (ALL_NODES, nothing),
+}
+
+
+@pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one"])
+@pytest.mark.parametrize("queue", QUEUES)
+def test_a_standing_queue_does_not_starve_a_frequent_job(driver: Driver, queue: str, overlap: str) -> None:
+    """Each second, one run of B joins the queue and one run ends. The wait is much longer than A's grace."""
+    fields, allow_one_run = QUEUES[queue]
+    cluster = Cluster(driver, overlap_policy=overlap, **fields)
+    allow_one_run(cluster)
+    for _ in range(10):
+        cluster.submit()
+    cluster.wait(1)
+    for _ in range(10):
+        cluster.wait(1)
+        cluster.submit()
+        [run] = cluster.held()
+        assert (run.job_id, second_of(run)) == ("B", 0)
+        cluster.finish(run)
+    [run] = cluster.held()
+    assert (run.job_id, cluster.skipped()[1]) == ("A", OVERDUE)
+
+
+@pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one"])
+def test_the_newest_tick_is_first_when_its_destination_returns(driver: Driver, overlap: str) -> None:
+    cluster = obstructed(driver, "destination down", every_s=4, overlap_policy=overlap)
+    cluster.wait(5)
+    cluster.submit()
+    cluster.wait(8)
+    set_quota(cluster, 1)
+    recover(cluster)
+    assert [(run.job_id, second_of(run)) for run in cluster.held()] == [("A", 12)]
+
+
+def test_a_redrive_does_not_keep_an_inherited_place(driver: Driver) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, max_retries=0)
+    cluster.wait(8)
+    cluster.open()
+    assert cluster.run(8).place_ms == ms(4)
+    cluster.finish(cluster.run(8), AttemptOutcome.FAILED)
+    cluster.wait(1)
+    cluster.send(c.Redrive, run_id=cluster.run(8).run_id)
+    assert cluster.run(8).place_ms == ms(9)
+
+
+# Ticks that displace nothing
+
+
+@pytest.mark.parametrize("overlap", ["allow", "skip"])
+def test_a_tick_that_a_calendar_excludes_displaces_nothing(driver: Driver, overlap: str) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, overlap_policy=overlap)
+    cluster.wait(7)
+    cluster.fire(runs=(), skips=(skipped(ms(8), ms(8), 1, "calendar"),))
+    cluster.wait(4)
+    assert clear(cluster, "node down") == [[4]]
+
+
+def test_a_cancelled_tick_displaces_nothing(driver: Driver) -> None:
+    cluster = obstructed(driver, "node down", every_s=4)
+    cluster.fire(2)
+    cluster.send(c.CancelRun, run_id=cluster.run(8).run_id)
+    cluster.wait(11)
+    assert clear(cluster, "node down") == [[4]]
+
+
+def test_a_tick_that_an_edit_has_withdrawn_displaces_nothing(driver: Driver) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, overlap_policy="skip")
+    cluster.fire(2)
+    cluster.wait(5, fires=False)
+    edited = cluster.fields | {"expressions": ("@daily",), "updated_ms": cluster.now_ms, "first_due_ms": None}
+    assert cluster.apply(put_job(now_ms=cluster.now_ms, version=2, **edited)).code == "ok"
+    cluster.second = 8
+    cluster.renew("n1")
+    cluster.release()
+    assert clear(cluster, "node down") == [[4]]
+
+
+@pytest.mark.parametrize(("policy", "started"), [("skip", [[4]]), ("run_once", [[8]])])
+def test_a_tick_that_was_missed_in_an_outage_displaces_only_if_it_runs(
+    driver: Driver, policy: str, started: Any
+) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, misfire_policy=policy)
+    cluster.fire(2)
+    cluster.wait(5, fires=False)
+    cluster.stop_for(20)
+    assert clear(cluster, "node down") == started
+
+
+# Runs that are never overdue
+
+
+def test_retries_redrives_manual_runs_and_backfills_are_kept(driver: Driver) -> None:
+    cluster = Cluster(driver, max_retries=1)
+    cluster.wait(2)
+    for second in (1, 1, 2):
+        cluster.finish(cluster.run(second), AttemptOutcome.FAILED)
+        if cluster.run(second).state is RunState.RETRYING:
+            cluster.renew(draining=second == 2)
+            cluster.send(c.Release, run_id=cluster.run(second).run_id, token=1)
+    cluster.send(c.Redrive, run_id=cluster.run(1).run_id)
+    cluster.submit("A")
+    cluster.send(c.StartBackfill, backfill_id="p", job_id="A", from_ms=ms(0), to_ms=ms(1))
+    step = {"node": "n1", "epoch": 1, "job_version": 1, "expected_ms": ms(0), "next_ms": None}
+    cluster.send(c.StepBackfill, backfill_id="p", due_ms=(ms(0),), **step)
+    cluster.wait(8)
+    assert clear(cluster, "node drained") == [[0, 1, 2, 2, 8, 9, 10]]
+
+
+@pytest.mark.parametrize("was_refused", [False, True])
+def test_a_lost_attempt_is_redelivered(driver: Driver, was_refused: bool) -> None:
+    cluster = Cluster(driver, every_s=4, **HTTP)
+    cluster.wait(4)
+    if was_refused:
+        cluster.refuse(429)
+        cluster.wait(1)
+    assert cluster.run(4).state is RunState.CLAIMED
+    cluster.expire()
+    cluster.wait(10 - was_refused)
+    assert clear(cluster, "node down") == [[4, 12]]
+
+
+def test_a_call_that_was_never_sent_gives_way(driver: Driver) -> None:
+    cluster = Cluster(driver, every_s=4, **HTTP)
+    cluster.wait(4)
+    cluster.open("n3", slots=1)
+    cluster.refuse(0)
+    cluster.expire("n2")
+    cluster.send(c.Withdraw, run_id=cluster.run(4).run_id, token=2)
+    cluster.renew("n3", draining=True)
+    cluster.send(c.Withdraw, run_id=cluster.run(4).run_id, token=3)
+    cluster.wait(4)
+    assert (cluster.run(4).reason, [one.outcome for one in cluster.run(4).attempts]) == (OVERDUE, ["unreachable"])
+
+
+@pytest.mark.parametrize("status", [0, 429])
+def test_a_refused_retry_is_kept(driver: Driver, status: int) -> None:
+    cluster = Cluster(driver, every_s=4, **HTTP)
+    cluster.wait(4)
+    cluster.finish(cluster.run(4), AttemptOutcome.FAILED)
+    cluster.send(c.Release, run_id=cluster.run(4).run_id, token=1)
+    cluster.status = status
+    cluster.wait(10)
+    assert sorted(second for together in clear(cluster, "429") for second in together) == [4, 12]
+
+
+def test_a_run_that_is_using_its_outage_retries_ends_dead(driver: Driver) -> None:
+    cluster = Cluster(driver, every_s=4, max_retries=0, outage_retries=99, **HTTP)
+    cluster.status = 503
+    cluster.wait(10)
+    assert clear(cluster, "429") == [[8]]
+    assert (cluster.run(4).state, cluster.run(4).reason.partition(":")[0]) == (RunState.DEAD, "unavailable")
+
+
+# Catching up behind an overdue run
+
+
+@pytest.mark.parametrize("overlap", ["skip", "queue_one", "replace"])
+def test_ticks_behind_an_overdue_run_catch_up_whatever_the_overlap_policy(driver: Driver, overlap: str) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, misfire_policy="catch_up", overlap_policy=overlap)
+    cluster.wait(14)
+    assert clear(cluster, "node down") == one_by_one(4, 8, 12)
+
+
+@pytest.mark.parametrize("name", ["node down", "one of all_nodes down"])
+def test_the_window_applies_to_the_ticks_behind_an_overdue_run(driver: Driver, name: str) -> None:
+    cluster = obstructed(driver, name, every_s=4, misfire_policy="catch_up", misfire_window_s=7)
+    cluster.wait(18)
+    assert clear(cluster, name) == one_by_one(4, 12, 16)
+    assert cluster.skipped() == {8: "misfire: older than misfire_window_s"}
+
+
+def test_catch_up_stops_firing_behind_an_overdue_run(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fire_module, "CATCH_UP_PARKED_MAX", 2)
+    cluster = obstructed(driver, "node down", misfire_policy="catch_up")
+    cluster.wait(10)
+    assert clear(cluster, "node down") == [[1, 2, 3], *one_by_one(4, 5, 6)]
+    assert (cluster.next_tick, cluster.skipped()) == (7, {})
+
+
+def test_an_absent_node_does_not_stop_catch_up_on_the_others(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fire_module, "CATCH_UP_PARKED_MAX", 2)
+    cluster = obstructed(driver, "one of all_nodes down", misfire_policy="catch_up", run_on={})
+    cluster.wait(10)
+    missed = tick(ms(11), runs=(c.FireRun(due_ms=ms(11), release_ms=ms(11), catch_up=True),))
+    assert cluster.apply(fire(missed, now_ms=cluster.now_ms)).codes == ("ok",)
+
+
+def test_the_backlog_of_an_absent_node_is_bounded(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scopes, "PARKED_MAX", 2)
+    monkeypatch.setattr("statemachine.runs.overlap_policy.PARKED_MAX", 2)
+    cluster = obstructed(driver, "one of all_nodes down", every_s=4, misfire_policy="catch_up")
+    cluster.wait(18)
+    assert clear(cluster, "one of all_nodes down") == one_by_one(4, 8, 12)
+    assert str(cluster.skipped()[16]).startswith("overlap")
+
+
+# Pauses
+
+
+@pytest.mark.parametrize("name", ["node down", "no task worker", "paused group", "429", "one of all_nodes down"])
+@pytest.mark.parametrize("overlap", ["allow", "skip"])
+def test_a_resume_keeps_the_held_run(driver: Driver, name: str, overlap: str) -> None:
+    cluster = obstructed(driver, name, every_s=4, overlap_policy=overlap)
+    cluster.wait(5)
+    cluster.send(c.PauseJob, job_id="A")
+    cluster.wait(8, fires=False)
+    assert clear(cluster, name) == []
+    paused = skipped(ms(8), ms(16), 3, "paused") if cluster.second > 16 else skipped(ms(8), ms(12), 2, "paused")
+    cluster.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=paused.until_ms + 4000, skip=paused)
+    assert cluster.drain() == [[4]]
