@@ -359,6 +359,15 @@ def test_a_lost_attempt_is_redelivered(driver: Driver, was_refused: bool) -> Non
     assert clear(cluster, "node down") == [[4, 12]]
 
 
+def test_a_refused_redelivery_is_kept(driver: Driver) -> None:
+    cluster = Cluster(driver, every_s=4, **HTTP)
+    cluster.wait(4)
+    cluster.send(c.Abandon, run_id=cluster.run(4).run_id, token=1, cause="lease_expired")
+    cluster.status = 429
+    cluster.wait(10)
+    assert clear(cluster, "429") == [[4, 12]]
+
+
 def test_a_call_that_was_never_sent_gives_way(driver: Driver) -> None:
     cluster = Cluster(driver, every_s=4, **HTTP)
     cluster.wait(4)
