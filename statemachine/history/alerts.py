@@ -14,9 +14,15 @@ from msgspec.structs import replace
 
 from statemachine.history.notifications import has_room
 from statemachine.history.rollup import queue_event
-from statemachine.model.health import WAITING, follows_health, health_of
+from statemachine.model.health import LOST_TICK_DETAILS, WAITING, follows_health, health_of
 from statemachine.model.job_spec import Notify
-from statemachine.model.limits import ALERT_CHECKS_MAX, ALERT_RETRY_MS, ATTEMPTS_KEPT_MAX, SETTLE_FACTOR
+from statemachine.model.limits import (
+    ALERT_CHECKS_MAX,
+    ALERT_RETRY_MS,
+    ATTEMPTS_KEPT_MAX,
+    MISSED_GATHER_MS,
+    SETTLE_FACTOR,
+)
 from statemachine.model.records import (
     FINAL_STATES,
     UNAVAILABLE,
@@ -24,23 +30,24 @@ from statemachine.model.records import (
     Job,
     JobError,
     JobStats,
+    MissedTicks,
     RollupEntry,
     RunState,
+    SkipReason,
 )
-from statemachine.protocol.codec import decoder_of, encode
+from statemachine.protocol.codec import encode
 from statemachine.runs.misdated import is_future
 from statemachine.store.apply_context import ApplyContext, read_scheduling
 from statemachine.store.checksums import Transaction
 from statemachine.store.errors import best_effort
 from statemachine.store.interruptions import last_resume_ms
-from statemachine.store.job_health import read_error, read_stats, watch_overdue
+from statemachine.store.job_health import read_error, read_incident, read_stats, watch_overdue
 from statemachine.store.keys import U64, alert_key, job_id_of, run_id_of
-from statemachine.store.schedule_cursor import last_version
+from statemachine.store.schedule_cursor import last_version, next_tick
 from statemachine.store.tables import Tables
 
 _NO_INCIDENT = Incident()
 _FAILURE_EVENTS = ("dead", "failed", "unhealthy")
-_decode_incident = decoder_of(Incident)
 
 
 def due_alerts(transaction: Transaction, tables: Tables, now_ms: int) -> Iterator[bytes]:
@@ -89,7 +96,7 @@ def _check_run(ctx: ApplyContext, run_id: str) -> None:
 def _check_job(ctx: ApplyContext, job_id: str) -> None:
     """Notify a change in the job's health, or set a timer for when that is due."""
     transaction, tables, key = ctx.transaction, ctx.tables, job_id.encode()
-    before = transaction.read(key, tables.incidents, _decode_incident) or _NO_INCIDENT
+    before = read_incident(transaction, tables, job_id)
     if before.check_ms is not None:
         transaction.delete(alert_key(before.check_ms, job_id), db=tables.alert_timers)
     live_job = ctx.job(job_id)
@@ -119,19 +126,41 @@ def _check_job(ctx: ApplyContext, job_id: str) -> None:
 def _check_stop(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, incident: Incident) -> Incident:
     """Send `unhealthy` if the job has stopped, and return the new state of its incident."""
     cause, delay_ms = _cause_of_stop(ctx, job, notify, stats)
+    is_only_missed = incident.missed is not None and (cause is None or delay_ms > 0)
+    if incident.missed is not None and is_only_missed:
+        cause, delay_ms = _missed_cause(ctx, job, incident.missed), 0
     if cause is None:
         return _NO_INCIDENT
     since_ms = _since_ms(ctx, incident, stats)
     due_ms = max(since_ms, last_resume_ms(ctx.transaction, ctx.tables)) + delay_ms if delay_ms else 0
+    if incident.missed is not None and _has_unrecorded_miss(ctx, job):
+        due_ms = since_ms + MISSED_GATHER_MS
     due_ms = max(due_ms, *(_silent_until_ms(notify, stats, event) for event in ("dead", "unhealthy")))
     if due_ms <= ctx.now_ms:
         if has_room(ctx, job.team, len(notify.destinations)):
-            stats = queue_event(ctx, job, notify, "unhealthy", stats, _entry(ctx, cause))
+            stats = queue_event(ctx, job, notify, "unhealthy", stats, _entry(ctx, cause), incident.missed)
         if stats.told_failing:
             _store_stats(ctx, job, stats)
+            if is_only_missed:  # A run may have succeeded since the miss, so check for a recovery next.
+                return Incident(succeeded_when_told=incident.succeeded_when_told, check_ms=ctx.now_ms)
             return Incident(succeeded_when_told=stats.succeeded)
         due_ms = ctx.now_ms + ALERT_RETRY_MS
-    return Incident(since_ms=since_ms, check_ms=due_ms, results=_results(stats, is_told=False))
+    return replace(incident, since_ms=since_ms, check_ms=due_ms, results=_results(stats, is_told=False))
+
+
+def _has_unrecorded_miss(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether more ticks are about to be skipped, which belong in the same message.
+
+    After a pause, a tick that was fired ahead is skipped at once, and the following ones when the job is next fired.
+    """
+    next_ms = next_tick(ctx.transaction, ctx.tables, job)
+    return next_ms is not None and ctx.now_ms - next_ms > 1000 * job.misfire_grace_s
+
+
+def _missed_cause(ctx: ApplyContext, job: Job, missed: MissedTicks) -> JobError:
+    """Return the cause for a job that has missed ticks, and whose health no longer shows that."""
+    run_id, reason = run_id_of(job.job_id, missed.spans[-1].first_ms), SkipReason.MISFIRE.value
+    return JobError(run_id=run_id, at_ms=ctx.now_ms, reason=reason, detail=LOST_TICK_DETAILS[reason])
 
 
 def _cause_of_stop(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats) -> tuple[JobError | None, int]:
@@ -176,7 +205,7 @@ def _retries_ms(job: Job) -> int:
 
 
 def _with_obstacle(ctx: ApplyContext, late: JobError) -> JobError:
-    run = ctx.run(late.run_id) if late.reason == WAITING else None
+    run = ctx.run(late.run_id) if late.reason in (WAITING, SkipReason.MISFIRE) else None
     if run is None or not run.waits:
         return late
     wait = run.waits[-1]
@@ -190,7 +219,7 @@ def _check_recovery(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats
     """
     is_late = read_error(ctx.transaction, ctx.tables.late_jobs, job.job_id) is not None
     is_working = not (is_late or stats.failed_attempts or job.quarantine)
-    unchanged = Incident(succeeded_when_told=incident.succeeded_when_told)
+    unchanged = Incident(succeeded_when_told=incident.succeeded_when_told, missed=incident.missed)
     if not is_working or stats.succeeded <= incident.succeeded_when_told:
         return unchanged
     since_ms = _since_ms(ctx, incident, stats)
@@ -200,7 +229,7 @@ def _check_recovery(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats
             if "recovered" in notify.on:
                 success = JobError(run_id=str(stats.last_success_run_id), at_ms=stats.last_success_ms or 0, reason="")
                 entry = replace(_entry(ctx, success), reason=None, at_ms=max(success.at_ms, _told_ms(stats) + 1))
-                stats = queue_event(ctx, job, notify, "recovered", stats, entry)
+                stats = queue_event(ctx, job, notify, "recovered", stats, entry, incident.missed)
             _store_stats(ctx, job, replace(stats, told_failing=False))
             return _NO_INCIDENT
         due_ms = ctx.now_ms + ALERT_RETRY_MS

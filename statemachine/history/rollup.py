@@ -14,36 +14,37 @@ from typing import Any
 from msgspec.structs import replace
 
 from statemachine.history.activity import NO_TEAM, record_activity
+from statemachine.history.missed_ticks import is_expected_loss, joined, missed_in
 from statemachine.history.notifications import enqueue_notification, events_of, has_output, with_notified
 from statemachine.jobs.post_run import run_post_run_actions
 from statemachine.model.health import health_of, is_failure, job_error_of, lateness_after
 from statemachine.model.job_spec import Notify, NotifyEvent
-from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX, STALL_MIN_MS
+from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX
 from statemachine.model.records import (
     UNAVAILABLE,
     Attempt,
     Job,
     JobError,
     JobStats,
+    MissedTicks,
     Notification,
     RollupEntry,
     Run,
     RunState,
 )
 from statemachine.protocol.codec import decode_stats, encode
-from statemachine.runs.misdated import is_future
 from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
-from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.job_health import (
     HealthChange,
     index_health,
     is_watched,
     overdue_key,
     read_error,
+    read_incident,
     request_alert_check,
 )
-from statemachine.store.keys import U64, due_ms_of, is_backfill_id, job_id_of, node_run_id, prefixes_in
+from statemachine.store.keys import U64, due_ms_of, job_id_of, node_run_id, prefixes_in
 from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
 
@@ -101,10 +102,11 @@ def _roll_up_job(ctx: ApplyContext, job: Job, stats: JobStats, entries: Sequence
 
 def _notify_last_loss(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry: RollupEntry) -> JobStats:
     """Send `unhealthy` if a job has deleted itself after losing its last tick, because it has no health to follow."""
-    lost = lateness_after(None, entry, is_expected=_is_expected_loss(ctx, job, entry))
+    lost = lateness_after(None, entry, is_expected=is_expected_loss(ctx, job, entry))
     if lost is None or stats.told_failing or not is_watched(ctx, job):
         return stats
-    return queue_event(ctx, job, notify, "unhealthy", stats, replace(entry, reason=lost.reason, detail=lost.detail))
+    cause = replace(entry, reason=lost.reason, detail=lost.detail)
+    return queue_event(ctx, job, notify, "unhealthy", stats, cause, missed_in(ctx, job, entry))
 
 
 def _update_stats_only(
@@ -121,8 +123,11 @@ def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry:
     """Queue the entry's notifications. Return `stats` with them marked as sent, except any that a full outbox drops."""
     wrote_output = "output" in notify.on and has_output(entry, _attempt_of(ctx, entry))
     watched = is_watched(ctx, job)
+    missed = missed_in(ctx, job, entry) if entry.state is RunState.SKIPPED else None
+    if watched and missed is not None:
+        _keep_for_alert(ctx, job, stats, missed)
     for event in list(events_of(notify, stats, entry, ctx.now_ms, wrote_output=wrote_output, is_watched=watched)):
-        stats = queue_event(ctx, job, notify, event, stats, entry)
+        stats = queue_event(ctx, job, notify, event, stats, entry, missed)
     if entry.kind == "ended" and entry.state is not RunState.SKIPPED:  # A skipped tick may have been re-armed since.
         key = overdue_key(notify, entry.run_id, due_ms_of(entry.run_id))
         if key is not None and entry.at_ms <= U64.unpack_from(key)[0]:
@@ -133,14 +138,30 @@ def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry:
     return replace(stats, told_failing=False) if is_success and not watched else stats
 
 
+def _keep_for_alert(ctx: ApplyContext, job: Job, stats: JobStats, missed: MissedTicks) -> None:
+    """Keep missed ticks until alerts.py has reported them. The job's health forgets them at its next success."""
+    incident = read_incident(ctx.transaction, ctx.tables, job.job_id)
+    if not stats.told_failing:
+        incident = replace(incident, succeeded_when_told=stats.succeeded)
+    incident = replace(incident, missed=joined(ctx, job, incident.missed, missed))
+    ctx.transaction.put(job.job_id.encode(), encode(incident), db=ctx.tables.incidents)
+    request_alert_check(ctx, job)
+
+
 def queue_event(
-    ctx: ApplyContext, job: Job, notify: Notify, event: NotifyEvent, stats: JobStats, entry: RollupEntry
+    ctx: ApplyContext,
+    job: Job,
+    notify: Notify,
+    event: NotifyEvent,
+    stats: JobStats,
+    entry: RollupEntry,
+    missed: MissedTicks | None = None,
 ) -> JobStats:
     """Queue an event for each destination. Return `stats` with it marked as sent, unless the outbox is full."""
     for notification in _per_destination(ctx, notify, _notification(job, notify, event, stats, entry), entry):
         # A webhook that lists its events gets each on its own, as before digests existed. Output cannot be summarized.
         may_digest = event != "output" and (notification.to is not None or is_watched(ctx, job))
-        if enqueue_notification(ctx, replace(notification, may_digest=may_digest)):
+        if enqueue_notification(ctx, replace(notification, may_digest=may_digest, missed=missed)):
             stats = with_notified(stats, event, ctx.now_ms)
     return stats
 
@@ -284,23 +305,18 @@ class HealthRollup:
             failure = job_error_of(failed.run_id, failed.at_ms, failed.reason, failed.detail)
             transaction.put(key, encode(failure), db=tables.last_failures)
         for entry in entries:
-            late = lateness_after(late, entry, is_expected=_is_expected_loss(self._ctx, job, entry))
+            late = self._lateness_after(job, late, entry)
         if late is None and stored is not None:
             transaction.delete(key, db=tables.late_jobs)
         elif late != stored:
             transaction.put(key, encode(late), db=tables.late_jobs)
         return late is not None
 
-
-def _is_expected_loss(ctx: ApplyContext, job: Job, entry: RollupEntry) -> bool:
-    """Return whether the run is part of a backfill, or was skipped because someone had paused its job."""
-    if entry.state is not RunState.SKIPPED or is_backfill_id(entry.run_id):
-        return is_backfill_id(entry.run_id)
-    due_ms = due_ms_of(entry.run_id)
-    pauses = [(item.since_ms, item.until_ms or 0) for item in read_cluster_pauses(ctx.transaction, ctx.tables)]
-    own = (item for item in job.interruptions if item.kind == "job_paused")
-    pauses += [(item.since_ms, item.until_ms or 0) for item in own if not is_future(item.until_ms, ctx.now_ms)]
-    if ctx.scheduling.pause is not None:
-        pauses.append((ctx.scheduling.pause.since_ms, due_ms))
-    # A tick that was due just before the pause may not have started either.
-    return any(since_ms - STALL_MIN_MS <= due_ms <= until_ms for since_ms, until_ms in pauses)
+    def _lateness_after(self, job: Job, before: JobError | None, entry: RollupEntry) -> JobError | None:
+        """Return why the job is late after an entry, with the ticks that it has missed since it became late."""
+        ctx = self._ctx
+        late = lateness_after(before, entry, is_expected=is_expected_loss(ctx, job, entry))
+        if late is None:
+            return None
+        missed_before = None if before is None else before.missed
+        return replace(late, missed=joined(ctx, job, missed_before, missed_in(ctx, job, entry)))

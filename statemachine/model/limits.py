@@ -379,6 +379,10 @@ REDEFINED_ROWS_MAX = 32
 IDEMPOTENCY_KEPT_MS = 7 * 24 * 3600 * 1000
 IDEMPOTENCY_PRUNE_MAX = 2
 """Expired keys removed per new key: more than one, so the table can shrink."""
+MISSED_GATHER_MS = 5_000
+"""Longest wait of an alert for the other ticks that its job has missed."""
+MISSED_SPANS_MAX = 5
+"""Ranges of missed ticks that a job's health or an alert lists. The newest are kept."""
 LAST_TICKS_MAX = 10
 """The last ticks of a job whose runs must have ended before the job is listed as finished."""
 RUNS_SCAN_MAX = 10_000

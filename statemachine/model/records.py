@@ -584,6 +584,11 @@ class Run(Record, frozen=True, kw_only=True):
     """The place in line of an overdue tick that has given way to this one (runs/overdue.py)."""
 
     @property
+    def last_tick_ms(self) -> int:
+        """Return the last tick of a skipped range, or else the due time."""
+        return self.until_ms or self.due_ms
+
+    @property
     def ending(self) -> Ending | None:
         """Return the unconfirmed end of the current attempt, if the run is running only to keep its lock."""
         return None if self.lease is None else self.lease.ending
@@ -1097,6 +1102,21 @@ class JobStats(Record, frozen=True, kw_only=True):
     """The value of `consecutive_failures` that `pause_on_failure` counts from, so that a resume restarts the count."""
 
 
+class TickSpan(NamedTuple):
+    """Consecutive ticks of a job, including the first and the last."""
+
+    first_ms: int
+    last_ms: int
+
+
+class MissedTicks(Record, frozen=True, kw_only=True):
+    """Ticks that were skipped as `misfire` although nobody asked for that (history/missed_ticks.py)."""
+
+    count: int
+    spans: tuple[TickSpan, ...]
+    """The newest MISSED_SPANS_MAX ranges, oldest first."""
+
+
 class JobError(Record, frozen=True, kw_only=True):
     """A job's last failure, or the reason why it is late. It is a copy, so that it outlives the run."""
 
@@ -1104,19 +1124,23 @@ class JobError(Record, frozen=True, kw_only=True):
     at_ms: int
     reason: str
     detail: str | None = None
+    missed: Annotated[MissedTicks | None, OMIT_DEFAULT] = None
+    """The ticks that the job has missed since it became late."""
 
 
 class Incident(Record, frozen=True, kw_only=True):
     """The state of the alerts of a job that has stopped, or has not been reported as recovered (history/alerts.py)."""
 
     succeeded_when_told: int = 0
-    """`JobStats.succeeded` when `unhealthy` was sent. The job has not recovered until that rises."""
+    """`JobStats.succeeded` when `unhealthy` was sent, or a tick was missed. The job has recovered once that rises."""
     since_ms: int | None = None
     """The time since which the job's health has differed from its last notification, or None if they agree."""
     results: int = 0
     """A count of the job's results at `since_ms`, which shows whether the difference was interrupted."""
     check_ms: int | None = None
     """The time of the job's row in `alert_timers`."""
+    missed: Annotated[MissedTicks | None, OMIT_DEFAULT] = None
+    """The missed ticks that no notification has reported yet."""
 
 
 class Notification(Record, frozen=True, kw_only=True):
@@ -1153,6 +1177,7 @@ class Notification(Record, frozen=True, kw_only=True):
     """True if the job subscribes to `output`, so that the message should have as much of the log as possible."""
     may_digest: Annotated[bool, OMIT_DEFAULT] = False
     """True if it may be delayed, and sent in one message with others for the same team and destination."""
+    missed: Annotated[MissedTicks | None, OMIT_DEFAULT] = None
 
     @property
     def destination(self) -> str:

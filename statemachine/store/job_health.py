@@ -12,9 +12,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from struct import Struct
 
+from msgspec.structs import replace
+
 from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, Health, follows_health, health_of
 from statemachine.model.job_spec import LATE_DEFAULT_S, Notify
-from statemachine.model.records import Job, JobError, JobStats
+from statemachine.model.records import Incident, Job, JobError, JobStats
 from statemachine.protocol.codec import decode_stats, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Table, Transaction
@@ -27,6 +29,7 @@ COUNTED_HEALTHS = tuple(health for health in HEALTHS if health != "new")
 
 _COUNTS = Struct(f">{len(COUNTED_HEALTHS)}Q")
 _decode_error = decoder_of(JobError)
+_decode_incident = decoder_of(Incident)
 
 HealthChange = tuple[Job, Health, Health]
 """A job with its health before and after. A job enters and leaves the index as `new`."""
@@ -41,6 +44,11 @@ def read_stats(transaction: Transaction, tables: Tables, job_id: str) -> JobStat
 def read_error(transaction: Transaction, table: Table, job_id: str) -> JobError | None:
     """Return the job's row in `last_failures` or `late_jobs`."""
     return transaction.read(job_id.encode(), table, _decode_error)
+
+
+def read_incident(transaction: Transaction, tables: Tables, job_id: str) -> Incident:
+    """Return the state of the job's alerts."""
+    return transaction.read(job_id.encode(), tables.incidents, _decode_incident) or Incident()
 
 
 def read_health(transaction: Transaction, tables: Tables, job: Job) -> Health:
@@ -72,6 +80,8 @@ def store_late(ctx: ApplyContext, job: Job, known: JobError | None, cause: JobEr
     transaction, tables = ctx.transaction, ctx.tables
     if known is not None and is_watched(ctx, job) and not read_stats(transaction, tables, job.job_id).told_failing:
         request_alert_check(ctx, job)  # The job may have been late before it had notification settings.
+    if known is not None and known.missed is not None:
+        cause = replace(cause, missed=known.missed)
     if known is None or (known.reason in LOST_TICK_DETAILS and known != cause) or known.run_id < cause.run_id:
         transaction.put(job.job_id.encode(), encode(cause), db=tables.late_jobs)
     if known is not None:

@@ -14,7 +14,8 @@ from statemachine.history import notifications
 from statemachine.model.groups import GroupSpec
 from statemachine.model.history_files import DAY_MS
 from statemachine.model.job_spec import Notify
-from statemachine.model.records import AttemptOutcome, Notification
+from statemachine.model.limits import ALERT_RETRY_MS
+from statemachine.model.records import AttemptOutcome, MissedTicks, Notification, TickSpan
 from statemachine.protocol import commands as c
 from statemachine.recovery.quarantine import quarantine_job, unschedule
 from statemachine.store.keys import run_id_of
@@ -283,29 +284,86 @@ def test_a_manual_pause_neither_stops_nor_recovers_a_job(line: Timeline) -> None
     assert not line.driver.table("incidents")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("paused", ["job", "cluster", "cluster, still"])
-def test_ticks_missed_in_a_manual_pause_are_not_an_outage(line: Timeline, paused: str) -> None:
+def miss(line: Timeline, count: int = 1, **fields: Any) -> tuple[int, int]:
+    """Record the next ticks as missed, and return the first and the last."""
+    first_ms, last_ms = line.due_ms, line.due_ms + (count - 1) * line.period_ms
+    line.wait(max(last_ms - line.now_ms, 0) // 1000)
+    line.due_ms = last_ms + line.period_ms
+    item = tick(first_ms, line.due_ms, runs=(), skips=(skipped(first_ms, last_ms, count),), **fields)
+    assert line.driver.apply(fire(item, now_ms=line.now_ms)).reply.codes == ("ok",)
+    return first_ms, last_ms
+
+
+def reported(line: Timeline) -> list[tuple[str, Any]]:
+    return [(item.event, item.missed and list(item.missed.spans)) for item in outbox(line)]
+
+
+def test_ticks_missed_in_a_pause_of_the_job_are_not_reported(line: Timeline) -> None:
+    line.create(notify=QUICK)
+    succeed(line)
+    line.send(c.PauseJob, job_id="A")
+    line.wait(40)
+    line.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=line.due_ms)
+    miss(line, version=3)
+    assert (line.health(), sent(line)) == ("healthy", [])
+
+
+@pytest.mark.parametrize("skip_missed", [False, True])
+def test_ticks_missed_in_a_cluster_pause_are_reported_unless_the_resume_asks_to_skip_them(
+    line: Timeline, skip_missed: bool
+) -> None:
+    line.create(notify=QUICK)
+    line.send(c.PauseCluster)
+    line.wait(40)
+    line.send(c.ResumeCluster, skip_missed=skip_missed)
+    span = miss(line, 2)
+    assert (line.health(), reported(line)) == (("new", []) if skip_missed else ("late", [("unhealthy", [span])]))
+
+
+def test_a_start_deadline_that_passes_in_a_cluster_pause_is_reported(line: Timeline) -> None:
     line.create(notify=QUICK, start_deadline_s=20)
     run_id = line.tick()
-    if paused == "job":
-        line.finish(run_id)
-        line.send(c.PauseJob, job_id="A")
-    else:
-        line.send(c.PauseCluster)
-        line.wait(22)
-        line.send(c.Withdraw, run_id=run_id, token=1, reason="deadline")
-    line.wait(100)
-    if paused == "job":
-        line.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=line.due_ms)
-    elif paused == "cluster":
-        line.send(c.ResumeCluster)
-    line.wait(4)
-    if paused != "cluster, still":
-        line.period_ms = 86_400_000
-        line.tick(runs=(), skips=(skipped(line.due_ms, line.due_ms, 1),), version=3 if paused == "job" else 1)
-    assert line.health() in ("new", "healthy")
-    assert sent(line) == []
+    line.send(c.PauseCluster)
+    line.wait(22)
+    line.send(c.Withdraw, run_id=run_id, token=1, reason="deadline")
+    assert (line.cause(), sent(line)) == (("late", "deadline", run_id), ["unhealthy"])
+
+
+def test_a_missed_tick_is_reported_although_a_run_has_succeeded_since(line: Timeline) -> None:
+    line.create(notify=DEFAULT)
+    span = miss(line)
+    run_by_hand(line, "m")
+    assert line.health() == "healthy"
+    assert reported(line) == [("unhealthy", [span]), ("recovered", None)]
+
+
+def test_missed_ticks_wait_for_room_in_the_outbox(line: Timeline, monkeypatch: pytest.MonkeyPatch) -> None:
+    line.create(notify=DEFAULT)
+    with monkeypatch.context() as full:
+        full.setattr(notifications, "OUTBOX_TEAM_MAX", 0)
+        first = miss(line)
+        succeed(line)
+        second = miss(line)
+        succeed(line)
+        assert sent(line) == []
+    line.wait(ALERT_RETRY_MS // 1000 + 4)
+    assert reported(line) == [("unhealthy", [first, second]), ("recovered", None)]
+
+
+def test_the_recovery_reports_the_ticks_that_were_missed_after_the_alert(line: Timeline) -> None:
+    line.create(notify=DEFAULT)
+    first = miss(line)
+    assert sent(line) == ["unhealthy"]
+    second, third = miss(line), miss(line, 2)
+    assert line.status()[1].missed == MissedTicks(count=4, spans=(TickSpan(first[0], third[1]),))
+    succeed(line)
+    assert reported(line) == [("unhealthy", [first]), ("recovered", [(second[0], third[1])])]
+
+
+def test_a_subscriber_to_skips_gets_the_missed_ticks(line: Timeline) -> None:
+    line.create(notify=Notify(url="http://u", on=("skipped",)))
+    span = miss(line, 2)
+    assert reported(line) == [("skipped", [span])]
 
 
 def test_a_run_gets_its_time_again_after_a_cluster_pause(line: Timeline) -> None:
@@ -519,17 +577,17 @@ def test_a_resume_at_a_wrong_time_does_not_excuse_later_losses(line: Timeline, p
         if paused == "job":
             line.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=line.due_ms)
         else:
-            line.send(c.ResumeCluster)
+            line.send(c.ResumeCluster, skip_missed=True)
     line.tick(runs=(), skips=(skipped(line.due_ms, line.due_ms, 1),), version=3 if paused == "job" else 1)
     assert [(item.event, item.reason) for item in outbox(line)] == [("unhealthy", "misfire")]
 
 
-def test_a_pause_that_began_at_a_wrong_time_excuses_the_ticks_that_it_missed(line: Timeline) -> None:
+def test_a_pause_that_began_at_a_wrong_time_can_skip_the_ticks_that_it_missed(line: Timeline) -> None:
     line.create(notify=QUICK)
     with a_day_ahead(line):
         line.send(c.PauseCluster)
     line.wait(20)
-    line.send(c.ResumeCluster)
+    line.send(c.ResumeCluster, skip_missed=True)
     line.tick(runs=(), skips=(skipped(line.due_ms, line.due_ms, 1),))
     assert (line.health(), sent(line)) == ("new", [])
 
