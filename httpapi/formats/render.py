@@ -83,7 +83,7 @@ def job(view: JobView) -> Json:
         **job_definition(record),
         "state": job_state(record),
         "health": view.health,
-        "last_error": error and _fill(responses.JobErrorResponse, error),
+        "last_error": error and _fill(responses.JobErrorResponse, error, missed=view.missed),
         "paused_at": rfc3339_or_none(record.paused_ms),
         "paused_until": rfc3339_or_none(record.paused_until_ms),
         "pause_reason": record.pause_reason,

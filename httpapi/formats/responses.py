@@ -18,6 +18,7 @@ from node.interface.responses import (
     GroupResponse,
     Instant,
     KeyUseResponse,
+    MissedTicksResponse,
     NextCursor,
     NodeResponse,
     ResponseBody,
@@ -189,6 +190,7 @@ class JobErrorResponse(ResponseBody, frozen=True, kw_only=True):
         ),
     ]
     detail: Annotated[str | None, doc("Details, up to 500 characters.")]
+    missed: Annotated[MissedTicksResponse | None, doc("The ticks that the job has missed since it became late.")]
 
 
 class JobResponse(JobSpec, frozen=True, kw_only=True):

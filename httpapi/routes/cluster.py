@@ -42,7 +42,7 @@ from node.base.worker_protocol import CONNECT_PATH
 from node.interface.access import CALLER
 from node.interface.errors import Malformed, NotFound, Unavailable
 from node.interface.paging import Consistency
-from node.interface.responses import NodeResponse
+from node.interface.responses import ClusterResumedResponse, NodeResponse
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
 from statemachine.model.limits import DETAIL_LENGTH_MAX
@@ -342,6 +342,7 @@ class ClusterResumeBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknow
     skip_missed: Annotated[
         bool, doc("Record all ticks that are due and have not started as skipped, regardless of `misfire_policy`.")
     ] = False
+    limit: Annotated[int, doc("Maximum number of jobs to list.", ge=1, le=1000)] = 50
 
 
 @route(
@@ -369,15 +370,15 @@ async def pause_cluster(api: Scheduler, body: ClusterPauseBody) -> web.Response:
     scope=scopes.all_teams,
     body_optional=True,
     example={"skip_missed": False},
-    responses={204: Response("The cluster is not paused.")},
+    responses={200: Response("The cluster is not paused.", ClusterResumedResponse)},
 )
 async def resume_cluster(api: Scheduler, body: ClusterResumeBody) -> web.Response:
     """Resume the cluster.
 
-    Waiting runs start, and each job's `misfire_policy` applies to the ticks that it missed.
+    Waiting runs start, and each job's `misfire_policy` applies to the ticks that it missed. The response lists the
+    ticks that are skipped, with the commands that run them. It lists none if the cluster was not paused.
     """
-    await api.pause.resume(skip_missed=body.skip_missed)
-    return web.Response(status=204)
+    return json_response(await api.pause.resume(skip_missed=body.skip_missed, limit=body.limit))
 
 
 @route(

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from statemachine.model.limits import TIME_MS_MAX
-from statemachine.model.records import FINAL_STATES, Run, RunState
+from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState
 
 
 def bound_at(due_ms: int) -> str:
@@ -88,6 +88,8 @@ class TickEntry(Struct, gc=False):
     reason: str | None
     """Why the run ended or, if it has not, what it waits for."""
     has_run: bool
+    is_backfill: bool = False
+    """True for a backfill run that has succeeded. It is no record of its tick."""
 
     @classmethod
     def of(cls, run: Run) -> TickEntry:
@@ -98,7 +100,7 @@ class TickEntry(Struct, gc=False):
         elif run.state not in FINAL_STATES:
             reason = "destination_unavailable" if run.destination_wait else "retrying" if run.attempts else "waiting"
         numbers = run.due_ms, run.until_ms or run.due_ms, run.count, run.job_version, run.created_ms, run.retries
-        return cls(*numbers, run.state, reason, has_run)
+        return cls(*numbers, run.state, reason, has_run, run.kind is RunKind.BACKFILL)
 
 
 _STARTED = (RunState.SUCCEEDED, RunState.RUNNING)

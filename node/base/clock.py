@@ -57,3 +57,8 @@ def rfc3339_or_none(time_ms: int | None) -> str | None:
 def cpu_time_s() -> float:
     """Return the CPU time that this thread has used, in seconds. It is real even in a simulation."""
     return time.thread_time()
+
+
+def instant(time_ms: int) -> str:
+    """Format a time to the second, such as 2026-11-30T01:00:00Z."""
+    return rfc3339(time_ms)[:-5] + "Z"

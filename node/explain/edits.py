@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from node.explain.evidence import Evidence, instant
+from node.base.clock import instant
+from node.explain.evidence import Evidence
 from node.interface.edits import changed_fields, edits_in
 from node.interface.explanations import Finding
 from statemachine.model.records import AttemptOutcome, Job, Run, RunState

@@ -7,11 +7,10 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import get_args
 
-from node.base.clock import rfc3339
-from node.base.shell import job_arguments
 from node.cron.schedule import Schedule, compile_schedule, stable_jitter_ms
 from node.interface.explanations import Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
+from node.policy.make_up import MakeUp, job_command
 from node.policy.misfire import next_allowed
 from node.policy.plans import excluded_days_of, spec_of
 from statemachine.model.limits import LAST_TICKS_MAX
@@ -36,6 +35,8 @@ class Evidence:
     """Runs that the explanation may name, and that are no longer in the view."""
     holders: Sequence[Run] = ()
     """Some of the runs that fill the concurrency group for which a run of the job waits."""
+    make_ups: Mapping[str, MakeUp] = field(default_factory=dict)
+    """What has been done about the skipped and cancelled runs to explain, by their IDs."""
 
     def run(self, run_id: str) -> Run | None:
         return self.view.run(run_id) or self.archived.get(run_id)
@@ -71,15 +72,7 @@ class Evidence:
 
     def command(self, verb: str, options: str = "") -> str:
         """Return a `horae job` command for this job."""
-        job = job_arguments(name=self.job.name, job_id=self.job.job_id, team=self.job.team)
-        return f"horae job {verb} {job} {options}".rstrip()
-
-    def rerun_command(self, tick_ms: int) -> str:
-        """Return the command that makes up for a tick: a backfill if the schedule allows it, else a manual run."""
-        is_tick = self.schedule.next(tick_ms - 1) == tick_ms and not self.calendars_excluding(tick_ms)
-        if not (is_tick and self.job.expressions and tick_ms + 1000 <= self.now_ms):
-            return self.command("run")
-        return self.command("backfill", f"--from {instant(tick_ms)} --to {instant(tick_ms + 1000)}")
+        return job_command(self.job, verb, options)
 
 
 def schedule_of(job: Job) -> Schedule:
@@ -97,11 +90,6 @@ def ranked(findings: Iterable[Finding]) -> list[Finding]:
 def worst(findings: Iterable[Finding], at_least: Severity = "ok") -> Severity:
     severities: list[Severity] = [at_least, *(finding.severity for finding in findings)]
     return max(severities, key=_SEVERITIES.index)
-
-
-def instant(time_ms: int) -> str:
-    """Format a time to the second, such as 2026-11-30T01:00:00Z."""
-    return rfc3339(time_ms)[:-5] + "Z"
 
 
 def duration(ms: float) -> str:

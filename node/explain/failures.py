@@ -13,7 +13,8 @@ import msgspec
 from executor.base.sandbox import SANDBOX_MARKER
 from executor.base.secret_refs import expand
 from executor.base.watchdog import STALLED_DETAIL
-from node.explain.evidence import Evidence, duration, instant, sentence
+from node.base.clock import instant
+from node.explain.evidence import Evidence, duration, sentence
 from node.explain.interruptions import interruptions_between
 from node.interface.explanations import Finding, FindingCode
 from statemachine.model.job_spec import TIMEOUT_S_MAX

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from node.explain.evidence import Evidence, duration, instant
+from node.base.clock import instant
+from node.explain.evidence import Evidence, duration
 from node.interface.explanations import Finding, FindingCode
 from statemachine.model.health import AUTOMATIC_PAUSE
 from statemachine.model.records import Interruption

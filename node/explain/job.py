@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 from itertools import islice
 
-from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, worst
+from node.base.clock import instant
+from node.explain.evidence import LATE_MS, Evidence, duration, ranked, worst
 from node.explain.failures import missing_requirements, unreachable_nodes
 from node.explain.interruptions import current_interruptions
 from node.explain.runs import explain_run, is_waiting
@@ -59,22 +60,22 @@ def _was_requested(skipped: Run) -> bool:
     return (skipped.reason or "").startswith(("paused", "superseded", "calendar"))
 
 
-def _recent_skip(evidence: Evidence) -> Run | None:
+def recent_skip(view: ReadView, job_id: str, now_ms: int) -> Run | None:
     """Return the newest of the job's last ticks that was skipped although nobody asked for that."""
-    ticks = islice(evidence.view.tick_index().records_until(evidence.job.job_id, evidence.now_ms), LAST_TICKS_MAX)
+    ticks = islice(view.tick_index().records_until(job_id, now_ms), LAST_TICKS_MAX)
     runs = filter(None, (tick.run for tick in ticks))
     return next((run for run in runs if run.state is RunState.SKIPPED and not _was_requested(run)), None)
 
 
 def explain_job(
-    evidence: Evidence, runs: Iterable[Run], error: JobError | None, causes: Iterable[Finding] = ()
+    evidence: Evidence, runs: Iterable[Run], error: JobError | None, skipped: Run | None, causes: Iterable[Finding] = ()
 ) -> Explanation:
-    """Explain what is wrong with a job now, given its `notable_runs` and its `current_error` with that error's run."""
+    """Explain what is wrong with a job now, from its `notable_runs`, `current_error` with its run and `recent_skip`."""
     stopped, unmet = current_interruptions(evidence), list(_unmet_requirements(evidence))
     explained = {run.run_id: (run, explain_run(evidence, run)) for run in runs}
     of_runs = [one for _, found in explained.values() for one in found.findings]
     blocking = {one.run_id for one in of_runs if one.code == "overlap"}
-    shown = (one for one in of_runs if one.severity != "info" or (one.code == "running" and one.run_id not in blocking))
+    shown = (one for one in of_runs if _is_shown(one, blocking))
     findings = [*stopped, *shown, *causes, *unmet]
     findings += wrong_next_tick(evidence)
     if error is not None and error.run_id not in explained and error.reason != WRONG_NEXT_TICK:
@@ -105,7 +106,7 @@ def explain_job(
         headline = "The job's next tick is wrong."
     elif severity in ("warning", "error"):
         headline = "The job cannot run." if unmet else "The job is behind its schedule."
-    elif (skipped := _recent_skip(evidence)) is not None:
+    elif skipped is not None:
         found = explain_run(evidence, skipped)
         findings += found.findings  # They do not affect the severity either: the job has recovered.
         last = instant(skipped.until_ms or skipped.due_ms)
@@ -123,6 +124,13 @@ def explain_job(
         run_id=None if found is None else found.run_id,
         findings=ranked(findings),
     )
+
+
+def _is_shown(finding: Finding, blocking_ids: Set[str | None]) -> bool:
+    """Return whether a finding about one run matters for its job. An `overlap` already describes the blocking run."""
+    if finding.code == "running" and finding.severity == "info":
+        return finding.run_id not in blocking_ids
+    return finding.severity != "info" or finding.code == "made_up"
 
 
 def _unmet_requirements(evidence: Evidence) -> Iterator[Finding]:

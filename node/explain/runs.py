@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from node.explain.evidence import LATE_MS, Evidence, duration, instant, place_of, ranked, sentence, worst
+from node.base.clock import instant
+from node.explain.evidence import LATE_MS, Evidence, duration, place_of, ranked, sentence, worst
 from node.explain.failures import attempt_finding, why_dead
 from node.explain.interruptions import current_interruptions, interruptions_between
+from node.explain.make_ups import with_make_up
 from node.explain.waits import (
     first_start_ms,
     jitter,
@@ -93,7 +95,11 @@ def _describe(evidence: Evidence, run: Run, tick_ms: int) -> tuple[str, Severity
             return f"{late}failed{tries}", "error", why_dead(evidence, run) + findings
         case RunState.CANCELLED:
             earlier = list(_earlier_attempts(evidence, run))
-            return f"{late}was cancelled", "info", [_why_cancelled(evidence, run), *earlier, *findings]
+            return (
+                f"{late}was cancelled",
+                "info",
+                [*with_make_up(evidence, run, _why_cancelled(evidence, run)), *earlier, *findings],
+            )
         case _:
             tries = f" at attempt {run.attempt}" if run.attempt > 1 else ""
             nodes = "" if run.fan_out is None else f" (node runs: {run.fan_out.summary()})"
@@ -153,14 +159,16 @@ def _why_cancelled(evidence: Evidence, run: Run) -> Finding:
             run_id=detail,
         )
     message = f"It was cancelled{when}{f' ({detail})' if detail else ''}."
-    return _with_rerun(evidence, Finding(code="cancelled", severity="info", message=message), run.due_ms)
+    return Finding(code="cancelled", severity="info", message=message)
 
 
 def _why_skipped(evidence: Evidence, run: Run, tick_ms: int) -> list[Finding]:
     reason, _, detail = (run.reason or "").partition(": ")
     skipped_ms = run.finished_ms or run.created_ms
     if reason == SkipReason.OVERLAP:
-        return [overlap_finding(evidence, next(iter(related_run_ids(run)), ""), is_skipped=True)]
+        return with_make_up(
+            evidence, run, overlap_finding(evidence, next(iter(related_run_ids(run)), ""), is_skipped=True)
+        )
     if reason == SkipReason.CALENDAR:
         return [calendar_finding(evidence, tick_ms)]
     if reason == SkipReason.PAUSED:
@@ -175,20 +183,12 @@ def _why_skipped(evidence: Evidence, run: Run, tick_ms: int) -> list[Finding]:
         found = [_start_deadline(evidence, run), *why_late(evidence, run, max(skipped_ms, run.due_ms + LATE_MS))]
     else:
         found = [_superseded(evidence, run)]
-    if tick_ms > evidence.now_ms or found[0].commands:
+    if tick_ms > evidence.now_ms:
         return found
-    return [_with_rerun(evidence, found[0], tick_ms), *found[1:]]
+    return [*with_make_up(evidence, run, found[0]), *found[1:]]
 
 
 _PAUSE_UNKNOWN = "The job or the cluster was paused. The details of that pause are not stored."
-
-
-def _with_rerun(evidence: Evidence, finding: Finding, tick_ms: int) -> Finding:
-    job = evidence.job
-    if job.deleted_ms is not None or (job.run_at_ms is not None and evidence.has_work_left):
-        return finding
-    remedy = f"{finding.remedy or ''} If the work is still needed, run it now.".strip()
-    return replace(finding, remedy=remedy, commands=[evidence.rerun_command(tick_ms)])
 
 
 def calendar_finding(evidence: Evidence, tick_ms: int) -> Finding:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from node.base.clock import instant
 from node.base.wording import plural
-from node.explain.evidence import LATE_MS, Evidence, duration, instant, ranked, schedule_of, worst
+from node.explain.evidence import LATE_MS, Evidence, duration, ranked, schedule_of, worst
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.explain.runs import calendar_finding, deleted_finding, explain_run
 from node.explain.waits import jitter
@@ -148,7 +149,8 @@ def _ended(evidence: Evidence) -> Finding:
     job = evidence.job
     if job.ends_at_ms is None:
         message = "The job runs only once." if job.run_at_ms is not None else "The schedule has no further tick."
-        if evidence.has_work_left:
+        is_made_up = any(one.runs for one in evidence.make_ups.values())
+        if evidence.has_work_left or is_made_up:
             return Finding(code="schedule_ended", severity="info", message=message)
         remedy, command = "To run it again, start it by hand.", evidence.command("run")
     else:

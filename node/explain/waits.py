@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice
 
+from node.base.clock import instant
 from node.base.wording import plural
-from node.explain.evidence import LATE_MS, Evidence, duration, instant, place_of, sentence
+from node.explain.evidence import LATE_MS, Evidence, duration, place_of, sentence
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.interface.explanations import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait, is_overdue_claim

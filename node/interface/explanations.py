@@ -17,6 +17,7 @@ JobCode = Literal[
     "wrong_next_tick",
     # Missed ticks
     "outage", "tick_overdue", "fired_late", "misfire", "start_deadline", "superseded", "history_expired", "no_record",
+    "made_up",
     # Waits
     WaitCause, "node_run_limit", "started_late", "waiting", "retry_backoff", "running", "unconfirmed",
     # Results

@@ -10,6 +10,7 @@ import msgspec
 
 from node.interface.errors import Invalid
 from node.interface.paging import Page
+from node.interface.responses import MissedTicksResponse
 from statemachine.model.health import Health
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job, JobError, JobStats, NotificationFailure, Run
@@ -118,6 +119,8 @@ class JobView:
     stats: JobStats = field(default_factory=JobStats)
     health: Health = "new"
     last_error: JobError | None = None
+    missed: MissedTicksResponse | None = None
+    """The ticks that a late job has missed."""
     notification_failures: Sequence[NotificationFailure] = ()
     """The destinations that its notifications do not reach, masked."""
     runs_used: int = 0

@@ -58,6 +58,9 @@ class VerificationResponse(ResponseBody, frozen=True, kw_only=True):
     skipped: Annotated[
         dict[str, Count], doc("Ticks that are recorded as not run, by skip reason, `dead` or `cancelled`.")
     ]
+    backfilled: Annotated[
+        dict[str, Count], doc("The skipped, dead and cancelled ticks that a backfill has run successfully, by reason.")
+    ]
     pending: Annotated[dict[str, Count], doc("Ticks that may still run, by reason.")]
     unverifiable: Annotated[dict[str, Count], doc("Ticks whose record may have been deleted, by reason.")]
     unaccounted: Annotated[Count, doc("Ticks without a record, and records too many.")]
@@ -203,6 +206,35 @@ class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     cluster_version_min: Annotated[int | None, doc("Oldest cluster version that this release supports.")]
     cluster_version_max: Annotated[int | None, doc("Newest cluster version that the node supports or is held at.")]
     keys: Annotated[NodeKeysResponse | None, doc("The keys that the node last reported, or null.")]
+
+
+class MissedTicksResponse(ResponseBody, frozen=True, kw_only=True):
+    """Ticks of one job that were missed and skipped."""
+
+    count: Annotated[int, doc("Number of ticks. The other fields cover the newest five ranges of them.")]
+    first_at: Annotated[Instant, doc("The first tick.")]
+    last_at: Annotated[Instant, doc("The last tick.")]
+    commands: Annotated[
+        list[str], doc("Shell commands that run the ticks, except those that a backfill or a manual run has taken on.")
+    ]
+
+
+class MissedJobResponse(ResponseBody, frozen=True, kw_only=True):
+    """A job whose ticks a resume has skipped."""
+
+    job_id: Annotated[str, doc("Job ID.")]
+    name: Annotated[str, doc("Job name.")]
+    team: Annotated[str, doc("Team that owns the job.")]
+    missed: Annotated[MissedTicksResponse, doc("The skipped ticks.")]
+
+
+class ClusterResumedResponse(ResponseBody, frozen=True, kw_only=True):
+    """The ticks that a resume of the cluster has skipped."""
+
+    complete: Annotated[bool, doc("False if the backlog was too large to count completely, or the node was too busy.")]
+    skipped_ticks: Annotated[int, doc("Total ticks that are skipped.")]
+    jobs_affected: Annotated[int, doc("Jobs that have such ticks.")]
+    jobs: Annotated[list[MissedJobResponse], doc("Up to `limit` of those jobs, fewest ticks first.")]
 
 
 class ResumePreviewJobResponse(ResponseBody, frozen=True, kw_only=True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, Protocol
@@ -19,7 +20,9 @@ from node.alerts.sender import AlertSender
 from node.base.clock import rfc3339
 from node.base.context import NodeContext, NodePart
 from node.base.encryption import SecretCipher
+from node.interface.responses import MissedTicksResponse
 from node.leader.log_tails import LogTails
+from node.policy.make_up import report_missed
 from node.runner.target_secrets import SecretMissing, TargetSecrets
 from statemachine.model.job_spec import NotifyEvent
 from statemachine.model.records import Job, Notification
@@ -36,6 +39,7 @@ INCIDENT_EVENTS = ("dead", "failed", "unhealthy", "recovered")
 _SEVERITIES = ("failure", "warning", "success", "info")
 _URL_MARKUP = str.maketrans({"@": "%40", "[": "%5B", "]": "%5D"})
 """The characters that a message would escape in a way that breaks a link."""
+_NAME_WITH_AT = re.compile(r"'[^']*@[^']*'|\S*@\S*")
 _HEADLINES: dict[NotifyEvent, tuple[str, Literal["info", "success", "warning", "failure"]]] = {
     "dead": ("failed", "failure"),
     "failed": ("had a failed attempt", "failure"),
@@ -46,6 +50,7 @@ _HEADLINES: dict[NotifyEvent, tuple[str, Literal["info", "success", "warning", "
     "unhealthy": ("stopped working", "failure"),
     "overdue": ("is overdue", "warning"),
 }
+MissedOf = Callable[[Notification], MissedTicksResponse | None]
 
 
 class Sender(Protocol):
@@ -84,22 +89,35 @@ def headers_of(number: str, signing_secret: str | None, body: bytes, now_ms: int
     return headers | signature_headers(key, message_id=number, timestamp_s=timestamp_s, body=body)
 
 
-def body_of(notification: Notification, job: Job | None, public_url: str | None = None) -> bytes:
+def body_of(
+    notification: Notification,
+    job: Job | None,
+    public_url: str | None = None,
+    missed: MissedTicksResponse | None = None,
+) -> bytes:
     """Return the JSON payload (docs/how-to/notifications.md). Every field is always present."""
-    return msgspec.json.encode(_payload(notification, job, public_url))
+    return msgspec.json.encode(_payload(notification, job, public_url, missed))
 
 
 def digest_body_of(
-    notifications: Sequence[Notification], job_of: Callable[[str], Job | None], public_url: str | None = None
+    notifications: Sequence[Notification],
+    job_of: Callable[[str], Job | None],
+    public_url: str | None = None,
+    missed_of: MissedOf = lambda _: None,
 ) -> bytes:
     """Return the JSON payload of a digest, which has the id and the whole payload of each notification."""
-    events = [{"id": message_id(item), **_payload(item, job_of(item.job_id), public_url)} for item in notifications]
+    events = [
+        {"id": message_id(item), **_payload(item, job_of(item.job_id), public_url, missed_of(item))}
+        for item in notifications
+    ]
     timestamp = rfc3339(max(item.at_ms for item in notifications))
     data = {"team": notifications[0].team, "events": events}
     return msgspec.json.encode({"type": "digest", "timestamp": timestamp, "data": data})
 
 
-def _payload(notification: Notification, job: Job | None, public_url: str | None) -> dict[str, Any]:
+def _payload(
+    notification: Notification, job: Job | None, public_url: str | None, missed: MissedTicksResponse | None
+) -> dict[str, Any]:
     has_run = _has_run(notification)
     data: dict[str, Any] = {
         "job_id": notification.job_id,
@@ -115,6 +133,7 @@ def _payload(notification: Notification, job: Job | None, public_url: str | None
         "detail": notification.detail,
         "consecutive_failures": notification.failures,
         "late_s": None if notification.late_ms is None else notification.late_ms / 1000,
+        "missed": missed,
     }
     subject = "job" if notification.event == "unhealthy" else "run"
     return {"type": f"{subject}.{notification.event}", "timestamp": rfc3339(notification.at_ms), "data": data}
@@ -129,7 +148,9 @@ def _reason_of(notification: Notification) -> str:
     return ": ".join(filter(None, (notification.reason, notification.detail)))
 
 
-def message_of(notification: Notification, job: Job | None, base_url: str, log: str) -> Message:
+def message_of(
+    notification: Notification, job: Job | None, base_url: str, log: str, missed: MissedTicksResponse | None = None
+) -> Message:
     """Return the message for people. `base_url` is the address of the dashboard's server."""
     event, late_ms = notification.event, notification.late_ms
     headline, severity = _HEADLINES[event]
@@ -144,6 +165,11 @@ def message_of(notification: Notification, job: Job | None, base_url: str, log: 
         "Consecutive failures": notification.failures > 1 and notification.failures,
     }
     lines = {name: one_line(str(value)) for name, value in facts.items() if value}
+    if missed is not None:
+        last = "" if missed.count == 1 else f" to {missed.last_at}"
+        lines["Missed ticks"] = f"{missed.count:,} ({missed.first_at}{last})"
+        if missed.commands:
+            lines["To run them"] = "; ".join(_commands_of(notification, missed))
     if job is not None and job.runbook_url:
         lines["Runbook"] = job.runbook_url.translate(_URL_MARKUP)
     if job is not None and job.description:
@@ -159,7 +185,15 @@ def message_of(notification: Notification, job: Job | None, base_url: str, log: 
     )
 
 
-def digest_message_of(notifications: Sequence[Notification], base_url: str) -> Message:
+def _commands_of(notification: Notification, missed: MissedTicksResponse | None) -> list[str]:
+    """Return the commands for a message. It escapes "@", so the job's ID replaces a name that has one."""
+    commands = [] if missed is None else missed.commands
+    return [_NAME_WITH_AT.sub(notification.job_id, command) for command in commands]
+
+
+def digest_message_of(
+    notifications: Sequence[Notification], base_url: str, missed_of: MissedOf = lambda _: None
+) -> Message:
     """Return a digest for people. It counts and lists each job by its latest event, with failures first."""
     team = notifications[0].team
     latest = {item.job_id: item for item in notifications}.values()
@@ -169,18 +203,20 @@ def digest_message_of(notifications: Sequence[Notification], base_url: str) -> M
         f"{count} job {headline}" if count == 1 else f"{count} jobs {headline.replace('is ', 'are ')}"
         for headline, count in counts.items()
     )
-    lines = [
-        one_line(f"{item.job_name} {_HEADLINES[item.event][0]}: {_reason_of(item)}")
-        for item in ordered[:DIGEST_LINES_MAX]
-    ]
-    more = [f"and {len(ordered) - len(lines)} more"] if len(ordered) > len(lines) else []
+    lines = []
+    for item in ordered[:DIGEST_LINES_MAX]:
+        line = one_line(f"{item.job_name} {_HEADLINES[item.event][0]}: {_reason_of(item)}")
+        lines.append(line[:DIGEST_LINE_CHARS_MAX].rstrip(": "))
+        own = (one for one in notifications if one.job_id == item.job_id)
+        lines += (f"  {command}" for one in own for command in _commands_of(one, missed_of(one)))
+    more = [f"and {len(ordered) - DIGEST_LINES_MAX} more"] if len(ordered) > DIGEST_LINES_MAX else []
     return Message(
         title=one_line(f"[Horae] {team}: {summary}"),
         severity=_HEADLINES[ordered[0].event][1],
         incident=f"horae-{digest_id(notifications)}",
         facts={"Team": team, "Events": str(len(notifications))},
         link=f"{base_url}/ui/?{urlencode({'team': team})}",
-        log="\n".join([*(line[:DIGEST_LINE_CHARS_MAX].rstrip(": ") for line in lines), *more]),
+        log="\n".join([*lines, *more]),
     )
 
 
@@ -209,11 +245,19 @@ class Delivery(NodePart):
         with self._reader.read_view() as view:
             return view.job(job_id)
 
+    def _missed(self, notification: Notification) -> MissedTicksResponse | None:
+        """Return the ticks that a notification reports. The commands leave out what has been backfilled since."""
+        if notification.missed is None:
+            return None
+        with self._reader.read_view() as view:
+            job = view.job(notification.job_id)
+            return None if job is None else report_missed(view, job, notification.missed)
+
     async def send(self, notification: Notification) -> str | None:
         """Send a notification from the outbox."""
         team, job = notification.team, self._job(notification.job_id)
         if notification.to is None:
-            body = body_of(notification, job, self._config.public_url)
+            body = body_of(notification, job, self._config.public_url, self._missed(notification))
             return await self.post(team, notification.url, notification.signing_secret, message_id(notification), body)
         try:
             destination, service = self._resolve(team, notification.to)
@@ -225,13 +269,14 @@ class Delivery(NodePart):
         if log is None and notification.event == "output" and notification.tries < OUTPUT_TRIES:
             return "the run's log is not available"
         text = "(The log is not available.)" if log is None else log
-        return await self._alerts.send(destination, message_of(notification, job, self.base_url, text))
+        message = message_of(notification, job, self.base_url, text, self._missed(notification))
+        return await self._alerts.send(destination, message)
 
     async def send_digest(self, notifications: Sequence[Notification]) -> str | None:
         """Send notifications from the outbox that have the same team and destination in one message."""
         first = notifications[0]
         if first.to is None:
-            body = digest_body_of(notifications, self._job, self._config.public_url)
+            body = digest_body_of(notifications, self._job, self._config.public_url, self._missed)
             return await self.post(first.team, first.url, first.signing_secret, digest_id(notifications), body)
         try:
             destination, service = self._resolve(first.team, first.to)
@@ -245,7 +290,7 @@ class Delivery(NodePart):
                     return error
             if not (notifications := [item for item in latest if item.event != "recovered"]):
                 return None
-        return await self._alerts.send(destination, digest_message_of(notifications, self.base_url))
+        return await self._alerts.send(destination, digest_message_of(notifications, self.base_url, self._missed))
 
     async def alert(self, team: str, destination: str, message: Message) -> str | None:
         """Send a message to a destination of the team."""

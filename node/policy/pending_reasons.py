@@ -14,10 +14,10 @@ from statemachine.dispatch.capacity import spare_fraction
 from statemachine.dispatch.groups import group_wait
 from statemachine.dispatch.obstacles import Obstacles
 from statemachine.model.health import WAITING
-from statemachine.model.records import Destination, JobError, Run, RunKind, RunState, Wait
+from statemachine.model.records import Destination, JobError, Run, RunKind, RunState, SkipReason, Wait
 from statemachine.model.targets import CALL_TYPES, TARGET_TYPES
 from statemachine.queries.read_view import ReadView
-from statemachine.store.keys import KIND_MASK, kind_of_lane
+from statemachine.store.keys import KIND_MASK, job_id_of, kind_of_lane
 from statemachine.store.sessions import NodeState
 from statemachine.store.tasks import is_task_run, task_key_of
 from statemachine.tasks.waits import task_wait
@@ -38,10 +38,17 @@ def with_pending_reason(view: ReadView, run: Run) -> Run:
 
 
 def with_waiting_cause(view: ReadView, error: JobError | None) -> JobError | None:
-    """Return a job's last error. If it is a waiting run, the detail is the obstacle that the run has now."""
-    run = view.run(error.run_id) if error is not None and error.reason == WAITING else None
-    reason = None if run is None else _pending_reason(view, run)
-    return error if error is None or reason is None else msgspec.structs.replace(error, detail=reason)
+    """Return a job's last error. If a run of the late job waits, the detail has the obstacle that it has now."""
+    if error is None or error.reason not in (WAITING, SkipReason.MISFIRE):
+        return error
+    if error.reason == WAITING:
+        run = view.run(error.run_id)
+    else:  # The tick may have given way to one that waits for the same thing.
+        run = view.last_tick_run(job_id_of(error.run_id), view.clock_ms() or 0)
+    obstacle = None if run is None else _pending_reason(view, run)
+    if obstacle is None:
+        return error
+    return replace(error, detail=obstacle if error.reason == WAITING else f"{error.detail}; now {obstacle}")
 
 
 def _pending_reason(view: ReadView, run: Run) -> str | None:

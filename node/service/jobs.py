@@ -53,6 +53,7 @@ from node.interface.responses import LabelListResponse
 from node.interface.timeouts import SHORT_TIMEOUT_S
 from node.policy import previews
 from node.policy.change_effects import dropped_runs, had_started
+from node.policy.make_up import report_missed
 from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, make_plan, spec_of
@@ -743,12 +744,14 @@ def job_view(view: ReadView, job: Job) -> JobView:
         contain("schedule", f"job {job.job_id}", error)
         next_ms = None
     stats, health = view.job_stats(job.job_id), view.job_health(job)
+    cause = view.last_error(job.job_id, health, stats)
     return JobView(
         job=job,
         next_run_ms=None if next_ms is None else next_ms + jitter_ms,
         stats=stats,
         health=health,
-        last_error=with_waiting_cause(view, view.last_error(job.job_id, health, stats)),
+        last_error=with_waiting_cause(view, cause),
+        missed=None if cause is None or cause.missed is None else report_missed(view, job, cause.missed),
         notification_failures=failures_of(view, job),
         runs_used=view.runs_used(job),
         finished=is_finished,

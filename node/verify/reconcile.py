@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter
 
@@ -18,6 +18,7 @@ from statemachine.runs.lifecycle import reason_code
 LISTED_MAX = 1_000
 """Ranges of one status that a page lists. Its counts include the others."""
 STEP_RECORDS = 32
+_UNSUCCESSFUL = (RunState.DEAD, RunState.CANCELLED)
 _REARMABLE = (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
 
 
@@ -28,6 +29,8 @@ class Tally:
     due: int = 0
     counts: defaultdict[Status, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     """Ticks by status and reason. The reason of a tick that ran is the state of its run."""
+    backfilled: Counter[str] = field(default_factory=Counter)
+    """The ticks that ended without success and that a backfill has run successfully, by reason."""
     listed: defaultdict[Status, list[TickRangeResponse]] = field(default_factory=lambda: defaultdict(list))
 
     def results(self) -> TickResultsResponse:
@@ -54,9 +57,11 @@ class Reconciliation:
         self._times_ms: list[int] = []
         """The keys of `_records`, in order."""
         self._ranges: list[TickEntry] = []
+        self._backfilled_ms: list[int] = []
+        """The times that have a successful backfill run, in order."""
         self._covers = list(timeline.covers)
 
-    def run(self, entries: Iterable[TickEntry], whole: tuple[int, int]) -> Iterator[None]:
+    def run(self, entries: Sequence[TickEntry], whole: tuple[int, int]) -> Iterator[None]:
         """Add the job to the tally. `entries` has the stored records first, then the archived ones.
 
         The count of a skipped range is checked if the range lies within `whole`, where `entries` must be complete.
@@ -66,7 +71,8 @@ class Reconciliation:
             span = max(self._first_ms, job.created_ms), min(self._last_ms, timeline.known_from_ms - 1)
             self._list(Cover(*span, "unverifiable", "definition"), None)
         self._first_ms = max(self._first_ms, timeline.known_from_ms)
-        yield from self._index(entries)
+        self._backfilled_ms = sorted({entry.due_ms for entry in entries if entry.is_backfill})
+        yield from self._index(entry for entry in entries if not entry.is_backfill)
         self._cover_untracked()
         unmatched = set(self._between(self._first_ms, self._last_ms))
         gaps: list[tuple[Period, int, int]] = []
@@ -124,6 +130,8 @@ class Reconciliation:
             if tick_ms == due_ms:
                 status, reason = _status_of(self._records[due_ms])
                 counts[status][reason] += 1
+                if self._backfilled_ms:
+                    self._count_backfilled(period, Cover(due_ms, due_ms, status, reason))
                 self._tally.due += 1
                 unmatched.discard(due_ms)
                 tick_ms = next_after(due_ms)
@@ -179,6 +187,13 @@ class Reconciliation:
             if self._is_listed(part.status):
                 part = part._replace(first_ms=ticks.next(span[0]) or 0, last_ms=ticks.last_between(*span) or 0)
             self._add(part, count)
+            self._count_backfilled(period, part)
+
+    def _count_backfilled(self, period: Period, part: Cover) -> None:
+        if part.status == "skipped" or (part.status == "ran" and part.reason in _UNSUCCESSFUL):
+            times_ms = self._backfilled_ms
+            inside = times_ms[bisect_left(times_ms, part.first_ms) : bisect_right(times_ms, part.last_ms)]
+            self._tally.backfilled[part.reason] += sum(map(period.has_tick, inside))
 
     def _check_ranges(self, first_ms: int, last_ms: int) -> Iterator[None]:
         """Compare the count of each skipped range with its ticks that have no other record."""

@@ -585,6 +585,45 @@ class ClusterResponse(TypedDict):
     """Version that was installed since the node started, or null."""
 
 
+class MissedTicksResponse(TypedDict):
+    """Ticks of one job that were missed and skipped."""
+
+    count: int
+    """Number of ticks. The other fields cover the newest five ranges of them."""
+    first_at: str
+    """The first tick."""
+    last_at: str
+    """The last tick."""
+    commands: list[str]
+    """Shell commands that run the ticks, except those that a backfill or a manual run has taken on."""
+
+
+class MissedJobResponse(TypedDict):
+    """A job whose ticks a resume has skipped."""
+
+    job_id: str
+    """Job ID."""
+    name: str
+    """Job name."""
+    team: str
+    """Team that owns the job."""
+    missed: MissedTicksResponse
+    """The skipped ticks."""
+
+
+class ClusterResumedResponse(TypedDict):
+    """The ticks that a resume of the cluster has skipped."""
+
+    complete: bool
+    """False if the backlog was too large to count completely, or the node was too busy."""
+    skipped_ticks: int
+    """Total ticks that are skipped."""
+    jobs_affected: int
+    """Jobs that have such ticks."""
+    jobs: list[MissedJobResponse]
+    """Up to `limit` of those jobs, fewest ticks first."""
+
+
 class CommandTarget(TypedDict):
     """A program on a node that allows commands."""
 
@@ -766,6 +805,7 @@ class FindingResponse(TypedDict):
         "key_rotation_unfinished",
         "link_slow",
         "log_blocked",
+        "made_up",
         "max_runs",
         "member_down",
         "member_lagging",
@@ -1191,6 +1231,8 @@ class JobErrorResponse(TypedDict):
     job: `waiting`, `overlap`, `deadline`, `misfire` or `replaced`."""
     detail: str | None
     """Details, up to 500 characters."""
+    missed: MissedTicksResponse | None
+    """The ticks that the job has missed since it became late."""
 
 
 class RunCounts(TypedDict):
@@ -2769,6 +2811,8 @@ class VerificationResponse(TypedDict):
     """Ticks whose run is running, or has ended after an attempt, whatever its result."""
     skipped: dict[str, int]
     """Ticks that are recorded as not run, by skip reason, `dead` or `cancelled`."""
+    backfilled: dict[str, int]
+    """The skipped, dead and cancelled ticks that a backfill has run successfully, by reason."""
     pending: dict[str, int]
     """Ticks that may still run, by reason."""
     unverifiable: dict[str, int]

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 
 from statemachine.jobs.completed import runs_used_before_deletion
 from statemachine.model.health import WRONG_NEXT_TICK
-from statemachine.model.records import Job, JobError, Run, TickCheck
+from statemachine.model.records import Job, JobError, Run, RunKind, RunState, TickCheck
 from statemachine.protocol.codec import decode_run, decoder_of
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.run_index import RUN_ID_IN
@@ -19,6 +19,8 @@ from statemachine.store.job_health import read_error
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
     SEPARATOR,
+    U64,
+    is_backfill_id,
     row_due_ms,
     row_prefix,
     row_run_id,
@@ -86,6 +88,17 @@ class TickIndex(TableReader):
         """Yield the job's ticks that are due after `after_ms`, oldest first."""
         prefix, start = row_prefix(job_id, scheduled=True), tick_row_key(job_id, after_ms + 1)
         return self._records(job_id, self._transaction.rows(prefix, start, db=self._tables.job_runs))
+
+    def backfill_successes(self, job_id: str, first_ms: int, last_ms: int) -> Iterator[Run | None]:
+        """Yield the job's stored backfill runs that succeeded, and None for each other row that it reads."""
+        prefix = row_prefix(job_id, scheduled=False)
+        for key, _ in self._transaction.rows(prefix, prefix + U64.pack(max(first_ms, 0)), db=self._tables.job_runs):
+            if row_due_ms(key, prefix) > last_ms:
+                return
+            run_id, run = row_run_id(job_id, key), None
+            if is_backfill_id(run_id):
+                run = self._transaction.read(run_id.encode(), self._tables.runs, decode_run)
+            yield run if run and (run.kind, run.state) == (RunKind.BACKFILL, RunState.SUCCEEDED) else None
 
     def expired(self, scope: str) -> list[Span]:
         """Return the due times for which runs were deleted. store/expired_ticks.py defines the scopes."""

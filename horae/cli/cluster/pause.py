@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import click
 
 from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.effects import format_effects
-from horae.cli.support.output import Json, format_time, sanitize, show, table
+from horae.cli.support.output import Json, format_missed, format_time, sanitize, show, table
 from node.base.wording import plural
 
 
@@ -36,13 +38,13 @@ def pause(server: str, output: str | None, reason: str | None) -> None:
 @click.option(
     "--skip-missed", is_flag=True, help="Record the missed ticks as skipped, regardless of each job's misfire policy."
 )
-@click.option("--limit", type=click.IntRange(1), help="Maximum number of jobs that --dry-run lists.  [default: 50]")
+@click.option("--limit", type=click.IntRange(1), help="Maximum number of jobs to list.  [default: 50]")
 @client_options
 def resume(server: str, output: str | None, dry_run: bool, skip_missed: bool, limit: int | None) -> None:
     """Resume a paused or restored cluster.
 
-    Waiting runs start, and each job's misfire policy applies to the ticks that it missed. Jobs that were paused
-    individually stay paused.
+    Waiting runs start, and each job's misfire policy applies to the ticks that it missed. The skipped ticks are listed,
+    with the commands that run them. Jobs that were paused individually stay paused.
 
     \b
     Examples:
@@ -59,8 +61,26 @@ def resume(server: str, output: str | None, dry_run: bool, skip_missed: bool, li
         result = {"paused": dry_run, "dropped_runs": due.get("due_ticks", 0), "complete": due["complete"]}
         note = format_effects(result) + ("" if due["complete"] else "; more were due than could be counted")
     if not dry_run:
-        call(server, lambda client: client.resume_cluster(skip_missed=skip_missed))
-    show(result, output, lambda _: f"the cluster {'would be' if dry_run else 'is'} running{note}")
+        report: Json = call(server, lambda client: client.resume_cluster(skip_missed=skip_missed, limit=limit))
+        result = {**result, **report}
+    headline = f"the cluster {'would be' if dry_run else 'is'} running{note}"
+    show(result, output, lambda _: headline if dry_run else "\n".join([headline, *_skipped(result, skip_missed)]))
+
+
+def _skipped(report: Json, is_requested: bool) -> Iterator[str]:
+    """Yield the lines about the ticks that a resume has skipped."""
+    if report["jobs"]:
+        ticks, jobs = plural(report["skipped_ticks"], "missed tick"), plural(report["jobs_affected"], "job")
+        yield f"Skipped {ticks} of {jobs}. If the work is still needed, use these commands."
+    for job in report["jobs"]:
+        yield ""
+        yield sanitize(f"{job['team']}/{job['name']}: {format_missed(job['missed'])}")
+        yield from (f"  {sanitize(command)}" for command in job["missed"]["commands"])
+    unlisted = report["jobs_affected"] - len(report["jobs"])
+    if unlisted or not report["complete"]:
+        more = f"{plural(unlisted, 'more job')} skipped ticks" if report["complete"] else "More jobs may skip ticks"
+        yield ""
+        yield f"{more}; see `{'horae run list --state skipped' if is_requested else 'horae job list --health late'}`."
 
 
 def describe_pause(pause: Json) -> str:

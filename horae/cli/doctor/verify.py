@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 RANGES_MAX = 100_000
 """Ranges of each kind that are kept in memory. The counts include the others."""
 UNVERIFIABLE_SHOWN_MAX = 20
-_BY_REASON = ("skipped", "pending", "unverifiable")
+_BY_REASON = ("skipped", "pending", "unverifiable", "backfilled")
 _MISSED = ("misfire", "deadline")
 """The skip reasons of ticks that should have run, but could not start in time."""
 _MEANINGS = {
@@ -60,7 +60,7 @@ def verify(
     tick is unaccounted for. Manual runs and backfills are not ticks.
 
     With --require-success, the check also fails if a tick is dead, cancelled, unverifiable, or skipped for a misfire or
-    deadline, or if none has succeeded.
+    deadline, or if none has succeeded. A tick whose backfill run has succeeded counts as a success.
 
     \b
     Examples:
@@ -117,8 +117,8 @@ def _add(total: dict[str, Any], page: Json) -> None:
 
 
 def _failures(total: Json) -> Iterator[str]:
-    """Describe the work that has ended without success."""
-    counts = Counter(total["skipped"] | total["results"])
+    """Describe the work that has ended without success, and that no backfill has made up for."""
+    counts = Counter(total["skipped"] | total["results"]) - Counter(total["backfilled"])
     for state in ("dead", "cancelled"):
         if counts[state]:
             yield f"{plural(counts[state], f'{state} run')}; see `horae run list --state {state}`"
@@ -128,7 +128,7 @@ def _failures(total: Json) -> Iterator[str]:
 
 def _doubts(total: Json) -> Iterator[str]:
     """Describe the evidence of success that is missing."""
-    if not total["results"]["succeeded"]:
+    if not (total["results"]["succeeded"] or total["backfilled"]):
         yield "no run of this period has succeeded; see `horae status`, or use an earlier --since"
     if total["unverifiable_ranges"]:  # The counts leave out a range whose schedule is unknown.
         yield "the results of unverifiable ticks are unknown; use a later --since, or keep the history for longer"
@@ -148,6 +148,8 @@ def _summary(total: Json) -> str:
             named = (item for item in counts.most_common() if item[0] != name)
             reasons = ", ".join(reason if len(counts) == 1 else f"{ticks:,} {reason}" for reason, ticks in named)
             parts.append(f"{counts.total():,} {name}" + (reasons and f" ({reasons})"))
+    if backfilled := sum(total["backfilled"].values()):
+        parts.append(f"{backfilled:,} backfilled")
     return ", ".join([*parts, f"{total['unaccounted']:,} unaccounted"])
 
 

@@ -18,6 +18,7 @@ from horae.cli.support.output import (
     fields,
     fitted_table,
     format_error,
+    format_missed,
     format_time,
     wide_output_option,
 )
@@ -163,6 +164,9 @@ def _summary(job: Json) -> Iterator[tuple[str, Any]]:
     if (error := job.get("last_error")) is not None:
         yield "last_error", _error(error) + (", succeeded since" if _has_recovered(job) else "")
         yield "last_error_run", error["run_id"]
+        if missed := error.get("missed"):
+            yield "missed", format_missed(missed)
+            yield from (("run_missed_with", command) for command in missed["commands"])
 
 
 def _value(key: str, value: Any) -> Any:

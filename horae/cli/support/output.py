@@ -114,6 +114,13 @@ def format_error(reason: str | None, detail: str | None) -> str:
     return ": ".join(filter(None, (None if is_implied else reason, detail)))
 
 
+def format_missed(missed: Json) -> str:
+    """Format a job's missed ticks."""
+    if missed["count"] == 1:
+        return f"the tick at {format_time(missed['first_at'])}"
+    return f"{missed['count']:,} ticks from {format_time(missed['first_at'])} to {format_time(missed['last_at'])}"
+
+
 def format_cause(run: Json, attempt: int | None = None) -> str:
     """Format the error of an attempt, by default the last, which also gets the run's reason. Empty if there is none."""
     ended = {item["attempt"]: item for item in run["attempts"]}

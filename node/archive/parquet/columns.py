@@ -115,7 +115,8 @@ def tick_entries_of(rows: pa.Table) -> list[TickEntry]:
         return fan_out is not None and fan_out.has_executed
 
     ran = [state == "succeeded" or (state != "skipped" and has_executed(row)) for row, state in enumerate(states)]
-    return list(map(TickEntry, *numbers, states, rows["reason"].to_pylist(), ran))
+    is_backfill = pc.not_equal(rows["id_suffix"], "").to_pylist()
+    return list(map(TickEntry, *numbers, states, rows["reason"].to_pylist(), ran, is_backfill))
 
 
 def ended_ms_of(rows: pa.Table) -> pa.ChunkedArray:

@@ -82,7 +82,10 @@ class Query:
         return Newest(current, cut_at)
 
     def ticks(self, job_ids: tuple[str, ...], first_ms: int, last_ms: int) -> dict[str, list[TickEntry]]:
-        """Return, by job, every copy of the records with ticks between two times, inclusive. `job_ids` is sorted."""
+        """Return, by job, every copy of the records and successful backfill runs of the ticks between two times.
+
+        Both times are inclusive, and `job_ids` is sorted.
+        """
         found: dict[str, list[TickEntry]] = defaultdict(list)
         selection = Selection(job_ids=job_ids, before_id=bound_at(last_ms + 1))
 
@@ -94,9 +97,7 @@ class Query:
             with self._open_file(file) as opened:
                 for parquet, group in _groups(opened, file, selection, is_wanted):
                     rows = parquet.read_row_group(group.number, list(TICK), use_threads=False)
-                    is_tick = pc.and_(
-                        pc.equal(rows["id_suffix"], ""), pc.greater_equal(last_tick_ms_of(rows), first_ms)
-                    )
+                    is_tick = pc.and_(_is_record_or_backfill(rows), pc.greater_equal(last_tick_ms_of(rows), first_ms))
                     rows = rows.filter(pc.and_(is_tick, _matches(partial(_select, rows), group, selection)))
                     for start in range(0, len(rows), CONVERTED_ROWS):
                         part = rows.slice(start, CONVERTED_ROWS)
@@ -133,6 +134,13 @@ class Query:
             for parquet, group in _groups(opened, file, results.wanted, results.wants):
                 self._is_out_of_time(len(results))
                 yield _read_group(parquet, group, results.wanted, results.limit + 1)
+
+
+def _is_record_or_backfill(rows: pa.Table) -> pa.ChunkedArray:
+    """Return whether each row is the record of a tick, or a backfill run that has succeeded."""
+    suffixes = rows["id_suffix"].cast(pa.string())
+    has_succeeded = pc.equal(rows["state"].cast(pa.string()), RunState.SUCCEEDED.value)
+    return pc.or_(pc.equal(suffixes, ""), pc.and_(pc.starts_with(suffixes, "-b"), has_succeeded))
 
 
 def _groups(

@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from itertools import chain, islice
 
 from node.cron.schedule import InvalidSchedule
-from node.interface.responses import ResumePreviewJobResponse
+from node.interface.errors import Overloaded, Unavailable
+from node.interface.responses import ClusterResumedResponse, ResumePreviewJobResponse
 from node.policy.misfire import account_ticks
 from node.policy.plans import excluded_days_of, make_plan
+from node.service.cluster.resume_report import Backlog, Resume, report_resume
 from node.service.core.base import BaseService
 from node.service.core.paging import in_turns
 from node.service.core.proposer import expect_ok, read_after_commit
@@ -50,11 +53,22 @@ class Pause(BaseService):
         expect_ok(await self._proposer.propose(command, lane=Lane.WORK))
         return await read_after_commit("The cluster was paused", self._wait_effective())
 
-    async def resume(self, *, skip_missed: bool = False) -> None:
-        """Resume the cluster. With `skip_missed`, skip the ticks that are due and have not started."""
+    async def resume(self, *, skip_missed: bool = False, limit: int = 50) -> ClusterResumedResponse:
+        """Resume the cluster, and report the ticks that this skips, of up to `limit` jobs.
+
+        With `skip_missed`, skip the ticks that are due and have not started.
+        """
         await self._wait_for_cluster_clock()
-        command = ResumeCluster(now_ms=self._clock.wall_ms(), skip_missed=skip_missed)
-        expect_ok(await self._proposer.propose(command, lane=Lane.WORK))
+        async with AsyncExitStack() as stack:
+            before = None
+            with suppress(Overloaded, Unavailable):  # The report must not keep the cluster paused.
+                before, _ = await stack.enter_async_context(self._reads.scan_at(await self._reads.read_index()))
+            command = ResumeCluster(now_ms=self._clock.wall_ms(), skip_missed=skip_missed)
+            expect_ok(await self._proposer.propose(command, lane=Lane.WORK))
+            if before is None or (pause := before.scheduling().pause) is None:
+                return ClusterResumedResponse(complete=before is not None, skipped_ticks=0, jobs_affected=0, jobs=[])
+            resume = Resume(paused_ms=pause.since_ms, now_ms=command.now_ms, skip_missed=skip_missed)
+            return await report_resume(before, await _read_backlog(before, resume.now_ms), resume, limit)
 
     async def preview(self, *, limit: int) -> ResumePreview:
         """Count what a resume would start now, and list the `limit` jobs with the most runs."""
@@ -93,16 +107,26 @@ async def _has_unstarted_claim(view: ReadView) -> bool:
     return False
 
 
-async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
-    """Examine up to JOBS_MAX overdue jobs and RUNS_MAX waiting runs, and list the `limit` jobs with the most runs."""
+async def _read_backlog(view: ReadView, now_ms: int) -> Backlog:
+    """Read up to JOBS_MAX overdue jobs and RUNS_MAX waiting runs."""
     timers = [timer.run_id for timer in view.timers_until(now_ms, RUNS_MAX + 1)]
     claims = list(islice(view.claimed_run_ids(), RUNS_MAX + 1))
     run_ids = [*claims, *islice(chain(view.waiting_run_ids(), view.blocked_run_ids()), RUNS_MAX + 1), *timers]
     is_restored = view.scheduling().is_restored
     runs = [view.run(run_id) async for run_id in in_turns(run_ids[:RUNS_MAX])]
-    waiting = Counter(run.job_id for run in runs if run and _may_start(run, is_restored) and not run.waits_for_resume)
     due = [(tick.job_id, tick.due_ms) async for tick in in_turns(view.due_until(now_ms, JOBS_MAX + 1))]
-    first_missed: dict[str, int | None] = dict.fromkeys(waiting) | dict(due[:JOBS_MAX])
+    return Backlog(
+        runs=[run for run in runs if run and _may_start(run, is_restored)],
+        first_unfired_ms=dict(due[:JOBS_MAX]),
+        complete=len(due) <= JOBS_MAX and len(run_ids) <= RUNS_MAX,
+    )
+
+
+async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
+    """Count the backlog, and list the `limit` jobs with the most runs."""
+    backlog = await _read_backlog(view, now_ms)
+    waiting = Counter(run.job_id for run in backlog.runs if not run.waits_for_resume)
+    first_missed: dict[str, int | None] = dict.fromkeys(waiting) | backlog.first_unfired_ms
     jobs = []
     async for job_id, first_ms in in_turns(first_missed.items()):
         job = view.job(job_id)
@@ -119,11 +143,11 @@ async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
                     waiting_runs=waiting[job_id],
                 )
             )
-    ticks = [run for run in runs if run and _may_start(run, is_restored) and may_misfire(run) and run.due_ms <= now_ms]
+    ticks = [run for run in backlog.runs if may_misfire(run) and run.due_ms <= now_ms]
     jobs.sort(key=lambda job: (-job.missed_to_run - job.waiting_runs, job.team, job.name))
     return ResumePreview(
         pause=view.scheduling().pause,
-        complete=len(due) <= JOBS_MAX and len(run_ids) <= RUNS_MAX,
+        complete=backlog.complete,
         jobs_affected=len(jobs),
         missed_to_run=sum(job.missed_to_run for job in jobs),
         missed_to_skip=sum(job.missed_to_skip for job in jobs),

@@ -118,6 +118,7 @@ class Verification(BaseService):
             results=tally.results(),
             ran=tally.counts["ran"].total(),
             skipped=dict(tally.counts["skipped"]),
+            backfilled=dict(+tally.backfilled),
             pending=dict(tally.counts["pending"]),
             unverifiable=dict(tally.counts["unverifiable"]),
             unaccounted=tally.counts["unaccounted"].total(),
@@ -242,4 +243,6 @@ async def _stored(view: ReadView, timelines: list[Timeline], first_ms: int, last
             start_ms = max(previous.due_ms - (0 if job.version == 1 else ahead_ms), 0)
         records = takewhile(lambda record: record.due_ms <= last_ms, index.records_after(job.job_id, start_ms - 1))
         entries[job.job_id] = [TickEntry.of(record.run) async for record in in_turns(records) if record.run]
+        backfilled = index.backfill_successes(job.job_id, first_ms, last_ms)
+        entries[job.job_id] += [TickEntry.of(run) async for run in in_turns(backfilled) if run]
     return entries

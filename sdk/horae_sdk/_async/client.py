@@ -910,10 +910,15 @@ class AsyncClient:
         """Pause all jobs. `effective` in the result is true once no attempt can start."""
         return await self._json("POST", "/v1/cluster:pause", body={"reason": reason})
 
-    async def resume_cluster(self, *, skip_missed: bool = False) -> None:
-        """Resume a paused or restored cluster. With `skip_missed`, record the missed ticks as skipped."""
-        content = encode_json({"skip_missed": skip_missed})
-        await self._transport.send("POST", "/v1/cluster:resume", {"Content-Type": "application/json"}, content)
+    async def resume_cluster(
+        self, *, skip_missed: bool = False, limit: int | None = None
+    ) -> models.ClusterResumedResponse:
+        """Resume a paused or restored cluster, and return the ticks that this skips, of up to `limit` jobs.
+
+        With `skip_missed`, skip all missed ticks, regardless of each job's misfire policy.
+        """
+        body = {"skip_missed": skip_missed, **({} if limit is None else {"limit": limit})}
+        return await self._json("POST", "/v1/cluster:resume", body=body)
 
     async def accept_time(self) -> models.ClockJumpResponse:
         """Follow the `clock_jump` that `cluster()` reports at once, and return it."""

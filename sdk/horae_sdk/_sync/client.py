@@ -897,10 +897,13 @@ class Client:
         """Pause all jobs. `effective` in the result is true once no attempt can start."""
         return self._json("POST", "/v1/cluster:pause", body={"reason": reason})
 
-    def resume_cluster(self, *, skip_missed: bool = False) -> None:
-        """Resume a paused or restored cluster. With `skip_missed`, record the missed ticks as skipped."""
-        content = encode_json({"skip_missed": skip_missed})
-        self._transport.send("POST", "/v1/cluster:resume", {"Content-Type": "application/json"}, content)
+    def resume_cluster(self, *, skip_missed: bool = False, limit: int | None = None) -> models.ClusterResumedResponse:
+        """Resume a paused or restored cluster, and return the ticks that this skips, of up to `limit` jobs.
+
+        With `skip_missed`, skip all missed ticks, regardless of each job's misfire policy.
+        """
+        body = {"skip_missed": skip_missed, **({} if limit is None else {"limit": limit})}
+        return self._json("POST", "/v1/cluster:resume", body=body)
 
     def accept_time(self) -> models.ClockJumpResponse:
         """Follow the `clock_jump` that `cluster()` reports at once, and return it."""

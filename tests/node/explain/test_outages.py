@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
-from node.explain.evidence import instant
+from node.base.clock import instant
 from statemachine.model.limits import LAST_TICKS_MAX
 from tests.support.node.explanations import ExplainedCluster, SlowTarget, codes, finding
 from tests.support.node.memory_cluster import EPOCH_MS

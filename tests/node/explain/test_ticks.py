@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from node.explain.evidence import duration, instant
+from node.base.clock import instant
+from node.explain.evidence import duration
 from node.interface.access import Caller
 from node.policy.resources import CalendarRequest, TeamRequest
 from statemachine.model.job_spec import Notify

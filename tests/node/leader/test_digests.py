@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 
 from node.alerts.message import Message
+from node.alerts.message import body_of as text_of
 from node.alerts.sender import AlertSender
-from node.leader.delivery import body_of, message_of
+from node.interface.responses import MissedTicksResponse
+from node.leader.delivery import body_of, digest_message_of, message_of
 from node.leader.digests import DIGEST_MAX, GATHER_S, INTERVAL_MAX_S, SINGLES_MAX, Pacer, channel_of
 from node.leader.notifier import Notifier
 from raftlog.base.errors import NoQuorum
@@ -172,3 +174,14 @@ async def test_failures_of_one_team_hide_no_others(idle: LiveNode, monkeypatch: 
     assert await failing("quiet") == {"quiet"}
     await idle.service.jobs.delete("Z")
     assert await failing() == {"t"}
+
+
+@pytest.mark.parametrize(("name", "shown"), [("'two words'", "'two words'"), ("'to @all'", "J0"), ("a@b", "J0")])
+def test_messages_have_the_command_for_missed_ticks_in_a_form_that_markup_leaves_intact(name: str, shown: str) -> None:
+    command = "horae job backfill {} --team t --from 2026-11-30T02:00:00Z --to 2026-11-30T02:00:01Z"
+    at = "2026-11-30T02:00:00.000Z"
+    missed = MissedTicksResponse(count=1, first_at=at, last_at=at, commands=[command.format(name)])
+    single = message_of(notification(), None, "http://horae", "", missed)
+    digest = digest_message_of([notification(0), notification(1)], "http://horae", lambda _: missed)
+    for message in (single, digest):
+        assert command.format(shown) in text_of(message, "slack", 10_000)

@@ -74,7 +74,7 @@ async def cluster_pause_within_the_grace(site: Site, policy: str) -> None:
     await sleep(0.8)
     await site.send("POST", "/v1/cluster:pause")
     await sleep(12)
-    await site.send("POST", "/v1/cluster:resume", status=204)
+    await site.send("POST", "/v1/cluster:resume")
     await sleep(6)
     assert due_times(site, job) == list(range(first_ms, first_ms + 12_000, 1000))
 
@@ -108,7 +108,7 @@ async def new_schedules_before_due_ticks_are_fired(site: Site, policy: str = "ca
     for edit in (yearly, LABEL, {"schedule": None, "run_at": rfc3339(first_ms + 9500)}):
         assert "dropped_runs" not in await site.send("PATCH", job, edit)
     dropped = (await site.send("PATCH", job, {"misfire_policy": policy})).get("dropped_runs", 0)
-    await site.send("POST", "/v1/cluster:resume", status=204)
+    await site.send("POST", "/v1/cluster:resume")
     await sleep(6)
     assert dropped == (5 if policy == "skip" else 0)
     assert due_times(site, job) == [*range(first_ms, first_ms + 5000, 1000), first_ms + 9500][dropped:]
@@ -243,7 +243,7 @@ def test_max_runs_drops_no_tick_that_was_due(tmp_path: Path, paused: str, limits
         await sleep((first_ms + 8100 - site.now_ms()) / 1000)
         for edit in (*({"max_runs": limit} for limit in limits[1:]), LABEL):
             await site.send("PATCH", job, edit)
-        await site.send("POST", "/v1/cluster:resume", status=204)
+        await site.send("POST", "/v1/cluster:resume")
         await site.send("POST", f"{job}:resume", FROM_PAUSE)
         await sleep(12)
         assert due_times(site, job) == [first_ms + 1000 * number for number in range(due + later)]
@@ -415,9 +415,7 @@ async def deliveries(site: Site, seed: int, is_edited: bool) -> list[tuple[bool,
             return
         await site.send("POST", f"{path}:pause")
         await sleep(for_s)
-        await site.send(
-            "POST", f"{path}:resume", FROM_PAUSE if path in jobs else None, status=204 if "cluster" in path else 200
-        )
+        await site.send("POST", f"{path}:resume", FROM_PAUSE if path in jobs else None)
 
     async def edit(job: str, at_ms: int, number: int) -> None:
         await sleep((at_ms - site.now_ms()) / 1000)

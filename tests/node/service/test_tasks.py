@@ -214,7 +214,7 @@ async def a_waiting_poll_resumes_after_a_quota_or_a_pause(site: Site) -> None:
     waiting = create_task(worker.take(9))
     await sleep(3)
     assert not waiting.done()
-    await site.send("POST", "/v1/cluster:resume", status=204)
+    await site.send("POST", "/v1/cluster:resume")
     assert await waiting
 
 

@@ -10,7 +10,7 @@ from typing import Any, get_args
 
 import pytest
 
-from node.explain.evidence import instant
+from node.base.clock import instant
 from node.interface.explanations import JobCode
 from statemachine.model.records import RunState
 from statemachine.protocol import commands as c

@@ -6,7 +6,7 @@ from typing import Any
 
 from aiohttp.test_utils import TestClient
 
-from node.explain.evidence import instant
+from node.base.clock import instant
 from tests.support.httpapi.backend import NOW_MS, TICK_MS, Backend
 
 
