@@ -16,6 +16,7 @@ from chaos.fuzz.definitions import ALL_GRANTS, JOB_FIELDS, PROGRESS_FIELDS, STAR
 from chaos.fuzz.scenario import EPOCH_MS, Json, Step
 from chaos.fuzz.sign_on import CALLERS as SSO_CALLERS
 from chaos.fuzz.target import CONFIDENTIAL
+from chaos.fuzz.waits import wait_steps
 from node.base.clock import unix_ms
 from statemachine.model.limits import STAMP_MAX
 from statemachine.model.records import ROLES
@@ -134,6 +135,7 @@ class _Generator:
         steps += self.history_steps() if self.seed % 3 == 2 else []
         # A group excuses late starts, so the first round, which must catch the mutants, has none.
         steps += self.group_steps() if self.seed >= ROUND and self.seed % 7 < 2 else []
+        steps += wait_steps(Draw(-self.seed), "waiting", draw.now_s) if self.seed >= ROUND else []
         if self.uses_tokens:
             caller = list(SSO_CALLERS)[self.seed // 2 % len(SSO_CALLERS)]
             steps.append(Step(max(step.at_s for step in steps), "SWEEP", "api", None, caller))

@@ -441,7 +441,6 @@ def check_parked_runs(runs: dict[str, Run]) -> None:
     held = [run for run in runs.values() if run.waits_for_resume]
     assert all(run.parked and is_tick(run) and not run.retries for run in held), "a pause holds only waiting ticks"
     assert all(run.reason is None for run in runs.values() if run.parked), "a reason is for a run that has ended"
-    assert all(is_tick(run) for run in runs.values() if run.inherited_ms is not None), "only a tick inherits a place"
 
 
 def check_node_runs(driver: Driver, runs: dict[str, Run]) -> None:

@@ -477,14 +477,24 @@ class _JobOracle:
         revision = self.job.revision_of(run)
         jitter_ms = min(one.jitter_ms for one in self._origins(run))  # An edit does not delay a due tick again.
         age_s = (self.model.end_of(run) - tick - jitter_ms) / 1000
-        is_behind = self.is_disturbed(run) or self._is_catching_up(revision) or self._may_be_exhausted(revision, tick)
-        settled_ms = revision.started.last_ms + (0 if revision.is_automatic else PROMPT_MS)
-        if age_s < revision["misfire_grace_s"] or not (is_behind or tick < settled_ms):
+        due = tick, tick + max(one.jitter_ms for one in self.job.revisions) + 2 * PROMPT_MS
+        was_down = any(span.meets(*due) for span in (*self.model.faults, *self.job.quarantines))
+        is_behind = was_down or self._is_catching_up(revision) or self._may_be_exhausted(revision, tick)
+        if age_s < revision["misfire_grace_s"] or not (is_behind or self._may_be_fired_after_a_change(revision, tick)):
             return False
         policy, window_s = revision["misfire_policy"], revision["misfire_window_s"]
         is_too_old = window_s is not None and age_s >= window_s
         has_newer = any(tick < unix_ms(one.get("until_at") or one["due_at"]) for one in self.records.values())
         return policy == "skip" or is_too_old or (policy == "run_once" and has_newer)
+
+    def _may_be_fired_after_a_change(self, revision: Revision, tick: int) -> bool:
+        """Return True if the tick may have been unfired until the change that started `revision`."""
+        if tick >= revision.started.last_ms + (0 if revision.is_automatic else PROMPT_MS):
+            return False
+        release_ms = tick + max(one.jitter_ms for one in self.job.revisions)
+        around = self.job.revisions_during(tick - PROMPT_MS, release_ms + PROMPT_MS)
+        was_steady = len(around) == 1 and not around[0].paused and not self._is_catching_up(around[0])
+        return not (was_steady and around[0].started.last_ms < tick and around[0].ticks(tick, tick))
 
     def _has_moved(self, run: Json, tick: int) -> bool:
         """Return True if the client gave the one-off work of this tick another time."""

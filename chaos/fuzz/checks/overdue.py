@@ -25,6 +25,11 @@ def _due_ms(run: Json) -> int:
     return unix_ms(run["due_at"])
 
 
+def _answered_ms(call: Call) -> float:
+    """Return a time until which the call certainly lasted."""
+    return call.at_ms + (call.duration_ms - 1 if call.outcome else 0)
+
+
 def _keeps_overdue_runs(revision: Revision) -> bool:
     return bool(revision["misfire_policy"] == "catch_up" or revision["overlap_policy"] == "queue_all")
 
@@ -37,7 +42,7 @@ class OverdueRule:
         self.job = job
         self.calls = model.calls_by_run(job)
         self.refused = {call.assignment.run_id for call in model.refusals(job)}
-        self._was_redriven = cache(lambda run_id: model.may_be_redriven(job, job.runs[run_id]))
+        self._gives_way = cache(lambda run_id: self._may_give_way(job.runs[run_id]))
 
     def is_tick(self, run: Json) -> bool:
         """Return True for the run of a single tick, on one node if the job has `all_nodes`."""
@@ -50,6 +55,9 @@ class OverdueRule:
 
     def may_give_way(self, run: Json) -> bool:
         """Return True if a finished run may have been overdue when a newer tick fell due. Its calls are not judged."""
+        return self._gives_way(run["run_id"])
+
+    def _may_give_way(self, run: Json) -> bool:
         revision, end_ms = self.job.revision_of(run), self.model.end_of(run)
         if not self.is_tick(run) or _keeps_overdue_runs(revision):
             return False
@@ -66,9 +74,8 @@ class OverdueRule:
         if not (self.job.overrides or self.model.is_disturbed(self.job, run)):
             # While the job has a lock, the call of another run shows that this one has yet to be let through.
             locked_until_ms = min([end_ms, *(one.started.first_ms for one in self.job.revisions if not one.has_lock)])
-            for call in (call for one in self.job.rivals(run) for call in self.calls[one["run_id"]]):
-                if call.at_ms < locked_until_ms:
-                    times_ms.append(min(call.at_ms + (call.duration_ms - 1 if call.outcome else 0), locked_until_ms))
+            calls = (call for one in self.job.rivals(run) for call in self.calls[one["run_id"]])
+            times_ms += [min(_answered_ms(call), locked_until_ms) for call in calls if call.at_ms < locked_until_ms]
         return max(times_ms)
 
     def _may_displace(self, tick: Json, first_ms: float, last_ms: float) -> bool:
@@ -76,7 +83,10 @@ class OverdueRule:
         jitters_ms = [one.jitter_ms for one in self.job.revisions]
         is_in_time = first_ms - max(jitters_ms) <= _due_ms(tick) <= last_ms - min(jitters_ms)
         was_dropped = tick["state"] in ("skipped", "cancelled") and self.model.end_of(tick) < last_ms
-        return is_in_time and not was_dropped and tick["reason"] != "calendar"
+        if not is_in_time or was_dropped or tick["reason"] == "calendar":
+            return False
+        is_skipped_too = (tick["reason"] or "").startswith("misfire") and self.model.end_of(tick) < last_ms + PROMPT_MS
+        return not is_skipped_too or self.may_give_way(tick)  # Otherwise it was missed.
 
     def _may_have_waited(self, run: Json, since_ms: float, end_ms: float) -> bool:
         """Return True if the run may have lacked something, or had no time to start."""
@@ -92,7 +102,7 @@ class OverdueRule:
     def ignored_successor(self, run: Json) -> Json | None:
         """Return a tick that should have displaced the run, although the run was called or waited after that."""
         model, job = self.model, self.job
-        if model.is_disturbed(job, run) or model.may_fail_unsent(job, run) or self._was_redriven(run["run_id"]):
+        if model.is_disturbed(job, run) or model.may_fail_unsent(job, run) or model.may_be_redriven(job, run):
             return None
         calls = self.calls[run["run_id"]]
         for number, call in enumerate(calls):

@@ -29,6 +29,7 @@ from statemachine.model.records import FanOut, Run, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import change
+from statemachine.runs.overlap_policy import Verdict
 from statemachine.store.apply_context import ApplyContext
 from tests.support.paths import ROOT
 
@@ -126,7 +127,7 @@ def end_as_succeeded(ctx: ApplyContext, parent: Run, _counts: FanOut) -> None:
         ("statemachine.jobs.skips.create", lambda *_: None, "tables"),
         ("statemachine.jobs.pause.record_skip", lambda *_: 1 / 0, "error-log"),
         ("statemachine.jobs.fire.is_rearmed_by", lambda *_: False, "unjustified-skipped-paused"),
-        ("statemachine.runs.overlap._may_start", lambda *_: False, "unjustified-skipped-overlap"),
+        ("statemachine.runs.overlap.decide", lambda *_: Verdict.SKIP, "unjustified-skipped-overlap"),
         ("chaos.fuzz.target._NoopTarget.run", NoopExecutor.run, "unjustified-succeeded"),
     ],
 )
@@ -142,7 +143,7 @@ def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: A
     [
         ("statemachine.dispatch.fan_out._nodes", lambda *_: iter(["n1", "n3"]), "node-runs"),
         ("statemachine.dispatch.fan_out._end", end_as_succeeded, "parent-result"),
-        ("statemachine.runs.overlap._may_start", lambda *_: True, "overlap"),
+        ("statemachine.runs.overlap.decide", lambda *_: Verdict.START, "overlap"),
         ("statemachine.model.records.Run.has_executed", False, "max-runs"),
     ],
 )
@@ -276,9 +277,10 @@ def test_a_tick_that_an_edit_drops_during_its_jitter_is_found(edit: str) -> None
     assert failed_checks(model) == {"missing-tick"}
 
 
-def test_the_oracle_rejects_a_misfire_within_the_grace_after_a_longer_jitter() -> None:
+def test_the_oracle_rejects_a_misfire_before_a_newer_tick_is_due() -> None:
+    """The tick of 5 s is overdue at 25 s. A later edit adds a jitter, which the tick of 25 s may or may not have."""
     model, job = played("longer_jitter_without_a_node")
-    run = next(run for run in job.runs.values() if run["job_version"] > 1 and run["state"] == "skipped")
+    run = min(job.runs.values(), key=lambda run: run["due_at"])
     for end_ms, checks in ((20_000, set()), (19_999, {"unjustified-skipped-misfire"})):
         run["finished_at"] = rfc3339(unix_ms(run["due_at"]) + end_ms)
         assert failed_checks(model) == checks

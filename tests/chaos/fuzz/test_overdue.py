@@ -1,0 +1,82 @@
+"""The fuzzer finds each way of breaking the rules on overdue runs and on resumes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from chaos.fuzz.runner import run_scenario
+from chaos.fuzz.scenario import parse_scenario
+from node.policy.plans import make_plan
+from node.policy.resume_point import skipped_range
+from statemachine.model.records import Job, SkipReason
+from statemachine.runs.cutoffs import next_cutoffs
+
+pytestmark = pytest.mark.slow
+
+HTTP = '"target": {"type": "http", "url": "http://t.test/"}'
+NO_NODE = f"""
+4 POST /v1/jobs {{"name": "a", {HTTP}, "schedule": "@every 2s", "misfire_grace_s": 3, "run_on": {{"host": "none"}}}}
+15 GET /v1/jobs/{{a}}
+"""
+KEPT = NO_NODE.replace('"run_on"', '"overlap_policy": "queue_all", "run_on"')
+REFUSED = NO_NODE.replace('"run_on": {"host": "none"}', '"backoff_base_s": 8, "args": {"outcome": "limited"}')
+QUOTA = f"""
+4 PUT /v1/teams/default {{"max_concurrent": 1}}
+4 POST /v1/jobs {{"name": "first", {HTTP}, "run_in": "2s", "args": {{"takes_s": 11}}}}
+6 POST /v1/jobs {{"name": "a", {HTTP}, "schedule": "@every 5s", "misfire_grace_s": 1, "args": {{"takes_s": 2}}}}
+6 POST /v1/jobs {{"name": "b", {HTTP}, "run_in": "6s", "args": {{"takes_s": 2}}}}
+24 GET /v1/jobs/{{a}}
+"""
+HELD = f"""
+4 POST /v1/jobs {{"name": "a", {HTTP}, "schedule": "@every 2s", "run_on": {{"host": "none"}}}}
+11 POST /v1/jobs/{{a}}:pause
+13 POST /v1/jobs/{{a}}:resume
+"""
+ONE_OFF = f"""
+4 POST /v1/jobs {{"name": "a", {HTTP}, "run_in": "8s", "misfire_grace_s": 1}}
+5 POST /v1/jobs/{{a}}:pause
+18 POST /v1/jobs/{{a}}:resume
+"""
+
+
+def withdraw_due_runs(before: Job, job: Job) -> Any:
+    """Let a pause withdraw the ticks that were already due (the planted bug)."""
+    return tuple(one._replace(released_after_ms=0, due_after_ms=0) for one in next_cutoffs(before, job))
+
+
+def skip_the_single_time(before: Any, _since: str, now_ms: int) -> Any:
+    """Resume a one-off job like a schedule (the planted bug)."""
+    ticks = make_plan(before.job).due_ticks
+    return None, skipped_range(ticks, before.job.first_due_ms, now_ms, SkipReason.PAUSED, before.recorded_ms)
+
+
+BUGS = {
+    "no run gives way": (NO_NODE, "runs.overdue._successors", lambda *_: [], "not-displaced"),
+    "a refused run is called again": (REFUSED, "runs.overdue._successors", lambda *_: [], "not-displaced"),
+    "the grace is ignored": (NO_NODE, "runs.overdue._overdue_ms", lambda *_: 0, "unjustified-skipped-misfire"),
+    "no newer tick is needed": (
+        NO_NODE.replace("@every 2s", "@every 10s"),
+        "runs.overdue._successors",
+        lambda _ctx, _job, run: [replace(run, lane=b"other")],
+        "unjustified-skipped-misfire",
+    ),
+    "queue_all drops runs": (KEPT, "runs.overdue._keeps_overdue_runs", lambda *_: False, "unjustified-skipped-misfire"),
+    "the place is lost": (QUOTA, "runs.overdue._pass_on_place", lambda *_: None, "dispatch-order"),
+    "a held run is dropped": (HELD, "jobs.pause.next_cutoffs", withdraw_due_runs, "unjustified-skipped-paused"),
+}
+
+
+@pytest.mark.parametrize(("scenario", "name", "bug", "check"), BUGS.values(), ids=BUGS)
+def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, scenario: str, name: str, bug: Any, check: str) -> None:
+    assert run_scenario(parse_scenario(scenario)) == []
+    monkeypatch.setattr(f"statemachine.{name}", bug)
+    assert check in {finding.check for finding in run_scenario(parse_scenario(scenario))}
+
+
+def test_a_resume_that_skips_a_single_time_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert run_scenario(parse_scenario(ONE_OFF)) == []
+    monkeypatch.setattr("node.service.jobs.resume_point", skip_the_single_time)
+    assert "unjustified-skipped-paused" in {finding.check for finding in run_scenario(parse_scenario(ONE_OFF))}
