@@ -247,8 +247,8 @@ class _JobOracle:
         nodes, states = sorted(one["node"] for one in node_runs), {one["state"] for one in node_runs}
         if not revision["all_nodes"] or nodes != sorted(revision.nodes):
             yield Finding("node-runs", f"has node runs on {nodes}, which version {revision.version} does not imply")
-        # An ordinary run becomes a parent if it is redriven or redelivered after `all_nodes` was set.
-        if self.calls[run["run_id"]] and not (self.may_be_redriven(run) or self.is_disturbed(run)):
+        # An ordinary run becomes a parent if it is redriven, redelivered or refused after `all_nodes` was set.
+        if self._is_admitted(run) and not (self.may_be_redriven(run) or self.is_disturbed(run)):
             yield Finding("extra-attempt", "was called itself, and has node runs")
         if not states <= set(FINAL):
             expected = "running"

@@ -46,10 +46,14 @@ class OverdueRule:
 
     def is_tick(self, run: Json) -> bool:
         """Return True for the run of a single tick, on one node if the job has `all_nodes`."""
-        return self.job.parent_of(run)["kind"] == "scheduled" and "until_at" not in run and "nodes" not in run
+        is_parent = run.get("nodes", {}).get("total")
+        return self.job.parent_of(run)["kind"] == "scheduled" and "until_at" not in run and not is_parent
 
     def _newer_ticks(self, run: Json) -> list[Json]:
-        return [one for one in self.job.rivals(run) if _due_ms(one) > _due_ms(run) and self.is_tick(one)]
+        """Return the later ticks on the run's node. Those of another run may be parents, if `all_nodes` is new."""
+        others = self.job.rivals(run) if run["kind"] == "node" else self.job.runs.values()
+        ticks = (one for one in others if self.job.parent_of(one)["kind"] == "scheduled" and "until_at" not in one)
+        return [one for one in ticks if one["kind"] == run["kind"] and _due_ms(one) > _due_ms(run)]
 
     # A run gives way only if it is overdue, and only to a tick that survives it.
 
@@ -86,7 +90,7 @@ class OverdueRule:
         if not is_in_time or was_dropped or tick["reason"] == "calendar":
             return False
         is_skipped_too = (tick["reason"] or "").startswith("misfire") and self.model.end_of(tick) < last_ms + PROMPT_MS
-        return not is_skipped_too or self.may_give_way(tick)  # Otherwise it was missed.
+        return not (is_skipped_too and self.is_tick(tick)) or self.may_give_way(tick)  # Otherwise it was missed.
 
     def _may_have_waited(self, run: Json, since_ms: float, end_ms: float) -> bool:
         """Return True if the run may have lacked something, or had no time to start."""
@@ -127,11 +131,14 @@ class OverdueRule:
         grace_ms = 1000 * max(one["misfire_grace_s"] for one in revisions)
         overdue_ms = self._latest_passage_ms(run, until_ms + PROMPT_MS) + PROMPT_MS + grace_ms
         jitters_ms = [one.jitter_ms for one in revisions]
-        for tick in self._newer_ticks(run):
-            is_dropped = tick["state"] in ("skipped", "cancelled") and not tick["reason"].startswith("overlap")
-            if not is_dropped and overdue_ms - min(jitters_ms) < _due_ms(tick) < until_ms - max(jitters_ms):
-                return tick
-        return None
+        first_ms, last_ms = overdue_ms - min(jitters_ms), until_ms - max(jitters_ms)
+        ticks = (one for one in self._newer_ticks(run) if first_ms < _due_ms(one) < last_ms)
+        return next(filter(self._reached_its_overlap_policy, ticks), None)
+
+    def _reached_its_overlap_policy(self, tick: Json) -> bool:
+        if tick["state"] not in ("skipped", "cancelled") or tick["reason"].startswith("overlap"):
+            return True
+        return tick["reason"].startswith("misfire") and self.may_give_way(tick)
 
     def _latest_passage_ms(self, run: Json, until_ms: float) -> float:
         """Return the latest time at which a run that is let through by `until_ms` can have been let through."""
@@ -143,6 +150,9 @@ class OverdueRule:
         if job.has_overlap_limit or job.ever("max_runs") or any(job.ever("all_nodes")):
             # An edit, or the end of another run, may be what let this one through.
             times_ms += [one.started.last_ms for one in revisions]
+            # An edit during a call reaches the run when the call ends.
+            spans = [(call.at_ms, call.at_ms + call.duration_ms) for call in self.calls[run["run_id"]]]
+            times_ms += [span[1] for span in spans if any(one.started.meets(*span) for one in revisions)]
             earlier = (one for one in job.rivals(run) if _due_ms(one) < _due_ms(run) or self.calls[one["run_id"]])
             times_ms += [end_ms for end_ms in map(self.model.end_of, earlier) if end_ms <= until_ms]
         return max(times_ms)
