@@ -30,12 +30,11 @@ def _is_waiting_tick(run: Run) -> bool:
     """Return whether the run is a tick that its overlap policy has let through, and that has yet to be executed."""
     if run.state is not RunState.QUEUED or run.parked or not is_tick(run):
         return False
-    is_refused = run.destination_wait is not None
-    if is_refused and run.outage_retries:
+    if run.destination_wait is not None and run.outage_retries:
         return True
     # A retry, a redrive and the redelivery of an attempt that may have begun are kept, even if they are refused.
     was_lost = run.losses > 0 or any(one.outcome is AttemptOutcome.LOST for one in run.attempts)
-    return not (run.retries or was_lost) and (is_refused or not run.has_started)
+    return not (run.retries or was_lost)
 
 
 def _overdue_ms(ctx: ApplyContext, job: Job, run: Run) -> int:
