@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, NEARBY_TICKS_MAX
-from statemachine.model.records import Interruption, Job, Run, RunState, SkipReason
+from statemachine.model.records import Job, Run, RunState, SkipReason
 from statemachine.runs.tick_rows import runs_after
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
@@ -36,14 +36,12 @@ def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     return any(since_ms < due_ms and due_ms + grace_ms < until_ms for since_ms, until_ms in _interruptions(ctx))
 
 
-def _interruptions(ctx: ApplyContext) -> Iterator[tuple[int, int]]:
-    """Yield the start and the end of the cluster's recent outages and pauses."""
-    ended: list[Interruption] = [*read_outages(ctx.transaction, ctx.tables)]
-    ended += read_cluster_pauses(ctx.transaction, ctx.tables)
-    for one in ended:
-        # An OpenSession can be dated ahead of the commands after it. A later end is from before the clock was set back.
-        if one.until_ms is not None and one.until_ms <= ctx.now_ms + CLOCK_SKEW_MAX_MS:
-            yield one.since_ms, one.until_ms
+def _interruptions(ctx: ApplyContext) -> list[tuple[int, int]]:
+    """Return the start and the end of the cluster's recent outages and pauses."""
+    ended = read_outages(ctx.transaction, ctx.tables) + read_cluster_pauses(ctx.transaction, ctx.tables)
+    # An OpenSession can be dated ahead of the commands after it. A later end is from before the clock was set back.
+    latest_ms = ctx.now_ms + CLOCK_SKEW_MAX_MS
+    return [(one.since_ms, one.until_ms) for one in ended if one.until_ms is not None and one.until_ms <= latest_ms]
 
 
 def misfire_reason(ctx: ApplyContext, job: Job, run: Run) -> str | None:
