@@ -481,7 +481,8 @@ def test_corrected_address_is_called_at_once(outage: Outage, stage: str) -> None
         outage.send(c.Withdraw, run_id=run_id, token=2, reason="superseded")
     assert [(run.state, run.job_version) for run in outage.runs()] == [("claimed", 2)]
     outage.fail()
-    assert outage.driver.run(run_id).destination_wait.name == "host other.test"
+    with outage.driver.read_view() as view:
+        assert view.destination_of(view.run(run_id)).name == "host other.test"
 
 
 def test_operations_that_end_a_waiting_run(outage: Outage) -> None:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from statemachine.model.limits import (
+    DESTINATION_IDLE_MS,
     PROBE_AFTER_MS_MIN,
     REROUTE_WAIT_MS,
     REROUTES_MAX,
@@ -96,6 +97,26 @@ def test_unsent_attempt_moves_to_another_node_without_a_retry(cluster: Cluster, 
     assert outcomes == [(1, "n1", "unreachable"), (2, "n2", "unreachable"), (3, "n3", "succeeded")]
     assert cluster.report(run.run_id, c.FinishUnsent, FAILED, token=1).code == "fenced"
     invariants.check(cluster.driver)
+
+
+def test_node_that_reaches_the_target_at_its_second_attempt_is_not_avoided(driver: Driver) -> None:
+    cluster = Cluster(driver, 2)
+    cluster.put()
+    run_id = cluster.trigger()
+    cluster.report(run_id, c.FinishUnsent, FAILED)
+    cluster.advance(2 * DESTINATION_IDLE_MS)
+    driver.apply(c.ExpireSession(now_ms=cluster.now_ms, node="n2", incarnation=1, renewal=10**6))
+    assert [one.node for one in cluster.play(run_id, ()).attempts] == ["n1", "n2", "n1"]
+    assert cluster.reported() == []
+
+
+def test_attempt_that_its_target_has_accepted_was_sent(cluster: Cluster) -> None:
+    cluster.put()
+    run_id, lease = cluster.trigger(), {"left_ms": 9000, "heartbeat_ms": 9000, "backoff_ms": 0}
+    cluster.driver.apply(c.Detach(now_ms=NOW_MS, run_id=run_id, token=1, started_ms=NOW_MS, **lease))
+    cluster.report(run_id, c.FinishUnsent, FAILED)
+    run = cluster.driver.run(run_id)
+    assert (run.state, [one.outcome for one in run.attempts]) == ("dead", ["failed"])
 
 
 @pytest.mark.parametrize(("host", "expected"), [("a", ["n2", "n3", "n2"]), ("other", ["n1", "n2", "n1"])])

@@ -13,7 +13,7 @@ from statemachine.model.records import OVERDUE, AttemptOutcome, RunState, Team
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.runs import scopes
-from tests.support.statemachine.driver import Driver, fire, put_job, skipped, tick
+from tests.support.statemachine.driver import Driver, fire, skipped, tick
 from tests.support.statemachine.tasks import task
 from tests.support.statemachine.ticking import GRACE_S, Cluster, ms, one_by_one, second_of
 from tests.support.statemachine.workers import open_worker, renew_workers, worker_token
@@ -128,6 +128,9 @@ def test_the_last_tick_outwaits_its_grace_and_window(driver: Driver, name: str) 
     cluster = obstructed(driver, name, misfire_window_s=1)
     cluster.wait(1)
     cluster.wait(3 * GRACE_S, fires=False)
+    with driver.read_view() as view:
+        listed = [*view.waiting_run_ids(), *view.blocked_run_ids()]
+    assert [driver.run(run_id).job_id for run_id in listed] == ["A"]
     assert clear(cluster, name) == [[1]]
     assert cluster.run(1).retries == 0
 
@@ -149,6 +152,14 @@ def test_no_displaced_run_starts_if_its_successor_was_fired_ahead(driver: Driver
     cluster.second += 1
     cluster.release()
     assert clear(cluster, name) == [[8]]
+
+
+@every_obstacle
+def test_a_run_gives_way_while_the_obstacle_lasts_and_nothing_is_fired(driver: Driver, name: str) -> None:
+    cluster = obstructed(driver, name, every_s=4)
+    cluster.fire(2)
+    cluster.wait(11, fires=False)
+    assert cluster.skipped() == {4: OVERDUE}
 
 
 @pytest.mark.slow
@@ -226,6 +237,23 @@ def test_a_tick_is_judged_by_the_runs_that_have_no_result_yet(driver: Driver, ov
     cluster.second += 3
     cluster.release()
     assert cluster.drain() == (one_by_one(1, 2) if overlap == "queue_one" else [[1]])
+
+
+def test_the_grace_of_parked_ticks_starts_when_an_edit_lets_them_through(driver: Driver) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, overlap_policy="queue_all")
+    cluster.wait(14)
+    cluster.edit(overlap_policy="allow")
+    assert clear(cluster, "node down") == [[4, 8, 12]]
+
+
+def test_a_tick_that_was_fired_ahead_follows_a_new_overlap_policy(driver: Driver) -> None:
+    cluster = Cluster(driver, every_s=4)
+    cluster.fire(2)
+    cluster.wait(5, fires=False)
+    cluster.edit(overlap_policy="skip")
+    assert cluster.run(8).state is RunState.SCHEDULED
+    cluster.wait(3, fires=False)
+    assert cluster.skipped() == {8: f"overlap: {cluster.run(4).run_id}"}
 
 
 # The place in line
@@ -307,8 +335,7 @@ def test_a_tick_that_an_edit_has_withdrawn_displaces_nothing(driver: Driver) -> 
     cluster = obstructed(driver, "node down", every_s=4, overlap_policy="skip")
     cluster.fire(2)
     cluster.wait(5, fires=False)
-    edited = cluster.fields | {"expressions": ("@daily",), "updated_ms": cluster.now_ms, "first_due_ms": None}
-    assert cluster.apply(put_job(now_ms=cluster.now_ms, version=2, **edited)).code == "ok"
+    cluster.edit(expressions=("@daily",))
     cluster.second = 8
     cluster.renew("n1")
     cluster.release()
@@ -454,6 +481,7 @@ def test_a_resume_keeps_the_held_run(driver: Driver, name: str, overlap: str) ->
     cluster.send(c.PauseJob, job_id="A")
     cluster.wait(8, fires=False)
     assert clear(cluster, name) == []
-    paused = skipped(ms(8), ms(16), 3, "paused") if cluster.second > 16 else skipped(ms(8), ms(12), 2, "paused")
-    cluster.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=paused.until_ms + 4000, skip=paused)
+    cluster.wait(18 - cluster.second, fires=False)
+    paused = skipped(ms(8), ms(16), 3, "paused")
+    cluster.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=ms(20), skip=paused)
     assert cluster.drain() == [[4]]

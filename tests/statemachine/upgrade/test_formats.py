@@ -17,8 +17,9 @@ from statemachine.store.errors import CorruptState
 from statemachine.store.keys import U64
 from statemachine.store.tables import FORMAT_KEY, GENERATION_KEY, META_NAME, VERSIONS_KEY, slot_prefix
 from statemachine.upgrade import backups
-from statemachine.upgrade.member import StateConverter
+from statemachine.upgrade.member import ConvertedState, StateConverter
 from tests.support.statemachine.driver import scratch_driver, scratch_environment
+from tests.support.statemachine.workers import expire, open_worker, worker_token
 from tests.support.upgrade.data_sets import NAMES, DataSet
 
 
@@ -160,3 +161,11 @@ def test_invalid_backup_stores_nothing(tmp_path, chunk):
         with pytest.raises(backups.InvalidChunk):
             backups.load(environment, FORMAT_VERSION, [data])
         assert environment.stat()["entries"] == 0
+
+
+def test_the_live_replicas_leave_out_ended_sessions_and_workers(driver):
+    for node in ("n1", "n2"):
+        driver.open(node)
+    driver.apply(expire("n2"), worker_token(), open_worker("w1"))
+    with driver.machine.begin() as state:
+        assert ConvertedState(state).live_replicas() == {"n1"}

@@ -63,6 +63,11 @@ class Cluster:
     def send(self, kind: Any, **fields: Any) -> None:
         assert self.apply(kind(now_ms=self.now_ms, **fields)).code == "ok"
 
+    def edit(self, **fields: Any) -> None:
+        """Store the second version of job A, which has no further ticks."""
+        times = {"now_ms": self.now_ms, "updated_ms": self.now_ms, "first_due_ms": None}
+        assert self.apply(put_job(version=2, **self.fields | times | fields)).code == "ok"
+
     def set_group(self, **spec: Any) -> None:
         self.send(c.PutGroup, team="t", name="g", spec=GroupSpec(**spec))
 
