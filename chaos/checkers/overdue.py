@@ -33,7 +33,7 @@ def _displacing_tick(obstacles: Obstacles, life: Lifetime, at_s: float) -> Lifet
         return None
     seen_s = at_s - clock_lag_s(obstacles.history, at_s) - life.job.jitter_s
     ticks = [one for one in _later_ticks(obstacles, life) if one.due_s <= seen_s and one.created_s < at_s]
-    live = (one for one in ticks if at_s < one.end_s or not _was_dropped(one))
+    live = (one for one in ticks if not _was_dropped(one) or (one.has_given_way and at_s < one.end_s))
     newest = max(live, key=lambda one: one.due_s, default=None)
     return newest if newest and was_overdue(obstacles, life, newest.due_s, until_s=at_s) else None
 

@@ -314,7 +314,9 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.history.notifications:_end_events", "consecutive_failures >=", "consecutive_failures >"
     ),
     # Overdue runs
-    "overdue-run-never-gives-way": Mutant("statemachine.runs.overdue:give_way", "if not successors:", "if True:"),
+    "overdue-run-never-gives-way": Mutant(
+        "statemachine.runs.overdue:give_way", "if not successors:", "if True:", BACKLOGS
+    ),
     "newest-tick-gives-way": Mutant("statemachine.runs.overdue:give_way", "if not successors:", "if False:"),
     "overdue-at-half-the-grace": Mutant(
         "statemachine.runs.overdue:_overdue_ms", "ctx.grace_ms(job, since_ms)", "ctx.grace_ms(job, since_ms) // 2"

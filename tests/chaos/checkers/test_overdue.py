@@ -8,6 +8,7 @@ import pytest
 
 from chaos.checkers.overdue import displaced_runs_never_start as checker
 from chaos.history.events import History, Redriven
+from statemachine.model.records import OVERDUE
 from tests.support.chaos.cases import InvalidCase
 from tests.support.chaos.edges import Edge
 from tests.support.chaos.timelines import Timeline
@@ -43,6 +44,7 @@ DISPLACED = {
     "run_once": taken(waiting(misfire_policy="run_once")),
     "rate limit": taken(answered(429, "queued")),
     "outage retry": taken(answered(503, "queued")),
+    "newer tick gives way later": taken(waiting()).becomes("skipped", 200, OVERDUE),
     "newer tick has run": taken(waiting()).runs(90),
 }
 KEPT = {
@@ -50,6 +52,7 @@ KEPT = {
     "catch_up": taken(waiting(misfire_policy="catch_up")),
     "queue_all": taken(waiting(overlap_policy="queue_all")),
     "newer tick was skipped": taken(waiting()).becomes("skipped", 75, "calendar"),
+    "newer tick is about to be skipped": taken(waiting()).becomes("skipped", 101, "misfire"),
     "newer tick was not fired yet": waiting().runs(100).due(75, created_s=101),
     "retry": taken(answered(500, "retrying")),
     "redelivery": taken(waiting().claim(10).becomes("queued", 20)),
