@@ -10,10 +10,12 @@ from collections.abc import Iterator
 
 from chaos.checkers.obstacles import Obstacles
 from chaos.checkers.ticks import WITHDRAWN
+from chaos.history.allowances import JITTER_S
+from chaos.history.conditions import LINGERING_FAULTS
 from chaos.history.events import History, Violation
 from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import NEVER, Periods, at_least, during
-from chaos.history.windows import clock_lag_s, clock_lead_s
+from chaos.history.windows import CLOCK_ERROR_MAX_S, clock_lag_s, clock_lead_s, clock_spread_s
 from statemachine.model.records import RunState
 
 
@@ -31,11 +33,19 @@ def _displacing_tick(obstacles: Obstacles, life: Lifetime, at_s: float) -> Lifet
     """Return a tick to which the run certainly had to give way before `at_s`."""
     if at_s <= life.due_s:
         return None
-    seen_s = at_s - clock_lag_s(obstacles.history, at_s) - life.job.jitter_s
+    seen_s = at_s - _claim_lag_s(obstacles.history, at_s) - life.job.jitter_s
     ticks = [one for one in _later_ticks(obstacles, life) if one.due_s <= seen_s and one.created_s < at_s]
     live = (one for one in ticks if not _was_dropped(one) or (one.has_given_way and at_s < one.end_s))
     newest = max(live, key=lambda one: one.due_s, default=None)
     return newest if newest and was_overdue(obstacles, life, newest.due_s, until_s=at_s) else None
+
+
+def _claim_lag_s(history: History, at_s: float) -> float:
+    """Return the most by which the time of a claim's command was behind. A command is dated when it is sent."""
+    lag_s = clock_lag_s(history, at_s)
+    has_slow_commits = any(one.kind in LINGERING_FAULTS and one.at_s <= at_s for one in history.faults)
+    has_wrong_clock = clock_spread_s(history, at_s, at_s) > JITTER_S
+    return lag_s if has_slow_commits or has_wrong_clock else min(lag_s, CLOCK_ERROR_MAX_S)
 
 
 def was_overdue(obstacles: Obstacles, life: Lifetime, at_s: float, *, until_s: float) -> bool:

@@ -36,6 +36,8 @@ def after_turn(newer_s: float) -> History:
 EDGES = [
     Edge("newer tick after the grace", "", checker, lambda s: taken(waiting(), newer_s=s).history(), 70),
     Edge("newer tick is due", "", checker, lambda s: taken(waiting(), s).history(), 77),
+    Edge("claim in a fault", "", checker, lambda s: taken(waiting(), s).fault("kill", 5, 90).history(), 81),
+    Edge("claim on slow disks", "", checker, lambda s: taken(waiting(), s).fault("slow-disks", 5, 90).history(), 87),
     Edge("newer tick is past its jitter", "", checker, lambda s: taken(waiting(jitter_s=4.0), s).history(), 81),
     Edge("grace after a turn", "", checker, after_turn, 75.3),
 ]
