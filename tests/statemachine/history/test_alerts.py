@@ -11,10 +11,11 @@ from msgspec.structs import replace
 
 from statemachine.dead.causes import dead_run_of
 from statemachine.history import notifications
+from statemachine.history.missed_ticks import joined
 from statemachine.model.groups import GroupSpec
 from statemachine.model.history_files import DAY_MS
 from statemachine.model.job_spec import Notify
-from statemachine.model.limits import ALERT_RETRY_MS
+from statemachine.model.limits import ALERT_RETRY_MS, MISSED_GATHER_MS
 from statemachine.model.records import AttemptOutcome, MissedTicks, Notification, TickSpan
 from statemachine.protocol import commands as c
 from statemachine.recovery.quarantine import quarantine_job, unschedule
@@ -358,6 +359,25 @@ def test_the_recovery_reports_the_ticks_that_were_missed_after_the_alert(line: T
     assert line.status()[1].missed == MissedTicks(count=4, spans=(TickSpan(first[0], third[1]),))
     succeed(line)
     assert reported(line) == [("unhealthy", [first]), ("recovered", [(second[0], third[1])])]
+
+
+def test_an_alert_waits_briefly_for_missed_ticks_that_have_no_record_yet(line: Timeline) -> None:
+    line.create(notify=DEFAULT)
+    line.send(c.PauseCluster)
+    line.wait(100)
+    line.send(c.ResumeCluster)
+    span = miss(line)
+    assert sent(line) == []
+    line.wait(MISSED_GATHER_MS // 1000 + 2)
+    assert reported(line) == [("unhealthy", [span])]
+
+
+def test_a_missed_tick_that_was_fired_ahead_joins_the_span_around_it(line: Timeline) -> None:
+    line.create()
+    around, within = MissedTicks(count=2, spans=(TickSpan(1, 3),)), MissedTicks(count=1, spans=(TickSpan(2, 2),))
+    results: list[MissedTicks | None] = []
+    line.in_apply(lambda ctx: results.append(joined(ctx, ctx.job("A"), around, within)))
+    assert results == [MissedTicks(count=3, spans=(TickSpan(1, 3),))]
 
 
 def test_a_subscriber_to_skips_gets_the_missed_ticks(line: Timeline) -> None:
