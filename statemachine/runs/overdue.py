@@ -82,9 +82,16 @@ def _is_successor(ctx: ApplyContext, job: Job, later: Run) -> bool:
     is_waiting = later.state in (RunState.SCHEDULED, RunState.QUEUED)
     if is_waiting and later.job_version != job.version:  # An edit may yet withdraw it.
         return False
-    if is_waiting and is_missed(ctx, job, later) and misfire_reason(ctx, job, later):  # It is about to be skipped.
+    if later.started_ms is None and _may_yet_be_missed(ctx, job, later):
         return False
     return later.first_release_ms(job) <= ctx.now_ms
+
+
+def _may_yet_be_missed(ctx: ApplyContext, job: Job, tick: Run) -> bool:
+    """Return whether the misfire policy may skip an unstarted tick, which a lost node's session may still hold."""
+    if ctx.scheduling.pause is not None:  # Only the end of the pause shows whether the tick is missed.
+        return True
+    return is_missed(ctx, job, tick) and misfire_reason(ctx, job, tick) is not None
 
 
 def _pass_on_place(ctx: ApplyContext, run: Run, successors: list[Run]) -> None:
