@@ -294,6 +294,7 @@ async def test_jobs_are_listed_by_health_with_their_last_error(backend: Backend,
         "at": job["last_error"]["at"],
         "reason": "failed",
         "detail": "HTTP 503",
+        "missed": None,
     }
     response = await api.get("/v1/jobs?health=failing,sick")
     assert (response.status, (await response.json())["errors"][0]["path"]) == (400, "health")
