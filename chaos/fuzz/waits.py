@@ -13,7 +13,7 @@ OFFSETS_S = (-0.005, 0, 0.001, 0.05, 0.5)
 def wait_steps(draw: Draw, name: str, until_s: int) -> list[Step]:
     """Return the steps of a job that meets obstacles, and is meanwhile edited, paused, resumed and run by hand."""
     path, group = f"/v1/jobs/{{{name}}}", f"/v1/groups/{name}"
-    job = {"name": name, "target": {"type": "http", "url": f"http://{name}.test/"}, "tz": "UTC"}
+    job: Json = {"name": name, "target": {"type": "http", "url": f"http://{name}.test/"}, "tz": "UTC"}
     job |= {"schedule": f"@every {draw.pick(2, 3, 5)}s", "misfire_grace_s": draw.pick(0, 1, 4)}
     job |= {"max_retries": draw.pick(0, 1), "outage_retries": 2, "backoff_base_s": draw.pick(0.5, 3)}
     steps = [
@@ -22,7 +22,9 @@ def wait_steps(draw: Draw, name: str, until_s: int) -> list[Step]:
     ]
     for _ in range(STEPS):
         at_s = round(draw.randint(START_S + 1, max(until_s, START_S + 1)) + draw.choice(OFFSETS_S), 3)
-        resume = Step(at_s + draw.pick(0.1, 2, 7), "POST", f"{path}:resume", {"from": draw.pick("now", "paused_at")})
+        resume = Step(
+            round(at_s + draw.pick(0.1, 2, 7), 3), "POST", f"{path}:resume", {"from": draw.pick("now", "paused_at")}
+        )
         steps += draw.pick(
             [Step(at_s, "PATCH", path, _obstacle(draw, name))],
             [Step(at_s, "PATCH", path, {"run_on": None, "group": None, "args": {}})],
