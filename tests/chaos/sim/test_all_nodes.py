@@ -32,7 +32,7 @@ FAULTS = ("kill", "leave", "pause", "partition", "isolate", "rolling")
 JOBS = {
     "quick": {"delivery": "at_most_once"},
     "failing": {"max_retries": 2},
-    "slow": {"overlap_policy": "skip", "lease_s": 10.0},
+    "slow": {"overlap_policy": "skip", "lease_s": 10.0, "timeout_s": 10.0, "max_retries": 1},
 }
 COMMON = {"schedule": "@every 2s", "all_nodes": True, "misfire_grace_s": 4.0, "backoff_base_s": 0.2}
 
