@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from chaos.checkers.obstacles import Obstacles
 from chaos.checkers.ticks import WITHDRAWN
-from chaos.history.allowances import JITTER_S
+from chaos.history.allowances import JITTER_S, PROMPT_S
 from chaos.history.conditions import LINGERING_FAULTS
 from chaos.history.events import History, Violation
 from chaos.history.lifetimes import Attempt, Lifetime
@@ -109,8 +109,12 @@ def _was_live_at_end(later: Lifetime, life: Lifetime) -> bool:
 
 
 def _is_parked(obstacles: Obstacles, life: Lifetime) -> Periods:
-    """Return when earlier ticks certainly kept the overlap policy from letting the run through."""
-    if life.concurrency_limit is None:
+    """Return when earlier ticks certainly kept the overlap policy from letting the run through.
+
+    A fault can delay the policy until they have ended. The grace then starts when the run is due.
+    """
+    released = during(life.due_s, life.due_s + life.job.jitter_s + PROMPT_S)
+    if life.concurrency_limit is None or released & obstacles.conditions.disturbed:
         return NEVER
     earlier = (one for one in obstacles.by_job[life.job.job_id] if one.is_tick and one.due_s < life.due_s)
     blockers = (one for one in earlier if one.end is None or one.end.reason not in WITHDRAWN)

@@ -8,7 +8,7 @@ from itertools import pairwise
 
 from chaos.checkers.convergence import LEADER_S
 from chaos.checkers.obstacles import Obstacles
-from chaos.history.allowances import OBSERVATION_LAG_S, Allowance
+from chaos.history.allowances import JITTER_S, OBSERVATION_LAG_S, Allowance
 from chaos.history.conditions import RECOVERED_S, Conditions
 from chaos.history.events import Detached, History, Violation
 from chaos.history.lifetimes import Attempt, Lifetime
@@ -138,7 +138,8 @@ def _overtakers(obstacles: Obstacles, life: Lifetime, queue: list[Lifetime]) -> 
         elif first.claim.at_s in in_line and not is_early:
             slack_s = IDLE_S + lag_s(history, first.claim.at_s)
             before = during(first.claim.at_s - slack_s, first.claim.at_s)
-            if not before - in_line and _goes_first(obstacles, life, other, before, slack_s):
+            until_claimed = before | during(first.claim.at_s, first.claim.at_s + JITTER_S)  # An edit can cause a claim.
+            if not before - in_line and _goes_first(obstacles, life, other, until_claimed, slack_s):
                 yield other
 
 

@@ -147,6 +147,11 @@ WITH_CAUSE = {
     .request("pause", 79)
     .request("resume", 80, value="now"),
     "one-off job fired again": one_off_withdrawn().becomes("queued", 20).runs(20),
+    "overlap policy delayed by a fault": skipped(OVERDUE, overlap_policy="queue_one")
+    .due(5)
+    .runs(5, 70)
+    .due(75)
+    .fault("kill-all", 9, 74),
     "overdue after a rate limit": dead("429", at_s=80).becomes("skipped", 80, OVERDUE).due(75),
     "overlap with a run within its grace": Timeline(overlap_policy="skip")
     .due(10)

@@ -267,5 +267,10 @@ def test_a_tick_may_start_in_the_place_of_the_one_that_it_displaced() -> None:
     assert list(runs_start_in_order(after_giving_way(95, 90))) == []
 
 
+def test_a_run_may_overtake_at_the_moment_of_the_edit_that_raises_its_priority() -> None:
+    timeline = due().runs(30).job("b", priority=2).due(15).edit(20, priority=9).runs(20)
+    assert list(runs_start_in_order(timeline.history())) == []
+
+
 def test_a_call_may_be_seen_before_the_log_entry_that_allowed_it() -> None:
     assert not list(due_runs_make_progress(after_unused_lock(50)))
