@@ -5,7 +5,7 @@ The obstacle does not matter: it may be a node, a worker, a slot, a quota, a gro
 
 from __future__ import annotations
 
-from itertools import islice, takewhile
+from itertools import dropwhile, islice, takewhile
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -113,9 +113,11 @@ def clear_overdue_ticks(ctx: ApplyContext, job: Job, node: str | None = None) ->
 
     This reads back from the end of the grace, up to the first tick that does not wait.
     """
-    until_ms = ctx.now_ms - round(job.misfire_grace_s * 1000)
+    until_ms = ctx.now_ms - round((job.jitter_s + job.misfire_grace_s) * 1000)
     runs = islice(runs_between(ctx, job.job_id, node, 0, until_ms), OVERDUE_TICKS_MAX)
-    waiting = list(takewhile(lambda run: run is not None and _is_waiting_tick(run), runs))
+    # Without a grace, the newest of them is the tick that is about to be let through.
+    released = dropwhile(lambda run: run is not None and run.state is RunState.SCHEDULED, runs)
+    waiting = list(takewhile(lambda run: run is not None and _is_waiting_tick(run), released))
     for run in filter(None, reversed(waiting)):
         ctx.items += 1
         give_way(ctx, job, ctx.listed_run(run.run_id))  # It may have inherited a place since it was read.
