@@ -112,7 +112,12 @@ class OverdueRule:
         for number, call in enumerate(calls):
             if self._is_refused(calls[:number]) and (newer := self._successor(run, call.at_ms - PROMPT_MS)):
                 return newer
-        return None if calls else self._successor(run, model.end_of(run) - AHEAD_MS)
+        # After a change of the job or a gap in its ticks, a displaced run may be left to a background scan.
+        is_steady = len(job.revisions_during(_due_ms(run), model.end_of(run) - AHEAD_MS)) == 1
+        may_end_late = (run["reason"] or "").startswith("misfire") and (
+            not is_steady or any(job.ever("exclude_calendars"))
+        )
+        return None if calls or may_end_late else self._successor(run, model.end_of(run) - AHEAD_MS)
 
     def _is_refused(self, calls: list[Call]) -> bool:
         """Return True if a run is certainly unstarted or refused after these calls, and not waiting for a retry."""
@@ -133,11 +138,14 @@ class OverdueRule:
         jitters_ms = [one.jitter_ms for one in revisions]
         first_ms, last_ms = overdue_ms - min(jitters_ms), until_ms - max(jitters_ms)
         ticks = (one for one in self._newer_ticks(run) if first_ms < _due_ms(one) < last_ms)
-        return next(filter(self._reached_its_overlap_policy, ticks), None)
+        return next((one for one in ticks if self._should_displace(one, run, max(jitters_ms))), None)
 
-    def _reached_its_overlap_policy(self, tick: Json) -> bool:
-        if tick["state"] not in ("skipped", "cancelled") or tick["reason"].startswith("overlap"):
+    def _should_displace(self, tick: Json, run: Json, jitter_ms: int) -> bool:
+        """Return True unless the tick was skipped, other than for a run that should have given way to it."""
+        if tick["state"] not in ("skipped", "cancelled"):
             return True
+        if tick["reason"].startswith("overlap"):  # A run that a node has taken is not overdue.
+            return all(call.at_ms > _due_ms(tick) + jitter_ms + PROMPT_MS for call in self.calls[run["run_id"]])
         return tick["reason"].startswith("misfire") and self.may_give_way(tick)
 
     def _latest_passage_ms(self, run: Json, until_ms: float) -> float:

@@ -96,7 +96,7 @@ def claimed_retry(for_s: float) -> Model:
 
 def gave_way(after_s: float) -> Model:
     """Return a model in which the first tick dies in its wait after an outage answer. The next tick is due at 18 s."""
-    model, _, run, call = recorded(misfire_grace_s=20)
+    model, _, run, call = recorded(misfire_grace_s=10)
     call.outcome, call.refusal = OutcomeKind.FAILED, "crashed"
     run |= {"state": "dead", "reason": "unavailable", "finished_at": rfc3339(at(6 + after_s))}
     return model
@@ -155,7 +155,7 @@ EDGES = [
     Edge("missing secret", "", only("unjustified-dead"), died, 1.5),
     Edge("outage retries left", "", only("unjustified-dead"), lambda n: refused("dead", int(-n)), -3.5, step=0.5),
     Edge("outage retries", "", only("extra-attempt"), lambda n: refused("dead", int(n)), 4.5, step=0.5),
-    Edge("failed tick gives way", "", only("unjustified-dead"), lambda s: gave_way(-s), -20),
+    Edge("failed tick gives way", "", only("unjustified-dead"), lambda s: gave_way(-s), -12),
     Edge("rate limit", "", only("unjustified-queued"), lambda s: refused("queued", for_s=s, refusal="limited"), 14),
     Edge("claimed retry", "", only("unjustified-claimed"), claimed_retry, 23),
     Edge("quarantine", "AHEAD_MS", only("quarantine", check_receivers), quarantined, 10),
