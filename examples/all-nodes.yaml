@@ -6,7 +6,7 @@ tz: UTC
 all_nodes: true
 run_on: {role: web}
 overlap_policy: skip # per node
-misfire_grace_s: 300 # how long a node may be down before its run fails
+start_deadline_s: 3600 # how long a run may wait for a node that is down
 target:
   type: command
   argv: [df, -h, /]

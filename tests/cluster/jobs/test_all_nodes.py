@@ -16,8 +16,8 @@ FLAGS = ("--allow-commands", "--tag", "role=web")
 
 
 @pytest.mark.long(repeat=True)
-async def test_example_runs_on_every_node_and_reports_one_that_is_down(tmp_path: Path) -> None:
-    changes = {"0 3 * * *": RARE_SCHEDULE, "300": "2", "[df, -h, /]": "[sh, -c, 'df -h /; echo $HORAE_ARGS']"}
+async def test_example_runs_on_every_node_and_waits_for_one_that_is_down(tmp_path: Path) -> None:
+    changes = {"0 3 * * *": RARE_SCHEDULE, "[df, -h, /]": "[sh, -c, 'df -h /; echo $HORAE_ARGS']"}
     file = example_file("all-nodes", tmp_path, changes)
     async with LocalCluster(tmp_path, flags=FLAGS) as cluster, Api(cluster.urls) as api:
         leader = await leader_of(api)
@@ -52,16 +52,16 @@ async def test_example_runs_on_every_node_and_reports_one_that_is_down(tmp_path:
 
         await cluster.kill(follower)
         await until("the member's session has expired", lambda: has_nodes(3), 30)
-        run = await run_job()
-        assert (run["state"], run["nodes"]["succeeded"]) == ("dead", 3) and follower in run["reason"]
-        _, shown = await horae("run", "show", run["run_id"], "-o", "table", *server)
-        rows = {tuple(line.split()[:2]) for line in shown.splitlines()}
-        assert {("w1", "succeeded"), (leader, "succeeded"), (follower, "dead")} <= rows, shown
+        run = await api.call("POST", f"/v1/jobs/{job['job_id']}:run", node=leader)
 
+        async def waits_only_for_the_member() -> bool:
+            _, shown = await horae("run", "show", run["run_id"], "-o", "table", *server)
+            rows = {tuple(line.split()[:2]) for line in shown.splitlines()}
+            return {("w1", "succeeded"), (leader, "succeeded"), (follower, "queued")} <= rows
+
+        await until("the other nodes have finished", waits_only_for_the_member, 60)
         cluster.start(follower)
-        await until("the member is back", lambda: has_nodes(4), 30)
-        await api.call("POST", f"/v1/runs/{run['run_id']}:redrive", node=leader)
-        assert (await until("the redrive has finished", lambda: finished(run["run_id"]), 60))["state"] == "succeeded"
+        assert (await until("the run has finished", lambda: finished(run["run_id"]), 60))["state"] == "succeeded"
         node_runs = await api.pages(f"/v1/runs/{run['run_id']}/nodes")
         assert sorted((one["node"], len(one["attempts"])) for one in node_runs) == [
             (n, 1) for n in ("n1", "n2", "n3", "w1")
