@@ -13,6 +13,7 @@ import msgspec
 from executor.base.sandbox import SANDBOX_MARKER
 from executor.base.secret_refs import expand
 from executor.base.watchdog import STALLED_DETAIL
+from executor.http.redirects import STATUSES as REDIRECT_STATUSES
 from node.base.clock import instant
 from node.explain.evidence import Evidence, duration, sentence
 from node.explain.interruptions import interruptions_between
@@ -30,8 +31,8 @@ _EGRESS_REMEDY = "Check that node's DNS, routes, firewall, proxy and egress rule
 _UNANSWERED = ("no response within ", "the response was not complete within ")
 """The details of HTTP calls that timed out after the request was sent."""
 _STILL_WORKING = (
-    " The request was sent and the target may still be working. A group or an overlap policy keeps the next "
-    "attempt away for lease_s."
+    " The request was sent and the target may still be working. Only a lock, such as a group with max_concurrent "
+    "1, delays the next attempt for that."
 )
 _ASYNC_REMEDY = (
     "For long work, have the target answer 202 with the header `Horae-Completion: async`, and report its result "
@@ -47,6 +48,7 @@ _DETAILS: tuple[tuple[re.Pattern[str], FindingCode, str], ...] = tuple(
         (r"cannot resolve ", "dns_error", "Correct the target's host name, or its DNS record."),
         (r"cannot connect to \S+ Connection refused", "connection_refused", "Start the service, or correct its port."),
         (r"cannot connect to ", "connection_error", "Check the route and the firewall between node and target."),
+        (r"the connection was closed ", "attempt_failed", "Check the logs of the target and of any proxy before it."),
         (r"the TLS certificate ", "tls_error", "Renew the certificate, or give the job its CA with `--tls-ca-cert`."),
         (
             r"the TLS handshake ",
@@ -186,7 +188,9 @@ def _http_remedy(status: int) -> str:
         return "The target refused the call. Put its jobs in a group with max_concurrent or max_per_s."
     if status >= 500:
         return "The target reported a problem of its own; fix it there."
-    return "Check the job's URL, method, body and success codes."
+    if status in REDIRECT_STATUSES:
+        return "Put the final address in url, or add the status to success_codes if it only points to a result."
+    return "Check the job's URL, method, body, success_codes and success_text."
 
 
 def unreachable_nodes(evidence: Evidence) -> Iterator[Finding]:

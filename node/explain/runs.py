@@ -20,6 +20,7 @@ from node.explain.waits import (
     why_waiting,
 )
 from node.interface.explanations import Explanation, Finding, Severity
+from statemachine.model.job_spec import outage_retries
 from statemachine.model.records import (
     OVERDUE,
     AttemptOutcome,
@@ -28,6 +29,7 @@ from statemachine.model.records import (
     RunState,
     SkipReason,
 )
+from statemachine.model.targets import CALL_TYPES
 from statemachine.store.keys import is_tick, parse_run_id
 
 
@@ -89,7 +91,8 @@ def _describe(evidence: Evidence, run: Run, tick_ms: int) -> tuple[str, Severity
         case RunState.RUNNING:
             return f"{late}is running", "ok", [*_earlier_attempts(evidence, run), *findings, _running(evidence, run)]
         case RunState.RETRYING:
-            return f"{late}is being retried", "warning", [*_earlier_attempts(evidence, run), _backoff(run), *findings]
+            backoff = _backoff(evidence, run)
+            return f"{late}is being retried", "warning", [*_earlier_attempts(evidence, run), backoff, *findings]
         case RunState.DEAD:
             tries = f" after {run.attempt} attempts" if len(run.attempts) > 1 else ""
             return f"{late}failed{tries}", "error", why_dead(evidence, run) + findings
@@ -134,12 +137,16 @@ def _running(evidence: Evidence, run: Run) -> Finding:
     )
 
 
-def _backoff(run: Run) -> Finding:
+def _backoff(evidence: Evidence, run: Run) -> Finding:
     assert run.retry_at_ms is not None
+    message = f"Attempt {run.attempt + 1} of {run.attempts_max} backs off until {instant(run.retry_at_ms)}."
+    outage_retries_left = outage_retries(evidence.job) - run.outage_retries
+    if evidence.job.target_type in CALL_TYPES and outage_retries_left > 0:
+        message += f" After outage answers, such as 503, outage_retries allows {outage_retries_left} more."
     return Finding(
         code="retry_backoff",
         severity="warning",
-        message=f"Attempt {run.attempt + 1} of {run.attempts_max} backs off until {instant(run.retry_at_ms)}.",
+        message=message,
         remedy="Wait for the retry, or cancel the run to stop retrying.",
         commands=[f"horae run cancel {run.run_id}"],
         run_id=run.run_id,

@@ -14,6 +14,7 @@ from node.explain.interruptions import current_interruptions, interruptions_betw
 from node.interface.explanations import Finding, Severity
 from node.policy.pending_reasons import current_wait, describe_wait, is_overdue_claim
 from statemachine.dispatch.obstacles import format_tags
+from statemachine.model.job_spec import outage_retries
 from statemachine.model.records import (
     DISCONNECTED,
     FINAL_STATES,
@@ -49,6 +50,8 @@ def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
         finding = wait_finding(evidence, wait)
         if wait.cause == "destination_unavailable" and (known := evidence.view.destination_of(run)):
             finding = replace(finding, message=sentence(_destination_clause(run, known)))
+            if run.waits_after_answer and run.outage_retries:
+                finding = replace(finding, remedy=_outage_remedy(evidence.job, run))
         found.append(finding)
     elif run.fan_out is not None:
         message = f"Team {run.team} has reached its limit on unfinished node runs."
@@ -184,6 +187,14 @@ def _destination_clause(run: Run, known: Destination) -> str:
     state = "intermittently unavailable" if wait.since_ms < known.since_ms else "unavailable"
     since = instant(min(known.since_ms, wait.since_ms))
     return f"{known.name} has been {state} since {since}, and {waiting}: {run.refusal_detail or known.error}"
+
+
+def _outage_remedy(job: Job, run: Run) -> str:
+    """Return the remedy for a run whose `outage_retries` end its wait, usually long before a day has passed."""
+    return (
+        f"Bring the service back, or correct the job's address. The run is at {run.outage_retries} of its "
+        f"{outage_retries(job)} outage_retries. To let it wait longer, raise that field."
+    )
 
 
 def wait_finding(evidence: Evidence, wait: Wait, *, is_past: bool = False) -> Finding:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import ssl
 from pathlib import Path
@@ -69,6 +70,57 @@ async def test_a_refused_call_that_cannot_be_repeated_suggests_a_group(live: Liv
     await first_failure(live, job.job_id)
     found, _ = await live.service.explanations.explain(job.job_id)
     assert "in a group" in str(finding(found, "http_status").remedy)
+
+
+@pytest.mark.parametrize("follow_redirects", [False, True])
+async def test_a_redirect_that_is_not_followed_suggests_the_final_address(
+    live: LiveNode, sink: Sink, follow_redirects: bool
+) -> None:
+    sink.status, sink.headers = 307, {"Location": f"http://127.0.0.1:{free_port()}/"}
+    await live.wait_for_session()
+    target = HttpTarget(url=sink.url, headers={"X-Key": "private"}, follow_redirects=follow_redirects)
+    job = await live.service.jobs.create(job_request("moved", target=target, max_retries=0))
+    await first_failure(live, job.job_id)
+    found, _ = await live.service.explanations.explain(job.job_id)
+    assert "final address" in str(finding(found, "http_status").remedy)
+
+
+async def test_a_closed_connection_points_to_the_logs_of_the_target(live: LiveNode) -> None:
+    async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.close()
+
+    await live.wait_for_session()
+    async with await asyncio.start_server(hang_up, "127.0.0.1", 0) as server:
+        target = HttpTarget(url=f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/", method="GET")
+        job = await live.service.jobs.create(job_request("closed", target=target, max_retries=0))
+        await first_failure(live, job.job_id)
+    found, _ = await live.service.explanations.explain(job.job_id)
+    assert "logs of the target" in str(finding(found, "attempt_failed").remedy)
+
+
+@pytest.mark.parametrize("outage_retries", [0, 5])
+async def test_a_backoff_counts_the_outage_retries_that_follow(live: LiveNode, sink: Sink, outage_retries: int) -> None:
+    sink.status = 503
+    await live.wait_for_session()
+    request = job_request("down", target=HttpTarget(url=sink.url), max_retries=1, outage_retries=outage_retries)
+    job = await live.service.jobs.create(request)
+    await first_failure(live, job.job_id)
+    found, _ = await live.service.explanations.explain(job.job_id)
+    assert (f"outage_retries allows {outage_retries}" in finding(found, "retry_backoff").message) is (
+        outage_retries > 0
+    )
+
+
+async def test_a_run_that_uses_outage_retries_is_not_promised_a_day(live: LiveNode, sink: Sink) -> None:
+    sink.status = 503
+    await live.wait_for_session()
+    request = job_request("down", target=HttpTarget(url=sink.url), max_retries=0, outage_retries=5)
+    job = await live.service.jobs.create(request)
+    await first_failure(live, job.job_id)
+    found, _ = await live.service.explanations.explain(job.job_id)
+    remedy = str(finding(found, "destination_unavailable").remedy)
+    assert "1 of its 5 outage_retries" in remedy and "a day" not in remedy
 
 
 async def test_stalled_attempt_points_to_the_log(live: LiveNode, sink: Sink, monkeypatch: pytest.MonkeyPatch) -> None:
