@@ -61,9 +61,10 @@ def _cancelled(run: Json) -> str:
 @click.option("--log-file", type=click.File("rb"), help="File to store as the attempt's log. Use - for standard input.")
 @client_options
 def complete(server: str, output: str | None, run_id: str, log_file: IO[bytes] | None, **report: Any) -> None:
-    """Report the result of an asynchronous attempt.
+    """Report the result of an asynchronous attempt, or free a run's lock.
 
     An attempt is asynchronous if its target responded with status 202 and the header `Horae-Completion: async`.
+    A run keeps its lock while its target may still be working. `horae job explain` shows the command that frees it.
 
     \b
     Examples:
