@@ -35,6 +35,7 @@ from statemachine.runs.cutoffs import next_cutoffs
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import delete_budget, start_budget
 from statemachine.runs.overlap import mark_active_runs
+from statemachine.runs.release import retry_at_once
 from statemachine.runs.scopes import has_active_runs
 from statemachine.runs.supersede import has_moved, supersede, supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
@@ -326,6 +327,8 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
         mark_active_runs(ctx, job)
     if job.group not in (None, before.group):
         count_attempts_in_group(ctx, job)
+    if (job.target, job.run_on) != (before.target, before.run_on):  # A backoff or Retry-After was for the old ones.
+        retry_at_once(ctx, job)
     store_idempotency_key(ctx, job, command)
     ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=job.version))
     return JobReply(job_id=job.job_id, version=job.version, next_ms=next_ms)

@@ -182,7 +182,7 @@ CUTOFFS_KEPT_MAX = 16
 JOB_VERSIONS_KEPT_MS = 400 * 86_400_000
 """Time for which a replaced version is kept: as long as `keep_days` can keep its runs."""
 OVERLAP_SCAN_MAX = 1000
-"""Newest runs scanned for active ones when a job gains a concurrency limit. Older runs are not counted."""
+"""Newest runs scanned when a job gains a concurrency limit, a group or a new target. Older runs are not affected."""
 HISTORY_READS_MAX = 8192
 """Runs that one apply may load per team when it searches the history of jobs (store/schedule_cursor.py)."""
 OVERLAP_SCAN_MIN = 32

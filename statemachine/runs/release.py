@@ -6,7 +6,7 @@ import re
 
 from statemachine.access.grants import missing_grant
 from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entry
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN
 from statemachine.model.records import IdempotencyEntry, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import Deadline, PlainReply, Release, Reply, RunNow, RunReply
@@ -20,6 +20,7 @@ from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import watch_overdue
 from statemachine.store.keys import NONCE_PATTERN, RunKey, row_key, run_id_of
+from statemachine.store.schedule_cursor import is_over_budget, newest_runs
 
 _NONCE = re.compile(NONCE_PATTERN, re.ASCII)
 
@@ -49,6 +50,14 @@ def release_run(ctx: ApplyContext, run: Run) -> None:
         _retry(ctx, run)
     else:
         apply_overlap_policy(ctx, run)
+
+
+def retry_at_once(ctx: ApplyContext, job: Job) -> None:
+    """End the backoff of the job's newest runs. No index lists the retries of a job, so older runs keep theirs."""
+    limit = OVERLAP_SCAN_MIN if is_over_budget(ctx, job.team) else OVERLAP_SCAN_MAX
+    retrying = [run for run in newest_runs(ctx, job, limit) if run.state is RunState.RETRYING]
+    for run in reversed(retrying):
+        _retry(ctx, run)
 
 
 def deadline(ctx: ApplyContext, command: Deadline) -> Reply:

@@ -156,6 +156,8 @@ def _check_retries(model: Model, run: _Run) -> Iterator[Finding]:
         if before.is_unconfirmed and _is_locked(run.job):
             lease_s, timeout_s = (min(run.job.ever(name)) for name in ("lease_s", "timeout_s"))
             first_ms = max(first_ms, before.at_ms + max(before.duration_ms + 1000 * lease_s, 1000 * timeout_s))
+        if run.under("target") is None and run.is_changed(before.at_ms, call.at_ms):
+            continue  # A new target ends the backoff.
         if before in refusals:
             if run.is_changed(before.at_ms, call.at_ms):
                 continue  # An edit, such as a new target, can end the wait.

@@ -23,6 +23,7 @@ from statemachine.store.destinations import destination_rows
 from statemachine.store.job_health import mark_late
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick
+from tests.support.statemachine.runs import open_node
 from tests.support.statemachine.timeline import Timeline
 
 API, OTHER_PATH = HttpTarget(url="http://api.test/a"), HttpTarget(url="http://api.test/b")
@@ -483,6 +484,26 @@ def test_corrected_address_is_called_at_once(outage: Outage, stage: str) -> None
     outage.fail()
     with outage.driver.read_view() as view:
         assert view.destination_of(view.run(run_id)).name == "host other.test"
+
+
+@pytest.mark.parametrize("status", [429, 500, 503])
+@pytest.mark.parametrize("policy", ["allow", "skip"])
+@pytest.mark.parametrize(
+    ("change", "is_started"),
+    [({"target": CORRECTED}, True), ({"target": OTHER_PATH}, True), ({"run_on": {}}, True), ({"priority": 9}, False)],
+)
+def test_only_a_new_target_or_run_on_ends_a_backoff(
+    outage: Outage, status: int, policy: str, change: dict[str, Any], is_started: bool
+) -> None:
+    open_node(outage.driver, "n2", tags={"zone": "eu"})
+    fields = {"target": API, "run_on": {"zone": "eu"}, "max_retries": 3, "overlap_policy": policy}
+    [run_id] = outage.add("A", **fields)
+    outage.fail(status, backoff_ms=3_600_000)
+    outage.edit(**fields | change)
+    assert outage.claimed() == [run_id] * is_started
+    if is_started:
+        run = outage.driver.run(run_id)
+        assert (run.attempt, run.job_version) == (2, 2)
 
 
 def test_operations_that_end_a_waiting_run(outage: Outage) -> None:
