@@ -39,6 +39,8 @@ from statemachine.store.destinations import BY_TIME, IN_ORDER, destination_key, 
 from statemachine.store.keys import U64
 from statemachine.store.usage import count_of
 
+_GAP_MS = DESTINATION_PROBE_MS_MIN // DESTINATION_ROUND_RUNS
+
 # Holding back
 
 
@@ -92,19 +94,25 @@ def release_runs(ctx: ApplyContext) -> None:
     for key in keys:
         known = ctx.destinations[key]
         share = max(BULK_RUNS_MAX // len(keys), DESTINATION_PROBES)
-        starts_ms = [ctx.now_ms] * (DESTINATION_RUNS_PER_SUCCESS * ctx.destinations.successes.get(key, 0))
+        starts_ms = _earned_starts_ms(ctx, ctx.destinations.successes.get(key, 0))
         if key in due:
             starts_ms += _round_starts_ms(ctx, known)
             ctx.destinations.update(key, probe_ms=ctx.now_ms + _round_interval_ms(ctx, known))
         _release_from(ctx, key, starts_ms[:share])
 
 
+def _earned_starts_ms(ctx: ApplyContext, successes: int) -> list[int]:
+    """Return the start times that successes have earned. They are reported in batches, but must not return as one."""
+    count = DESTINATION_RUNS_PER_SUCCESS * successes
+    span_ms = min(count * _GAP_MS, DESTINATION_PROBE_MS_MIN // 2)
+    return [ctx.now_ms + number * span_ms // count for number in range(count)]
+
+
 def _round_starts_ms(ctx: ApplyContext, known: Destination) -> list[int]:
     """Return the start times of a round's runs. A server with two workers would refuse eight of ten at one instant."""
     if known.is_down(ctx.now_ms):
         return [ctx.now_ms] * DESTINATION_PROBES
-    gap_ms = DESTINATION_PROBE_MS_MIN // DESTINATION_ROUND_RUNS
-    return [ctx.now_ms + number * gap_ms for number in range(DESTINATION_ROUND_RUNS)]
+    return [ctx.now_ms + number * _GAP_MS for number in range(DESTINATION_ROUND_RUNS)]
 
 
 def _round_interval_ms(ctx: ApplyContext, known: Destination) -> int:
