@@ -371,8 +371,13 @@ def _lease_end(evidence: Evidence, run: Run) -> str:
         return "the run waits for another node to take it over"
     length_ms = run.attempt_lease.length_ms
     end_ms = (session.renewed_ms if isinstance(session, WorkerSession) else session.wall_ms) + length_ms
-    is_kept = kind_of_lane(run.lane) in CALL_TYPES
-    kept_ms = length_ms if is_kept else 0  # The target of a call gets a lease after that of its node.
-    if end_ms < evidence.now_ms:  # A new leader starts the lease again.
-        return f"the run's lease ends within {duration(length_ms + kept_ms)}"
-    return f"the run's lease ends at about {instant(end_ms + kept_ms)}"
+    is_restarted = end_ms < evidence.now_ms  # A new leader starts the lease again.
+    if is_restarted:
+        end_ms = evidence.now_ms + length_ms
+    if kind_of_lane(run.lane) in CALL_TYPES:  # Its target gets a lease after that of its node, and its whole timeout.
+        job = evidence.view.job_version(run.job_id, run.job_version)
+        timeout_ms = 0 if job is None else round(job.timeout_s * 1000)
+        end_ms = max(end_ms + length_ms, (run.started_ms or 0) + timeout_ms)
+    if is_restarted:
+        return f"the run's lease ends within {duration(end_ms - evidence.now_ms)}"
+    return f"the run's lease ends at about {instant(end_ms)}"

@@ -136,8 +136,9 @@ def test_a_waiting_run_names_only_the_holders_of_its_own_group(cluster: MemoryCl
 
 
 @pytest.mark.slow
-def test_a_waiting_run_says_when_the_lease_of_a_lost_holder_ends(cluster: MemoryCluster) -> None:
-    submit(cluster, 2, GroupSpec(max_concurrent=1), target=HttpTarget(url="http://target/500000"), timeout_s=600)
+@pytest.mark.parametrize("timeout_s", [40, 200])
+def test_a_waiting_run_says_when_the_lease_of_a_lost_holder_ends(cluster: MemoryCluster, timeout_s: int) -> None:
+    submit(cluster, 2, GroupSpec(max_concurrent=1), target=HttpTarget(url="http://target/500000"), timeout_s=timeout_s)
     cluster.run(30)
     holder = cluster.read(lambda view: view.runs_of_job("J0").items[0])
     cluster.crash(holder.node, downtime_s=600)
