@@ -42,7 +42,7 @@ async def test_a_team_editor_cannot_become_admin(cluster: LocalCluster, api: Api
             assert (await editor.call("POST", "/v1/runs:redrive", json={"job_id": run["job_id"]}))["redriven"] == 1
             await check_commands_are_rejected(cluster, editor, created["token"], run["job_id"])
             target = http_target(url.replace("127.0.0.1", "0.0.0.0"))
-            run = await run_once(editor, "alias", target=target, run_on={"node": "n1"})
+            run = await run_once(editor, "alias", target=target, run_on={"node": "n1"}, run_timeout_s=3)
             assert "--deny-egress" in run["attempts"][0]["detail"]
             await check_revocation(admin, editor)
         assert [token["name"] for token in await admin.pages("/v1/tokens")] == ["red"]

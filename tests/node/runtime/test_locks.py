@@ -119,7 +119,9 @@ def overlap_s(receiver: Receiver, kind: str, ending: str, rng: random.Random, de
     locks: list[dict[str, Any]] = [{"group": "g"}, {"overlap_policy": "queue_all"}, {"max_concurrent": 1}]
     lock = {"replace": {"overlap_policy": "replace"}, "delete": locks[0]}.get(ending, rng.choice(locks))
     limit = {"timeout": {"timeout_s": 3}, "delete": {"timeout_s": 3}, "run_timeout": {"run_timeout_s": 3}}
-    fields = lock | limit.get(ending, {}) | {"max_retries": rng.randrange(2), "kill_grace_s": 1}
+    fields = (
+        {"timeout_s": LEASE_S + 2} | lock | limit.get(ending, {}) | {"max_retries": rng.randrange(2), "kill_grace_s": 1}
+    )
     fields["delivery"] = rng.choice(["at_least_once", "at_most_once"])
     receiver.apply(c.PutGroup(now_ms=cluster.now_ms, team="t", name="g", spec=GroupSpec(max_concurrent=1)))
     for job_id in "AB":

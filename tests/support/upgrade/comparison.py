@@ -55,6 +55,11 @@ def differences(old: Any, new: Any, place: str) -> Iterator[str]:
         yield f"{place}: was {old!r:.200}, is {new!r:.200}"
 
 
+def _is_unset_field(item: Any) -> bool:
+    """Return whether an item of a version's `changes` only names a field of a new target. Targets gain fields."""
+    return isinstance(item, dict) and item.keys() == {"path", "new"} and item["new"] is None
+
+
 class _Settled:
     """Leaves out of an answer what was in progress, or did not exist, when the old answers were recorded."""
 
@@ -67,7 +72,7 @@ class _Settled:
 
     def part(self, answer: Any) -> Any:
         if isinstance(answer, list):
-            return [self.part(item) for item in answer if not self._is_in_progress(item)]
+            return [self.part(item) for item in answer if not (self._is_in_progress(item) or _is_unset_field(item))]
         if not isinstance(answer, dict):
             return answer
         if self._is_in_progress(answer):
