@@ -15,6 +15,7 @@ from statemachine.runs.tick_rows import runs_after
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
 from statemachine.store.keys import is_tick
+from statemachine.store.schedule_cursor import next_tick
 
 INTERRUPTED = f"{SkipReason.MISFIRE.value}: the cluster was down or paused when it was due"
 NOT_LATEST = f"{INTERRUPTED}, and only the latest missed tick runs"
@@ -83,8 +84,16 @@ def _stays_behind(ctx: ApplyContext, job: Job, later: Run) -> bool:
 def _is_next_tick_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     later = next(_later_ticks(ctx, run), None)
     if later is None:
-        return False
+        return is_unfired_tick_missed(job, run, next_tick(ctx.transaction, ctx.tables, job), ctx.now_ms)
     return later.state is RunState.SKIPPED or was_fired_late(ctx, job, later) or is_missed(ctx, job, later)
+
+
+def is_unfired_tick_missed(job: Job, run: Run, unfired_ms: int | None, now_ms: int) -> bool:
+    """Return whether the ticker is going to run a missed tick after that of `run`. Dispatch often comes first."""
+    if unfired_ms is None or job.exclude_calendars:  # A calendar may exclude every one of them.
+        return False
+    jitter_ms = run.first_release_ms(job) - run.due_ms
+    return run.due_ms < unfired_ms < now_ms - jitter_ms - job.misfire_grace_s * 1000
 
 
 def _later_ticks(ctx: ApplyContext, run: Run) -> Iterator[Run]:

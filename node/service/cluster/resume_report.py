@@ -20,7 +20,7 @@ from statemachine.model.records import Interruption, Job, MissedTicks, Run, RunK
 from statemachine.protocol.commands import FireSkip
 from statemachine.queries.read_view import ReadView
 from statemachine.runs.lifecycle import reason_code
-from statemachine.runs.misfires import may_misfire
+from statemachine.runs.misfires import is_unfired_tick_missed, may_misfire
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -72,7 +72,7 @@ def _missed(view: ReadView, job: Job, fired: list[Run], unfired_ms: int | None, 
         plan = make_plan(job)
     except InvalidSchedule:
         return None
-    counts = {TickSpan(due_ms, due_ms): 1 for due_ms in _skipped_runs(job, fired, resume)}
+    counts = {TickSpan(due_ms, due_ms): 1 for due_ms in _skipped_runs(job, fired, unfired_ms, resume)}
     if unfired_ms is not None:
         counts |= {TickSpan(one.from_ms, one.until_ms): one.count for one in _skips(view, job, unfired_ms, resume)}
     spans: list[TickSpan] = []
@@ -84,17 +84,17 @@ def _missed(view: ReadView, job: Job, fired: list[Run], unfired_ms: int | None, 
     return MissedTicks(count=sum(counts.values()), spans=tuple(spans)) if spans else None
 
 
-def _skipped_runs(job: Job, fired: list[Run], resume: Resume) -> Iterator[int]:
+def _skipped_runs(job: Job, fired: list[Run], unfired_ms: int | None, resume: Resume) -> Iterator[int]:
     """Yield the ticks to skip among those that were fired before the pause (statemachine/runs/misfires.py)."""
     if resume.skip_missed:
         yield from (run.due_ms for run in fired if run.due_ms <= resume.now_ms)
         return
     missed_before_ms = resume.now_ms - round(job.misfire_grace_s * 1000)
     missed = [run for run in fired if resume.paused_ms < run.first_release_ms(job) < missed_before_ms]
-    # The latest of them may start before the ticks after it are fired, so its skip is not certain.
     latest_ms = max((run.due_ms for run in missed), default=None)
     for run in missed:
-        gives_way = job.misfire_policy == "run_once" and run.due_ms != latest_ms
+        has_newer = run.due_ms != latest_ms or is_unfired_tick_missed(job, run, unfired_ms, resume.now_ms)
+        gives_way = job.misfire_policy == "run_once" and has_newer
         if gives_way or would_skip(job, resume.now_ms - run.first_release_ms(job)):
             yield run.due_ms
 

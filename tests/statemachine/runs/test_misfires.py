@@ -51,10 +51,20 @@ def test_the_policy_decides(
 ) -> None:
     cluster = Cluster(driver, misfire_policy=policy, misfire_window_s=window_s, **fields)
     cluster.task_slots = 9
-    cluster.fire(3)
+    cluster.fire_last(3)
     interrupt(cluster, 20)
     cluster.release()
     assert (cluster.drain(), cluster.skipped()) == (started, skipped)
+
+
+@interruptions
+def test_run_once_does_not_run_a_tick_before_a_missed_one_that_is_unfired(
+    driver: Driver, interrupt: Interruption
+) -> None:
+    cluster = Cluster(driver, misfire_policy="run_once")
+    cluster.fire()
+    interrupt(cluster, 20)
+    assert (cluster.drain(), cluster.skipped()) == ([], {1: NOT_LATEST})
 
 
 @interruptions
@@ -82,7 +92,7 @@ def test_a_run_that_was_already_waiting_is_not_missed(driver: Driver, interrupt:
 def test_ticks_that_were_claimed_ahead_are_missed(driver: Driver, policy: str, started: Any) -> None:
     cluster = Cluster(driver, misfire_policy=policy, delivery="at_most_once")
     cluster.open(ahead=9)
-    cluster.fire(3)
+    cluster.fire_last(3)
     assert cluster.held()
     cluster.stop_for(20)
     cluster.open()
@@ -127,7 +137,7 @@ def test_run_once_prefers_a_tick_that_was_fired_late(driver: Driver) -> None:
 
 def test_run_once_passes_over_a_cancelled_tick(driver: Driver) -> None:
     cluster = Cluster(driver, misfire_policy="run_once")
-    cluster.fire(2)
+    cluster.fire_last(2)
     cluster.send(c.CancelRun, run_id=cluster.run(2).run_id)
     cluster.stop_for(20)
     assert cluster.drain() == [[1]]

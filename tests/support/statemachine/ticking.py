@@ -121,6 +121,12 @@ class Cluster:
             assert code in ("ok", "backlog")
             self.next_tick += self.every_s * (code == "ok")
 
+    def fire_last(self, ticks: int) -> None:
+        """Fire the next ticks, after which the job has none for a long time."""
+        self.fire(ticks - 1)
+        self.every_s = 1000
+        self.fire()
+
     def release(self) -> None:
         for run in self.runs(RunState.SCHEDULED):
             if run.release_ms <= self.now_ms:
