@@ -11,7 +11,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from statemachine.model.limits import NEARBY_TICKS_MAX, OVERDUE_TICKS_MAX
-from statemachine.model.records import OVERDUE, AttemptOutcome, Job, Run, RunState
+from statemachine.model.records import OVERDUE, AttemptOutcome, Job, Run, RunKind, RunState
 from statemachine.runs.destinations import give_up
 from statemachine.runs.lifecycle import move_times, skip
 from statemachine.runs.misfires import is_missed, misfire_reason
@@ -72,8 +72,13 @@ def _successors(ctx: ApplyContext, job: Job, run: Run) -> list[Run]:
     """
     jitter_ms = run.first_release_ms(job) - run.due_ms
     from_ms = max(_overdue_ms(ctx, job, run) - jitter_ms, run.due_ms + 1)
-    runs = runs_between(ctx, run.job_id, pinned_node(run), from_ms, ctx.now_ms - jitter_ms)
-    return [one for one in filter(None, islice(runs, NEARBY_TICKS_MAX)) if _is_successor(ctx, job, one)]
+    until_ms = ctx.now_ms - jitter_ms
+    runs = list(islice(runs_between(ctx, run.job_id, pinned_node(run), from_ms, until_ms), NEARBY_TICKS_MAX))
+    if run.kind is RunKind.NODE:
+        # A parent may be waiting for its team's limit on node runs, which this very run helps to fill.
+        parents = islice(runs_between(ctx, run.job_id, None, from_ms, until_ms), NEARBY_TICKS_MAX)
+        runs += [one for one in parents if one is not None and one.state is RunState.QUEUED]
+    return [one for one in filter(None, runs) if _is_successor(ctx, job, one)]
 
 
 def _is_successor(ctx: ApplyContext, job: Job, later: Run) -> bool:

@@ -123,6 +123,21 @@ def test_only_the_newest_tick_runs(driver: Driver, name: str, overlap: str) -> N
     assert cluster.skipped() == {4: OVERDUE, 8: OVERDUE}
 
 
+def test_a_node_that_is_down_does_not_use_up_its_team_s_node_runs(
+    driver: Driver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fan_out, "TEAM_NODE_RUNS_MAX", 1)
+    cluster = Cluster(driver, every_s=4, all_nodes=True, run_on={})
+    cluster.expire()
+    on_n1 = []
+    for _ in range(17):
+        cluster.wait(1)
+        for run in cluster.held():
+            on_n1.append(run.due_ms)
+            cluster.finish(run)
+    assert on_n1 == [ms(second) for second in (4, 8, 12, 16)]
+
+
 @every_obstacle
 def test_the_last_tick_outwaits_its_grace_and_window(driver: Driver, name: str) -> None:
     cluster = obstructed(driver, name, misfire_window_s=1)
@@ -347,7 +362,7 @@ def test_a_tick_that_was_missed_in_an_outage_displaces_only_if_it_runs(
     driver: Driver, policy: str, started: Any
 ) -> None:
     cluster = obstructed(driver, "node down", every_s=4, misfire_policy=policy)
-    cluster.fire(2)
+    cluster.fire_last(2)
     cluster.wait(5, fires=False)
     cluster.stop_for(20)
     assert clear(cluster, "node down") == started
