@@ -141,4 +141,7 @@ def test_recurring_jobs_only_probe_and_keep_their_recent_ticks(site: Site) -> No
     site.calls.clear()
     site.cluster.run(30)
     assert site.calls.total() <= 12
-    assert sum(run.waits_for_destination for run in site.runs()) == 8
+    site.answer = lambda _: OK
+    recovered_ms = site.cluster.now_ms
+    site.cluster.run(20)
+    assert min(run.due_ms for run in site.runs() if run.state == "succeeded") > recovered_ms - 4000

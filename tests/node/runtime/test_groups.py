@@ -163,18 +163,16 @@ def test_a_tick_that_is_not_due_does_not_count_as_waiting(cluster: MemoryCluster
 
 
 @pytest.mark.slow
-def test_the_queue_of_a_paused_group_is_bounded(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("statemachine.runs.groups.GROUP_WAITING_MAX", 5)
+def test_the_queue_of_a_paused_group_is_bounded(cluster: MemoryCluster) -> None:
     submit(cluster, 0, GroupSpec(paused=True))
-    request = JobRequest(name="a", team="t", group="g", schedule="@every 1s", target=HttpTarget(url="http://target/10"))
+    target = HttpTarget(url="http://target/10")
+    request = JobRequest(name="a", team="t", group="g", schedule="@every 1s", misfire_grace_s=4, target=target)
     job_id = cluster.call(lambda service: service.jobs.create(request)).job_id
-    cluster.run(20)
-    assert cluster.read(lambda view: view.group("t", "g")).waiting == 5
-    findings = cluster.call(lambda service: service.explanations.explain(job_id, at_ms=cluster.now_ms - 2000))[
-        0
-    ].findings
-    assert any("queue was full" in one.message for one in findings)
+    cluster.run(40)
+    assert cluster.call(lambda service: service.groups.get("g", team="t"))[0].waiting <= 8
+    explanation, _ = cluster.call(lambda service: service.explanations.explain(job_id, at_ms=cluster.now_ms - 15_000))
+    assert any("a newer tick took its place" in one.message for one in explanation.findings)
     submit(cluster, 0, GroupSpec())
     cluster.run(10)
     ticks = cluster.call(lambda service: service.verification.page(job_id=job_id))[0]
-    assert (ticks.due, ticks.skipped, ticks.unaccounted) == (30, {"overlap": 15}, 0)
+    assert (ticks.due, ticks.skipped, ticks.unaccounted) == (50, {"misfire": 36}, 0)

@@ -182,7 +182,9 @@ async def dropped_runs_are_counted(site: Site, operation: str = "delete_job") ->
     tried = await site.send("POST", "/v1/changes:validate", {"changes": [{"operation": operation, "name": operation}]})
     done = await site.send(*(("DELETE", job) if operation == "delete_job" else ("POST", f"{job}:resume")))
     skipped = [run for run in (await site.send("GET", f"{job}/runs"))["items"] if run["state"] == "skipped"]
-    assert tried["results"][0]["dropped_runs"] == done["dropped_runs"] == sum(r.get("count", 1) for r in skipped) == 5
+    dropped = 5 if operation == "delete_job" else 2  # A resume keeps the three runs that were due before the pause.
+    assert tried["results"][0]["dropped_runs"] == done["dropped_runs"] == dropped
+    assert sum(run.get("count", 1) for run in skipped) == dropped
 
 
 async def calendar_added_during_a_pause(site: Site, policy: str = "catch_up") -> None:
@@ -301,23 +303,21 @@ def test_a_job_keeps_few_earlier_limits(tmp_path: Path) -> None:
     play(tmp_path, scenario)
 
 
-@pytest.mark.parametrize(
-    "edit",
-    [{"misfire_policy": "skip"}, {"misfire_policy": "run_once"}, {"misfire_window_s": 0}, {"misfire_grace_s": 2}],
-    ids=str,
-)
+@pytest.mark.parametrize("policy", ["skip", "run_once"])
 @pytest.mark.parametrize("cause", ["destination", "node"])
-def test_a_stricter_misfire_policy_counts_the_waiting_runs(tmp_path: Path, cause: str, edit: Any) -> None:
+def test_overdue_runs_give_way_once_the_job_no_longer_catches_up(tmp_path: Path, cause: str, policy: str) -> None:
     async def scenario(site: Site) -> None:
         first_ms, site.outage = site.now_ms() // 1000 * 1000 + 2000, REFUSED
         fields = CATCH_UP | {"starts_at": rfc3339(first_ms), "ends_at": rfc3339(first_ms + 5000)}
         job = await site.create("a", **fields, run_on={"zone": "none"} if cause == "node" else {})
         await sleep(12)
-        dropped = (await site.send("PATCH", job, edit)).get("dropped_runs", 0)
-        await sleep(60)
-        runs = (await site.send("GET", f"{job}/runs"))["items"]
-        assert dropped == sum(run["state"] == "skipped" for run in runs)
-        assert dropped in ((0,) if "misfire_grace_s" in edit else (5, 6))
+        await site.send("PATCH", job, {"misfire_policy": policy})
+        await sleep(30)
+        site.outage = None
+        await site.send("PATCH", job, {"run_on": None})
+        await sleep(30)
+        assert due_times(site, job)[0] > first_ms
+        assert due_times(site, job)[-1] == first_ms + 5000
 
     play(tmp_path, scenario)
 

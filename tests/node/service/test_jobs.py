@@ -159,7 +159,7 @@ async def test_local_read_needs_no_quorum_and_reports_staleness(idle: LiveNode) 
 async def test_preview_uses_the_job_hash_fields_and_jitter(idle: LiveNode) -> None:
     created = await idle.service.jobs.create(job_request(schedule="H * * * *", jitter_s=600, tz="UTC"))
     shown = await idle.service.jobs.preview(schedule=("H * * * *",), tz="UTC", count=2, job_id=created.job_id)
-    assert shown.ticks_ms[0] == created.next_run_ms
+    assert shown.ticks_ms[0] + shown.jitter_ms == created.next_run_ms
     assert 0 < shown.jitter_ms <= 600_000
     plain = await idle.service.jobs.preview(schedule=("0 2 * * *",), tz="Europe/Berlin", from_ms=0, count=3)
     assert list(plain.ticks_ms) == [3_600_000 + day * 86_400_000 for day in range(3)]
