@@ -251,7 +251,9 @@ MUTANTS: dict[str, Mutant] = {
     "refusal-does-not-grow-backoff": Mutant(
         "statemachine.runs.refusals:wait_after_answer", "run.backoffs + 1", "run.backoffs", FUZZ
     ),
-    "failed-tick-counts-as-missed": Mutant("statemachine.runs.overdue:give_way", "run.retries", "False", FUZZ),
+    "failed-tick-counts-as-missed": Mutant(
+        "statemachine.runs.overdue:give_way", "run.retries", "False", TARGET_OUTAGES
+    ),
     "unsent-attempt-not-rerouted": Mutant(
         "statemachine.dispatch.reroute:may_reroute", "< REROUTES_MAX", "< 0", TARGET_OUTAGES
     ),
