@@ -59,7 +59,7 @@ TASKS_SCANNED_KEY = b"tasks_scanned"
 VERSIONS_KEY = b"cluster_versions"
 QUEUE_SAMPLED_KEY = b"queue_sampled"
 POSTPONED_KEY = b"postponed/"
-"""Followed by a time and a scope whose parked runs exceeded the budget of an apply (runs/overlap.py)."""
+"""Followed by a time and a scope whose parked runs exceeded the budget of an apply (runs/promotion.py)."""
 STALLS_KEY = b"stalls/"
 """Followed by the name of a table: the key at which history/stalls.py continues."""
 _READ_DAMAGE: tuple[type[Exception], ...] = (
