@@ -182,8 +182,12 @@ class _Ending:
 
     def _has_waited(self) -> bool:
         """Return whether the run may have waited for its destination: for a connection, or after its own call."""
-        is_refused = any(one.is_refused for one in self._life.attempts)
+        is_refused = any(one.is_refused or self._could_not_connect(one) for one in self._life.attempts)
         return is_refused or bool(self._obstacles.unavailable(self._life) & self._period)
+
+    def _could_not_connect(self, attempt: Attempt) -> bool:
+        held = during(attempt.claim.at_s - self._history.observation_lag_s, attempt.freed_s)
+        return attempt.is_unsent and bool(held & self._conditions.without_egress(attempt.claim.node))
 
     def _has_failed_in_a_wait(self) -> bool:
         """Return whether the run has used one of its `outage_retries`."""

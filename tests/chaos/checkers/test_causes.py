@@ -52,7 +52,7 @@ def dead(steps: str, reason: str = "failed", at_s: float = 30, **fields: Any) ->
             continue
         timeline.claim(step_s, commits=step == "committed")
         if step == "unsent":
-            timeline.report(step_s, "failed")
+            timeline.report(step_s, "failed", is_unsent=True)
         elif step not in ("lost", "committed"):
             timeline.call(step_s, step_s, "failed", refuses_retry=step == "410", status=int(step))
     return timeline.becomes("dead", at_s, reason)
@@ -165,6 +165,9 @@ WITH_CAUSE = {
     .claim(20)
     .call(20, 21, "failed")
     .log(Redriven, 30, run_id="a1", dead=run(19)),
+    "could not connect by its deadline": dead("unsent", "unavailable", start_deadline_s=6.0).fault(
+        "no-egress n1", 5, 90
+    ),
     "retry refused": dead("410", max_retries=2),
     "at_most_once refused": dead("429", **ONCE),
     "outage answer without retries": dead("503"),

@@ -84,11 +84,11 @@ class Timeline:
         self._parts["call_ends"].append(target_call_end(0, at_s=until_s, outcome=outcome, **self._key, **end))
         return self.report(until_s, outcome)
 
-    def report(self, at_s: float, outcome: str) -> Self:
+    def report(self, at_s: float, outcome: str, **fields: Any) -> Self:
         if outcome == "accepted":
             self._truth.append((at_s, Detached(index=1, code="ok", **self._key)))
             return self
-        return self.log(Finished, at_s, outcome=outcome, code="ok", **self._key)
+        return self.log(Finished, at_s, outcome=outcome, code="ok", **self._key, **fields)
 
     def runs(self, at_s: float, takes_s: float = 0.0, node: str = "n1") -> Self:
         """Add a successful attempt."""
