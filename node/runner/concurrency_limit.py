@@ -9,8 +9,10 @@ from collections import OrderedDict
 from collections.abc import Hashable
 from math import ceil, inf, log2
 
-WINDOW_INITIAL, WINDOW_MIN = 10, 2
-GAIN, QUEUE_DELAY_S = 2, 0.35
+WINDOW_INITIAL = 10
+WINDOW_MIN = 2
+GAIN = 2
+QUEUE_DELAY_S = 0.35
 """The window holds the calls that are answered within GAIN times the base latency, plus QUEUE_DELAY_S."""
 GROWTH_MAX = 4
 """The factor by which one round trip can widen the window. A quick answer says little about slower paths."""
@@ -20,7 +22,8 @@ QUEUE_FACTOR = 1.2
 """The factor by which a probe must lower the latency to show a queue."""
 CATCH_UP = 1.5
 """The extra room after a probe that has found no queue, for the calls that it held up."""
-PROBE_SOON_S, PROBE_EVERY_S = 4, 8
+PROBE_SOON_S = 4
+PROBE_EVERY_S = 8
 """The periods of the first probe after late answers, and of further probes. Both are powers of two."""
 FIRST_CALL_ALONE_S = 0.1
 """Lets every node measure an unknown destination before the other nodes' calls fill its queue."""
@@ -106,7 +109,8 @@ class ConcurrencyLimit:
         is_unloaded = position == 1 and sent_s <= self._backlog_s and not self._has_queue
         if latency_s < self._base_s or is_unloaded:
             self._base_s = latency_s
-        self._newest, self._latency_s = sent, latency_s
+        self._newest = sent
+        self._latency_s = latency_s
         if (gradient := self._gradient()) >= 1:
             self._grow(gradient, position)
         elif self._has_queue and not self._probe_calls:
@@ -127,7 +131,9 @@ class ConcurrencyLimit:
 
     def end_backlog(self) -> None:
         """Note that no call waits any longer."""
-        self._backlog_s, self._probe_calls, self._is_probed = inf, 0, False
+        self._backlog_s = inf
+        self._probe_calls = 0
+        self._is_probed = False
 
     def _gradient(self) -> float:
         """Return the factor by which the calls in flight could grow before the newest latency reaches the allowed."""
@@ -159,7 +165,8 @@ class ConcurrencyLimit:
         """Slow calls give no evidence for a long time, and must not hold up the others until they do."""
         patience_s = _allowed_s(2 * self._latency_s if self._knows_latency() else 0)
         if now_s >= self._silent_s + patience_s:
-            self.window, self._silent_s = max(self.window, 2 * len(self._calls)), now_s
+            self.window = max(self.window, 2 * len(self._calls))
+            self._silent_s = now_s
 
     def _is_probe_due(self, wall_s: float) -> bool:
         """Probe when the other nodes do. Otherwise each would take the others' calls for the base latency."""
@@ -167,7 +174,8 @@ class ConcurrencyLimit:
             is_needed = self._has_queue or self._latency_s > QUEUE_FACTOR * self._base_s
             period_s = 2 ** ceil(log2(max(4 * self._base_s, PROBE_EVERY_S)))
         else:
-            is_needed, period_s = self._is_late(), PROBE_SOON_S
+            is_needed = self._is_late()
+            period_s = PROBE_SOON_S
         return is_needed and wall_s // period_s != self._wall_s // period_s
 
     def _start_probe(self, now_s: float) -> None:
@@ -188,7 +196,8 @@ class ConcurrencyLimit:
         self._is_draining = False
         self._probe_calls = 0 if is_lower else self._probe_calls - 1
         if not self._probe_calls:
-            self._base_s, self._has_queue = latency_s, is_lower
+            self._base_s = latency_s
+            self._has_queue = is_lower
             factor = min(self._gradient(), 1) if is_lower else CATCH_UP * self._gradient()
             self.window = max(self.window * factor, WINDOW_MIN)
 

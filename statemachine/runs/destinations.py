@@ -15,7 +15,8 @@ from statemachine.store.destinations import destination_of, waited_key
 
 def wait_for(ctx: ApplyContext, job: Job, run: Run) -> DestinationWait:
     """Return the wait that the run begins or resumes."""
-    wait, (name, connection) = run.destination_wait, destination_of(job, run)
+    wait = run.destination_wait
+    name, connection = destination_of(job, run)
     if wait is None or (wait.name, wait.connection) != (name, connection):
         wait = DestinationWait(name=name, connection=connection, since_ms=ctx.now_ms)
     return replace(wait, released_ms=None, joined_ms=ctx.now_ms, attempt=run.attempt, group=job.group)

@@ -79,7 +79,8 @@ def goes_on_waiting(ctx: ApplyContext, run: Run, *, is_refused: bool) -> bool:
     Only a run that `is_refused` at this moment dies of its age, so that waiting behind other runs ends none.
     """
     assert run.destination_wait is not None
-    job, clock_ms = ctx.job(run.job_id), ctx.clock_ms or 0
+    job = ctx.job(run.job_id)
+    clock_ms = ctx.clock_ms or 0
     is_past_deadline = (limit_ms := deadline_ms(run)) is not None and limit_ms <= clock_ms
     is_too_old = is_refused and run.destination_wait.since_ms + REFUSED_MS_MAX <= clock_ms
     if job is None or job.version != run.job_version:

@@ -102,7 +102,8 @@ def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
     new = replace(new, state=RunState.QUEUED, parked=is_parked, waits_for_resume=is_paused)
     new = replace(new, exclusive=False, release_ms=release_ms, turn=None, fan_out=None, destination_wait=None)
     was_limited = run.parked or run.exclusive
-    if was_limited and is_due and not is_parked and is_tick(run):
+    is_let_through = was_limited and not is_parked
+    if is_let_through and is_due and is_tick(run):
         # The change lets it through, so its grace starts now, or the newest of a backlog would displace the rest.
         new = replace(new, release_ms=max(run.ready_ms, job.updated_ms), inherited_ms=new.place_ms)
     move_times(ctx, run, new := with_turn(ctx, replace(new, end_by_ms=new.end_by_ms if run.has_started else None)))
