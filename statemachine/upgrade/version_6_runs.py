@@ -13,7 +13,7 @@ from statemachine.store.apply_context import read_clock_ms
 from statemachine.store.checksums import Transaction
 from statemachine.store.destinations import DestinationId, Destinations, destination_of
 from statemachine.store.groups import CHANGED_JOBS
-from statemachine.store.keys import bucket_of, due_key
+from statemachine.store.keys import SEPARATOR, TAGS_BYTES, U64, bucket_of, due_key
 from statemachine.upgrade.batches import batches
 
 _WAIT_MS = 86_400_000
@@ -29,6 +29,16 @@ class _OldDestination(msgspec.Struct, array_like=True):
 
 
 _decode_destination = decoder_of(_OldDestination)
+
+
+def rekey_waiting_runs(state: Transaction) -> None:
+    """Remove the node's digest from the keys of `destination_queue_by_job`, so that every step can list the runs."""
+    table = state.tables.destination_queue_by_job
+    old_keys = [key for key, _ in state.cursor(db=table)]
+    state.delete_all(old_keys, db=table)
+    for key in old_keys:
+        digest_at = key.index(SEPARATOR) + 1 + U64.size
+        state.put(key[:digest_at] + key[digest_at + TAGS_BYTES :], b"", db=table)
 
 
 def convert(state: Transaction) -> None:
@@ -65,7 +75,6 @@ def _remove_destinations(state: Transaction) -> dict[tuple[str, str], str]:
         tables.destinations,
         tables.destination_counts,
         tables.destination_queue,
-        tables.destination_queue_by_job,
         tables.destination_queue_counts,
         tables.destination_timers,
     ):

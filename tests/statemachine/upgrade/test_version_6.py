@@ -11,7 +11,7 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run, encode
 from statemachine.store.groups import CHANGED_JOBS
-from statemachine.store.keys import U64, bucket_of, due_key, pair_prefix, team_prefix
+from statemachine.store.keys import U64, archive_key, bucket_of, due_key, pair_prefix, team_prefix
 from statemachine.store.tables import DEAD_LIST_KEY, TABLE_NAMES, VERSIONS_KEY
 from statemachine.upgrade.version_3 import UNINDEXED_RUN_KEY
 from tests.support.statemachine.driver import NOW_MS, Driver
@@ -50,11 +50,12 @@ def wait_as_version_6(driver: Driver) -> None:
     """Give the waiting run and its destination the rows of version 6."""
     run, key = driver.run(RUN), team_prefix("t") + pair_prefix("host a")
     set_fields(driver, "runs", decode_run, destination_wait=replace(run.destination_wait, connection=NOW_MS))
-    clear_tables(driver, "destinations", "destination_queue", "destination_timers")
+    clear_tables(driver, "destinations", "destination_queue", "destination_queue_by_job", "destination_timers")
     put_rows(driver, "destinations", {key: encode(("t", "host a", "HTTP 503", 1, [("A", b"route", 0)]))})
     put_rows(driver, "destination_timers", {U64.pack(NOW_MS) + key: b""})
     if run.waits_for_destination:
         put_rows(driver, "destination_queue", {key + b"t" + U64.pack(0) + RUN.encode(): U64.pack(0) + RUN.encode()})
+        put_rows(driver, "destination_queue_by_job", {archive_key("A", 1) + b"\xb2" * 8 + RUN.encode(): b""})
     if run.waits_for_destination and run.end_by_ms is None:
         put_rows(driver, "deadlines", {due_key(NOW_MS + 86_400_000, bucket_of("A"), RUN): b""})
 
