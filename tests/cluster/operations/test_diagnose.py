@@ -112,7 +112,8 @@ async def test_prometheus_alerts_on_findings_and_on_the_first_incident(tmp_path:
             async with AsyncClient(operator.url, token=token, tls=tls) as client:
                 job: Any = {"run_in": 1, "target": {"type": "noop"}, "run_on": {"host": "gone"}}
                 await client.create_job(job | {"name": "waits", "misfire_policy": "run_once"})
-                await client.create_job(job | {"name": "missed", "misfire_policy": "skip", "misfire_grace_s": 1})
+                frequent = {"run_in": None, "schedule": "@every 1s", "misfire_grace_s": 1}
+                await client.create_job(job | frequent | {"name": "missed"})
                 broken = {"type": "http", "url": f"http://{address}/missing"}
                 await client.create_job(job | {"name": "dies", "target": broken, "run_on": {}, "max_retries": 0})
             await fires("HoraeRunsDead", 'team="default"')

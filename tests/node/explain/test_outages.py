@@ -56,7 +56,7 @@ def test_advice_mentions_skipped_ticks_only_if_the_job_skips_them(cluster: Expla
 def test_nobody_is_told_to_cancel_a_run_that_waits_for_its_destination(
     cluster: ExplainedCluster, down: set[str], fields: dict[str, Any]
 ) -> None:
-    down.add(job := cluster.create(takes_s=0, **fields))
+    down.add(job := cluster.create(takes_s=0, misfire_grace_s=1, **fields))
     cluster.run(20)
     overlap = finding(cluster.explain(job), "overlap")
     assert "waits for its destination" in overlap.message and not overlap.commands
@@ -85,11 +85,11 @@ def test_outage_that_began_before_the_wait_keeps_its_date(cluster: ExplainedClus
     assert instant(EPOCH_MS + 5000) in finding(cluster.explain(later), "destination_unavailable").message
 
 
-@pytest.mark.parametrize("fields", [{"misfire_grace_s": 1}, {"overlap_policy": "skip"}, {"misfire_policy": "catch_up"}])
+@pytest.mark.parametrize("fields", [{}, {"overlap_policy": "skip"}, {"misfire_policy": "catch_up"}])
 def test_skipped_ticks_are_explained_while_they_are_recent(
     cluster: ExplainedCluster, down: set[str], fields: dict[str, Any]
 ) -> None:
-    job = cluster.create(takes_s=0, **fields)
+    job = cluster.create(takes_s=0, misfire_grace_s=1, **fields)
     down.add(job)
     cluster.run(18)
     down.clear()
@@ -100,7 +100,7 @@ def test_skipped_ticks_are_explained_while_they_are_recent(
     if skipped:
         assert instant(skipped[-1].due_ms) in found.summary and found.run_id == skipped[-1].run_id
         misfire = finding(found, "misfire")
-        assert "misfire_grace_s" not in misfire.message and "run_once" not in str(misfire.remedy)
+        assert "newer tick" in misfire.message and "run_once" not in str(misfire.remedy)
     cluster.run(5 * LAST_TICKS_MAX)
     assert codes(cluster.explain(job)) == []
 

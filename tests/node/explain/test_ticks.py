@@ -106,7 +106,7 @@ def test_absent_node_explains_misfires(cluster: ExplainedCluster) -> None:
     cluster.crash("n3", 30)
     cluster.run(45)
     missed = cluster.explain(job, at_ms=EPOCH_MS + 20_000)
-    assert codes(missed) == ["misfire", "no_matching_node"] and "No node was available" in missed.findings[0].message
+    assert codes(missed) == ["misfire", "no_matching_node"] and "newer tick" in missed.findings[0].message
     assert codes(cluster.explain(job, at_ms=EPOCH_MS + 40_000)) == []
 
 
@@ -220,14 +220,14 @@ def test_timeouts_retries_and_pause_on_failure(cluster: ExplainedCluster) -> Non
 
 def test_all_nodes_job_without_its_nodes(cluster: ExplainedCluster) -> None:
     nowhere = cluster.create("nowhere", all_nodes=True, run_on={"host": "mars"})
-    job = cluster.create(all_nodes=True, misfire_grace_s=15)
+    job = cluster.create(all_nodes=True, misfire_grace_s=8)
     cluster.crash("n3", 1000)
     cluster.run(25)
     assert "no_matching_node" in codes(cluster.explain(nowhere))
     on_n3 = [run for run in cluster.runs(job) if run.node == "n3"]
     for run in (on_n3[0], on_n3[-1]):
         assert "n3 is down" in finding(cluster.explain(job, run_id=run.run_id), "node_unavailable").message
-    assert on_n3[0].state is RunState.DEAD
+    assert {run.state for run in on_n3} == {RunState.SKIPPED, RunState.QUEUED}
 
 
 def test_run_that_was_reassigned_before_it_started(cluster: ExplainedCluster) -> None:

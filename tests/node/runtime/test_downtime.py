@@ -44,11 +44,10 @@ def missed_ticks(root, *, is_conversion, downtime_s=30, late_s=0, **fields):
     "fields",
     [
         {"overlap_policy": "allow"},
-        {"overlap_policy": "skip", "lease_s": 10},
+        {"overlap_policy": "queue_all", "lease_s": 10},
         {"overlap_policy": "allow", "all_nodes": True},
         {"overlap_policy": "allow", "run_on": {"host": "n2"}},
         *long_cases(
-            {"overlap_policy": "queue_all", "lease_s": 10},
             {"overlap_policy": "allow", "misfire_policy": "run_once"},
             {"overlap_policy": "allow", "misfire_policy": "catch_up"},
             {"overlap_policy": "allow", "run_on": {"host": "w1"}},

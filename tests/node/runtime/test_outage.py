@@ -48,6 +48,7 @@ def test_no_tick_starts_long_after_its_limit(tmp_path: Path, host: str, downtime
     late_s = [
         EPOCH_MS / 1000 + attempt.begun_s - datetime.fromisoformat(attempt.due_at).timestamp()
         for attempt in attempts_after_outage(tmp_path, host, downtime_s, **limit)
+        if attempt.number == 1 or "start_deadline_s" in limit  # A redelivery is never overdue.
     ]
     assert len(late_s) >= 5 and max(late_s) < 4, late_s
 

@@ -15,6 +15,7 @@ from node.telemetry.metrics import OVERDUE_AFTER_MS
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run, RunState
 from statemachine.model.targets import HttpTarget, TaskTarget
+from statemachine.runs.lifecycle import reason_code
 from tests.support.node.memory_cluster import MemoryCluster
 
 JOBS = 6
@@ -69,7 +70,7 @@ def test_the_backlog_is_bounded_and_the_cluster_recovers(cluster: MemoryCluster)
         assert_recent_ticks_are_on_time(cluster, job_id, 5)
         records = runs(cluster, job_id)
         assert sum(run.count for run in records) == (records[-1].due_ms - records[0].due_ms) // 1000 + 1
-        assert {run.reason for run in records if run.state is RunState.SKIPPED} == {"misfire"}
+        assert {reason_code(run.reason) for run in records if run.state is RunState.SKIPPED} == {"misfire"}
     assert cluster.read(lambda view: view.counters()).sessions_expired == 0
 
 

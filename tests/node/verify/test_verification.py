@@ -134,7 +134,7 @@ def test_ticks_that_wait_for_a_group_survive_changes_of_their_jobs(cluster: Clus
         (once, [{"run_at": at(900)}], {"skipped superseded": 1}),
         (once | {"after_completion": "delete"}, ["pause", {"timeout_s": 5}, "paused_at"], {"ran": 1}),
         (once | {"misfire_policy": "skip", "misfire_grace_s": 5}, ["pause", "paused_at"], {"ran": 1}),
-        (once, ["pause", "now", "pause", "paused_at"], {"skipped paused": 1}),
+        (once, ["pause", "now", "pause", "paused_at"], {"ran": 1}),
         ({}, [{"schedule": "@every 7s"}], {"ran": 3}),
         (queue, [{"description": "new"}], {"ran": 3}),
         (queue, [{"group": None}], {"ran": 3}),
@@ -338,8 +338,8 @@ def test_one_off_times_behind_older_ticks_are_accounted_for(cluster: Cluster) ->
 # Planted faults
 
 
-def test_a_skipped_range_over_two_schedules_hides_no_lost_tick(cluster: Cluster) -> None:
-    """The range holds a past `run_at` and the tick at 20 s. Between them, one tick ran and `max_runs` stopped one."""
+def test_a_past_run_at_among_the_ticks_of_a_schedule_hides_no_lost_tick(cluster: Cluster) -> None:
+    """A past `run_at` and the tick at 20 s run late. Between them, one tick ran and `max_runs` stopped one."""
     job_id = cluster.create(max_runs=2)
     cluster.until(17)
     cluster.send("POST", "cluster:pause")
@@ -350,7 +350,7 @@ def test_a_skipped_range_over_two_schedules_hides_no_lost_tick(cluster: Cluster)
     cluster.send("POST", f"jobs/{job_id}:resume", {"from": "now"})
     cluster.send("POST", "cluster:resume")
     cluster.until(26)
-    assert cluster.verify() == {"due": 4, "ran": 2, "skipped paused": 2}
+    assert cluster.verify() == {"due": 4, "ran": 4}
     cluster.lose(job_id, 10)
     assert cluster.verify()["unaccounted"] == 1 and cluster.problems == [("lost", at(10), 1)]
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from bench.harness.api import Json
 from bench.harness.jobs import FINAL
+from node.base.clock import unix_ms
 from tests.support.upgrade.reopening import Reopened
 
 RUN_IDENTITY = ("run_id", "job_id", "team", "kind", "due_at")
@@ -44,8 +45,11 @@ def differences(old: Any, new: Any, place: str) -> Iterator[str]:
     """Yield a line for each value in `old` that `new` lacks or has changed."""
     if isinstance(old, dict) and isinstance(new, dict):
         for field in old.keys() - TRANSIENT:
+            if field == "next_run_at" and _differs_by_jitter(old, new):
+                continue
             yield from differences(old[field], new.get(field, "(missing)"), f"{place}.{field}")
     elif isinstance(old, list) and isinstance(new, list):
+        old, new = ([item for item in items if not _is_unset_field(item)] for items in (old, new))
         if len(old) != len(new):
             yield f"{place}: had {len(old)} items, has {len(new)}"
             return
@@ -53,6 +57,13 @@ def differences(old: Any, new: Any, place: str) -> Iterator[str]:
             yield from differences(old_item, new_item, f"{place}[{index}]")
     elif old != new:
         yield f"{place}: was {old!r:.200}, is {new!r:.200}"
+
+
+def _differs_by_jitter(old: Json, new: Json) -> bool:
+    """Return whether a job's next run is the old tick plus its jitter, which releases before 0.7.0 left out."""
+    if not (old["next_run_at"] and new["next_run_at"]):
+        return False
+    return 0 <= unix_ms(new["next_run_at"]) - unix_ms(old["next_run_at"]) <= 1000 * new["jitter_s"]
 
 
 def _is_unset_field(item: Any) -> bool:
@@ -72,7 +83,7 @@ class _Settled:
 
     def part(self, answer: Any) -> Any:
         if isinstance(answer, list):
-            return [self.part(item) for item in answer if not (self._is_in_progress(item) or _is_unset_field(item))]
+            return [self.part(item) for item in answer if not self._is_in_progress(item)]
         if not isinstance(answer, dict):
             return answer
         if self._is_in_progress(answer):

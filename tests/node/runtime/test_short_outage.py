@@ -1,4 +1,4 @@
-"""Horae's own delay does not make `overlap_policy: skip` drop a tick. Whole nodes run in virtual time."""
+"""A short outage releases a job's ticks together, and `queue_all` runs them in order."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ def test_the_ticks_of_a_short_outage_run(
         ticks = range(first_ms, first_ms + round(1000 * (from_s + outage_s)), 3000)
         period = {"schedule": "@every 3s", "starts_at": rfc3339(first_ms), "ends_at": rfc3339(ticks[-1])}
         jobs = [
-            await site.create(name, str(call_ms), overlap_policy="skip", delivery=delivery, **period) for name in "abc"
+            await site.create(name, str(call_ms), overlap_policy="queue_all", delivery=delivery, **period)
+            for name in "abc"
         ]
         await sleep((first_ms - site.now_ms()) / 1000 + from_s)
         with patch.object(type(site.cluster), "has_quorum", False):  # a partition, in which no node dies
