@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from statemachine.model.records import AttemptOutcome, RunState
+from statemachine.model.records import AttemptOutcome, Calendar, RunState
 from statemachine.protocol import commands as c
 from statemachine.runs.misfires import INTERRUPTED, NOT_LATEST, TOO_OLD
 from tests.support.statemachine.driver import NOW_MS, Driver
@@ -133,6 +133,14 @@ def test_run_once_prefers_a_tick_that_was_fired_late(driver: Driver) -> None:
     cluster.fire()
     cluster.open()
     assert (cluster.drain(), cluster.skipped()) == ([[2]], {1: NOT_LATEST})
+
+
+def test_run_once_keeps_a_tick_if_a_calendar_may_exclude_the_unfired_ones(driver: Driver) -> None:
+    driver.apply(c.PutCalendar(now_ms=NOW_MS, calendar=Calendar(name="holidays")))
+    cluster = Cluster(driver, misfire_policy="run_once", exclude_calendars=("holidays",))
+    cluster.fire()
+    cluster.stop_for(20)
+    assert cluster.drain() == [[1]]
 
 
 def test_run_once_passes_over_a_cancelled_tick(driver: Driver) -> None:

@@ -357,6 +357,16 @@ def test_a_tick_that_an_edit_has_withdrawn_displaces_nothing(driver: Driver) -> 
     assert clear(cluster, "node down") == [[4]]
 
 
+def test_a_tick_that_falls_due_in_a_cluster_pause_displaces_nothing(driver: Driver) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, max_concurrent=2)
+    cluster.fire(2)
+    cluster.wait(5, fires=False)
+    cluster.send(c.PauseCluster)
+    cluster.wait(20, fires=False)
+    cluster.send(c.ResumeCluster)
+    assert clear(cluster, "node down") == [[4]]
+
+
 @pytest.mark.parametrize(("policy", "started"), [("skip", [[4]]), ("run_once", [[8]])])
 def test_a_tick_that_was_missed_in_an_outage_displaces_only_if_it_runs(
     driver: Driver, policy: str, started: Any
