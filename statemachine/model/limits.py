@@ -114,8 +114,11 @@ EARLY_START_MAX_MS = 4_000
 """How early a start can seem to another node. Each uses its own clock while that is within 2 s of the cluster time."""
 FIRE_AHEAD_MAX_MS = 90_000
 """Maximum lead of an ordinary tick over the cluster clock when it is fired, including clock skew."""
-JITTER_AHEAD_MAX_MS = 5_000
-"""The longest jitter that a run may spend in the ready queue or claimed, where it counts against quotas."""
+JITTER_AHEAD_MAX_MS = 90_000
+"""The longest jitter that a run may spend in the ready queue or claimed, where it counts against quotas.
+
+A longer one is spent on a timer, whose Release more than doubles the cost of the run.
+"""
 BURST_AHEAD_MAX_MS = 630_000
 """Maximum lead of any fired tick: ten minutes for a burst, plus a margin and clock skew."""
 ALONE_RENEWALS = 2

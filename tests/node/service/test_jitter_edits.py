@@ -122,6 +122,8 @@ def test_due_ticks_run_after_the_job_becomes_a_one_off_in_the_past(tmp_path: Pat
             await site.send("PATCH", job, changes[then])
         await sleep(15)
         expected = {0, 4000, -2000} if then == "move" else {0, 4000, offset_ms}
+        if then == "move" and offset_ms == 4000:
+            expected.remove(4000)  # That tick had become the one-off work, which has moved.
         assert sorted(call.due_ms - first_ms for call in site.calls(job)) == sorted(expected)
 
     play(tmp_path, scenario)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
 from statemachine.dispatch import fan_out
 from statemachine.jobs import fire as fire_module
@@ -510,3 +511,13 @@ def test_a_resume_keeps_the_held_run(driver: Driver, name: str, overlap: str) ->
     paused = skipped(ms(8), ms(16), 3, "paused")
     cluster.send(c.ResumeJob, job_id="A", expected_version=2, first_due_ms=ms(20), skip=paused)
     assert cluster.drain() == [[4]]
+
+
+@pytest.mark.parametrize(("jitter_s", "state"), [(90, RunState.CLAIMED), (91, RunState.SCHEDULED)])
+@pytest.mark.parametrize("overlap", ["allow", "skip"])
+def test_a_long_jitter_is_spent_on_a_timer(driver: Driver, overlap: str, jitter_s: int, state: RunState) -> None:
+    cluster = Cluster(driver, jitter_s=3600, overlap_policy=overlap)
+    cluster.open(ahead=9)
+    run = c.FireRun(due_ms=ms(1), release_ms=ms(1 + jitter_s))
+    cluster.apply(fire(replace(tick(ms(1), ms(10_000)), runs=(run,)), now_ms=cluster.now_ms))
+    assert cluster.run(1).state is state
