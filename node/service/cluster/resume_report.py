@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from node.cron.schedule import InvalidSchedule
 from node.interface.responses import ClusterResumedResponse, MissedJobResponse
 from node.policy.make_up import report_missed
-from node.policy.misfire import account_ticks, is_only_backlogged, skip_range, would_skip
-from node.policy.plans import excluded_days_of, make_plan
+from node.policy.misfire import Account, account_ticks, is_only_backlogged, skip_range, would_skip
+from node.policy.plans import Plan, excluded_days_of, make_plan
 from node.service.core.paging import in_turns
 from statemachine.model.records import Interruption, Job, MissedTicks, Run, RunKind, SkipReason, TickSpan
 from statemachine.protocol.commands import FireSkip
@@ -113,14 +113,19 @@ def _skips(view: ReadView, job: Job, first_ms: int, resume: Resume) -> list[Fire
         previous=view.last_tick_run(job.job_id, first_ms - 1),
     ):
         return []
-    account = account_ticks(
+    account = account_unfired(view, plan, first_ms, now_ms, runs_max=1)
+    return [skip for skip in account.skips if reason_code(skip.reason) == SkipReason.MISFIRE]
+
+
+def account_unfired(view: ReadView, plan: Plan, first_ms: int, now_ms: int, *, runs_max: int) -> Account:
+    """Return the runs and skips that the ticker would make of a job's unfired ticks at `now_ms`."""
+    return account_ticks(
         plan.due_ticks,
-        job,
+        plan.job,
         expected_ms=first_ms,
         now_ms=now_ms,
         until_ms=now_ms,
         jitter_ms=plan.jitter_ms,
-        runs_max=1,
-        excluded=excluded_days_of(view, job),
+        runs_max=runs_max,
+        excluded=excluded_days_of(view, plan.job),
     )
-    return [skip for skip in account.skips if reason_code(skip.reason) == SkipReason.MISFIRE]
