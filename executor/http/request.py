@@ -109,7 +109,7 @@ class HttpCall:
     """True if a `Credential` adds the Authorization header."""
     success: frozenset[int]
     success_text: bytes
-    """What a successful response's body must contain. May be empty."""
+    """The text that a successful response's body must contain. May be empty."""
     verify_tls: bool
     tls: TlsSettings | None
     follow_redirects: bool

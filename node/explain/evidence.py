@@ -36,7 +36,7 @@ class Evidence:
     holders: Sequence[Run] = ()
     """Some of the runs that fill the concurrency group for which a run of the job waits."""
     make_ups: Mapping[str, MakeUp] = field(default_factory=dict)
-    """What has been done about the skipped and cancelled runs to explain, by their IDs."""
+    """The runs that have made up for each skipped or cancelled run, by its ID."""
 
     def run(self, run_id: str) -> Run | None:
         return self.view.run(run_id) or self.archived.get(run_id)

@@ -163,7 +163,8 @@ def _other_delays(evidence: Evidence, run: Run, ready_ms: int, until_ms: int) ->
 
 def _check_node(evidence: Evidence, run: Run, finding: Finding) -> Finding:
     """Add the remedy for a wait on a node. A node's limit for a destination is not replicated, so it is no evidence."""
-    finding, destination = _check_cluster(finding), _destination(evidence.job)
+    finding = _check_cluster(finding)
+    destination = _destination(evidence.job)
     if run.node is None or destination is None:
         return finding
     hint = f"A node sends calls only as fast as {destination} answers them, so check its capacity too."

@@ -28,7 +28,7 @@ _FAILED = (RunState.DEAD, RunState.CANCELLED, RunState.SKIPPED)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class MakeUp:
-    """What has been done about a span of ticks that did not run, and what is left."""
+    """The runs that have made up for a span of ticks, and the ticks that are left."""
 
     runs: Sequence[Run] = ()
     """The backfill runs or manual runs that have done the work or are doing it, newest first."""

@@ -128,7 +128,8 @@ def _check_stop(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, in
     cause, delay_ms = _cause_of_stop(ctx, job, notify, stats)
     is_only_missed = incident.missed is not None and (cause is None or delay_ms > 0)
     if incident.missed is not None and is_only_missed:
-        cause, delay_ms = _missed_cause(ctx, job, incident.missed), 0
+        cause = _missed_cause(ctx, job, incident.missed)
+        delay_ms = 0
     if cause is None:
         return _NO_INCIDENT
     since_ms = _since_ms(ctx, incident, stats)
@@ -159,7 +160,8 @@ def _has_unrecorded_miss(ctx: ApplyContext, job: Job) -> bool:
 
 def _missed_cause(ctx: ApplyContext, job: Job, missed: MissedTicks) -> JobError:
     """Return the cause for a job that has missed ticks, and whose health no longer shows that."""
-    run_id, reason = run_id_of(job.job_id, missed.spans[-1].first_ms), SkipReason.MISFIRE.value
+    run_id = run_id_of(job.job_id, missed.spans[-1].first_ms)
+    reason = SkipReason.MISFIRE.value
     return JobError(run_id=run_id, at_ms=ctx.now_ms, reason=reason, detail=LOST_TICK_DETAILS[reason])
 
 

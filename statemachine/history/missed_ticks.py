@@ -31,9 +31,11 @@ def is_expected_loss(ctx: ApplyContext, job: Job, entry: RollupEntry) -> bool:
 def missed_in(ctx: ApplyContext, job: Job, entry: RollupEntry) -> MissedTicks | None:
     """Return the ticks that the entry records as missed. A node run has none, because other nodes ran its tick."""
     is_skip = entry.kind == "ended" and entry.state is RunState.SKIPPED
-    if not is_skip or reason_code(entry.reason or "") != SkipReason.MISFIRE or is_expected_loss(ctx, job, entry):
+    is_misfire = is_skip and reason_code(entry.reason or "") == SkipReason.MISFIRE
+    if not is_misfire or is_expected_loss(ctx, job, entry):
         return None
-    first_ms, record = due_ms_of(entry.run_id), ctx.run(entry.run_id)
+    first_ms = due_ms_of(entry.run_id)
+    record = ctx.run(entry.run_id)
     last_ms = first_ms if record is None else record.last_tick_ms
     return MissedTicks(count=entry.count, spans=(TickSpan(first_ms, last_ms),))
 

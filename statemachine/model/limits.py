@@ -223,7 +223,8 @@ REFUSED_MS_MAX = 86_400_000
 """A run that is still refused this long after the first time is dead (runs/refusals.py)."""
 OUTAGE_RETRIES_DEFAULT = 7
 """With the default retries and backoff, a run outlasts 2.4 hours of outage answers."""
-DESTINATION_ROUND_RUNS, DESTINATION_RUNS_PER_SUCCESS = 10, 2
+DESTINATION_ROUND_RUNS = 10
+DESTINATION_RUNS_PER_SUCCESS = 2
 """Waiting runs that return to a destination in each round, and for each of them that succeeds."""
 DESTINATION_PROBES = 2
 """Runs in a round while the destination is down."""

@@ -95,7 +95,8 @@ class TickIndex(TableReader):
         for key, _ in self._transaction.rows(prefix, prefix + U64.pack(max(first_ms, 0)), db=self._tables.job_runs):
             if row_due_ms(key, prefix) > last_ms:
                 return
-            run_id, run = row_run_id(job_id, key), None
+            run_id = row_run_id(job_id, key)
+            run = None
             if is_backfill_id(run_id):
                 run = self._transaction.read(run_id.encode(), self._tables.runs, decode_run)
             yield run if run and (run.kind, run.state) == (RunKind.BACKFILL, RunState.SUCCEEDED) else None

@@ -214,7 +214,8 @@ def end_attempt(ctx: ApplyContext, run: Run, ending: Ending, *, has_result: bool
 
     An attempt that was refused has no result. It gets that far only if its run was stopped.
     """
-    attempt, retry_at_ms = ending.attempt, ending.retry_at_ms
+    attempt = ending.attempt
+    retry_at_ms = ending.retry_at_ms
     is_refused = False
     if ending.answer is not None and (job := definition_of(ctx, run)) is not None:
         has_result = not is_rate_limited(run, ending)

@@ -75,7 +75,8 @@ def destination_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
     """Yield the (table, key, value) of the rows of a run that waits for its destination."""
     wait, run_id = run.destination_wait, run.run_id.encode()
     assert wait is not None
-    key, value = waited_key(run), U64.pack(wait.next_ms) + run_id
+    key = waited_key(run)
+    value = U64.pack(wait.next_ms) + run_id
     yield "destination_queue", key + BY_TIME + value, value
     yield "destination_queue_by_job", archive_key(run.job_id, run.job_version) + run_id, b""
     if run.waits_after_answer:

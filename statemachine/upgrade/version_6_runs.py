@@ -95,7 +95,8 @@ def _replace_deadline(state: Transaction, run: Run) -> None:
     assert run.destination_wait is not None
     if not run.waits_for_destination:
         return
-    bucket, deadlines = bucket_of(run.job_id), state.tables.deadlines
+    bucket = bucket_of(run.job_id)
+    deadlines = state.tables.deadlines
     state.delete(due_key(run.destination_wait.since_ms + _WAIT_MS, bucket, run.run_id), db=deadlines)
     if (at_ms := deadline_ms(run)) is not None:
         state.put(due_key(at_ms, bucket, run.run_id), b"", db=deadlines)

@@ -101,7 +101,8 @@ def _skipped_runs(job: Job, fired: list[Run], unfired_ms: int | None, resume: Re
 
 def _skips(view: ReadView, job: Job, first_ms: int, resume: Resume) -> list[FireSkip]:
     """Return the ranges to skip among the ticks that have no record (node/scheduling/ticker.py)."""
-    plan, now_ms = make_plan(job), resume.now_ms
+    plan = make_plan(job)
+    now_ms = resume.now_ms
     if resume.skip_missed:
         return [skip_range(plan.due_ticks, first_ms, now_ms, SkipReason.PAUSED)]
     pause = Interruption(kind="cluster_paused", since_ms=resume.paused_ms)

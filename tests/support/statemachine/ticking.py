@@ -44,7 +44,7 @@ class Cluster:
         self.task_slots = 0
         """How many runs the task worker takes at once."""
         self.status: int | None = None
-        """What the target answers at once: 429, 503, or 0 if it is down. With None, calls stay in progress."""
+        """The target's immediate answer: 429, 503, or 0 if it is down. With None, calls stay in progress."""
         self._numbers = count(1)
         self.open("n1", tags={})
         self.open("n2")
