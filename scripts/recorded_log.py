@@ -33,8 +33,7 @@ from tests.support.paths import ROOT
 from tests.support.statemachine.damage import repair_everything
 from tests.support.statemachine.driver import Driver, Proposal, scratch_driver
 from tests.support.statemachine.notation import parse_command
-from tests.support.statemachine.reference import histories
-from tests.support.statemachine.reference.model import Model
+from tests.support.statemachine.random_histories import proposals, random_history
 from tests.support.statemachine.samples import COMMANDS
 
 TESTDATA = ROOT / "tests" / "statemachine" / "testdata"
@@ -196,8 +195,8 @@ def record(version: int) -> Recording:
     logs = {}
     for name, (source, argument) in sources.items():
         with scratch_driver(version) as driver:
-            proposals = source(driver, argument)
-            logs[name] = [_apply(driver, node, [*map(encode_command, commands)]) for node, commands in proposals]
+            proposed = source(driver, argument)
+            logs[name] = [_apply(driver, node, [*map(encode_command, commands)]) for node, commands in proposed]
     return Recording(version, schema_at(version), _limits(), logs)
 
 
@@ -219,12 +218,8 @@ def _transcript(driver: Driver, path: Any) -> Iterator[Proposed]:
 
 
 def _history(driver: Driver, seed: int) -> Iterator[Proposed]:
-    model, now_ms = Model(), 10_000_000
-    commands, node = histories.initial_commands(now_ms), "n1"
-    for values in histories.random_history(seed):
+    for commands, node, _ in proposals(driver, random_history(seed)):
         yield node, commands
-        model.apply(commands, node)
-        commands, node, now_ms = histories.commands(model, values, now_ms)
 
 
 def _samples(driver: Driver, audited: bool) -> Iterator[Proposed]:

@@ -30,7 +30,7 @@ TESTS = (*CODE, "node/runtime", "node/service/backups", "node/service/cluster")
 """Folders of tests/. They must not hold a test that fails on any change, such as the cost budget."""
 LAST_RESORTS = {
     "recorded log": "tests/statemachine/machine/test_recorded_log.py",
-    "reference model": "tests/statemachine/machine/test_model.py",
+    "random histories": "tests/statemachine/machine/test_random_histories.py",
 }
 """Checks that run only if all earlier ones pass, which shows what each adds."""
 PRELOADED = ("aiohttp.test_utils", "httpx", "hypothesis.strategies", "pdb", "prometheus_client", "xdist", "yaml")

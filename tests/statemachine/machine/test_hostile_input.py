@@ -17,7 +17,7 @@ from statemachine.protocol.commands import RepairTable
 from statemachine.store.keys import bucket_of, due_key
 from tests.support.marks import example_count
 from tests.support.statemachine.driver import VERSION, Driver, Proposal, scratch_driver
-from tests.support.statemachine.reference.histories import SLOW
+from tests.support.statemachine.random_histories import SLOW
 from tests.support.statemachine.samples import COMMANDS
 
 pytestmark = pytest.mark.slow

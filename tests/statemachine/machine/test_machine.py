@@ -14,7 +14,7 @@ from statemachine.protocol.codec import encode, encode_command
 from statemachine.store.tables import TABLE_NAMES, create_state, open_environment
 from tests.support.paths import ROOT
 from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, a_job, fire, put_job, tick
-from tests.support.statemachine.reference.histories import random_history
+from tests.support.statemachine.random_histories import proposals, random_history
 
 
 def test_an_empty_store_is_at_index_0(driver: Driver) -> None:
@@ -104,13 +104,8 @@ print(replayed_digest(sys.argv[1]))
 
 def replayed_digest(path: str) -> str:
     """Return the digest after a random history that is the same in every process."""
-    from tests.support.statemachine.reference.histories import commands, initial_commands
-    from tests.support.statemachine.reference.model import Model
-
-    driver, model, now_ms = Driver(path), Model(), 10 * NOW_MS
-    for values in [[], *random_history(7)]:
-        sent, node, now_ms = commands(model, values, now_ms) if values else (initial_commands(now_ms), "n1", now_ms)
-        model.apply(sent, node)
+    driver = Driver(path)
+    for sent, node, _ in proposals(driver, random_history(7)):
         driver.apply(*sent, node=node)
     return driver.digest()
 

@@ -18,8 +18,7 @@ from statemachine.store.tables import TABLE_NAMES
 from tests.support.marks import example_count, long_cases
 from tests.support.statemachine.damage import REPAIR_TABLES, drop, find_stuck, put, repair_everything
 from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, fire, scratch_driver, tick
-from tests.support.statemachine.reference.histories import PROPOSALS, SLOW, commands, initial_commands, random_history
-from tests.support.statemachine.reference.model import Model
+from tests.support.statemachine.random_histories import PROPOSALS, SLOW, proposals, random_history
 
 HOUR_MS = 3_600_000
 PROPOSAL_TABLES = ("results", "proposers")
@@ -69,13 +68,8 @@ def is_overdue(driver: Driver, item: RepairItem, clock_ms: int) -> bool:
 
 def play(history: list[list[int]]) -> None:
     """Apply a history, proposing a repair of every row periodically and again hours after its end."""
-    model, now_ms = Model(), 10_000_000
     with scratch_driver() as driver:
-        model.apply(initial_commands(now_ms), "n1")
-        driver.apply(*initial_commands(now_ms))
-        for number, values in enumerate(history):
-            sent, node, now_ms = commands(model, values, now_ms)
-            model.apply(sent, node)
+        for number, (sent, node, now_ms) in enumerate(proposals(driver, history), start=-1):
             driver.apply(*sent, node=node)
             if number % 10 == 0:
                 check_healthy_rows_unchanged(driver, now_ms)

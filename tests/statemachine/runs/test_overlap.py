@@ -15,9 +15,8 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
-from tests.support.statemachine.reference.histories import PROPOSALS, SLOW, commands, initial_commands
-from tests.support.statemachine.reference.model import Model
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, scratch_driver, tick
+from tests.support.statemachine.random_histories import PROPOSALS, SLOW, State, proposals
 from tests.support.statemachine.timeline import Timeline
 
 SECOND = 1000
@@ -324,16 +323,16 @@ def test_a_raised_limit_promotes_parked_runs(owned: Driver) -> None:
     assert owned.table("parked") == {}
 
 
-def active_runs(model: Model, job_id: str) -> list[Run]:
+def active_runs(state: State, job_id: str) -> list[Run]:
     """Return the job's released, unparked and unfinished runs."""
     idle = (*FINAL_STATES, RunState.SCHEDULED)
-    return [run for run in model.runs_of(job_id) if run.state not in idle and not run.parked]
+    return [run for run in state.runs.values() if run.job_id == job_id and run.state not in idle and not run.parked]
 
 
-def limits_hold(model: Model, before: dict[str, int]) -> None:
+def limits_hold(state: State, before: dict[str, int]) -> None:
     """Check that no job exceeds its limit, unless it did so before the limit was lowered."""
-    for job_id, job in model.jobs.items():
-        active = active_runs(model, job_id)
+    for job_id, job in state.jobs.items():
+        active = active_runs(state, job_id)
         limited = [run for run in active if (run.overlap_policy or job.overlap_policy) != "allow"]
         if job.max_concurrent is not None:
             assert len(active) <= max(job.max_concurrent, before.get(job_id, 0))
@@ -345,11 +344,10 @@ def limits_hold(model: Model, before: dict[str, int]) -> None:
 @SLOW
 @given(PROPOSALS)
 def test_concurrency_limits_hold_in_random_histories(history: list[list[int]]) -> None:
-    """This checks the reference model, which test_model.py shows to match the state machine."""
-    model, now_ms = Model(), 10_000_000
-    model.apply(initial_commands(now_ms))
-    for values in history:
-        before = {job_id: len(active_runs(model, job_id)) for job_id in model.jobs}
-        sent, node, now_ms = commands(model, values, now_ms)
-        model.apply(sent, node)
-        limits_hold(model, before)
+    with scratch_driver() as driver:
+        before: dict[str, int] = {}
+        for sent, node, _ in proposals(driver, history):
+            driver.apply(*sent, node=node)
+            state = State(driver)
+            limits_hold(state, before)
+            before = {job_id: len(active_runs(state, job_id)) for job_id in state.jobs}

@@ -1,4 +1,4 @@
-"""Generate random command histories from small numbers and the model's current state.
+"""Generate random command histories from small numbers and the machine's current state.
 
 Most commands are valid, so that histories reach deep states. Some are wrong on purpose (an old token, a stale epoch, a
 repeated tick) to exercise rejections.
@@ -6,7 +6,7 @@ repeated tick) to exercise rejections.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any
 
@@ -18,16 +18,48 @@ from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptLease, AttemptOutcome, Calendar, Job, Run, RunState, Team
 from statemachine.model.targets import CommandTarget, HttpTarget, NoopTarget
 from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_backfill, decode_run
 from statemachine.store.keys import bucket_of
-from tests.support.statemachine.reference.model import HELD, Model
+from tests.support.statemachine.driver import Driver
 
 JOBS = tuple("ABCDEFGH")
 TEAMS = ("t", "u")
 NODES = ("n1", "n2", "n3")
+HELD = (RunState.CLAIMED, RunState.RUNNING)
+END_OF_TIME_MS = 2**47 - 1
+START_MS = 10_000_000
 SECOND = 1000
 HOUR = 3600 * SECOND
 SLOW = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 ABANDON_CAUSES = ("lease_expired", "session_replaced", "node_shutdown", "node_drained", "stale_connection")
+
+
+class State:
+    """A copy of what the generators need to know of the machine's state."""
+
+    def __init__(self, driver: Driver) -> None:
+        self.runs = {key.decode(): decode_run(value) for key, value in driver.table("runs").items()}
+        self.backfills = {key.decode(): decode_backfill(value) for key, value in driver.table("backfills").items()}
+        with driver.read_view() as view:
+            known = [job for job_id in JOBS if (job := view.job(job_id))]
+            self.jobs = {job.job_id: job for job in known if job.deleted_ms is None}
+            self.deleted = {job.job_id: job for job in known if job.deleted_ms is not None}
+            self.due = {tick.job_id: tick.due_ms for tick in view.due_until(END_OF_TIME_MS)}
+            self.teams = {name: team for name in TEAMS if (team := view.team(name))}
+            self.sessions = {session.node: session for session in view.sessions()}
+            self.ended = view.ended_sessions()
+            self.outbox = [(notice.next_ms, notice.number) for notice in view.notifications_until(END_OF_TIME_MS)]
+            self.clock_ms = view.clock_ms() or 0
+            self._buckets = view.buckets()
+
+    def owner_of(self, job_id: str) -> tuple[str | None, int]:
+        """Return the node that owns the job's bucket, and the bucket's epoch."""
+        owner = self._buckets[bucket_of(job_id)]
+        return owner.node, owner.epoch
+
+    def has_carried_claims(self, node: str) -> bool:
+        """Return whether the node holds claims between two of its sessions."""
+        return any(run.state in HELD and (run.node, run.session) == (node, 0) for run in self.runs.values())
 
 
 class Numbers:
@@ -56,13 +88,13 @@ NOTIFIES = (
 )
 
 
-def put_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def put_job(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     job_id = numbers.pick(JOBS)
-    version = model.jobs[job_id].version if job_id in model.jobs else 0
+    version = state.jobs[job_id].version if job_id in state.jobs else 0
     expected = version if numbers.below(4) else numbers.below(3)
     first_due_ms = (now_ms // SECOND + 1 + numbers.below(3)) * SECOND
-    if job_id in model.due and numbers.rarely():
-        first_due_ms = model.due[job_id]
+    if job_id in state.due and numbers.rarely():
+        first_due_ms = state.due[job_id]
     job = Job(
         job_id=job_id,
         name=numbers.pick((job_id, job_id, "a", "b")),
@@ -93,7 +125,7 @@ def put_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         now_ms=now_ms,
         job=job,
         expected_version=expected,
-        skip=_overdue_skip(model, numbers, job_id, now_ms),
+        skip=_overdue_skip(state, numbers, job_id, now_ms),
         runs_used=2 if job.priority == 9 and job.max_runs == 3 else 0,
         **_key(numbers),
     )
@@ -106,12 +138,12 @@ def _key(numbers: Numbers) -> dict[str, Any]:
     }
 
 
-def _overdue_skip(model: Model, numbers: Numbers, job_id: str, now_ms: int) -> c.FireSkip | None:
+def _overdue_skip(state: State, numbers: Numbers, job_id: str, now_ms: int) -> c.FireSkip | None:
     """Return a skip of the job's overdue ticks, assuming one per second."""
-    job = model.jobs.get(job_id)
+    job = state.jobs.get(job_id)
     if job is None or numbers.rarely():
         return None
-    from_ms = model.due.get(job_id) if job.paused_ms is None else job.first_due_ms
+    from_ms = state.due.get(job_id) if job.paused_ms is None else job.first_due_ms
     until_ms = job.paused_ms or now_ms
     if from_ms is None or from_ms >= until_ms:
         return None
@@ -119,11 +151,11 @@ def _overdue_skip(model: Model, numbers: Numbers, job_id: str, now_ms: int) -> c
     return c.FireSkip(from_ms=from_ms, until_ms=from_ms + (count - 1) * SECOND, count=count, reason="superseded")
 
 
-def delete_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def delete_job(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     return c.DeleteJob(now_ms=now_ms, job_id=numbers.pick(JOBS), expected_version=numbers.pick((None, None, 1)))
 
 
-def pause_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def pause_job(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     return c.PauseJob(
         now_ms=now_ms,
         job_id=numbers.pick(JOBS),
@@ -133,11 +165,11 @@ def pause_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def resume_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def resume_job(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     """Resume from now or from the pause, occasionally leaving a gap."""
-    paused = sorted(job_id for job_id, job in model.jobs.items() if job.paused_ms is not None)
+    paused = sorted(job_id for job_id, job in state.jobs.items() if job.paused_ms is not None)
     job_id = numbers.pick(paused or JOBS)
-    job = model.jobs.get(job_id)
+    job = state.jobs.get(job_id)
     first_ms = None if job is None or numbers.rarely() else job.first_due_ms
     first_due_ms: int | None = (now_ms // SECOND + 1) * SECOND
     skip = None
@@ -156,16 +188,16 @@ def resume_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def put_calendar(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def put_calendar(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     calendar = Calendar(name=numbers.pick("xy"), spans=numbers.pick(((), ((1, 2), (4, 4)))))
     return c.PutCalendar(now_ms=now_ms, calendar=calendar, expected_version=numbers.pick((None, 0, 1)))
 
 
-def delete_calendar(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def delete_calendar(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     return c.DeleteCalendar(now_ms=now_ms, name=numbers.pick("xy"), expected_version=numbers.pick((None, None, 1)))
 
 
-def start_backfill(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def start_backfill(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     to_ms = now_ms + numbers.pick((0, 0, 0, SECOND))
     return c.StartBackfill(
         now_ms=now_ms,
@@ -178,9 +210,9 @@ def start_backfill(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def step_backfill(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    backfill_id = numbers.pick(sorted(model.backfills) or "p")
-    backfill = model.backfills.get(backfill_id)
+def step_backfill(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    backfill_id = numbers.pick(sorted(state.backfills) or "p")
+    backfill = state.backfills.get(backfill_id)
     expected_ms = now_ms if backfill is None else backfill.next_ms
     job_id = "A" if backfill is None else backfill.job_id
     due_ms: list[int] = []
@@ -190,8 +222,8 @@ def step_backfill(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         due_ms = [tick_ms for tick_ms in due_ms if tick_ms < backfill.to_ms]
         after_ms = (due_ms[-1] if due_ms else expected_ms) + SECOND
         next_ms = after_ms if after_ms < backfill.to_ms else None
-    owner, epoch = model.owner_of(job_id)
-    job = model.jobs.get(job_id)
+    owner, epoch = state.owner_of(job_id)
+    job = state.jobs.get(job_id)
     return c.StepBackfill(
         now_ms=now_ms,
         node=owner or "n1",
@@ -204,15 +236,15 @@ def step_backfill(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def cancel_backfill(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def cancel_backfill(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     return c.CancelBackfill(now_ms=now_ms, backfill_id=numbers.pick("pqr"), reason=numbers.pick((None, "why")))
 
 
-def command(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    return numbers.pick(GENERATORS)(model, numbers, now_ms)
+def command(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    return numbers.pick(GENERATORS)(state, numbers, now_ms)
 
 
-def put_team(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def put_team(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     name = numbers.pick(TEAMS)
     team = Team(
         team=name,
@@ -220,36 +252,36 @@ def put_team(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         max_concurrent=numbers.pick((None, None, 0, 1, 2, 3)),
         weight=numbers.pick((1, 1, 2, 3)),
     )
-    return c.PutTeam(now_ms=now_ms, team=team, expected_version=_version(model, numbers, name))
+    return c.PutTeam(now_ms=now_ms, team=team, expected_version=_version(state, numbers, name))
 
 
-def delete_team(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def delete_team(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     name = numbers.pick(TEAMS)
-    return c.DeleteTeam(now_ms=now_ms, team=name, expected_version=_version(model, numbers, name))
+    return c.DeleteTeam(now_ms=now_ms, team=name, expected_version=_version(state, numbers, name))
 
 
-def _version(model: Model, numbers: Numbers, team: str) -> int | None:
-    version = model.teams[team].version if team in model.teams else 0
+def _version(state: State, numbers: Numbers, team: str) -> int | None:
+    version = state.teams[team].version if team in state.teams else 0
     return numbers.pick((None, version, version, version + 1))
 
 
-def fire(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    items = [_item(model, numbers) for _ in range(1 + numbers.below(3))]
-    owners = [model.owner_of(item.job_id)[0] for item in items]
+def fire(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    items = [_item(state, numbers) for _ in range(1 + numbers.below(3))]
+    owners = [state.owner_of(item.job_id)[0] for item in items]
     node = owners[0] if owners[0] is not None and not numbers.rarely() else numbers.pick(NODES)
     return c.Fire(now_ms=now_ms, node=node, items=tuple(items))
 
 
-def _item(model: Model, numbers: Numbers) -> c.FireItem:
-    job_id = numbers.pick(sorted(model.due) or JOBS)
-    expected_ms = model.due.get(job_id, 5 * SECOND) - (SECOND if numbers.rarely() else 0)
-    version = model.jobs[job_id].version if job_id in model.jobs else 1
+def _item(state: State, numbers: Numbers) -> c.FireItem:
+    job_id = numbers.pick(sorted(state.due) or JOBS)
+    expected_ms = state.due.get(job_id, 5 * SECOND) - (SECOND if numbers.rarely() else 0)
+    version = state.jobs[job_id].version if job_id in state.jobs else 1
     runs, skips, next_ms = [], [], expected_ms
     for _ in range(1 + numbers.below(3)):
         count = numbers.below(4)
         if count == 3:
             reason = numbers.pick(("misfire", "superseded", "deadline: late"))
-            first, second = (f"{at_ms:012x}-{job_id}" in model.runs for at_ms in (next_ms, next_ms + SECOND))
+            first, second = (f"{at_ms:012x}-{job_id}" in state.runs for at_ms in (next_ms, next_ms + SECOND))
             known = {"recorded": first + second, "offset_ms": first * SECOND}
             skips.append(c.FireSkip(from_ms=next_ms, until_ms=next_ms + SECOND, count=2, reason=reason, **known))
             next_ms += 2 * SECOND
@@ -261,39 +293,39 @@ def _item(model: Model, numbers: Numbers) -> c.FireItem:
         job_id=job_id,
         expected_ms=expected_ms,
         version=version + (1 if numbers.rarely() else 0),
-        epoch=model.owner_of(job_id)[1] + (1 if numbers.rarely() else 0),
+        epoch=state.owner_of(job_id)[1] + (1 if numbers.rarely() else 0),
         runs=tuple(runs),
         skips=tuple(skips),
         next_ms=None if numbers.rarely() else next_ms,
     )
 
 
-def run_now(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def run_now(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     policy = numbers.pick((None, None, None, "allow", "skip", "queue_one", "queue_all", "replace"))
     args = numbers.pick((None, b"1"))
     job_id, nonce = numbers.pick(JOBS), numbers.pick("xy")
     return c.RunNow(now_ms=now_ms, job_id=job_id, nonce=nonce, args=args, overlap_policy=policy)
 
 
-def release(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def release(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     states = (RunState.SCHEDULED, RunState.RETRYING) if numbers.below(3) else (RunState.RUNNING,)
-    run_id, token = _target(model, numbers, *states)
+    run_id, token = _target(state, numbers, *states)
     return c.Release(now_ms=now_ms, run_id=run_id, token=token)
 
 
-def start(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    run_id, token = _target(model, numbers, *HELD)
+def start(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    run_id, token = _target(state, numbers, *HELD)
     intent, lease = not numbers.below(2), None if numbers.rarely() else AttemptLease(length_ms=60 * SECOND)
     return c.Start(now_ms=now_ms, run_id=run_id, token=token, started_ms=now_ms, intent=intent, lease=lease)
 
 
-def abandon(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    run_id, token = _target(model, numbers, *HELD)
+def abandon(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    run_id, token = _target(state, numbers, *HELD)
     return c.Abandon(now_ms=now_ms, run_id=run_id, token=token, cause=numbers.pick(ABANDON_CAUSES))
 
 
-def finish(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    run_id, token = _target(model, numbers, *HELD)
+def finish(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    run_id, token = _target(state, numbers, *HELD)
     outcomes = (AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT, AttemptOutcome.CANCELLED)
     report = c.Finish(
         now_ms=now_ms,
@@ -310,13 +342,13 @@ def finish(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     return report if is_answered else c.FinishFailed(**asdict(report), is_unconfirmed=True)
 
 
-def withdraw(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    run_id, token = _target(model, numbers, RunState.CLAIMED)
+def withdraw(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    run_id, token = _target(state, numbers, RunState.CLAIMED)
     return c.Withdraw(now_ms=now_ms, run_id=run_id, token=token, reason=numbers.pick((None, "superseded", "deadline")))
 
 
-def detach(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    run_id, token = _target(model, numbers, *HELD)
+def detach(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    run_id, token = _target(state, numbers, *HELD)
     return c.Detach(
         now_ms=now_ms,
         run_id=run_id,
@@ -329,14 +361,14 @@ def detach(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def heartbeat(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    run_id, token = _target(model, numbers, RunState.RUNNING)
+def heartbeat(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    run_id, token = _target(state, numbers, RunState.RUNNING)
     return c.Heartbeat(now_ms=now_ms, run_id=run_id, token=token, progress=numbers.pick((None, "half")))
 
 
-def complete(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def complete(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     finished = (RunState.SUCCEEDED, RunState.RETRYING, RunState.DEAD)
-    run_id, token = _target(model, numbers, *(HELD if numbers.below(4) else finished))
+    run_id, token = _target(state, numbers, *(HELD if numbers.below(4) else finished))
     outcome = numbers.pick((AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED))
     retry_at_ms = now_ms + SECOND * numbers.below(3)
     log: dict[str, Any] = numbers.pick(({}, {"log_node": "n2", "log_bytes": 3}))
@@ -345,38 +377,38 @@ def complete(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def cancel_run(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    run_id, _ = _target(model, numbers, *HELD, RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING)
+def cancel_run(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    run_id, _ = _target(state, numbers, *HELD, RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING)
     return c.CancelRun(now_ms=now_ms, run_id=run_id, reason=numbers.pick((None, "why")))
 
 
-def redrive(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    return c.Redrive(now_ms=now_ms, run_id=_target(model, numbers, RunState.DEAD)[0])
+def redrive(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    return c.Redrive(now_ms=now_ms, run_id=_target(state, numbers, RunState.DEAD)[0])
 
 
-def deadline(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def deadline(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     """Return a Deadline, usually for a run that has one and sometimes with the wrong time."""
-    bounded = sorted(run_id for run_id, run in model.runs.items() if (run.start_by_ms or run.end_by_ms) is not None)
-    run_id = numbers.pick(bounded or sorted(model.runs) or [f"{5000:012x}-A"])
-    run = model.runs.get(run_id)
+    bounded = sorted(run_id for run_id, run in state.runs.items() if (run.start_by_ms or run.end_by_ms) is not None)
+    run_id = numbers.pick(bounded or sorted(state.runs) or [f"{5000:012x}-A"])
+    run = state.runs.get(run_id)
     times = [5000] if run is None else [run.start_by_ms, run.end_by_ms, run.release_ms]
     return c.Deadline(now_ms=now_ms, run_id=run_id, at_ms=numbers.pick([at_ms for at_ms in times if at_ms is not None]))
 
 
-def _target(model: Model, numbers: Numbers, *states: RunState) -> tuple[str, int]:
+def _target(state: State, numbers: Numbers, *states: RunState) -> tuple[str, int]:
     """Pick a run in one of the states, and its token. Occasionally pick another run or an old token."""
-    fitting = sorted(run_id for run_id, run in model.runs.items() if run.state in states)
+    fitting = sorted(run_id for run_id, run in state.runs.items() if run.state in states)
     if not fitting or numbers.rarely():
-        fitting = sorted(model.runs) or [f"{5000:012x}-A"]
+        fitting = sorted(state.runs) or [f"{5000:012x}-A"]
     run_id = numbers.pick(fitting)
-    run: Run | None = model.runs.get(run_id)
+    run: Run | None = state.runs.get(run_id)
     token = 0 if run is None else run.token
     return run_id, max(0, token - 1) if numbers.rarely() else token
 
 
-def open_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def open_session(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     node = numbers.pick(NODES)
-    last = model.sessions[node].incarnation if node in model.sessions else 0
+    last = state.sessions[node].incarnation if node in state.sessions else 0
     return c.OpenSession(
         now_ms=now_ms,
         node=node,
@@ -393,9 +425,9 @@ def open_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def renew_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def renew_session(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     node = numbers.pick(NODES)
-    incarnation, renewal = _session_numbers(model, node)
+    incarnation, renewal = _session_numbers(state, node)
     return c.RenewSession(
         now_ms=now_ms,
         node=node,
@@ -406,30 +438,30 @@ def renew_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def report_notification(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    pending = sorted((next_ms, number) for number, (next_ms, _) in model.outbox.items())
+def report_notification(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    pending = sorted(state.outbox)
     at_ms, number = numbers.pick(pending) if pending and not numbers.rarely() else (now_ms, 0)
     return c.ReportNotification(now_ms=now_ms, at_ms=at_ms, number=number, error=numbers.pick((None, "no")))
 
 
-def prune_runs(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def prune_runs(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     job_id = numbers.pick(JOBS)
-    job = model.jobs.get(job_id) or model.deleted.get(job_id)
-    runs = sorted(run.run_id for run in model.runs.values() if run.job_id == job_id or numbers.rarely())
+    job = state.jobs.get(job_id) or state.deleted.get(job_id)
+    runs = sorted(run.run_id for run in state.runs.values() if run.job_id == job_id or numbers.rarely())
     item = c.PruneItem(
         job_id=job_id,
         version=(0 if job is None else job.version) + numbers.rarely(),
         run_ids=tuple(run_id for run_id in runs if numbers.below(4)),
         versions=numbers.pick((True, False)),
         job=numbers.pick((True, False)),
-        backfills=tuple(sorted(model.backfills)) if numbers.below(2) else (),
+        backfills=tuple(sorted(state.backfills)) if numbers.below(2) else (),
     )
     return c.PruneRuns(now_ms=now_ms, items=(item,))
 
 
-def suspect_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def suspect_session(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     node = numbers.pick(NODES)
-    incarnation, renewal = _session_numbers(model, node)
+    incarnation, renewal = _session_numbers(state, node)
     return c.SuspectSession(
         now_ms=now_ms,
         node=node,
@@ -438,11 +470,11 @@ def suspect_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def expire_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def expire_session(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     node = numbers.pick(NODES)
-    incarnation, renewal = _session_numbers(model, node)
-    if model.ended and numbers.below(2):
-        node, incarnation = numbers.pick(sorted(model.ended))
+    incarnation, renewal = _session_numbers(state, node)
+    if state.ended and numbers.below(2):
+        node, incarnation = numbers.pick(sorted(state.ended))
     return c.ExpireSession(
         now_ms=now_ms,
         node=node,
@@ -451,10 +483,10 @@ def expire_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def expire_leases(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    node = numbers.pick([name for name in NODES if model.claims(name, 0)] or NODES)
-    incarnation, renewal = _session_numbers(model, node)
-    held = sorted(run_id for run_id, run in model.runs.items() if run.state in HELD)
+def expire_leases(state: State, numbers: Numbers, now_ms: int) -> c.Command:
+    node = numbers.pick([name for name in NODES if state.has_carried_claims(name)] or NODES)
+    incarnation, renewal = _session_numbers(state, node)
+    held = sorted(run_id for run_id, run in state.runs.items() if run.state in HELD)
     return c.ExpireLeases(
         now_ms=now_ms,
         node=node,
@@ -464,22 +496,22 @@ def expire_leases(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def _session_numbers(model: Model, node: str) -> tuple[int, int]:
-    session = model.sessions.get(node)
+def _session_numbers(state: State, node: str) -> tuple[int, int]:
+    session = state.sessions.get(node)
     return (0, 0) if session is None else (session.incarnation, session.renewal)
 
 
-def assign_buckets(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+def assign_buckets(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     node = numbers.pick((*NODES, *NODES, None))
     moves = []
     for job_id in JOBS:
         if numbers.below(2):
-            epoch = model.owner_of(job_id)[1] + (1 if numbers.rarely() else 0)
+            epoch = state.owner_of(job_id)[1] + (1 if numbers.rarely() else 0)
             moves.append(c.BucketMove(bucket=bucket_of(job_id), expected_epoch=epoch, node=node))
     return c.AssignBuckets(now_ms=now_ms, moves=tuple(moves))
 
 
-GENERATORS: tuple[Callable[[Model, Numbers, int], c.Command], ...] = (
+GENERATORS: tuple[Callable[[State, Numbers, int], c.Command], ...] = (
     put_job,
     put_job,
     put_job,
@@ -550,37 +582,37 @@ PROPOSALS = st.lists(st.lists(st.integers(0, 255), min_size=4, max_size=60), min
 """A history: for each proposal, the numbers that determine its commands."""
 
 
-def commands(model: Model, values: list[int], now_ms: int) -> tuple[list[c.Command], str, int]:
+def commands(state: State, values: list[int], now_ms: int) -> tuple[list[c.Command], str, int]:
     """Return one to three commands, their proposer and the true time. The proposer's clock may be skewed."""
     numbers = Numbers(values)
     now_ms += (0, 10, 100, 500, SECOND, 3 * SECOND, SECOND, 30 * SECOND)[numbers.below(8)]
     node = numbers.pick(NODES)
     wrong_ms = numbers.pick((-HOUR, -20 * SECOND, -2 * SECOND, 2 * SECOND, 20 * SECOND, HOUR)) * numbers.rarely()
-    sent = [command(model, numbers, now_ms + wrong_ms) for _ in range(1 + numbers.below(3))]
+    sent = [command(state, numbers, now_ms + wrong_ms) for _ in range(1 + numbers.below(3))]
     # The leader advances the clock of an idle cluster, unless it is late.
-    times_ms = () if numbers.rarely() else range(model.clock_ms + 8 * SECOND, now_ms, 8 * SECOND)
+    times_ms = () if numbers.rarely() else range(state.clock_ms + 8 * SECOND, now_ms, 8 * SECOND)
     return [*(c.SetClock(now_ms=at_ms, synced=NODES[:2]) for at_ms in times_ms), *sent], node, now_ms
 
 
-def ticking_commands(model: Model, values: list[int], now_ms: int) -> tuple[list[c.Command], str, int]:
+def ticking_commands(state: State, values: list[int], now_ms: int) -> tuple[list[c.Command], str, int]:
     """Like `commands`, but also fire and release the due ticks. They outnumber the slots, so runs become overdue."""
-    sent, node, now_ms = commands(model, values, now_ms)
-    if len(model.due) < 3:
-        sent.append(put_job(model, Numbers(values[::-1]), now_ms))
-    for job_id, due_ms in sorted(model.due.items()):
+    sent, node, now_ms = commands(state, values, now_ms)
+    if len(state.due) < 3:
+        sent.append(put_job(state, Numbers(values[::-1]), now_ms))
+    for job_id, due_ms in sorted(state.due.items()):
         if due_ms > now_ms + SECOND:
             continue
-        owner, epoch = model.owner_of(job_id)
+        owner, epoch = state.owner_of(job_id)
         item = c.FireItem(
             job_id=job_id,
             expected_ms=due_ms,
-            version=model.jobs[job_id].version,
+            version=state.jobs[job_id].version,
             epoch=epoch,
             runs=(c.FireRun(due_ms=due_ms, release_ms=due_ms),),
             next_ms=(max(due_ms, now_ms) // SECOND + 1) * SECOND,
         )
         sent.append(c.Fire(now_ms=now_ms, node=owner or node, items=(item,)))
-    for run_id, run in sorted(model.runs.items()):
+    for run_id, run in sorted(state.runs.items()):
         if run.state is RunState.SCHEDULED and run.release_ms <= now_ms:
             sent.append(c.Release(now_ms=now_ms, run_id=run_id, token=run.token))
     return sent, node, now_ms
@@ -590,3 +622,14 @@ def random_history(seed: int) -> list[list[int]]:
     """Return a history that is longer than those Hypothesis generates."""
     numbers = Random(seed)
     return [[numbers.randrange(256) for _ in range(60)] for _ in range(150)]
+
+
+def proposals(
+    driver: Driver, history: list[list[int]], generate: Callable[..., tuple[list[c.Command], str, int]] = commands
+) -> Iterator[tuple[list[c.Command], str, int]]:
+    """Yield the commands, proposer and true time of each proposal. Apply each one before taking the next."""
+    now_ms = START_MS
+    yield initial_commands(now_ms), "n1", now_ms
+    for values in history:
+        sent, node, now_ms = generate(State(driver), values, now_ms)
+        yield sent, node, now_ms
