@@ -510,6 +510,7 @@ class Run(Record, frozen=True, kw_only=True):
     started_ms: int | None = None
     finished_ms: int | None = None
     retry_at_ms: int | None = None
+    """The end of the backoff of a retry, or of a refused run while it is parked."""
     until_ms: int | None = None
     """The last tick of a skipped range."""
     count: int = 1

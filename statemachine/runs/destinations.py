@@ -34,6 +34,31 @@ def release_waiting(ctx: ApplyContext, run: Run, start_ms: int) -> None:
     move_times(ctx, run, with_turn(ctx, replace(moved, **waiting_fields(ctx, moved))))
 
 
+def suspend_wait(run: Run) -> Run:
+    """Return the run without its wait, so that it can be parked. It keeps the end of a backoff in `retry_at_ms`."""
+    wait = run.destination_wait
+    if wait is None:
+        return run
+    is_backing_off = run.waits_for_destination and run.waits_after_answer
+    return replace(run, destination_wait=None, retry_at_ms=wait.next_ms if is_backing_off else None)
+
+
+def resume_backoff(ctx: ApplyContext, job: Job, run: Run) -> None:
+    """Let a run that is no longer parked wait for what is left of its backoff.
+
+    A target that asked at 09:00 to be left alone for an hour is not called at 09:10 because the job was resumed.
+    """
+    if run.retry_at_ms is None:
+        return
+    resumed = replace(run, retry_at_ms=None)
+    if run.retry_at_ms > ctx.now_ms:
+        error = run.attempts[-1].detail or run.attempts[-1].outcome.value
+        ctx.destinations.note_refusal(run.team, destination_of(job, run), error, ctx.now_ms)
+        wait = replace(wait_for(ctx, job, run), next_ms=run.retry_at_ms, failures=run.backoffs)
+        resumed = with_turn(ctx, replace(resumed, destination_wait=wait))
+    move_times(ctx, run, resumed)
+
+
 def give_up(ctx: ApplyContext, run: Run) -> None:
     """End a waiting run as dead."""
     error = run.refusal_detail or ctx.destinations[waited_key(run)].error

@@ -165,7 +165,8 @@ def is_released_early(ctx: ApplyContext, run: Run) -> bool:
 def reschedule(ctx: ApplyContext, run: Run, **fields: Any) -> None:
     """Make a run that was released early wait for its Release after all."""
     deactivate(ctx, run)
-    change(ctx, run, Transition.REARM, exclusive=False, rearm_release_ms=None, end_by_ms=None, **UNCLAIMED, **fields)
+    times = {"rearm_release_ms": None, "end_by_ms": None, "retry_at_ms": None}
+    change(ctx, run, Transition.REARM, exclusive=False, **times, **UNCLAIMED, **fields)
     notify_bucket_owner(ctx, run.job_id, run.release_ms)
 
 
@@ -215,7 +216,7 @@ def next_token(ctx: ApplyContext, run: Run) -> int:
 
 def skip(ctx: ApplyContext, run: Run, reason: str) -> Run:
     """End a run as skipped."""
-    return change(ctx, run, Transition.SKIP, reason=reason, finished_ms=ctx.now_ms)
+    return change(ctx, run, Transition.SKIP, reason=reason, finished_ms=ctx.now_ms, retry_at_ms=None)
 
 
 def activate(ctx: ApplyContext, run: Run) -> Run:

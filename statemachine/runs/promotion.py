@@ -15,6 +15,7 @@ from statemachine.model.records import Job, Run
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.deadlines import backfill_deadline_fields
+from statemachine.runs.destinations import resume_backoff
 from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, skip
 from statemachine.runs.misfires import TOO_OLD, is_past_window, was_fired_late
 from statemachine.runs.overlap_policy import DueRun, has_room
@@ -96,7 +97,8 @@ def _is_too_old_to_catch_up(ctx: ApplyContext, job: Job, run: Run) -> bool:
 def _let_through(ctx: ApplyContext, job: Job, run: Run) -> None:
     # The time for which the run was parked counts neither as lateness nor against its grace.
     fields = {"release_ms": max(run.release_ms, ctx.now_ms)} | backfill_deadline_fields(ctx, job, run)
-    activate(ctx, change(ctx, run, Transition.PROMOTE, parked=False, **fields))
+    active = activate(ctx, change(ctx, run, Transition.PROMOTE, parked=False, **fields))
+    resume_backoff(ctx, job, active)
 
 
 def resume_postponed(ctx: ApplyContext) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from itertools import islice
 from operator import attrgetter
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -15,6 +16,7 @@ from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, 
 from statemachine.model.transitions import Transition
 from statemachine.runs.cutoffs import cutoff_reason
 from statemachine.runs.deadlines import end_by_ms, start_by_ms
+from statemachine.runs.destinations import resume_backoff, suspend_wait
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import (
@@ -100,7 +102,7 @@ def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
     is_due = run.parked or run.kind is not RunKind.SCHEDULED or run.ready_ms <= ctx.now_ms
     release_ms = run.due_ms if run.exclusive and is_due else run.ready_ms  # A promotion has moved the release time.
     new = replace(new, state=RunState.QUEUED, parked=is_parked, waits_for_resume=is_paused)
-    new = replace(new, exclusive=False, release_ms=release_ms, turn=None, fan_out=None, destination_wait=None)
+    new = replace(suspend_wait(new), exclusive=False, release_ms=release_ms, turn=None, fan_out=None)
     was_limited = run.parked or run.exclusive
     is_let_through = was_limited and not is_parked
     if is_let_through and is_due and is_tick(run):
@@ -113,6 +115,8 @@ def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
         reschedule(ctx, new)
     elif job.all_nodes and run.kind is not RunKind.NODE and not (is_paused or run.retries):
         reschedule(ctx, new, overlap_policy=run.overlap_policy if policy == "allow" else "queue_all")  # to fan out
+    elif not is_parked:
+        resume_backoff(ctx, job, new)
     return False
 
 
@@ -128,13 +132,24 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
         fields["end_by_ms"] = None
     if before.jitter_s and is_tick(run) and not run.retries:
         fields["jitter_until_ms"] = run.first_release_ms(before)
-    is_moved = (before.target, before.run_on, before.group) != (job.target, job.run_on, job.group)
-    if run.destination_wait is not None and is_moved:
-        fields["destination_wait"] = replace(run.destination_wait, released_ms=ctx.now_ms, next_ms=0)
+    fields |= _refusal_fields(ctx, run, before, job)
     run = replace(run, job_version=job.version, priority=job.priority, **fields)
     if run.destination_wait is not None:  # Its next claim, which would set the limit, may be hours away.
         run = replace(run, end_by_ms=end_by_ms(ctx, job, run))
     return replace(run, **waiting_fields(ctx, run))
+
+
+def _refusal_fields(ctx: ApplyContext, run: Run, before: Job, job: Job) -> dict[str, Any]:
+    """Return what an edit changes in the wait of a refused run. Only a new target or `run_on` ends its backoff."""
+    is_moved = (before.target, before.run_on) != (job.target, job.run_on)
+    wait = run.destination_wait
+    if wait is None:
+        has_suspended_backoff = run.state is RunState.QUEUED and run.retry_at_ms is not None
+        return {"retry_at_ms": None} if is_moved and has_suspended_backoff else {}
+    loses_place = before.group != job.group and not run.waits_after_answer  # It waited in the order of its group.
+    if is_moved or loses_place:
+        return {"destination_wait": replace(wait, released_ms=ctx.now_ms, next_ms=0)}
+    return {"destination_wait": replace(wait, group=job.group)}
 
 
 def supersede_reserved(ctx: ApplyContext, job: Job) -> None:

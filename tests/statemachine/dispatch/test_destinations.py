@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
@@ -90,6 +90,9 @@ class Outage(Timeline):
 
     def events(self) -> list[tuple[str, str | None]]:
         return [(one.event, one.detail) for one in map(decode_notification, self.driver.table("outbox").values())]
+
+
+Step = Callable[[Outage, dict[str, Any]], object]
 
 
 @pytest.fixture
@@ -504,6 +507,89 @@ def test_only_a_new_target_or_run_on_ends_a_backoff(
     if is_started:
         run = outage.driver.run(run_id)
         assert (run.attempt, run.job_version) == (2, 2)
+
+
+def pause(outage: Outage, _fields: dict[str, Any]) -> None:
+    outage.send(c.PauseJob, job_id="A")
+
+
+def resume(outage: Outage, _fields: dict[str, Any]) -> None:
+    outage.send(c.ResumeJob, job_id="A", expected_version=version_of(outage), first_due_ms=None)
+
+
+def change(**changed: Any) -> Step:
+    return lambda outage, fields: outage.edit(version=version_of(outage) + 1, **fields | changed)
+
+
+def version_of(outage: Outage) -> int:
+    with outage.driver.read_view() as view:
+        return view.job("A").version
+
+
+CHANGES: dict[str, list[Step]] = {
+    "a pause": [pause, resume],
+    "two pauses": [pause, resume, pause, resume],
+    "an edit in a pause": [pause, change(priority=9), resume],
+    "a stricter overlap policy": [change(overlap_policy="queue_one")],
+    "no overlap policy": [change(overlap_policy="allow")],
+    "a concurrency limit": [change(overlap_policy="allow", max_concurrent=2)],
+    "a group": [change(group="g")],
+    "a group and a pause": [change(group="g"), pause, resume],
+}
+
+
+@pytest.mark.parametrize("status", [429, 503])
+@pytest.mark.parametrize("policy", ["allow", "skip"])
+@pytest.mark.parametrize("steps", CHANGES)
+def test_a_backoff_outlasts_a_change_of_the_job(outage: Outage, status: int, policy: str, steps: str) -> None:
+    outage.send(c.PutGroup, team="t", name="g", spec=GroupSpec())
+    fields = {"target": API, "max_retries": 0, "outage_retries": 3, "overlap_policy": policy}
+    [run_id] = outage.add("A", **fields)
+    outage.fail(status, backoff_ms=20_000)
+    for step in CHANGES[steps]:
+        step(outage, fields)
+        invariants.check(outage.driver)
+    outage.wait(18)
+    assert outage.claimed() == []
+    outage.wait(4)
+    assert outage.claimed() == [run_id] and outage.driver.run(run_id).retry_at_ms is None
+
+
+def test_a_backoff_that_begins_in_a_pause_outlasts_it(outage: Outage) -> None:
+    [run_id] = outage.add("A")
+    pause(outage, {})
+    outage.fail(429, backoff_ms=90_000)
+    outage.wait(70)  # The destination is forgotten meanwhile.
+    resume(outage, {})
+    outage.wait(18)
+    assert outage.claimed() == []
+    outage.wait(4)
+    assert outage.claimed() == [run_id]
+
+
+@pytest.mark.parametrize("in_pause", [change(target=CORRECTED), lambda outage, _: outage.wait(22)])
+def test_a_backoff_can_end_in_a_pause(outage: Outage, in_pause: Step) -> None:
+    [run_id] = outage.add("A")
+    outage.fail(429, backoff_ms=20_000)
+    pause(outage, {})
+    in_pause(outage, {})
+    resume(outage, {})
+    assert outage.claimed() == [run_id]
+
+
+def test_a_backoff_outlasts_a_wait_behind_another_run(outage: Outage) -> None:
+    outage.create(target=API, misfire_grace_s=600)
+    first = outage.tick()
+    outage.fail(429, backoff_ms=34_000)
+    second = outage.tick()
+    outage.fail(429, backoff_ms=20_000)
+    outage.edit(target=API, overlap_policy="queue_all")
+    outage.wait(6)
+    outage.finish(first)
+    outage.wait(12)
+    assert outage.claimed() == []
+    outage.wait(4)
+    assert outage.claimed() == [second]
 
 
 def test_operations_that_end_a_waiting_run(outage: Outage) -> None:
