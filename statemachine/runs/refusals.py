@@ -34,12 +34,23 @@ def takes_outage_retry(job: Job, run: Run, ending: Ending) -> bool:
 
 
 def wait_after_answer(ctx: ApplyContext, job: Job, run: Run, ending: Ending) -> None:
-    """Let the run wait for its backoff, after a rate limit or an outage answer."""
+    """Let the run wait for its backoff after a rate limit or an outage answer, unless its deadline comes first."""
     record_refused_start(ctx, run, ending.attempt.started_ms)
     run = replace(run, backoffs=run.backoffs + 1)
     if ending.answer == "outage":  # Unlike a rate limit, it may have come after the work was done.
         run = replace(run, retries=run.retries + 1, outage_retries=run.outage_retries + 1)
     _wait(ctx, job, run, ending.attempt, ending.retry_at_ms)
+    waiting = ctx.listed_run(run.run_id)
+    if _backoff_outlasts_deadline(waiting):
+        give_up(ctx, waiting)
+
+
+def _backoff_outlasts_deadline(run: Run) -> bool:
+    """Return whether a run waits for an attempt that its `run_timeout_s` or `start_deadline_s` rules out."""
+    if run.destination_wait is None:
+        return False
+    limit_ms = deadline_ms(run)
+    return limit_ms is not None and limit_ms <= run.destination_wait.next_ms
 
 
 def wait_after_unsent(ctx: ApplyContext, job: Job, run: Run, attempt: Attempt) -> None:

@@ -309,12 +309,15 @@ def test_run_dies_at_its_deadline(outage: Outage, fields: dict[str, Any], limit_
     outage.skip_time(limit_s - 2)
     assert outage.claimed()
     if not is_probing:
-        outage.fail(429, backoff_ms=60_000)
+        outage.fail()
+        outage.send(c.PauseCluster)
     outage.wait(2)
     if not outage.fail():
         outage.send(c.Deadline, run_id=run_id, at_ms=NOW_MS + limit_s * 1000)
     run = outage.driver.run(run_id)
     assert (run.state, run.reason, cause_of(run)) == ("dead", f"unavailable: {REFUSED}", "connection refused")
+    if not is_probing:
+        outage.send(c.ResumeCluster)
     outage.send(c.Redrive, run_id=run_id)
     outage.fail()
     outage.wait(2)
@@ -438,7 +441,7 @@ def test_the_destinations_of_one_team_hide_no_other_team(outage: Outage, monkeyp
     assert ["".join(one.team for one in listed) for listed in found] == ["aaz", "aaaa", ""]
 
 
-@pytest.mark.parametrize(("before_s", "after_s"), [(None, 5), (600, 5), (5, 600), (5, None)])
+@pytest.mark.parametrize(("before_s", "after_s"), [(None, 5), (1000, 5), (1000, 2000), (1000, None)])
 def test_an_edited_run_timeout_limits_the_wait(outage: Outage, before_s: int | None, after_s: int | None) -> None:
     [run_id] = outage.add("A", run_timeout_s=before_s)
     outage.fail(429, backoff_ms=900_000)
@@ -446,6 +449,29 @@ def test_an_edited_run_timeout_limits_the_wait(outage: Outage, before_s: int | N
     outage.edit(target=API, run_timeout_s=after_s)
     run = outage.driver.run(run_id)
     assert run.waits_for_destination and run.end_by_ms == (after_s and outage.now_ms + after_s * 1000)
+
+
+@pytest.mark.parametrize(
+    ("status", "fields", "backoff_s", "state"),
+    [
+        (429, {"run_timeout_s": 60}, 60, "dead"),
+        (429, {"run_timeout_s": 60}, 59, "queued"),
+        (503, {"run_timeout_s": 60}, 60, "dead"),
+        (429, {"start_deadline_s": 60}, 60, "dead"),
+        (503, {"start_deadline_s": 60}, 60, "queued"),  # The run has started.
+    ],
+)
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_a_run_does_not_wait_for_an_attempt_after_its_deadline(
+    outage: Outage, status: int, fields: dict[str, Any], backoff_s: int, state: str, is_edited: bool
+) -> None:
+    fields = {"target": API, "max_retries": 0, "outage_retries": 3} | fields
+    [run_id] = outage.add("A", **fields)
+    if is_edited:
+        outage.edit(priority=9, **fields)
+    outage.fail(status, backoff_ms=backoff_s * 1000)
+    run = outage.driver.run(run_id)
+    assert (run.state, run.reason) == (state, f"unavailable: {REFUSED}" if state == "dead" else None)
 
 
 def test_spellings_of_a_host_are_one_destination(outage: Outage) -> None:
