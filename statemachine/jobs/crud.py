@@ -35,7 +35,7 @@ from statemachine.runs.cutoffs import next_cutoffs
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import delete_budget, start_budget
 from statemachine.runs.overlap import mark_active_runs
-from statemachine.runs.release import retry_at_once
+from statemachine.runs.release import retry_at_once, skip_timed_runs
 from statemachine.runs.scopes import has_active_runs
 from statemachine.runs.supersede import has_moved, supersede, supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
@@ -139,6 +139,8 @@ def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
     job = ctx.job(command.job_id)
     assert job is not None
     remove_job(ctx, job, is_completed=False)
+    if job.quarantine is None:
+        skip_timed_runs(ctx, job)
     return JobReply(job_id=job.job_id, version=job.version)
 
 

@@ -64,7 +64,7 @@ from statemachine.runs.lifecycle import allows, change, move_claim, next_token, 
 from statemachine.runs.locks import holds_lock, keep_lock, outage_grace_until_ms
 from statemachine.runs.losses import LossCause, lose_attempt, record_loss
 from statemachine.runs.refusals import definition_of, is_rate_limited, takes_outage_retry, wait_after_answer
-from statemachine.runs.supersede import is_superseded, supersede
+from statemachine.runs.supersede import has_moved, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_key, destination_of
 from statemachine.store.keys import KIND_MASK
@@ -245,9 +245,18 @@ def end_attempt(ctx: ApplyContext, run: Run, ending: Ending, *, has_result: bool
     elif run.stop is not None:  # The run outlived its attempt: it would have been retried.
         end_stopped(ctx, run, **fields | {"finished_ms": ctx.now_ms})
     else:
-        ctx.count("attempts_retried")
-        change(ctx, run, Transition.RETRY, retry_at_ms=retry_at_ms, backoffs=run.backoffs + 1, **fields)
-        notify_bucket_owner(ctx, run.job_id, retry_at_ms)
+        _schedule_retry(ctx, run, retry_at_ms, **fields)
+
+
+def _schedule_retry(ctx: ApplyContext, run: Run, at_ms: int, **fields: Any) -> None:
+    """Let a failed run wait for its retry, or skip it if its job was deleted or moved during the attempt."""
+    retrying = change(ctx, run, Transition.RETRY, retry_at_ms=at_ms, backoffs=run.backoffs + 1, **fields)
+    job = ctx.job(run.job_id)
+    if job is None or has_moved(ctx, job, retrying):
+        supersede(ctx, retrying)
+        return
+    ctx.count("attempts_retried")
+    notify_bucket_owner(ctx, run.job_id, at_ms)
 
 
 def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:

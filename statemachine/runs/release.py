@@ -53,11 +53,21 @@ def release_run(ctx: ApplyContext, run: Run) -> None:
 
 
 def retry_at_once(ctx: ApplyContext, job: Job) -> None:
-    """End the backoff of the job's newest runs. No index lists the retries of a job, so older runs keep theirs."""
-    limit = OVERLAP_SCAN_MIN if is_over_budget(ctx, job.team) else OVERLAP_SCAN_MAX
-    retrying = [run for run in newest_runs(ctx, job, limit) if run.state is RunState.RETRYING]
-    for run in reversed(retrying):
+    """End the backoff of the job's newest runs."""
+    for run in _recent_runs(ctx, job, RunState.RETRYING):
         _retry(ctx, run)
+
+
+def skip_timed_runs(ctx: ApplyContext, job: Job) -> None:
+    """Skip the newest runs of a deleted job that wait for a release or a retry, which may be hours away."""
+    for run in _recent_runs(ctx, job, RunState.SCHEDULED, RunState.RETRYING):
+        supersede(ctx, run)
+
+
+def _recent_runs(ctx: ApplyContext, job: Job, *states: RunState) -> list[Run]:
+    """Return the job's newest runs in `states`, oldest first. No index lists the timers of a job."""
+    limit = OVERLAP_SCAN_MIN if is_over_budget(ctx, job.team) else OVERLAP_SCAN_MAX
+    return [run for run in newest_runs(ctx, job, limit) if run.state in states][::-1]
 
 
 def deadline(ctx: ApplyContext, command: Deadline) -> Reply:

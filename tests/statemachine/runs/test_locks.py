@@ -58,7 +58,7 @@ def release(driver: Driver, after_ms: int) -> Run:
         ([replace(DETACH, left_ms=0), c.Release(**ABOUT)], "retrying", "timed_out"),
         ([LEASED, c.ExpireSession(**SESSION), c.ExpireLeases(**SESSION, run_ids=(RUN,))], "queued", "lost"),
         ([LOSS], "claimed", "lost"),
-        ([c.DeleteJob(now_ms=NOW_MS, job_id="A"), TIMEOUT], "retrying", "timed_out"),
+        ([c.DeleteJob(now_ms=NOW_MS, job_id="A"), TIMEOUT], "skipped", "timed_out"),
     ],
 )
 def test_the_result_waits_for_the_lease(owned: Driver, commands: list[c.Command], state: str, outcome: str) -> None:

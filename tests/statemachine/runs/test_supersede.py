@@ -275,3 +275,39 @@ def test_a_new_limit_keeps_the_jitter_out_of_the_misfire_grace(backlog: Backlog)
         job = replace(view.job("A"), version=2, first_due_ms=None, cutoffs=None, max_concurrent=3)
     driver.apply(c.PutJob(now_ms=now_ms + 2000, job=job, expected_version=1))
     assert [run.job_version for run in backlog.runs("queued")] == [2]
+
+
+# Runs that wait for a timer
+
+DELETE = c.DeleteJob(now_ms=NOW_MS, job_id="A")
+MOVE = put_job(version=2, run_at_ms=NOW_MS + 99_000, first_due_ms=NOW_MS + 99_000)
+
+
+@pytest.mark.parametrize("change", [DELETE, MOVE], ids=["delete", "move"])
+@pytest.mark.parametrize("fails_first", [True, False])
+def test_a_run_does_not_wait_for_a_retry_that_is_ruled_out(owned: Driver, change: c.Command, fails_first: bool) -> None:
+    Backlog(owned).fill(1, run_at_ms=FIRST_MS, max_retries=3)
+    failure = replace(finish(FIRST, FAILED), retry_at_ms=NOW_MS + 3_600_000)
+    for command in (failure, change) if fails_first else (change, failure):
+        assert owned.apply(command).reply.code == "ok"
+    run = owned.run(FIRST)
+    assert (run.state, run.reason, run.retry_at_ms, len(run.attempts)) == ("skipped", "superseded", None, 1)
+    invariants.check(owned)
+
+
+def test_a_delete_ends_the_retry_of_a_manual_run_and_reports_it(owned: Driver) -> None:
+    owned.put(max_retries=3, first_due_ms=None)
+    run_id = owned.apply(run_now("A", "x")).reply.run_id
+    owned.apply(replace(finish(run_id, FAILED), retry_at_ms=NOW_MS + 3_600_000))
+    owned.apply(DELETE)
+    assert owned.run(run_id).reason == "superseded"
+    with owned.read_view() as view:
+        assert sum(dropped_runs(view, view.job("A"))) == 1
+
+
+def test_a_delete_ends_a_tick_that_waits_for_its_jitter(owned: Driver) -> None:
+    owned.put(first_due_ms=FIRST_MS, jitter_s=3600)
+    owned.apply(fire(tick(FIRST_MS, release_ms=NOW_MS + 3_000_000)))
+    assert owned.run(FIRST).state == "scheduled"
+    owned.apply(DELETE)
+    assert owned.run(FIRST).reason == "superseded"
