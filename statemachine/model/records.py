@@ -582,7 +582,9 @@ class Run(Record, frozen=True, kw_only=True):
     waits_for_resume: Annotated[bool, OMIT_DEFAULT] = False
     """True for a parked tick that was already due when its job was paused."""
     inherited_ms: Annotated[int | None, OMIT_DEFAULT] = None
-    """The place in line of an overdue tick that has given way to this one (runs/overdue.py)."""
+    """The place in line of a waiting run that has given way to this one, or that this one has replaced."""
+    grace_from_ms: Annotated[int | None, OMIT_DEFAULT] = None
+    """The time of the last edit of `misfire_grace_s` since the tick fell due."""
 
     @property
     def last_tick_ms(self) -> int:

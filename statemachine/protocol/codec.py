@@ -67,7 +67,7 @@ APPLYING_VERSION = ContextVar("applying_version", default=VERSION_MAX)
 """The cluster version of the entry being applied. Newer fields are not encoded, so all builds store the same bytes."""
 
 
-_RUN_STARTS = [_VERSION + b"\xdc" + (len(Run.__struct_fields__) - omitted).to_bytes(2) for omitted in range(14)]
+_RUN_STARTS = [_VERSION + b"\xdc" + (len(Run.__struct_fields__) - omitted).to_bytes(2) for omitted in range(15)]
 """The format version and a MessagePack `array 16` header, by the number of omitted fields."""
 
 
@@ -91,10 +91,10 @@ def encode_run(run: Run) -> bytes:
     """Return `encode(run)`, several times faster: if no field depends on the version, the last few are cut off."""
     is_special = run.lease or run.fan_out or run.attempt_lease or run.death or run.pull or run.earlier_claims
     is_new = run.destination_wait or run.backoffs or run.jitter_until_ms or run.outage_retries
-    has_waited = run.waits_for_resume or run.inherited_ms is not None
+    has_waited = run.waits_for_resume or run.inherited_ms is not None or run.grace_from_ms is not None
     if is_special or is_new or has_waited or run.previous_success_ms is not None:
         return encode(run)
-    omitted = 8 if run.turn else 11 if run.waits else 13  # Each of these defaults takes one byte.
+    omitted = 9 if run.turn else 12 if run.waits else 14  # Each of these defaults takes one byte.
     return _RUN_STARTS[omitted] + _pack(run)[3:-omitted]
 
 

@@ -18,7 +18,7 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import tick_row_key
 from statemachine.store.schedule_cursor import notify_bucket_owner
 
-_STAMPS = ("created_ms", "claimed_ms", "started_ms", "finished_ms")
+_STAMPS = ("created_ms", "claimed_ms", "started_ms", "finished_ms", "grace_from_ms")
 _UNSTARTED = (RunState.SKIPPED, RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
 
 
@@ -29,7 +29,8 @@ def is_future(stamp_ms: int | None, now_ms: int) -> bool:
 
 def last_stamp_ms(run: Run) -> int:
     waited_ms = 0 if run.destination_wait is None else run.destination_wait.joined_ms
-    return max(run.created_ms, run.claimed_ms or 0, run.started_ms or 0, run.finished_ms or 0, waited_ms)
+    edited_ms = run.grace_from_ms or 0
+    return max(run.created_ms, run.claimed_ms or 0, run.started_ms or 0, run.finished_ms or 0, waited_ms, edited_ms)
 
 
 def is_unused_tick(run: Run) -> bool:

@@ -39,7 +39,7 @@ def _is_waiting_tick(run: Run) -> bool:
 
 def _overdue_ms(ctx: ApplyContext, job: Job, run: Run) -> int:
     """Return the end of the grace. A promotion moves the release time, and a late tick counts from its creation."""
-    since_ms = max(run.ready_ms, run.created_ms)
+    since_ms = max(run.ready_ms, run.created_ms, run.grace_from_ms or 0)
     return since_ms + ctx.grace_ms(job, since_ms)
 
 
@@ -104,13 +104,19 @@ def _pass_on_place(ctx: ApplyContext, run: Run, successors: list[Run]) -> None:
 
     Otherwise a job that is due every minute would never reach the head of a queue that is two minutes long.
     """
-    first_parked_id = next(parked_ids(ctx, overlap_scope(run)), None)
-    heirs = successors if first_parked_id is None else [ctx.listed_run(first_parked_id)]
+    parked_tick = _first_parked_tick(ctx, overlap_scope(run))
+    heirs = successors if parked_tick is None else [parked_tick]
     # The dispatcher remembers the first run of each other lane, so only a run of this lane can move.
     heirs = [one for one in heirs if one.state in (RunState.SCHEDULED, RunState.QUEUED) and one.lane in (b"", run.lane)]
     heir = max(heirs, key=attrgetter("place_ms"), default=None)
     if heir is not None and run.place_ms < heir.place_ms:
         move_times(ctx, heir, replace(heir, inherited_ms=run.place_ms))
+
+
+def _first_parked_tick(ctx: ApplyContext, scope: str) -> Run | None:
+    """Return the tick that is next in its job's queue, behind any backfills, manual runs and redrives."""
+    parked = map(ctx.listed_run, islice(parked_ids(ctx, scope), NEARBY_TICKS_MAX))
+    return next((run for run in parked if is_tick(run) and not run.retries), None)
 
 
 def clear_overdue_ticks(ctx: ApplyContext, job: Job, node: str | None = None) -> None:

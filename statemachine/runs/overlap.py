@@ -150,8 +150,8 @@ def _admit(ctx: ApplyContext, job: Job, run: Run) -> None:
         change(ctx, activate(ctx, run), Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
         return
     if verdict is Verdict.REPLACE:
-        _replace(ctx, job, run, blockers)
-        _park(ctx, run, blockers)
+        replaced = _replace(ctx, job, run, blockers)
+        _park(ctx, _with_place_of(run, replaced), blockers)
         return
     if verdict is Verdict.WAIT:
         _park(ctx, run, blockers)
@@ -200,8 +200,8 @@ def _park(ctx: ApplyContext, run: Run, blockers: Blockers) -> None:
     ctx.freed.add(overlap_scope(run))
 
 
-def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: Blockers) -> None:
-    """End the parked runs, and stop enough active runs to make room for `run`.
+def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: Blockers) -> list[Run]:
+    """End the parked runs, and stop enough active runs to make room for `run`. Return them as they were.
 
     Each run of a backfill is for its own tick, so only another backfill run replaces it.
     """
@@ -209,8 +209,10 @@ def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: Blockers) -> None:
     def is_replaced(run_id: str) -> bool:
         return is_backfill_id(run.run_id) or not is_backfill_id(run_id)
 
+    replaced = []
     for run_id in list(filter(is_replaced, islice(parked_ids(ctx, overlap_scope(run)), PARKED_SCAN_MAX))):
         parked = ctx.listed_run(run_id)
+        replaced.append(parked)
         ctx.charge_bulk(job.team, parked)
         if parked.attempts:  # A retry or a redrive. `skipped` would deny that the work ran.
             stop(ctx, parked, f"{REPLACED}: {run.run_id}")
@@ -220,8 +222,20 @@ def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: Blockers) -> None:
     surplus = len(remaining) + 1 - (concurrency_limit(job, "replace") or 1)
     for run_id in islice(filter(is_replaced, remaining), max(surplus, 0)):
         active = ctx.listed_run(run_id)
+        replaced.append(active)
         ctx.charge_bulk(job.team, active)
         stop(ctx, active, f"{REPLACED}: {run.run_id}")
+    return replaced
+
+
+def _with_place_of(run: Run, replaced: list[Run]) -> Run:
+    """Return the run with the best place in line of the waiting runs that it replaces.
+
+    Otherwise a job that replaces its run every minute would never reach the head of a queue that is two minutes long.
+    """
+    places_ms = [one.place_ms for one in replaced if one.state is RunState.QUEUED]
+    place_ms = min(places_ms, default=run.place_ms)
+    return replace(run, inherited_ms=place_ms) if place_ms < run.place_ms else run
 
 
 def mark_active_runs(ctx: ApplyContext, job: Job, *, due_only: bool = False) -> None:

@@ -130,6 +130,9 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
         fields["start_by_ms"] = start_by_ms(job, max(run.ready_ms, job.updated_ms))
     if before.run_timeout_s != job.run_timeout_s:
         fields["end_by_ms"] = None
+    was_due_tick = is_tick(run) and run.ready_ms < job.updated_ms
+    if was_due_tick and before.misfire_grace_s != job.misfire_grace_s:
+        fields["grace_from_ms"] = job.updated_ms
     if before.jitter_s and is_tick(run) and not run.retries:
         fields["jitter_until_ms"] = run.first_release_ms(before)
     fields |= _refusal_fields(ctx, run, before, job)

@@ -673,6 +673,7 @@ def test_team_at_its_limit_still_ends_its_parents(cluster: Cluster, monkeypatch:
         replace(DEAD_RUN, jitter_until_ms=1),
         replace(DEAD_RUN, waits_for_resume=True),
         replace(DEAD_RUN, inherited_ms=1),
+        replace(DEAD_RUN, grace_from_ms=1),
         replace(DEAD_RUN, turn=GroupTurn(group="g", job_version=1, ready_ms=1)),
         replace(DEAD_RUN, attempt_lease=LEASE),
         replace(DEAD_RUN, lease=Lease(until_ms=1, ends_ms=2, heartbeat_ms=1, backoff_ms=0)),
@@ -682,7 +683,7 @@ def test_fast_encoder_of_runs_matches_the_general_one(run: Run) -> None:
     versioned = {field.name for field in versioned_fields(Run)}
     special = {"lease", "attempt_lease", "fan_out", "waits", "death", "previous_success_ms", "turn", "earlier_claims"}
     special |= {"destination_wait", "backoffs", "outage_retries", "pull", "jitter_until_ms"}
-    assert versioned == special | {"waits_for_resume", "inherited_ms"}, "update encode_run"
+    assert versioned == special | {"waits_for_resume", "inherited_ms", "grace_from_ms"}, "update encode_run"
     assert not any(map(may_omit_fields, (Attempt, GroupTurn, Wait))), "update encode_run"
     assert encode_run(run) == encode(run) and decode_run(encode_run(run)) == run
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import chain
 from typing import Any, NamedTuple
 
 import pytest
@@ -262,6 +263,24 @@ def test_the_grace_of_parked_ticks_starts_when_an_edit_lets_them_through(driver:
     assert clear(cluster, "node down") == [[4, 8, 12]]
 
 
+@pytest.mark.parametrize("name", ["node down", "destination down", "no task worker", "paused group", "quota"])
+@pytest.mark.parametrize(("grace_s", "started"), [(3, [4, 8]), (2, [8])])
+def test_a_new_grace_counts_from_the_edit(driver: Driver, name: str, grace_s: int, started: list[int]) -> None:
+    cluster = obstructed(driver, name, every_s=4, misfire_grace_s=600)
+    cluster.wait(6)
+    cluster.edit(misfire_grace_s=grace_s, first_due_ms=ms(8))
+    cluster.wait(2)
+    assert sorted(chain(*clear(cluster, name))) == started
+
+
+def test_another_edit_does_not_extend_the_grace(driver: Driver) -> None:
+    cluster = obstructed(driver, "node down", every_s=4)
+    cluster.wait(6)
+    cluster.edit(priority=9, first_due_ms=ms(8))
+    cluster.wait(2)
+    assert clear(cluster, "node down") == [[8]]
+
+
 def test_a_tick_that_was_fired_ahead_follows_a_new_overlap_policy(driver: Driver) -> None:
     cluster = Cluster(driver, every_s=4)
     cluster.fire(2)
@@ -285,7 +304,7 @@ QUEUES: dict[str, tuple[dict[str, Any], Step]] = {
 }
 
 
-@pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one"])
+@pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one", "replace"])
 @pytest.mark.parametrize("queue", QUEUES)
 def test_a_standing_queue_does_not_starve_a_frequent_job(driver: Driver, queue: str, overlap: str) -> None:
     """Each second, one run of B joins the queue and one run ends. The wait is much longer than A's grace."""
@@ -302,7 +321,34 @@ def test_a_standing_queue_does_not_starve_a_frequent_job(driver: Driver, queue: 
         assert (run.job_id, second_of(run)) == ("B", 0)
         cluster.finish(run)
     [run] = cluster.held()
-    assert (run.job_id, cluster.skipped()[1]) == ("A", OVERDUE)
+    assert run.job_id == "A"
+    assert overlap == "replace" or cluster.skipped()[1] == OVERDUE
+
+
+def test_a_tick_does_not_take_the_place_of_a_running_run_that_it_replaces(driver: Driver) -> None:
+    cluster = Cluster(driver, every_s=4, overlap_policy="replace")
+    cluster.open(slots=1)
+    cluster.wait(6)
+    other = cluster.submit()
+    cluster.wait(2)
+    cluster.finish(cluster.run(4), AttemptOutcome.CANCELLED)
+    assert [run.run_id for run in cluster.held()] == [other]
+
+
+def backfill(cluster: Cluster) -> None:
+    cluster.send(c.StartBackfill, backfill_id="p", job_id="A", from_ms=ms(0), to_ms=ms(1))
+    step = {"node": "n1", "epoch": 1, "job_version": 1, "expected_ms": ms(0), "next_ms": None}
+    cluster.send(c.StepBackfill, backfill_id="p", due_ms=(ms(0),), **step)
+
+
+@pytest.mark.parametrize("request_run", [backfill, lambda cluster: cluster.submit("A")], ids=["backfill", "manual"])
+def test_only_a_tick_takes_the_place_of_an_overdue_run(driver: Driver, request_run: Step) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, max_concurrent=1)
+    cluster.wait(5)
+    request_run(cluster)
+    cluster.wait(3)
+    assert cluster.skipped() == {4: OVERDUE}
+    assert [run.run_id for run in cluster.unfinished() if run.place_ms == ms(4)] == [cluster.run(8).run_id]
 
 
 @pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one"])
@@ -392,9 +438,7 @@ def test_retries_redrives_manual_runs_and_backfills_are_kept(driver: Driver) -> 
             cluster.send(c.Release, run_id=cluster.run(second).run_id, token=1)
     cluster.send(c.Redrive, run_id=cluster.run(1).run_id)
     cluster.submit("A")
-    cluster.send(c.StartBackfill, backfill_id="p", job_id="A", from_ms=ms(0), to_ms=ms(1))
-    step = {"node": "n1", "epoch": 1, "job_version": 1, "expected_ms": ms(0), "next_ms": None}
-    cluster.send(c.StepBackfill, backfill_id="p", due_ms=(ms(0),), **step)
+    backfill(cluster)
     cluster.wait(8)
     assert clear(cluster, "node drained") == [[0, 1, 2, 2, 8, 9, 10]]
 
