@@ -6,11 +6,16 @@ import asyncio
 import time
 from datetime import datetime
 from pathlib import Path
+from uuid import uuid4
 
 from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
-from tests.support.cluster.conditions import api_time, create, http_target, runs_of, sleep_until, until
+from tests.support.cluster.conditions import api_time, create, http_target, leader_of, sleep_until, until
 from tests.support.cluster.sink import RecordedRequest, Sink
+
+JITTERED_JOBS = 2000
+BATCH_JOBS = 500
+TICK_IN_S = 5
 
 
 def daily_from(first_s: float) -> Json:
@@ -43,19 +48,33 @@ async def test_a_daily_job_runs_when_its_machine_returns(
     assert sorted(request.path for request in sink.requests) == ["all", "one"]
 
 
+async def create_jittered_jobs(api: Api, count: int) -> dict[str, str]:
+    """Create daily jobs that are about to tick. Keep those with a long jitter, and return their next runs by ID."""
+    due_s = int(time.time()) + TICK_IN_S
+    fields = daily_from(due_s) | {"jitter_s": 80_000, "target": {"type": "noop"}}
+    next_runs = {}
+    for job in await api.batch([{"name": uuid4().hex} | fields for _ in range(count)]):
+        if datetime.fromisoformat(job["next_run_at"]).timestamp() > due_s + 600:
+            next_runs[job["job_id"]] = job["next_run_at"]
+        else:
+            await api.call("DELETE", f"/v1/jobs/{job['job_id']}")
+    return next_runs
+
+
 async def test_a_run_uses_nothing_while_it_waits_for_its_jitter(api: Api, sink: Sink) -> None:
     await api.call("PUT", "/v1/teams/default", json={"max_concurrent": 10})
-    due_s = int(time.time()) + 3
-    fields = daily_from(due_s) | {"jitter_s": 80_000, "target": {"type": "noop"}}
-    created = [await create(api, f"spread-{number}", **fields) for number in range(12)]
-    waiting = [job for job in created if datetime.fromisoformat(job["next_run_at"]).timestamp() > due_s + 600]
-    await sleep_until(due_s + 1)
+    next_runs: dict[str, str] = {}
+    while len(next_runs) < JITTERED_JOBS:
+        next_runs |= await create_jittered_jobs(api, min(JITTERED_JOBS - len(next_runs), BATCH_JOBS))
+    await sleep_until(time.time() + TICK_IN_S + 1)
 
-    for job in waiting:
-        [run] = await until("the tick has a run", lambda job=job: runs_of(api, job["job_id"]), 30)
-        shown = await api.call("GET", f"/v1/jobs/{job['job_id']}")
-        assert (run["state"], shown["next_run_at"]) == ("scheduled", job["next_run_at"])
-    assert await api.gauge("horae_runs_outstanding", node="n1") <= len(created) - len(waiting)
+    async def all_ticks_have_runs() -> bool:
+        runs = await api.pages("/v1/runs?state=scheduled&limit=500")
+        return {run["job_id"] for run in runs} == next_runs.keys()
+
+    await until("every tick has a scheduled run", all_ticks_have_runs, 60)
+    assert {job["job_id"]: job["next_run_at"] for job in await api.pages("/v1/jobs?limit=500")} == next_runs
+    assert await api.gauge("horae_runs_outstanding", node=await leader_of(api)) == 0
 
     async def hold(_: RecordedRequest) -> int:
         await release.wait()
