@@ -18,9 +18,11 @@ import msgspec
 from statemachine.model.cluster_version import (
     VERSION_FIRST,
     VERSION_MAX,
+    VersionedField,
     as_of_version,
     may_omit_fields,
     newest_feature,
+    versioned_fields,
 )
 from statemachine.model.records import (
     FORMAT_VERSION,
@@ -62,13 +64,11 @@ _VERSION = bytes((FORMAT_VERSION,))
 _pack = msgspec.msgpack.Encoder().encode
 _NEWER = b"v"
 _NEWER_PREFIX = Struct(">cH")
+_ARRAY_16 = Struct(">BH")
+"""The MessagePack header of an array with 16 items or more."""
 
 APPLYING_VERSION = ContextVar("applying_version", default=VERSION_MAX)
 """The cluster version of the entry being applied. Newer fields are not encoded, so all builds store the same bytes."""
-
-
-_RUN_STARTS = [_VERSION + b"\xdc" + (len(Run.__struct_fields__) - omitted).to_bytes(2) for omitted in range(15)]
-"""The format version and a MessagePack `array 16` header, by the number of omitted fields."""
 
 
 class Undecodable(ValueError):
@@ -87,15 +87,40 @@ def encode_all(values: Iterable[Any]) -> list[bytes]:
     return [_VERSION + _pack(value) for value in as_of_version(list(values), APPLYING_VERSION.get())]
 
 
-def encode_run(run: Run) -> bytes:
-    """Return `encode(run)`, several times faster: if no field depends on the version, the last few are cut off."""
-    is_special = run.lease or run.fan_out or run.attempt_lease or run.death or run.pull or run.earlier_claims
-    is_new = run.destination_wait or run.backoffs or run.jitter_until_ms or run.outage_retries
-    has_waited = run.waits_for_resume or run.inherited_ms is not None or run.grace_from_ms is not None
-    if is_special or is_new or has_waited or run.previous_success_ms is not None:
-        return encode(run)
-    omitted = 9 if run.turn else 12 if run.waits else 14  # Each of these defaults takes one byte.
-    return _RUN_STARTS[omitted] + _pack(run)[3:-omitted]
+def array_encoder(kind: type[msgspec.Struct]) -> Callable[[Any], bytes]:
+    """Return a function that equals `encode` for a record of many fields, and is several times faster.
+
+    `encode` omits the last `since` fields while they have their defaults. This function packs the whole record and cuts
+    off their bytes. It leaves a record to `encode` if the cluster version or a nested record could change other bytes.
+    It is generated from the fields, as in `non_default_reader`, so a new field needs no change here.
+    """
+    versioned = {field.name: field for field in versioned_fields(kind)}
+    scope: dict[str, Any] = {"encode": encode, "pack": _pack}
+    lines = ["def encode_array(record):"]
+
+    def is_set(field: VersionedField) -> str:
+        scope[f"default_{field.name}"] = field.default
+        return f"record.{field.name} " + ("is not None" if field.default is None else f"!= default_{field.name}")
+
+    def cut(fields: int, size: int) -> str:
+        header = _VERSION + _ARRAY_16.pack(0xDC, fields)
+        return f"return {header!r} + pack(record)[{_ARRAY_16.size}:{-size or ''}]"
+
+    converted = [field for field in versioned.values() if field.holds_structs or field.version > VERSION_FIRST]
+    lines += [f"    if {is_set(field)}: return encode(record)" for field in converted]
+    names, omitted_bytes = list(kind.__struct_fields__), 0
+    while (last := versioned.get(names[-1])) and last.version:
+        lines.append(f"    if {is_set(last)}: {cut(len(names), omitted_bytes)}")
+        omitted_bytes += len(_pack(last.default))
+        names.pop()
+    assert len(names) >= 16, "a shorter array has another header"
+    lines.append(f"    {cut(len(names), omitted_bytes)}")
+    exec("\n".join(lines), scope)  # noqa: S102  (only field names and numbers are inserted)
+    encode_array: Callable[[Any], bytes] = scope["encode_array"]
+    return encode_array
+
+
+encode_run: Callable[[Run], bytes] = array_encoder(Run)
 
 
 def decoder_of(kind: Any) -> Callable[[bytes], Any]:

@@ -2,25 +2,34 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from statemachine.model.cluster_version import OMIT_DEFAULT, VERSION_MAX, since
+from statemachine.model.records import AttemptLease, DestinationWait, GroupTurn, Lease, Run, Wait
+from statemachine.protocol import codec
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import (
     Undecodable,
+    array_encoder,
     decode_command,
     decode_event,
     decode_job,
     decode_reply,
+    decode_run,
     encode,
     encode_command,
     encode_event,
     encode_reply,
+    encode_run,
 )
 from tests.support.statemachine.driver import NOW_MS, VERSION, tick
+from tests.support.statemachine.history import DEAD_RUN
 from tests.support.statemachine.samples import COMMANDS, HTTP_JOB
 
 
@@ -140,3 +149,37 @@ def test_limits_are_checked_while_decoding() -> None:
     ):
         with pytest.raises(Undecodable):
             decode_command(encode_command(command))
+
+
+LAST_FIELDS = [
+    {"lease": Lease(until_ms=1, ends_ms=2, heartbeat_ms=1, backoff_ms=0)},
+    {"attempt_lease": AttemptLease(length_ms=1)},
+    {"waits": (Wait(cause="overlap", at_ms=1),)},
+    {"previous_success_ms": 0},
+    {"turn": GroupTurn(group="g", job_version=1, ready_ms=1)},
+    {"destination_wait": DestinationWait(name="a", since_ms=1, connection=1)},
+    {"backoffs": 1},
+    {"jitter_until_ms": 256},
+    {"inherited_ms": 0},
+]
+
+
+@given(st.lists(st.sampled_from(LAST_FIELDS), max_size=3))
+def test_fast_encoder_of_runs_matches_the_general_one(changes: list[dict[str, object]]) -> None:
+    run = msgspec.structs.replace(DEAD_RUN, **{name: value for one in changes for name, value in one.items()})
+    assert encode_run(run) == encode(run) and decode_run(encode_run(run)) == run
+
+
+@pytest.mark.parametrize("mark", [OMIT_DEFAULT, since(VERSION_MAX + 1), "no mark"])
+@pytest.mark.parametrize("value", ["default", "other"])
+def test_fast_encoder_needs_no_change_for_a_new_field(mark: object, value: str) -> None:
+    newer = msgspec.defstruct("Run", [("added", Annotated[str, mark], "default")], bases=(Run,), kw_only=True)
+    run = newer(**msgspec.structs.asdict(DEAD_RUN), added=value)
+    assert array_encoder(newer)(run) == encode(run)
+
+
+def test_run_with_jitter_does_not_need_the_general_encoder(monkeypatch: pytest.MonkeyPatch) -> None:
+    run = msgspec.structs.replace(DEAD_RUN, jitter_until_ms=1)
+    expected = encode(run)
+    monkeypatch.setattr(codec, "as_of_version", None)
+    assert encode_run(run) == expected
