@@ -12,7 +12,17 @@ from statemachine.dead.causes import dead_run_of
 from statemachine.dead.index import GroupKey
 from statemachine.history.rollup import with_rollup_entry
 from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, WRONG_NEXT_TICK
-from statemachine.model.records import DISCONNECTED, FINAL_STATES, Incident, JobStats, Run, RunKind, RunState, Session
+from statemachine.model.records import (
+    DISCONNECTED,
+    FINAL_STATES,
+    Incident,
+    JobStats,
+    Run,
+    RunKind,
+    RunState,
+    Session,
+    WaitsFor,
+)
 from statemachine.model.targets import TARGET_TYPES, TaskTarget
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import (
@@ -107,7 +117,7 @@ def check_tasks(driver: Driver, runs: dict[str, Run]) -> None:
     queued = [
         run
         for run in of_tasks
-        if run.state is RunState.QUEUED and not (run.parked or run.waits_for_group or run.fan_out)
+        if run.state is RunState.QUEUED and not (run.parked or run.waits_for is WaitsFor.GROUP or run.fan_out)
     ]
     assert set(driver.table("task_queue")) == set(map(task_queue_key, queued))
     for run in queued:
@@ -135,7 +145,7 @@ def check_destinations(driver: Driver, runs: dict[str, Run]) -> None:
     known = {key: decode_destination(value) for key, value in driver.table("destinations").items()}
     counts = Counter(waited_key(run) for run in runs.values() if run.destination_wait)
     assert counts == Counter({key: one.waiting for key, one in known.items()})
-    waiting = [run for run in runs.values() if run.waits_for_destination]
+    waiting = [run for run in runs.values() if run.waits_for is WaitsFor.DESTINATION]
     assert all(run.state is RunState.QUEUED and not (run.turn or run.parked) for run in waiting)
     assert {row for run in waiting for row in destination_rows(run)} == {
         (name, *row) for name in ("destination_queue", "destination_queue_by_job") for row in driver.table(name).items()
@@ -155,11 +165,11 @@ def check_groups(driver: Driver, runs: dict[str, Run]) -> None:
         groups = {group_key(group.team, group.name): group for group in view.groups()}
     members = [(group_key(run.team, run.turn.group), run) for run in runs.values() if run.turn is not None]
     assert {run.state for _, run in members} <= {RunState.QUEUED, RunState.CLAIMED, RunState.RUNNING}
-    waiting = Counter(key for key, run in members if run.waits_for_group)
+    waiting = Counter(key for key, run in members if run.waits_for is WaitsFor.GROUP)
     running = Counter(key for key, run in members if run.state is not RunState.QUEUED)
     assert waiting == Counter({key: group.waiting for key, group in groups.items()})
     assert running == Counter({key: group.running for key, group in groups.items()})
-    rows = {row for _, run in members if run.waits_for_group for row in queue_rows(run)}
+    rows = {row for _, run in members if run.waits_for is WaitsFor.GROUP for row in queue_rows(run)}
     assert rows == {
         (name, *row) for name in ("group_queue", "group_queue_by_job") for row in driver.table(name).items()
     }
@@ -199,10 +209,16 @@ def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     timers = {split_due_key(key)[2]: value for key, value in driver.table("timers").items()}
     claims = {key.split(b"\0", 1)[1][8:].decode(): value for key, value in driver.table("claims").items()}
     assert len(timers) == len(driver.table("timers")) and len(claims) == len(driver.table("claims"))
-    queued = {run_id for run_id, run in runs.items() if run.state is RunState.QUEUED and not run.waits_for_destination}
+    queued = {
+        run_id
+        for run_id, run in runs.items()
+        if run.state is RunState.QUEUED and run.waits_for is not WaitsFor.DESTINATION
+    }
     parked = {run_id for run_id in queued if runs[run_id].parked}
     assert waiting == {
-        run_id for run_id in queued - parked if not (runs[run_id].waits_for_group or is_task_run(runs[run_id]))
+        run_id
+        for run_id in queued - parked
+        if not (runs[run_id].waits_for is WaitsFor.GROUP or is_task_run(runs[run_id]))
     }
     assert set(driver.table("parked")) == {
         parked_key(overlap_scope(runs[run_id]), runs[run_id].release_ms, run_id) for run_id in parked
@@ -260,9 +276,13 @@ def check_counters(driver: Driver, runs: dict[str, Run]) -> None:
         assert session.held_ahead == claims[ahead] <= session.ahead + leased[ahead]
     with driver.read_view() as view:
         depth, counters = view.queue_depth(), view.counters()
-    queued = [run for run in runs.values() if run.state is RunState.QUEUED and not run.waits_for_destination]
+    queued = [
+        run for run in runs.values() if run.state is RunState.QUEUED and run.waits_for is not WaitsFor.DESTINATION
+    ]
     waiting = Counter(
-        run.priority for run in queued if not (run.parked or run.fan_out or run.waits_for_group or is_task_run(run))
+        run.priority
+        for run in queued
+        if not (run.parked or run.fan_out or run.waits_for is WaitsFor.GROUP or is_task_run(run))
     )
     assert depth == [waiting[priority] for priority in range(10)]
     states = Counter(run.state for run in runs.values() if not run.repeats_node_runs)
@@ -435,10 +455,10 @@ def check_health_and_labels(driver: Driver) -> None:
 
 def check_parked_runs(runs: dict[str, Run]) -> None:
     """Check that each parked run's job has an active run whose end will promote it (dkron#349), or is paused."""
-    parked = {overlap_scope(run) for run in runs.values() if run.parked and not run.waits_for_resume}
+    parked = {overlap_scope(run) for run in runs.values() if run.parked and run.waits_for is not WaitsFor.RESUME}
     active = {overlap_scope(run) for run in runs.values() if run.exclusive and run.state not in FINAL_STATES}
     assert parked <= active
-    held = [run for run in runs.values() if run.waits_for_resume]
+    held = [run for run in runs.values() if run.waits_for is WaitsFor.RESUME]
     assert all(run.parked and is_tick(run) and not run.retries for run in held), "a pause holds only waiting ticks"
     assert all(run.reason is None for run in runs.values() if run.parked), "a reason is for a run that has ended"
 
@@ -469,7 +489,7 @@ def check_deadlines(driver: Driver, runs: dict[str, Run]) -> None:
     for run_id, run in runs.items():
         begun = run.state not in (RunState.SCHEDULED, RunState.QUEUED) or run.has_started
         at_ms = run.end_by_ms if begun or run.start_by_ms is None else run.start_by_ms
-        if run.waits_for_destination:
+        if run.waits_for is WaitsFor.DESTINATION:
             at_ms = min(filter(None, (run.end_by_ms, 0 if run.retries else run.start_by_ms)), default=None)
         if at_ms is not None and run.state not in FINAL_STATES and run.ending is None:
             expected.add((at_ms, bucket_of(run.job_id), run_id))

@@ -11,7 +11,7 @@ from node.archive.folder import ArchiveFolder
 from statemachine.dead.causes import is_summary
 from statemachine.model.health import HEALTHS
 from statemachine.model.limits import TIME_MS_MAX
-from statemachine.model.records import FINAL_STATES, Job, Run, RunState
+from statemachine.model.records import FINAL_STATES, Job, Run, RunState, WaitsFor
 from statemachine.queries.read_view import ReadView
 from statemachine.store.job_health import INDEXED_HEALTHS
 
@@ -108,7 +108,7 @@ def _unfinished(view: ReadView, job_ids: Iterable[str], released_before_ms: int)
 
 
 def _is_unfinished(run: Run | None, released_before_ms: int) -> bool:
-    if run is None or run.waits_for_resume:  # No client resumes a job after the faults.
+    if run is None or run.waits_for is WaitsFor.RESUME:  # No client resumes a job after the faults.
         return False
     return run.state not in FINAL_STATES and run.release_ms < released_before_ms
 

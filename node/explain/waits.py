@@ -24,6 +24,7 @@ from statemachine.model.records import (
     RunKind,
     RunState,
     Wait,
+    WaitsFor,
     has_concurrency_limit,
 )
 from statemachine.model.targets import CALL_TYPES, GrpcTarget, HttpTarget
@@ -41,7 +42,11 @@ _STOP_EVERY_RUN = ("cluster_paused", "quarantined", "outage")
 
 def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
     """Explain a due run that is scheduled, queued or claimed."""
-    found = [one for one in current_interruptions(evidence) if one.code in _STOP_EVERY_RUN or run.waits_for_resume]
+    found = [
+        one
+        for one in current_interruptions(evidence)
+        if one.code in _STOP_EVERY_RUN or run.waits_for is WaitsFor.RESUME
+    ]
     wait = current_wait(evidence.view, run)
     if wait is not None and wait.cause in _LACK_OF_SLOTS and (earlier := _waiting_call(evidence)) is not None:
         message = f"The run is queued behind calls to the same destination, which wait on node {earlier.node}."
@@ -181,7 +186,7 @@ def _destination_clause(run: Run, known: Destination) -> str:
     wait = run.destination_wait
     assert wait is not None
     if run.waits_after_answer:
-        when = f"at {instant(wait.next_ms)} at the earliest" if run.waits_for_destination else "now"
+        when = f"at {instant(wait.next_ms)} at the earliest" if run.waits_for is WaitsFor.DESTINATION else "now"
         return f"{known.name} has refused the run, which is tried again {when}: {run.refusal_detail}"
     waiting = plural(known.waiting, "run waits", "runs wait")
     # Each outage restarts the destination's own time, so an older wait shows that it has answered meanwhile.

@@ -14,7 +14,7 @@ from statemachine.dispatch.capacity import spare_fraction
 from statemachine.dispatch.groups import group_wait
 from statemachine.dispatch.obstacles import Obstacles
 from statemachine.model.health import WAITING
-from statemachine.model.records import Destination, JobError, Run, RunKind, RunState, SkipReason, Wait
+from statemachine.model.records import Destination, JobError, Run, RunKind, RunState, SkipReason, Wait, WaitsFor
 from statemachine.model.targets import CALL_TYPES, TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import KIND_MASK, job_id_of, kind_of_lane
@@ -54,7 +54,7 @@ def with_waiting_cause(view: ReadView, error: JobError | None) -> JobError | Non
 def _pending_reason(view: ReadView, run: Run) -> str | None:
     if run.ending is not None:
         return f"the target may still be working, so the run keeps its lock ({run.ending.attempt.detail})"
-    if run.waits_for_resume:
+    if run.waits_for is WaitsFor.RESUME:
         return "the job is paused"
     clock_ms = view.clock_ms()
     if clock_ms is not None and run.release_ms > clock_ms:
@@ -64,22 +64,22 @@ def _pending_reason(view: ReadView, run: Run) -> str | None:
     if run.state is RunState.QUEUED and run.fan_out is not None:
         return f"team {run.team} has reached its limit on node runs"
     wait = current_wait(view, run)
-    if run.waits_for_destination and (known := view.destination_of(run)):
+    if run.waits_for is WaitsFor.DESTINATION and (known := view.destination_of(run)):
         return f"{known.name} {describe_destination(known)} ({run.refusal_detail or known.error})"
     return None if wait is None else describe_wait(wait, run.team)
 
 
 def current_wait(view: ReadView, run: Run) -> Wait | None:
     """Return the obstacle of a due run that is queued or claimed, or None if there is no evidence of one."""
-    if run.destination_wait is not None and (run.waits_for_destination or run.state is RunState.CLAIMED):
+    if run.destination_wait is not None and (run.waits_for is WaitsFor.DESTINATION or run.state is RunState.CLAIMED):
         return Wait(cause="destination_unavailable", at_ms=view.clock_ms() or 0, about=run.destination_wait.name)
     if run.state is RunState.CLAIMED:
         return _node_queue(view, run)
-    if run.state is not RunState.QUEUED or run.fan_out is not None or run.waits_for_resume:
+    if run.state is not RunState.QUEUED or run.fan_out is not None or run.waits_for is WaitsFor.RESUME:
         return None
     if run.parked:
         return Wait(cause="overlap", at_ms=view.clock_ms() or 0, about=view.blocking_run_id(run) or "")
-    if run.turn is not None and run.turn.is_waiting and (group := view.group(run.team, run.turn.group)) is not None:
+    if run.waits_for is WaitsFor.GROUP and run.turn and (group := view.group(run.team, run.turn.group)) is not None:
         return group_wait(group, view.clock_ms() or 0)
     if is_task_run(run):
         index, key, now_ms = view.task_index, task_key_of(run), view.clock_ms() or 0

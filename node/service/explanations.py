@@ -24,7 +24,7 @@ from node.service.core.reads import stored_job
 from node.service.search.history import RunHistory
 from statemachine.model.health import WAITING
 from statemachine.model.limits import TIME_MS_MAX
-from statemachine.model.records import Job, Run, RunState, TickSpan
+from statemachine.model.records import Job, Run, RunState, TickSpan, WaitsFor
 from statemachine.store.keys import parse_run_id, run_id_of
 
 RECENT_RUNS_MAX = 200
@@ -144,7 +144,7 @@ class Explanations(BaseService):
 
     async def _group_holders(self, runs: Sequence[Run]) -> list[Run]:
         """Return runs that fill the group for which one of `runs` waits. They have no index, so the search is timed."""
-        waiting = next((run for run in runs if run.waits_for_group), None)
+        waiting = next((run for run in runs if run.waits_for is WaitsFor.GROUP), None)
         if waiting is None or waiting.turn is None:
             return []
         found: list[Run] = []

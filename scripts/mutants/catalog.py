@@ -365,7 +365,7 @@ MUTANTS: dict[str, Mutant] = {
     "merge-drops-a-file": Mutant("node.archive.archiver:_merge", "for file in sources", "for file in sources[1:]"),
     "missing-file-not-fetched": Mutant("node.archive.replica:Replica.step", "await self._fetch(missing)", "pass"),
     # The dead list and the job indexes
-    "redriven-run-stays-listed": Mutant("statemachine.runs.lifecycle:_leave", "unlist_run(ctx, run)", "pass"),
+    "redriven-run-stays-listed": Mutant("statemachine.runs.lifecycle:_reopen", "unlist_run(ctx, run)", "pass"),
     "dismissal-not-applied": Mutant("statemachine.dead.dismiss:dismiss_run", "not remove(ctx, run)", "True"),
     "old-labels-stay-indexed": Mutant("statemachine.jobs.indexes:unindex_job", "if job.labels:", "if False:"),
     "pause-keeps-health": Mutant(

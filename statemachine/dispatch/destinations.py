@@ -24,7 +24,7 @@ from statemachine.model.limits import (
     DESTINATION_SPARE_ROWS,
     GROUP_VISITS_MAX,
 )
-from statemachine.model.records import Destination, Job, Run, RunKind
+from statemachine.model.records import Destination, Job, Run, RunKind, WaitsFor
 from statemachine.runs.abort import abort_run
 from statemachine.runs.deadlines import end_by_ms
 from statemachine.runs.destinations import release_waiting, wait_for, with_evidence
@@ -59,7 +59,7 @@ def hold_back(ctx: ApplyContext, run: Run) -> bool:
         reschedule(ctx, run)  # The destination may be back when the tick is due.
         return True
     wait = wait_for(ctx, job, run)
-    waiting = replace(run, destination_wait=wait, waits=with_evidence(ctx, run, wait))
+    waiting = replace(run, waits_for=WaitsFor.DESTINATION, destination_wait=wait, waits=with_evidence(ctx, run, wait))
     waiting = with_turn(ctx, replace(waiting, end_by_ms=end_by_ms(ctx, job, run)))
     move_times(ctx, run, waiting)
     if is_down and run.destination_wait is None:
@@ -147,7 +147,7 @@ def _listed_run(ctx: ApplyContext, run_id: str, table: Any, row: bytes) -> Run |
     ctx.items += 1
     if ctx.is_quarantined(run_id):
         abort_run(ctx, run_id)
-    elif (run := ctx.run(run_id)) is not None and run.waits_for_destination:
+    elif (run := ctx.run(run_id)) is not None and run.waits_for is WaitsFor.DESTINATION:
         ctx.charge_bulk(run.team, run)
         return run
     ctx.transaction.delete(row, db=table)

@@ -190,7 +190,8 @@ def _create(ctx: ApplyContext, job: Job, parent: Run, node: str) -> None:
         created_ms=ctx.now_ms,
         run_on=job.run_on,
     )
-    if not end_if_left(ctx, job, create(ctx, run)):
+    run = create(ctx, run)
+    if not end_if_left(ctx, job, run):
         apply_overlap_policy(ctx, run)
 
 

@@ -26,11 +26,11 @@ from statemachine.model.limits import (
     GROUP_WINDOW_MS,
     LATE_THRESHOLD_MS,
 )
-from statemachine.model.records import Run, Wait
+from statemachine.model.records import Run, Wait, WaitsFor
 from statemachine.protocol.commands import PlainReply, WakeGroups
 from statemachine.runs.abort import abort_run
 from statemachine.runs.groups import with_turn
-from statemachine.runs.lanes import waiting_fields
+from statemachine.runs.lanes import taker_of, waiting_fields
 from statemachine.runs.lifecycle import RUN_ID_AT, move_times, with_wait
 from statemachine.runs.overdue import give_way
 from statemachine.runs.supersede import is_superseded, supersede
@@ -111,10 +111,10 @@ def _offer(ctx: ApplyContext, group: Group, run: Run, start_ms: int) -> None:
     is_late = start_ms - max(run.release_ms, run.created_ms) >= LATE_THRESHOLD_MS
     if is_late and (wait := group_wait(replace(group, paused=run.release_ms < group.resumed_ms), ctx.now_ms)):
         fields["waits"] = with_wait(run, wait)
-    turn = replace(run.turn, is_waiting=False)
+    turn = run.turn
     if turn.misses > GROUP_MISSES_MAX and run.release_ms < group.punctual_ms <= ctx.now_ms:
         turn = replace(turn, misses=0)  # Otherwise a queue of such runs would start only two a second.
-    move_times(ctx, run, replace(run, release_ms=start_ms, turn=turn, **fields))
+    move_times(ctx, run, replace(run, waits_for=taker_of(fields["lane"]), release_ms=start_ms, turn=turn, **fields))
 
 
 def _current_run(ctx: ApplyContext, run_id: str, table: Any, row: bytes) -> Run | None:
@@ -125,7 +125,7 @@ def _current_run(ctx: ApplyContext, run_id: str, table: Any, row: bytes) -> Run 
         abort_run(ctx, run_id)
         return None
     run = ctx.run(run_id)
-    assert run is not None and run.turn is not None and run.turn.is_waiting, "a listed run must wait for its group"
+    assert run is not None and run.waits_for is WaitsFor.GROUP, "a listed run must wait for its group"
     if is_superseded(ctx, run):
         supersede(ctx, run)
         return None

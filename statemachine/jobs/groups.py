@@ -58,7 +58,7 @@ def count_attempts_in_group(ctx: ApplyContext, job: Job) -> None:
     """Count the job's attempts in the group that it has joined. An attempt in another group keeps its place there."""
     for run in newest_runs(ctx, job, OVERLAP_SCAN_MIN if is_over_budget(ctx, job.team) else OVERLAP_SCAN_MAX):
         if run.state in (RunState.CLAIMED, RunState.RUNNING) and run.turn is None and run.fan_out is None:
-            turn = GroupTurn(group=str(job.group), job_version=job.version, ready_ms=run.release_ms, is_waiting=False)
+            turn = GroupTurn(group=str(job.group), job_version=job.version, ready_ms=run.release_ms)
             ctx.put_run(counted := replace(run, turn=turn))
             index_turn(ctx, counted, 1)
 

@@ -52,6 +52,25 @@ class RunState(StrEnum):
 FINAL_STATES = frozenset({RunState.SUCCEEDED, RunState.DEAD, RunState.CANCELLED, RunState.SKIPPED})
 
 
+class WaitsFor(StrEnum):
+    """The next thing that an unfinished run needs. Each comment names the run's state, and the table that it is in."""
+
+    TIME = "time"  # scheduled, `timers`: its release time.
+    BACKOFF = "backoff"  # retrying, `timers`: the time of its retry.
+    RESUME = "resume"  # queued, `parked`: the end of its job's pause.
+    EARLIER_RUN = "earlier_run"  # queued, `parked`: the end of other runs of its job (runs/overlap.py).
+    GROUP = "group"  # queued, `group_queue`: room in its concurrency group.
+    DESTINATION = "destination"  # queued, `destination_queue`: its destination, or its backoff after a refusal.
+    TASK_WORKER = "task_worker"  # queued, `task_queue`: a worker that asks for its task.
+    NODE = "node"  # queued, `waiting`: a session that can take it.
+    HOLDER = "holder"  # claimed or running, `claims`: the report of the node that has the claim.
+    COMPLETION = "completion"  # running, `timers`: the report of its target or task worker, or the end of its lease.
+    NODE_RUNS = "node_runs"  # queued or running, `fan_outs` while it has work: the node runs of a parent.
+
+
+_PARKED = (WaitsFor.RESUME, WaitsFor.EARLIER_RUN)
+
+
 class AttemptOutcome(StrEnum):
     SUCCEEDED = "succeeded"
     FAILED = "failed"
@@ -345,16 +364,14 @@ class GroupTurn(Record, frozen=True, kw_only=True):
     """The job's version when the run joined."""
     ready_ms: int
     """The run's release time when it joined. Once it leaves the group's queue, `release_ms` is its start time."""
-    is_waiting: bool = True
-    """True while the run is in the group's queue."""
+    is_lock: bool = False
+    """Set by a claim under a `max_concurrent` of one."""
     until_ms: int | None = None
     """Set by a claim under `max_per_s`: the holder must start the attempt before this time, or withdraw it."""
     is_awaited: bool = False
     """Set by a claim under `max_concurrent`: the holder must report the result at once."""
     misses: int = 0
     """Claims that were withdrawn because `until_ms` had passed."""
-    is_lock: bool = False
-    """Set by a claim under a `max_concurrent` of one."""
 
 
 class DestinationWait(Record, frozen=True, kw_only=True):
@@ -367,7 +384,7 @@ class DestinationWait(Record, frozen=True, kw_only=True):
     next_ms: int = 0
     """The earliest time of the next attempt."""
     released_ms: int | None = None
-    """The time at which the run left the destination's queue to be tried. None while it is in that queue."""
+    """The time at which the run last left the destination's queue to be tried."""
     joined_ms: int = 0
     attempt: int = 1
     """The time at which the run last joined that queue, and the number of its first attempt since."""
@@ -527,8 +544,8 @@ class Run(Record, frozen=True, kw_only=True):
     """The job's `run_on` at the time the run was queued."""
     stop: str | None = None
     """The reason why the holder must stop the run. It decides the final state, whatever the holder reports."""
-    parked: bool = False
-    """True if queued but blocked by active runs of the same job (runs/overlap.py)."""
+    waits_for: WaitsFor | bool = False
+    """False in a finished run. It is not None, because the finished runs of older versions have a flag in its place."""
     catch_up: bool = False
     """True for a missed tick that is being caught up. It runs alone, and newer ticks wait for it."""
     overlap_policy: OverlapPolicy | None = None
@@ -579,8 +596,6 @@ class Run(Record, frozen=True, kw_only=True):
     """The tick's `first_release_ms`. An edit stores it, because the new definition may no longer tell."""
     outage_retries: Annotated[int, OMIT_DEFAULT] = 0
     """How many of its job's `outage_retries` the run has used since it was created or redriven."""
-    waits_for_resume: Annotated[bool, OMIT_DEFAULT] = False
-    """True for a parked tick that was already due when its job was paused."""
     inherited_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The place in line of a waiting run that has given way to this one, or that this one has replaced."""
     grace_from_ms: Annotated[int | None, OMIT_DEFAULT] = None
@@ -597,9 +612,9 @@ class Run(Record, frozen=True, kw_only=True):
         return None if self.lease is None else self.lease.ending
 
     @property
-    def waits_for_destination(self) -> bool:
-        """Return whether the run is in the queue of an unavailable destination."""
-        return self.destination_wait is not None and self.destination_wait.released_ms is None
+    def parked(self) -> bool:
+        """Return whether the run is due, but its own job holds it back."""
+        return self.waits_for in _PARKED
 
     @property
     def refusal_detail(self) -> str | None:
@@ -612,11 +627,6 @@ class Run(Record, frozen=True, kw_only=True):
         """Return whether the run's wait for its destination is its own backoff, rather than for a connection."""
         was_refused = self.destination_wait is not None and self.destination_wait.failures > 0
         return was_refused and self.attempts[-1].outcome is not AttemptOutcome.UNREACHABLE
-
-    @property
-    def waits_for_group(self) -> bool:
-        """Return whether the run is in the queue of its concurrency group."""
-        return self.turn is not None and self.turn.is_waiting
 
     @property
     def ready_ms(self) -> int:

@@ -2,18 +2,15 @@
 
 Every non-terminal state has a component that must advance it by a deadline; repair/handler.py steps in if it does not.
 
-scheduled   Created ahead of time for a job whose overlap must be checked at release. Indexed in `timers`; the
-            bucket owner proposes Release.
-queued      Ready to run. Indexed in `waiting`, from which every apply dispatches. A run blocked by its job's overlap
-            policy is in `parked` instead, and is promoted in the apply that ends the blocking run. One that
-            waits for its destination is in `destination_queue` until dispatch releases it or its deadline passes.
-            The run of a task is in `task_queue` until a worker takes it.
-claimed     Held by a session under a fencing token. Indexed in `claims`. The node reports Finish or Withdraw, or
-            ExpireSession revokes the claim. If `stop` is set, whichever comes first ends the run.
+scheduled   Created ahead of time for a job whose overlap must be checked at release. The bucket owner proposes Release.
+queued      Waiting in the queue that `Run.waits_for` names. Every apply dispatches from the ready queue, promotes the
+            parked runs whose blockers it has ended, and serves the groups and destinations whose timers are due.
+claimed     Held by a session under a fencing token. The node reports Finish or Withdraw, or ExpireSession revokes the
+            claim. If `stop` is set, whichever comes first ends the run.
 running     Like `claimed`, but the start was reported (short runs skip this) and it cannot be withdrawn. It has an
             attempt lease, so it outlasts its session until Abandon or ExpireLeases. A detached run has a lease
-            instead of a session, is indexed in `timers`, and ends by Complete or lease expiry.
-retrying    An attempt failed and retries remain. Indexed in `timers`; the bucket owner proposes Release.
+            instead of a session, and ends by Complete or lease expiry.
+retrying    An attempt failed and retries remain. The bucket owner proposes Release.
 
 The parent of node runs is queued and then running, without a session. dispatch/fan_out.py advances it.
 
@@ -25,7 +22,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-from statemachine.model.records import RunState
+from statemachine.model.records import RunState, WaitsFor
 
 _S = RunState
 
@@ -98,3 +95,25 @@ TRANSITIONS: dict[tuple[RunState, Transition], RunState] = {
     (_S.DEAD, Transition.REDRIVE): _S.SCHEDULED,
     (_S.DEAD, Transition.FAN_OUT): _S.RUNNING,
 }
+
+WAITS_AFTER: dict[Transition, WaitsFor | bool] = {
+    Transition.REARM: WaitsFor.TIME,
+    Transition.REDRIVE: WaitsFor.TIME,
+    Transition.RETRY: WaitsFor.BACKOFF,
+    Transition.PARK: WaitsFor.EARLIER_RUN,
+    Transition.RELEASE: WaitsFor.NODE,
+    Transition.PROMOTE: WaitsFor.NODE,
+    Transition.LOSE: WaitsFor.NODE,
+    Transition.WITHDRAW: WaitsFor.NODE,
+    Transition.CLAIM: WaitsFor.HOLDER,
+    Transition.START: WaitsFor.HOLDER,
+    Transition.PULL: WaitsFor.COMPLETION,
+    Transition.DETACH: WaitsFor.COMPLETION,
+    Transition.EXTEND: WaitsFor.COMPLETION,
+    Transition.FAN_OUT: WaitsFor.NODE_RUNS,
+    Transition.SUCCEED: False,
+    Transition.EXHAUST: False,
+    Transition.CANCEL: False,
+    Transition.SKIP: False,
+}
+"""What a run waits for after each transition. In place of a node, that may be its group or a task worker."""

@@ -73,6 +73,7 @@ from statemachine.model.records import (
     Team,
     Token,
     Unreachable,
+    WaitsFor,
 )
 from statemachine.model.timekeeping import ClockJump, Gaps, Timekeeping
 from statemachine.model.workers import WorkerPool, WorkerSession, WorkerTotals
@@ -424,7 +425,7 @@ class ReadView(TableReader):
         return (
             run is not None
             and run.state in _UNSTARTED
-            and not (run.parked or run.waits_for_group or run.destination_wait or run.has_started)
+            and not (run.parked or run.waits_for is WaitsFor.GROUP or run.destination_wait or run.has_started)
         )
 
     def timers_until(

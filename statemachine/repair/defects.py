@@ -26,6 +26,7 @@ from statemachine.model.records import (
     RunKind,
     RunState,
     Session,
+    WaitsFor,
 )
 from statemachine.protocol.codec import decode_job, decoder_of
 from statemachine.protocol.commands import RepairTable
@@ -150,7 +151,7 @@ def _definition_of(ctx: ApplyContext, run: Run) -> Job | None:
 
 
 def _needlessly_parked(ctx: ApplyContext, run: Run) -> Defect | None:
-    if run.waits_for_resume:
+    if run.waits_for is WaitsFor.RESUME:
         job = _job(ctx, run.job_id)
         return Defect.PARKED if job is None or job.paused_ms is None else None
     is_blocked = ctx.transaction.has_prefix(parked_prefix(overlap_scope(run)), db=ctx.tables.active_by_job)

@@ -42,8 +42,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
         lease=None,
         attempt_lease=None,
         stop=None,
-        parked=False,
-        waits_for_resume=False,
+        waits_for=False,
         turn=None,
         destination_wait=None,
     )

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 from statemachine.model.limits import TIME_MS_MAX
-from statemachine.model.records import Job, Run, RunKind, SkipReason
+from statemachine.model.records import Job, Run, RunKind, SkipReason, WaitsFor
 from statemachine.model.transitions import Transition
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
 from statemachine.runs.destinations import give_up
@@ -21,7 +21,7 @@ from statemachine.store.apply_context import ApplyContext
 
 def enforce(ctx: ApplyContext, run: Run) -> None:
     """End a run that has missed its start deadline or exceeded its run timeout."""
-    if run.waits_for_destination:
+    if run.waits_for is WaitsFor.DESTINATION:
         give_up(ctx, run)
     elif missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)

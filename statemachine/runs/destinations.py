@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.model.records import UNAVAILABLE, DestinationWait, Job, Run, Wait
+from statemachine.model.records import UNAVAILABLE, DestinationWait, Job, Run, Wait, WaitsFor
 from statemachine.model.transitions import Transition
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lanes import waiting_fields
@@ -19,7 +19,7 @@ def wait_for(ctx: ApplyContext, job: Job, run: Run) -> DestinationWait:
     name, connection = destination_of(job, run)
     if wait is None or (wait.name, wait.connection) != (name, connection):
         wait = DestinationWait(name=name, connection=connection, since_ms=ctx.now_ms)
-    return replace(wait, released_ms=None, joined_ms=ctx.now_ms, attempt=run.attempt, group=job.group)
+    return replace(wait, joined_ms=ctx.now_ms, attempt=run.attempt, group=job.group)
 
 
 def with_evidence(ctx: ApplyContext, run: Run, wait: DestinationWait) -> tuple[Wait, ...]:
@@ -30,7 +30,8 @@ def with_evidence(ctx: ApplyContext, run: Run, wait: DestinationWait) -> tuple[W
 def release_waiting(ctx: ApplyContext, run: Run, start_ms: int) -> None:
     """Queue a run that has waited for its destination, at its old place. Its holder starts it at `start_ms`."""
     assert run.destination_wait is not None
-    moved = replace(run, destination_wait=replace(run.destination_wait, released_ms=ctx.now_ms, next_ms=start_ms))
+    wait = replace(run.destination_wait, released_ms=ctx.now_ms, next_ms=start_ms)
+    moved = replace(run, waits_for=WaitsFor.NODE, destination_wait=wait)
     move_times(ctx, run, with_turn(ctx, replace(moved, **waiting_fields(ctx, moved))))
 
 
@@ -39,7 +40,7 @@ def suspend_wait(run: Run) -> Run:
     wait = run.destination_wait
     if wait is None:
         return run
-    is_backing_off = run.waits_for_destination and run.waits_after_answer
+    is_backing_off = run.waits_for is WaitsFor.DESTINATION and run.waits_after_answer
     return replace(run, destination_wait=None, retry_at_ms=wait.next_ms if is_backing_off else None)
 
 
@@ -55,7 +56,7 @@ def resume_backoff(ctx: ApplyContext, job: Job, run: Run) -> None:
         error = run.attempts[-1].detail or run.attempts[-1].outcome.value
         ctx.destinations.note_refusal(run.team, destination_of(job, run), error, ctx.now_ms)
         wait = replace(wait_for(ctx, job, run), next_ms=run.retry_at_ms, failures=run.backoffs)
-        resumed = with_turn(ctx, replace(resumed, destination_wait=wait))
+        resumed = with_turn(ctx, replace(resumed, waits_for=WaitsFor.DESTINATION, destination_wait=wait))
     move_times(ctx, run, resumed)
 
 

@@ -7,27 +7,40 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from statemachine.model.limits import GROUP_BACKOFF_MAX, GROUP_MISSES_MAX, GROUP_WINDOW_MS
-from statemachine.model.records import GroupTurn, Run, RunState
+from statemachine.model.records import GroupTurn, Run, RunState, WaitsFor
 from statemachine.protocol.commands import Withdraw
+from statemachine.runs.lanes import taker_of
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, archive_key, group_key, is_backfill_id
 
+_READY = (WaitsFor.GROUP, WaitsFor.NODE, WaitsFor.TASK_WORKER)
+"""What a run waits for when neither its job nor its destination holds it back."""
+
 
 def with_turn(ctx: ApplyContext, run: Run) -> Run:
-    """Return a run with the `turn` for the state that it enters. A queued run joins its job's current group."""
+    """Return a run with the `turn` for the state that it enters.
+
+    A ready run waits for its job's current group or, without one, for whatever takes the runs of its lane.
+    """
     turn = run.turn
     if turn is not None and turn.misses > GROUP_MISSES_MAX:
         _note_start(ctx, run)
     if run.state is RunState.CLAIMED or run.state is RunState.RUNNING:
         return run
-    job = ctx.job(run.job_id) if run.state is RunState.QUEUED and not (run.parked or run.fan_out) else None
-    if job is None or job.group is None or run.waits_for_destination:
-        return run if turn is None else replace(run, turn=None, release_ms=run.ready_ms if job else run.release_ms)
+    if run.waits_for is WaitsFor.DESTINATION:
+        return replace(run, turn=None, release_ms=run.ready_ms)
+    if run.waits_for not in _READY:
+        return run if turn is None else replace(run, turn=None)
+    job = ctx.job(run.job_id)
+    if job is None or job.group is None:
+        taker = taker_of(run.lane)
+        is_unchanged = turn is None and run.waits_for is taker
+        return run if is_unchanged else replace(run, waits_for=taker, turn=None, release_ms=run.ready_ms)
     release_ms, misses = run.ready_ms, 0 if turn is None else turn.misses
     if misses > GROUP_MISSES_MAX and job.version == run.job_version:  # It must not use up every start time.
         release_ms = run.release_ms
     turn = GroupTurn(group=job.group, job_version=job.version, ready_ms=run.ready_ms, misses=misses)
-    return replace(run, turn=turn, release_ms=release_ms)
+    return replace(run, waits_for=WaitsFor.GROUP, turn=turn, release_ms=release_ms)
 
 
 def queue_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
@@ -43,7 +56,7 @@ def index_turn(ctx: ApplyContext, run: Run, change: int) -> None:
     """Add a run to its group's queue or running count (+1), or remove it (-1). In the ready queue, it is in neither."""
     assert run.turn is not None
     key = group_key(run.team, run.turn.group)
-    if run.turn.is_waiting:
+    if run.waits_for is WaitsFor.GROUP:
         for table, row, value in queue_rows(run):
             if change > 0:
                 ctx.transaction.put(row, value, db=getattr(ctx.tables, table))

@@ -14,13 +14,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from statemachine.model.records import Job, Run, RunKind
+from statemachine.model.records import Job, Run, RunKind, WaitsFor
 from statemachine.model.targets import TARGET_TYPES, TaskTarget
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import KIND_MASK, LANE_PINNED, LANE_SLOW, node_digest
-from statemachine.store.tasks import is_task_run, task_lane
+from statemachine.store.tasks import TASK_KIND, is_task_run, task_lane
 
 _CODES = {kind: code for code, kind in enumerate(TARGET_TYPES)}
+_FOR_NODE, _FOR_TASK_WORKER = WaitsFor.NODE, WaitsFor.TASK_WORKER  # see lifecycle.py
 
 
 def lane_of(ctx: ApplyContext, job: Job) -> bytes:
@@ -31,6 +32,11 @@ def lane_of(ctx: ApplyContext, job: Job) -> bytes:
     if flags and ctx.targets.is_slow(job):
         flags |= LANE_SLOW
     return _lane(ctx, job.priority, flags, job.run_on)
+
+
+def taker_of(lane: bytes) -> WaitsFor:
+    """Return what a run in this lane waits for once nothing else holds it back."""
+    return _FOR_TASK_WORKER if lane[1:2] == TASK_KIND else _FOR_NODE
 
 
 def waiting_fields(ctx: ApplyContext, run: Run) -> dict[str, Any]:

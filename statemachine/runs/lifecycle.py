@@ -1,8 +1,7 @@
 """Create runs and apply their state transitions, keeping the indexes and counts consistent.
 
-An unfinished run is in exactly one of `waiting`, `parked`, `group_queue`, `destination_queue`, `task_queue`, `claims`
-and `timers`. Every transition goes through `change`, which moves the run between them. A parent of node runs is in
-`fan_outs` instead, while it has work.
+An unfinished run is in the one table that its `waits_for` names. Every transition goes through `change`, which moves
+the run between these tables.
 """
 
 from __future__ import annotations
@@ -25,12 +24,13 @@ from statemachine.model.records import (
     RunState,
     TimerEntry,
     Wait,
+    WaitsFor,
 )
-from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, Transition
+from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, WAITS_AFTER, Transition
 from statemachine.protocol.codec import encode
 from statemachine.runs.finished_queue import record_change, record_creation
 from statemachine.runs.groups import index_turn, queue_rows, with_turn
-from statemachine.runs.lanes import waiting_fields
+from statemachine.runs.lanes import taker_of, waiting_fields
 from statemachine.runs.max_runs import has_executed, refund
 from statemachine.runs.node_runs import count_node_run, index_parent, pending_key
 from statemachine.store.apply_context import ApplyContext
@@ -52,7 +52,7 @@ from statemachine.store.keys import (
 from statemachine.store.run_filters import unindex_state
 from statemachine.store.schedule_cursor import notify_bucket_owner
 from statemachine.store.sessions import WorkerState
-from statemachine.store.tasks import TASK_KIND, QueueRow, is_task_run, task_key_of, task_queue_key
+from statemachine.store.tasks import QueueRow, is_task_run, task_key_of, task_queue_key
 from statemachine.successes import record_success
 
 UNCLAIMED: dict[str, Any] = {
@@ -74,16 +74,21 @@ _NO_DEADLINES = (None, None, None, None)
 # In Python 3.11, looking up an enum member costs as much as two calls, and every run needs dozens of these.
 _QUEUED, _CLAIMED, _RUNNING = RunState.QUEUED, RunState.CLAIMED, RunState.RUNNING
 _SKIPPED, _DEAD, _BACKFILL, _NODE = RunState.SKIPPED, RunState.DEAD, RunKind.BACKFILL, RunKind.NODE
+_FOR_NODE, _FOR_TASK_WORKER, _FOR_HOLDER = WaitsFor.NODE, WaitsFor.TASK_WORKER, WaitsFor.HOLDER
+_FOR_GROUP, _FOR_DESTINATION, _FOR_NODE_RUNS = WaitsFor.GROUP, WaitsFor.DESTINATION, WaitsFor.NODE_RUNS
+_ON_TIMERS = (WaitsFor.TIME, WaitsFor.BACKOFF, WaitsFor.COMPLETION)
 
 CATCHING_UP = b"c"
 """The value in `active_by_job` and `parked` that marks a catch-up run."""
 
 
 def create(ctx: ApplyContext, run: Run) -> Run:
-    """Store and index a new run, which must be in one of INITIAL_STATES."""
+    """Store and index a new run, which must be in one of INITIAL_STATES, and return it as stored."""
     assert run.state in INITIAL_STATES
     if run.state is _QUEUED and not run.lane:
         run = msgspec.structs.replace(run, **waiting_fields(ctx, run))
+    if run.state is not _SKIPPED:
+        run = msgspec.structs.replace(run, waits_for=taker_of(run.lane) if run.state is _QUEUED else WaitsFor.TIME)
     if ctx.groups.has_any:
         run = with_turn(ctx, run)
     _enter(ctx, run)
@@ -112,15 +117,16 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         fields["attempt_lease"] = None
     if state is _QUEUED:
         fields |= waiting_fields(ctx, run)
-    if run.parked and state is not _QUEUED:
-        fields["parked"] = fields["waits_for_resume"] = False
+    if "waits_for" not in fields:
+        waits_for = WAITS_AFTER[move]
+        fields["waits_for"] = taker_of(fields["lane"]) if waits_for is _FOR_NODE else waits_for
     if run.kind is _NODE:
         fields["node"] = run.node
     if run.attempts and fields.get("attempt", 0) > run.attempt:
         fields["earlier_claims"] = _with_current_claim(run)
     fields["state"] = state
     new = msgspec.structs.replace(run, **fields)
-    if run.destination_wait is not None and state is not _QUEUED and not is_held(new):
+    if run.destination_wait is not None and state is not _QUEUED and new.waits_for is not _FOR_HOLDER:
         new = msgspec.structs.replace(new, destination_wait=None)
     if run.turn is not None or (state is _QUEUED and ctx.groups.has_any):
         new = with_turn(ctx, new)
@@ -131,7 +137,8 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         new = list_run(ctx, new)
     elif run.death is not None:
         new = msgspec.structs.replace(new, death=None)
-    if state is not _RUNNING or not (is_held(new) and is_held(run)):
+    keeps_claim = run.waits_for is _FOR_HOLDER and new.waits_for is _FOR_HOLDER
+    if not keeps_claim:
         _leave(ctx, run)
         _enter(ctx, new)
     if (run.start_by_ms, run.end_by_ms, new.start_by_ms, new.end_by_ms) != _NO_DEADLINES:
@@ -275,7 +282,7 @@ def timer_ms(run: Run) -> int:
 
 def deadline_ms(run: Run) -> int | None:
     """Return the run's next deadline: its start deadline while it is unstarted, else its run timeout."""
-    if run.destination_wait is not None and run.waits_for_destination:
+    if run.waits_for is _FOR_DESTINATION:
         start_by_ms = None if run.retries else run.start_by_ms
         return min(filter(None, (start_by_ms, run.end_by_ms)), default=None)
     if run.start_by_ms is not None and is_unstarted(run):
@@ -320,36 +327,37 @@ def claim_key(run: Run) -> bytes:
     return session_prefix(run.node, run.session) + run.run_id.encode()
 
 
+def _parked_key(run: Run) -> bytes:
+    return parked_key(overlap_scope(run), run.release_ms, run.run_id)
+
+
 def _enter(ctx: ApplyContext, run: Run) -> None:
-    state = run.state
+    """Put the run into the table for what it waits for. The commonest cases come first."""
     if run.turn is not None:
         index_turn(ctx, run, 1)
-    if run.kind is _BACKFILL:
-        _list_outstanding(ctx, run)
     if run.destination_wait is not None:
         ctx.destinations.index(run, 1)
-        if run.waits_for_destination:
-            return
-    if run.fan_out is not None and state not in FINAL_STATES:
-        index_parent(ctx, run, present=True)
-    elif state is _QUEUED:
-        if run.parked:
-            key = parked_key(overlap_scope(run), run.release_ms, run.run_id)
-            ctx.transaction.put(key, catch_up_value(run), db=ctx.tables.parked)
-        elif run.turn is not None and run.turn.is_waiting:
-            pass
-        elif run.lane[1:2] == TASK_KIND:  # `is_task_run`, without a call for every run
-            ctx.tasks.enqueue(run)
-        else:
-            ctx.waiting.add(waiting_key(run.lane, run.team, run.queue_ms, run.run_id), run.priority)
-    elif state in FINAL_STATES:
+    if run.kind is _BACKFILL:
+        _list_outstanding(ctx, run)
+    waits_for = run.waits_for
+    if not waits_for:
         _end(ctx, run)
-    elif is_held(run):
+    elif waits_for is _FOR_NODE:
+        ctx.waiting.add(waiting_key(run.lane, run.team, run.queue_ms, run.run_id), run.priority)
+    elif waits_for is _FOR_HOLDER:
         ctx.transaction.put(claim_key(run), U64.pack(run.token), db=ctx.tables.claims)
         hold(ctx, run, 1)
-    else:
+    elif waits_for in _ON_TIMERS:
         ctx.transaction.put(timer_key(run), timer_value(run), db=ctx.tables.timers)
         count_detached(ctx, run, 1)
+    elif waits_for is _FOR_TASK_WORKER:
+        ctx.tasks.enqueue(run)
+    elif waits_for is _FOR_NODE_RUNS:
+        index_parent(ctx, run, present=True)
+    elif run.parked:
+        ctx.transaction.put(_parked_key(run), catch_up_value(run), db=ctx.tables.parked)
+    else:
+        assert waits_for in (_FOR_GROUP, _FOR_DESTINATION), "these write their rows with their counts, above"
 
 
 def _list_outstanding(ctx: ApplyContext, run: Run) -> None:
@@ -362,30 +370,42 @@ def _list_outstanding(ctx: ApplyContext, run: Run) -> None:
 
 
 def _leave(ctx: ApplyContext, run: Run) -> None:
-    state = run.state
-    if run.destination_wait is not None:
-        ctx.destinations.index(run, -1)
-        if run.waits_for_destination:
-            return
+    """Undo `_enter`."""
     if run.turn is not None:
         index_turn(ctx, run, -1)
-        if run.turn.is_waiting:
-            return
-    if run.fan_out is not None and state not in FINAL_STATES:
-        index_parent(ctx, run, present=False)
-    elif state is _QUEUED:
-        _stop_waiting(ctx, run)
-    elif is_held(run):
+    if run.destination_wait is not None:
+        ctx.destinations.index(run, -1)
+    waits_for = run.waits_for
+    if not waits_for:
+        _reopen(ctx, run)
+    elif waits_for is _FOR_NODE:
+        ctx.waiting.remove(waiting_key(run.lane, run.team, run.queue_ms, run.run_id), run.priority)
+    elif waits_for is _FOR_HOLDER:
         found = ctx.transaction.delete(claim_key(run), db=ctx.tables.claims)
         assert found, "a held run must be in claims"
         if run.stop is not None:
             ctx.transaction.delete(claim_key(run), db=ctx.tables.stops)
         hold(ctx, run, -1)
-    elif has_timer(run):
+    elif waits_for in _ON_TIMERS:
         found = ctx.transaction.delete(timer_key(run), db=ctx.tables.timers)
         assert found, "a scheduled, retrying or detached run must have its timer"
         count_detached(ctx, run, -1)
-    elif state is _DEAD:
+    elif waits_for is _FOR_TASK_WORKER:
+        ctx.tasks.dequeue(run)
+    elif waits_for is _FOR_NODE_RUNS:
+        index_parent(ctx, run, present=False)
+    elif run.parked:
+        found = ctx.transaction.delete(_parked_key(run), db=ctx.tables.parked)
+        assert found, "a parked run must be in parked"
+        ctx.freed.add(overlap_scope(run))  # The next parked run may fit where this one did not.
+    else:
+        assert waits_for in (_FOR_GROUP, _FOR_DESTINATION), "these delete their rows with their counts, above"
+
+
+def _reopen(ctx: ApplyContext, run: Run) -> None:
+    """Take a dead or skipped run out of the indexes of finished runs."""
+    assert run.state in FINAL_STATES, "an unfinished run must wait for something"
+    if run.state is _DEAD:
         found = ctx.transaction.delete(dead_key(run.team, run.run_id), db=ctx.tables.dead_runs)
         assert found, "a dead run must be in dead_runs"
         unlist_run(ctx, run)
@@ -398,20 +418,8 @@ def count_detached(ctx: ApplyContext, run: Run, change: int) -> None:
     """Count a detached run against its team's quota and its task's limit (+1) or stop counting it (-1)."""
     if run.lease is not None:
         ctx.usage[run.team].hold(run, change)
-        if run.lane[1:2] == TASK_KIND:
+        if is_task_run(run):
             ctx.tasks.count(task_key_of(run), "running", change)
-
-
-def _stop_waiting(ctx: ApplyContext, run: Run) -> None:
-    if not run.parked:
-        if run.lane[1:2] == TASK_KIND:
-            ctx.tasks.dequeue(run)
-        else:
-            ctx.waiting.remove(waiting_key(run.lane, run.team, run.queue_ms, run.run_id), run.priority)
-        return
-    found = ctx.transaction.delete(parked_key(overlap_scope(run), run.release_ms, run.run_id), db=ctx.tables.parked)
-    assert found, "a parked run must be in parked"
-    ctx.freed.add(overlap_scope(run))  # The next parked run may fit where this one did not.
 
 
 def hold(ctx: ApplyContext, run: Run, change: int) -> None:
@@ -451,19 +459,19 @@ def count_result(ctx: ApplyContext, run: Run) -> None:
 
 def is_held(run: Run) -> bool:
     """Return whether a session holds the run. No session holds a detached run or a parent."""
-    return run.state is _CLAIMED or (run.state is _RUNNING and run.lease is None and run.fan_out is None)
+    return run.waits_for is _FOR_HOLDER
 
 
 def has_timer(run: Run) -> bool:
     """Return whether the run is indexed in `timers`."""
-    return run.state is RunState.SCHEDULED or run.state is RunState.RETRYING or run.lease is not None
+    return run.waits_for in _ON_TIMERS
 
 
 def rows_of(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
     """Yield the (table, key, value) of each index row that the run should have. A finished run has none."""
     if run.state in FINAL_STATES:
         return
-    yield from _state_rows(run)
+    yield from _waiting_rows(run)
     at_ms = deadline_ms(run)
     if at_ms is not None:
         yield "deadlines", due_key(at_ms, bucket_of(run.job_id), run.run_id), b""
@@ -473,27 +481,28 @@ def rows_of(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
         yield "backfill_runs", outstanding_key(run), b""
 
 
-def _state_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
-    if run.fan_out is not None:
-        if (key := pending_key(run)) is not None:
-            yield "fan_outs", key, b""
-    elif is_held(run):
-        yield "claims", claim_key(run), U64.pack(run.token)
-        if run.stop is not None:
-            yield "stops", claim_key(run), U64.pack(run.token)
-    elif has_timer(run):
-        yield "timers", timer_key(run), timer_value(run)
-    elif run.waits_for_group:
-        yield from queue_rows(run)
-    elif run.waits_for_destination:
-        yield from destination_rows(run)
-    elif run.parked:
-        yield "parked", parked_key(overlap_scope(run), run.release_ms, run.run_id), catch_up_value(run)
-    elif is_task_run(run):
-        yield "task_queue", task_queue_key(run), b""
-    else:
-        assert run.state is RunState.QUEUED
-        yield "waiting", waiting_key(run.lane, run.team, run.queue_ms, run.run_id), b""
+def _waiting_rows(run: Run) -> Iterator[tuple[str, bytes, bytes]]:
+    match run.waits_for:
+        case WaitsFor.TIME | WaitsFor.BACKOFF | WaitsFor.COMPLETION:
+            yield "timers", timer_key(run), timer_value(run)
+        case WaitsFor.RESUME | WaitsFor.EARLIER_RUN:
+            yield "parked", _parked_key(run), catch_up_value(run)
+        case WaitsFor.GROUP:
+            yield from queue_rows(run)
+        case WaitsFor.DESTINATION:
+            yield from destination_rows(run)
+        case WaitsFor.TASK_WORKER:
+            yield "task_queue", task_queue_key(run), b""
+        case WaitsFor.NODE:
+            yield "waiting", waiting_key(run.lane, run.team, run.queue_ms, run.run_id), b""
+        case WaitsFor.HOLDER:
+            yield "claims", claim_key(run), U64.pack(run.token)
+            if run.stop is not None:
+                yield "stops", claim_key(run), U64.pack(run.token)
+        case _:
+            assert run.waits_for is WaitsFor.NODE_RUNS, "an unfinished run must wait for something"
+            if (key := pending_key(run)) is not None:
+                yield "fan_outs", key, b""
 
 
 def _after_time(key: bytes) -> str:

@@ -23,6 +23,7 @@ from statemachine.model.records import (
     RunState,
     SkipReason,
     Wait,
+    WaitsFor,
     has_concurrency_limit,
 )
 from statemachine.model.transitions import Transition
@@ -52,7 +53,7 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
     elif missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
     elif job.all_nodes and run.kind is not RunKind.NODE:
-        change(ctx, run, Transition.RELEASE, fan_out=FanOut())
+        change(ctx, run, Transition.RELEASE, waits_for=WaitsFor.NODE_RUNS, fan_out=FanOut())
     elif may_misfire(run):
         _admit_tick(ctx, job, run)
     else:
@@ -196,7 +197,7 @@ def _is_behind_moved_run(ctx: ApplyContext, job: Job, run: Run, blockers: Blocke
 
 def _park(ctx: ApplyContext, run: Run, blockers: Blockers) -> None:
     wait = Wait(cause="overlap", at_ms=ctx.now_ms, about=blockers.first_id or "")
-    change(ctx, run, Transition.PARK, parked=True, waits=with_wait(run, wait))
+    change(ctx, run, Transition.PARK, waits=with_wait(run, wait))
     ctx.freed.add(overlap_scope(run))
 
 

@@ -11,7 +11,7 @@ from itertools import islice
 
 from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.limits import POSTPONED_SCOPES_MAX
-from statemachine.model.records import Job, Run
+from statemachine.model.records import Job, Run, WaitsFor
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.deadlines import backfill_deadline_fields
@@ -75,7 +75,7 @@ def promote(ctx: ApplyContext, scope: str) -> None:
             return
         if job is None or is_superseded(ctx, run):
             supersede(ctx, run)
-        elif run.waits_for_resume:
+        elif run.waits_for is WaitsFor.RESUME:
             return
         elif _is_too_old_to_catch_up(ctx, job, run):
             skip(ctx, run, TOO_OLD)
@@ -97,7 +97,7 @@ def _is_too_old_to_catch_up(ctx: ApplyContext, job: Job, run: Run) -> bool:
 def _let_through(ctx: ApplyContext, job: Job, run: Run) -> None:
     # The time for which the run was parked counts neither as lateness nor against its grace.
     fields = {"release_ms": max(run.release_ms, ctx.now_ms)} | backfill_deadline_fields(ctx, job, run)
-    active = activate(ctx, change(ctx, run, Transition.PROMOTE, parked=False, **fields))
+    active = activate(ctx, change(ctx, run, Transition.PROMOTE, **fields))
     resume_backoff(ctx, job, active)
 
 

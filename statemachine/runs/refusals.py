@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from statemachine.model.job_spec import outage_retries
 from statemachine.model.limits import DESTINATION_PROBE_MS_MAX, DESTINATION_PROBE_MS_MIN, REFUSED_MS_MAX
-from statemachine.model.records import Attempt, AttemptOutcome, Ending, Job, Run
+from statemachine.model.records import Attempt, AttemptOutcome, Ending, Job, Run, WaitsFor
 from statemachine.model.transitions import Transition
 from statemachine.runs.destinations import give_up, wait_for, with_evidence
 from statemachine.runs.finished_queue import record_refused_start, record_unavailable
@@ -71,6 +71,7 @@ def _wait(ctx: ApplyContext, job: Job, run: Run, attempt: Attempt, next_ms: int)
         run,
         Transition.LOSE,
         **UNCLAIMED,
+        waits_for=WaitsFor.DESTINATION,
         attempts=with_attempt(run, attempt),
         waits=with_evidence(ctx, run, wait),
         attempt=run.attempt + 1,

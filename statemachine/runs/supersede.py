@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from statemachine.model.limits import RESERVED_SCAN_MAX
-from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, has_concurrency_limit
+from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, WaitsFor, has_concurrency_limit
 from statemachine.model.transitions import Transition
 from statemachine.runs.cutoffs import cutoff_reason
 from statemachine.runs.deadlines import end_by_ms, start_by_ms
@@ -93,7 +93,7 @@ def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
     new = _with_definition(ctx, run, before or job, job)
     is_paused = job.paused_ms is not None and is_tick(run) and not run.retries
     has_new_limits = run.state is RunState.QUEUED and (before is None or _limits(before) != _limits(job))
-    if not (is_paused or run.waits_for_resume or has_new_limits):
+    if not (is_paused or run.waits_for is WaitsFor.RESUME or has_new_limits):
         move_times(ctx, run, with_turn(ctx, new))
         return True
     deactivate(ctx, run)
@@ -101,8 +101,9 @@ def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
     is_parked = is_paused or run.catch_up or policy != "allow" or has_concurrency_limit(job)
     is_due = run.parked or run.kind is not RunKind.SCHEDULED or run.ready_ms <= ctx.now_ms
     release_ms = run.due_ms if run.exclusive and is_due else run.ready_ms  # A promotion has moved the release time.
-    new = replace(new, state=RunState.QUEUED, parked=is_parked, waits_for_resume=is_paused)
-    new = replace(suspend_wait(new), exclusive=False, release_ms=release_ms, turn=None, fan_out=None)
+    waits_for = WaitsFor.RESUME if is_paused else WaitsFor.EARLIER_RUN if is_parked else WaitsFor.NODE
+    new = replace(suspend_wait(new), state=RunState.QUEUED, waits_for=waits_for)
+    new = replace(new, exclusive=False, release_ms=release_ms, turn=None, fan_out=None)
     was_limited = run.parked or run.exclusive
     is_let_through = was_limited and not is_parked
     if is_let_through and is_due and is_tick(run):
@@ -151,7 +152,7 @@ def _refusal_fields(ctx: ApplyContext, run: Run, before: Job, job: Job) -> dict[
         return {"retry_at_ms": None} if is_moved and has_suspended_backoff else {}
     loses_place = before.group != job.group and not run.waits_after_answer  # It waited in the order of its group.
     if is_moved or loses_place:
-        return {"destination_wait": replace(wait, released_ms=ctx.now_ms, next_ms=0)}
+        return {"waits_for": WaitsFor.NODE, "destination_wait": replace(wait, released_ms=ctx.now_ms, next_ms=0)}
     return {"destination_wait": replace(wait, group=job.group)}
 
 

@@ -73,7 +73,7 @@ def rearm(ctx: ApplyContext, before: Run, run: Run) -> Run:
     fields = msgspec.structs.asdict(run) | {name: getattr(before, name) for name in _KEPT_ON_REARM}
     fields["attempts_max"] += before.attempt - 1
     fields["commit_start"] |= bool(before.attempts)
-    del fields["state"]
+    del fields["state"], fields["waits_for"]
     return change(ctx, before, Transition.REARM, **fields)
 
 

@@ -15,7 +15,7 @@ from statemachine.model.limits import (
     REROUTES_MAX,
     UNREACHABLE_TEXT_MAX,
 )
-from statemachine.model.records import Destination, Job, Run, RunKind
+from statemachine.model.records import Destination, Job, Run, RunKind, WaitsFor
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
 from statemachine.store.groups import CHANGED_JOBS
@@ -130,7 +130,7 @@ class Destinations:
         assert run.destination_wait is not None
         key = waited_key(run)
         self.update(key, waiting=self[key].waiting + change)
-        if not run.waits_for_destination:
+        if run.waits_for is not WaitsFor.DESTINATION:
             return
         for group in dict.fromkeys((None, run.destination_wait.group)):
             add_to_count(self._transaction, self._tables.destination_queue_counts, run.team, change, group)

@@ -17,7 +17,7 @@ from statemachine.model.limits import (
     TEAM_LENGTH_MAX,
     TIME_MS_MAX,
 )
-from statemachine.model.records import BUCKETS, Run, RunKind
+from statemachine.model.records import BUCKETS, Run, RunKind, WaitsFor
 from statemachine.model.targets import TARGET_TYPES
 
 NONCE_PATTERN = rf"[0-9A-Za-z_-]{{1,{NONCE_LENGTH_MAX}}}"
@@ -234,13 +234,14 @@ def split_waiting_key(key: bytes) -> tuple[bytes, str, int, str]:
     return key[end + 1 : end + 2] + need, key[len(need) : end].decode(), release_ms, key[end + 10 :].decode()
 
 
+_FOR_RESUME = WaitsFor.RESUME
 PAUSED_SCOPE = "@paused"
 """Follows the job id in the scope of the ticks that wait for a resume. There they block no manual run."""
 
 
 def overlap_scope(run: Run) -> str:
     """Return what the run's overlap policy applies to: the job id or, for a node run, that and "@" and the node."""
-    if run.waits_for_resume:
+    if run.waits_for is _FOR_RESUME:
         return run.job_id + PAUSED_SCOPE
     return f"{run.job_id}@{run.run_id[-2 * TAGS_BYTES :]}" if run.kind is _NODE else run.job_id
 

@@ -64,6 +64,7 @@ from statemachine.upgrade.unversioned_records import (
     decode_session,
     decoder_of,
 )
+from statemachine.upgrade.version_6_runs import with_waits_for
 
 T = TypeVar("T")
 
@@ -205,7 +206,7 @@ def _add_run(ctx: ApplyContext, run: Run) -> None:
     if run.state is RunState.DEAD:
         run = _list_dead(ctx, run)
     if run.state not in FINAL_STATES:
-        run = _with_policy(ctx, run)
+        run = _with_policy(ctx, with_waits_for(run))
         _index_unfinished(ctx, run)
     if (failure := _last_failure(run)) is not None:
         _note_failure(ctx, run.job_id, failure)

@@ -29,8 +29,9 @@ _JOB_FIELDS = """
 _RUN_FIELDS = """
     run_id job_id job_version team kind due_ms release_ms priority state reason attempt attempts_max token node session
     ahead args created_ms claimed_ms started_ms finished_ms retry_at_ms until_ms count log_bytes attempts exclusive
-    lease lane run_on stop parked catch_up overlap_policy start_by_ms end_by_ms late_noted
+    lease lane run_on stop waits_for catch_up overlap_policy start_by_ms end_by_ms late_noted
 """
+"""`waits_for` was the flag `parked`, as in version 6."""
 _SESSION_FIELDS = """
     node incarnation live http raft slots ahead held_due held_ahead renewal wall_ms opened_ms version tzdata draining
     applied_index running suspect alone takes_buckets kind_slots tags kinds_due kinds_ahead down

@@ -5,9 +5,10 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from statemachine.model.records import FINAL_STATES, Run, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, Run, RunState, SkipReason, WaitsFor
 from statemachine.protocol.codec import decode_job, decode_run, decoder_of, encode
 from statemachine.queries.run_index import RunIndex
+from statemachine.runs.lanes import taker_of
 from statemachine.runs.lifecycle import deadline_ms
 from statemachine.store.apply_context import read_clock_ms
 from statemachine.store.checksums import Transaction
@@ -52,8 +53,7 @@ def convert(state: Transaction) -> None:
         if old is None or old.state in FINAL_STATES:  # The repair scan removes such an orphaned row.
             continue
         run = replace(old, backoffs=old.retries + (old.state is RunState.RETRYING))
-        if run.parked:  # The reason said why it might still be skipped.
-            run = replace(run, reason=None, waits_for_resume=run.reason == SkipReason.PAUSED)
+        run = with_waits_for(run)
         if run.destination_wait is not None:
             destination = _destination(state, run)
             run = replace(run, destination_wait=replace(run.destination_wait, connection=destination.connection))
@@ -63,6 +63,31 @@ def convert(state: Transaction) -> None:
         if run != old:
             state.put(run_id.encode(), encode(run), db=tables.runs)
     destinations.flush(now_ms)
+
+
+def with_waits_for(run: Run) -> Run:
+    """Return an unfinished run with `waits_for` in place of the flags that told it, unless it has that already."""
+    if isinstance(run.waits_for, WaitsFor):
+        return run
+    turn = run.turn and replace(run.turn, is_lock=False)
+    run = replace(run, waits_for=_waits_for(run), turn=turn)
+    return replace(run, reason=None) if run.parked else run  # The reason said why it might still be skipped.
+
+
+def _waits_for(old: Run) -> WaitsFor:
+    is_parked = old.waits_for  # These two flags had the places of today's fields.
+    is_in_group_queue = old.turn is not None and old.turn.is_lock
+    if old.fan_out is not None:
+        return WaitsFor.NODE_RUNS
+    if old.lease is not None:
+        return WaitsFor.COMPLETION
+    if old.state is not RunState.QUEUED:
+        return {RunState.SCHEDULED: WaitsFor.TIME, RunState.RETRYING: WaitsFor.BACKOFF}.get(old.state, WaitsFor.HOLDER)
+    if is_parked:
+        return WaitsFor.RESUME if old.reason == SkipReason.PAUSED else WaitsFor.EARLIER_RUN
+    if old.destination_wait is not None and old.destination_wait.released_ms is None:
+        return WaitsFor.DESTINATION
+    return WaitsFor.GROUP if is_in_group_queue else taker_of(old.lane)
 
 
 def _remove_destinations(state: Transaction) -> dict[tuple[str, str], str]:
@@ -93,7 +118,7 @@ def _destination(state: Transaction, run: Run) -> DestinationId:
 
 def _replace_deadline(state: Transaction, run: Run) -> None:
     assert run.destination_wait is not None
-    if not run.waits_for_destination:
+    if run.waits_for is not WaitsFor.DESTINATION:
         return
     bucket = bucket_of(run.job_id)
     deadlines = state.tables.deadlines

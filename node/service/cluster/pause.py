@@ -21,7 +21,7 @@ from node.service.jobs import EFFECTIVE_POLL_MAX_S, EFFECTIVE_TIMEOUT_S
 from node.service.search.upcoming import JOBS_MAX, RUNS_MAX
 from raftlog.base.interface import Lane
 from statemachine.model.clock import is_clock_skewed
-from statemachine.model.records import DISCONNECTED, ClusterPause, Job, Run, RunState
+from statemachine.model.records import DISCONNECTED, ClusterPause, Job, Run, RunState, WaitsFor
 from statemachine.protocol.commands import FIRE_RUNS_MAX, PauseCluster, ResumeCluster
 from statemachine.queries.read_view import ReadView
 from statemachine.runs.misfires import may_misfire
@@ -124,7 +124,7 @@ async def _read_backlog(view: ReadView, now_ms: int) -> Backlog:
 async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
     """Count the backlog, and list the `limit` jobs with the most runs."""
     backlog = await _read_backlog(view, now_ms)
-    waiting = Counter(run.job_id for run in backlog.runs if not run.waits_for_resume)
+    waiting = Counter(run.job_id for run in backlog.runs if run.waits_for is not WaitsFor.RESUME)
     first_missed: dict[str, int | None] = dict.fromkeys(waiting) | backlog.first_unfired_ms
     jobs = []
     async for job_id, first_ms in in_turns(first_missed.items()):

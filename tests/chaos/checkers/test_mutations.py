@@ -18,7 +18,7 @@ from chaos.history.lifetimes import lifetimes_of
 from chaos.history.queries import latest_state
 from chaos.sim.campaign import Campaign, run_seed
 from node.base.clock import SystemClock
-from statemachine.model.records import FINAL_STATES, RunState
+from statemachine.model.records import FINAL_STATES, RunState, WaitsFor
 from tests.support.chaos.mutations import MUTATIONS, Mutation, NothingToMutate, runs_of
 from tests.support.marks import long_cases
 
@@ -60,7 +60,7 @@ def test_simulated_history_passes_and_exercises_the_guarantees(recorded: History
         "no-leaks",
     }
     assert {life.run.run_id for life in lifetimes_of(recorded)} == latest_state(recorded).runs.keys()
-    assert all(run.state in FINAL_STATES or run.waits_for_resume for run in runs_of(recorded, *RunState))
+    assert all(run.state in FINAL_STATES or run.waits_for is WaitsFor.RESUME for run in runs_of(recorded, *RunState))
 
 
 @pytest.mark.slow

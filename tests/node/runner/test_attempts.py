@@ -342,7 +342,7 @@ async def test_the_output_of_a_teams_running_calls_is_limited(
 
 
 def paced(run_id: str, until_ms: int) -> ClaimedAttempt:
-    one, turn = claimed(run_id), GroupTurn(group="g", job_version=1, ready_ms=0, is_waiting=False, until_ms=until_ms)
+    one, turn = claimed(run_id), GroupTurn(group="g", job_version=1, ready_ms=0, until_ms=until_ms)
     return replace(one, claim=msgspec.structs.replace(one.claim, turn=turn))
 
 

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from chaos.recording.replica_state import runs_of
 from node.interface.jobs import ResumeFrom
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import FINAL_STATES, Run, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, Run, RunState, SkipReason, WaitsFor
 from statemachine.model.targets import HttpTarget
 from tests.support.marks import example_count
 from tests.support.node.memory_cluster import NAMES, Attempt, MemoryCluster
@@ -163,7 +163,7 @@ class Scenario:
 
     def _unfinished(self) -> list[Run]:
         runs = [run for job_id in self.job_ids for run in self.runs(job_id)]
-        return [run for run in runs if run.state not in FINAL_STATES and not run.waits_for_resume]
+        return [run for run in runs if run.state not in FINAL_STATES and run.waits_for is not WaitsFor.RESUME]
 
     def _must_call(self, act: Callable[..., Any]) -> Any:
         response = self.cluster.call(act)

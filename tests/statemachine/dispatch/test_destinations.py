@@ -14,7 +14,7 @@ from node.policy import pending_reasons
 from statemachine.dead.causes import cause_of
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import Notify
-from statemachine.model.records import OVERDUE, AttemptOutcome, JobError, Run
+from statemachine.model.records import OVERDUE, AttemptOutcome, JobError, Run, WaitsFor
 from statemachine.model.targets import ContainerTarget, GrpcTarget, HttpTarget, KubernetesTarget, NoopTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_notification, decode_run
@@ -222,7 +222,7 @@ def test_failure_to_connect_holds_back_only_runs_that_connect_alike(outage: Outa
     others += outage.add("J", target=HttpTarget(url=API.url, verify_tls=False))
     others += outage.add("K", target=HttpTarget(url="https://api.test/a"))
     assert outage.claimed() == others
-    assert outage.driver.run(held).waits_for_destination and outage.driver.run(ahead).state == "scheduled"
+    assert outage.driver.run(held).waits_for is WaitsFor.DESTINATION and outage.driver.run(ahead).state == "scheduled"
     outage.send(c.RunNow, job_id="A", nonce="x")
     assert len(outage.claimed()) == len(others) + 1
 
@@ -234,7 +234,7 @@ def test_answers_hold_back_no_other_run(outage: Outage, status: int, group: str 
     outage.add(*"ABCDEFGH", outage_retries=1, group=group)
     while outage.fail(status, backoff_ms=3_600_000):
         pass
-    assert all(run.waits_for_destination for run in outage.runs())
+    assert all(run.waits_for is WaitsFor.DESTINATION for run in outage.runs())
     assert outage.add("X", group=group) == outage.claimed()
 
 
@@ -244,7 +244,7 @@ def test_a_probe_without_an_answer_does_not_end_the_outage(outage: Outage) -> No
     outage.wait(2)
     outage.finish(outage.claimed()[0], AttemptOutcome.TIMED_OUT)
     [later] = outage.add("F")
-    assert outage.driver.run(later).waits_for_destination
+    assert outage.driver.run(later).waits_for is WaitsFor.DESTINATION
 
 
 @pytest.mark.parametrize("status", [429, 500, 503])
@@ -355,7 +355,7 @@ def test_waiting_frees_a_lock_and_keeps_the_order_of_its_group(outage: Outage) -
         outage.wait(2)
         while outage.fail():
             pass
-    assert all(run.waits_for_destination for run in outage.runs())
+    assert all(run.waits_for is WaitsFor.DESTINATION for run in outage.runs())
     assert outage.recover() == runs
 
 
@@ -376,7 +376,7 @@ def test_tick_that_uses_its_outage_retries_dies_at_the_next_tick(outage: Outage,
     first = outage.tick()
     outage.fail(503, backoff_ms=3_600_000)
     outage.wait(30)
-    assert outage.driver.run(first).waits_for_destination
+    assert outage.driver.run(first).waits_for is WaitsFor.DESTINATION
     assert [outage.tick()] == outage.claimed()
     outage.fail(503)
     assert (outage.driver.run(first).state, outage.driver.run(first).reason) == ("dead", f"unavailable: {REFUSED}")
@@ -448,7 +448,7 @@ def test_an_edited_run_timeout_limits_the_wait(outage: Outage, before_s: int | N
     outage.wait(2)
     outage.edit(target=API, run_timeout_s=after_s)
     run = outage.driver.run(run_id)
-    assert run.waits_for_destination and run.end_by_ms == (after_s and outage.now_ms + after_s * 1000)
+    assert run.waits_for is WaitsFor.DESTINATION and run.end_by_ms == (after_s and outage.now_ms + after_s * 1000)
 
 
 @pytest.mark.parametrize(
@@ -656,7 +656,7 @@ def test_paused_cluster_does_not_probe(outage: Outage) -> None:
     outage.fail()
     outage.send(c.PauseCluster)
     outage.wait(4)
-    assert outage.runs()[0].waits_for_destination
+    assert outage.runs()[0].waits_for is WaitsFor.DESTINATION
 
 
 @pytest.mark.parametrize("events", [{}, {"on": ("dead", "recovered", "skipped")}])

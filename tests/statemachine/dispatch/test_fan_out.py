@@ -12,25 +12,19 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from statemachine.dispatch import fan_out
 from statemachine.history.retention import RetentionRule
-from statemachine.model.cluster_version import may_omit_fields, versioned_fields
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import FAN_OUT_MAX
 from statemachine.model.records import (
     FINAL_STATES,
-    Attempt,
     AttemptLease,
     AttemptOutcome,
-    Death,
-    FanOut,
-    GroupTurn,
-    Lease,
     Run,
     RunKind,
-    Wait,
+    WaitsFor,
 )
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import decode_notification, decode_run, encode, encode_run
+from statemachine.protocol.codec import decode_notification, decode_run
 from statemachine.store.keys import node_run_id, parent_id_of, run_id_of
 from tests.support.planted_bugs import plant_bug
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, open_session, put_job, tick
@@ -483,7 +477,7 @@ def test_job_change_applies_to_waiting_node_runs(
     cluster.tick()
     assert cluster.apply(change).reply.code == "ok"
     assert (cluster.result(cluster.run("n2").run_id), cluster.run("n2").node) == (result, "n2")
-    assert cluster.run("n2").waits_for_resume is isinstance(change, c.PauseJob)
+    assert (cluster.run("n2").waits_for is WaitsFor.RESUME) is isinstance(change, c.PauseJob)
 
 
 @pytest.mark.parametrize("skip_missed", [False, True])
@@ -662,32 +656,6 @@ def test_team_at_its_limit_still_ends_its_parents(cluster: Cluster, monkeypatch:
     assert cluster.result(manual("A", "z")) == ("succeeded", None)
 
 
-@pytest.mark.parametrize(
-    "run",
-    [
-        DEAD_RUN,
-        replace(DEAD_RUN, death=Death(stamp=1, cause="timeout")),
-        replace(DEAD_RUN, fan_out=FanOut()),
-        replace(DEAD_RUN, backoffs=1),
-        replace(DEAD_RUN, outage_retries=1),
-        replace(DEAD_RUN, jitter_until_ms=1),
-        replace(DEAD_RUN, waits_for_resume=True),
-        replace(DEAD_RUN, inherited_ms=1),
-        replace(DEAD_RUN, grace_from_ms=1),
-        replace(DEAD_RUN, turn=GroupTurn(group="g", job_version=1, ready_ms=1)),
-        replace(DEAD_RUN, attempt_lease=LEASE),
-        replace(DEAD_RUN, lease=Lease(until_ms=1, ends_ms=2, heartbeat_ms=1, backoff_ms=0)),
-    ],
-)
-def test_fast_encoder_of_runs_matches_the_general_one(run: Run) -> None:
-    versioned = {field.name for field in versioned_fields(Run)}
-    special = {"lease", "attempt_lease", "fan_out", "waits", "death", "previous_success_ms", "turn", "earlier_claims"}
-    special |= {"destination_wait", "backoffs", "outage_retries", "pull", "jitter_until_ms"}
-    assert versioned == special | {"waits_for_resume", "inherited_ms", "grace_from_ms"}, "update encode_run"
-    assert not any(map(may_omit_fields, (Attempt, GroupTurn, Wait))), "update encode_run"
-    assert encode_run(run) == encode(run) and decode_run(encode_run(run)) == run
-
-
 def test_catch_up_waits_for_parked_node_runs(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     def catch_up(due_ms: int) -> c.Fire:
         return fire(tick(due_ms, due_ms + 1, runs=(c.FireRun(due_ms=due_ms, release_ms=due_ms, catch_up=True),)))
@@ -715,4 +683,4 @@ def test_pause_holds_the_node_runs_that_are_not_created_yet(cluster: Cluster, mo
     cluster.tick()
     cluster.apply(c.PauseJob(now_ms=NOW_MS, job_id="A"))
     cluster.wait(2)
-    assert [cluster.run(node).waits_for_resume for node in NODES] == [False, True, True]
+    assert [cluster.run(node).waits_for is WaitsFor.RESUME for node in NODES] == [False, True, True]

@@ -17,7 +17,7 @@ from statemachine.model.limits import (
     REROUTES_MAX,
     UNREACHABLE_KEPT_MS,
 )
-from statemachine.model.records import AttemptOutcome, Run
+from statemachine.model.records import AttemptOutcome, Run, WaitsFor
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from tests.support.statemachine.driver import NOW_MS, Driver, open_session
@@ -146,7 +146,7 @@ def test_target_that_is_down_keeps_its_retries_and_leaves_no_trace(driver: Drive
     cluster, tries = Cluster(driver, size), min(size, REROUTES_MAX + 1)
     cluster.put(max_retries=1)
     run = cluster.play(cluster.trigger(), cluster.nodes)
-    assert (run.waits_for_destination, run.retries) == (True, 0)
+    assert (run.waits_for is WaitsFor.DESTINATION, run.retries) == (True, 0)
     assert [attempt.outcome for attempt in run.attempts] == ["unreachable"] * tries
     assert len({attempt.node for attempt in run.attempts}) == tries
     cluster.advance(1000)

@@ -20,8 +20,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from statemachine.model.records import RunState, TimerEntry
+from statemachine.model.records import Run, RunState, TimerEntry, WaitsFor
 from statemachine.queries.read_view import ReadView
 from tests.support.paths import ROOT
 from tests.support.statemachine.damage import add, drop, find_stuck, repair_everything
@@ -38,7 +39,7 @@ from tests.support.statemachine.notation import (
 FOLDER = ROOT / "tests" / "statemachine" / "testdata"
 FILES = sorted(FOLDER.glob("*.txt"))
 RUN_FIELDS = (
-    *("state", "reason", "attempt", "token", "node", "ahead", "parked", "stop", "retry_at_ms", "count", "until_ms"),
+    *("state", "reason", "attempt", "token", "node", "ahead", "waits_for", "stop", "retry_at_ms", "count", "until_ms"),
     *("lease", "attempts", "fan_out"),
 )
 
@@ -96,14 +97,20 @@ def run_query(driver: Driver, query: str) -> Iterator[str]:
         yield from (f"  {line}" for line in QUERIES[name](view, *words))
 
 
+def format_run(run: Run) -> str:
+    """Show `waits_for` only where it is a surprise: in a queued run that waits for something other than a node."""
+    is_held_back = run.state is RunState.QUEUED and run.waits_for is not WaitsFor.NODE
+    return format_record(run if is_held_back else replace(run, waits_for=False), *RUN_FIELDS)
+
+
 def show_run(view: ReadView, short: str) -> Iterator[str]:
     run = view.run(long_run_id(short))
-    yield "unknown" if run is None else format_record(run, *RUN_FIELDS)
+    yield "unknown" if run is None else format_run(run)
 
 
 def show_runs(view: ReadView, job_id: str, *states: str) -> Iterator[str]:
     for run in view.runs_of_job(job_id, [RunState(state) for state in states]).items:
-        yield f"{format_value(run.run_id)} {format_record(run, *RUN_FIELDS)}"
+        yield f"{format_value(run.run_id)} {format_run(run)}"
 
 
 def show_sessions(view: ReadView) -> Iterator[str]:

@@ -8,7 +8,7 @@ import pytest
 
 from statemachine.model import transitions
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState
-from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, Transition
+from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, WAITS_AFTER, Transition
 from statemachine.runs.lifecycle import allows, change, create
 from statemachine.store.apply_context import ApplyContext
 from tests.support.statemachine.driver import Driver
@@ -32,7 +32,8 @@ def a_run(state: RunState, **fields: object) -> Run:
         "node": "n1",
         "session": 1,
     }
-    return Run(state=state, lane=bytes((4, 0)), **(usual | fields))  # type: ignore[arg-type]
+    waits_for = next(WAITS_AFTER[move] for (_, move), end in TRANSITIONS.items() if end is state)
+    return Run(state=state, waits_for=waits_for, lane=bytes((4, 0)), **(usual | fields))  # type: ignore[arg-type]
 
 
 def diagram() -> str:

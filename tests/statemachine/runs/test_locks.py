@@ -10,7 +10,7 @@ from msgspec.structs import asdict, replace
 
 from chaos.fuzz.invariants import check
 from statemachine.model.groups import GroupSpec
-from statemachine.model.records import AttemptLease, AttemptOutcome, Run
+from statemachine.model.records import AttemptLease, AttemptOutcome, Run, WaitsFor
 from statemachine.model.targets import CommandTarget, HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.runs.misdated import is_misdated
@@ -169,7 +169,7 @@ def test_an_outage_retry_begins_when_the_lock_is_free(owned: Driver) -> None:
     owned.apply(BROKEN)
     assert release(owned, 9_999).state == "running"
     run = release(owned, 10_000)
-    assert (run.waits_for_destination, run.outage_retries, run.lease) == (True, 1, None)
+    assert (run.waits_for is WaitsFor.DESTINATION, run.outage_retries, run.lease) == (True, 1, None)
     assert owned.run(NEXT).state == "claimed"
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from node.policy.change_effects import dropped_runs
 from statemachine.model.limits import REDEFINED_ROWS_MAX
-from statemachine.model.records import AttemptOutcome, Run
+from statemachine.model.records import AttemptOutcome, Run, WaitsFor
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
@@ -173,7 +173,7 @@ def test_a_resume_moves_a_bounded_number_of_runs(backlog: Backlog, monkeypatch: 
     backlog.change(PAUSE)
     monkeypatch.setattr("statemachine.store.apply_context.BULK_RUNS_MAX", 5)
     backlog.resume()
-    assert sum(run.waits_for_resume for run in backlog.runs("queued")) == 3
+    assert sum(run.waits_for is WaitsFor.RESUME for run in backlog.runs("queued")) == 3
     backlog.driver.renew(renewal=1)
     assert backlog.drain() == [(due_ms, 3) for due_ms in ticks]
 

@@ -6,15 +6,16 @@ import pytest
 from msgspec.structs import asdict, replace
 
 from chaos.fuzz import invariants
-from statemachine.model.records import AttemptOutcome
-from statemachine.model.targets import HttpTarget
+from statemachine.model.groups import GroupSpec
+from statemachine.model.records import AttemptOutcome, WaitsFor
+from statemachine.model.targets import HttpTarget, TaskTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run, encode
 from statemachine.store.groups import CHANGED_JOBS
 from statemachine.store.keys import U64, archive_key, bucket_of, due_key, pair_prefix, team_prefix
 from statemachine.store.tables import DEAD_LIST_KEY, TABLE_NAMES, VERSIONS_KEY
 from statemachine.upgrade.version_3 import UNINDEXED_RUN_KEY
-from tests.support.statemachine.driver import NOW_MS, Driver
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, tick
 from tests.support.statemachine.old_rows import clear_tables, convert_from, put_rows, set_fields
 from tests.support.statemachine.runs import finish, manual, run_now
 from tests.support.statemachine.timeline import Timeline
@@ -46,6 +47,43 @@ def test_backoff_goes_on_growing(owned: Driver, is_released: bool) -> None:
     assert owned.run(RUN).backoffs == 1
 
 
+def test_each_unfinished_run_says_what_it_waits_for(driver: Driver) -> None:
+    driver.apply(open_session("n1", 1, slots=8, ahead=0))
+    driver.apply(c.PutGroup(now_ms=NOW_MS, team="t", name="g", spec=GroupSpec(max_concurrent=2)))
+    nowhere = {"zone": "none"}
+    jobs = {
+        "A": {"overlap_policy": "queue_all"},
+        "B": {"group": "g"},
+        "C": {"target": TaskTarget(application="shop", task="a")},
+        "D": {"run_on": nowhere},
+        "E": {"all_nodes": True},
+        "F": {},
+    }
+    for job_id, fields in jobs.items():
+        driver.put(job_id, first_due_ms=None, **fields)
+        for nonce in "xyz"[: 3 if job_id in "AB" else 1]:
+            driver.apply(run_now(job_id, nonce))
+    driver.apply(finish(manual("A", "x"), AttemptOutcome.FAILED))
+    lease = {"left_ms": 9000, "heartbeat_ms": 5000, "backoff_ms": 3}
+    driver.apply(c.Detach(now_ms=NOW_MS, run_id=manual("F", "x"), token=1, started_ms=NOW_MS, **lease))
+    expected = driver.table("runs")
+    elsewhere = {WaitsFor.TIME, WaitsFor.RESUME, WaitsFor.DESTINATION}
+    assert {decode_run(value).waits_for for value in expected.values()} == set(WaitsFor) - elsewhere
+    convert_from(driver, 6)
+    assert driver.table("runs") == expected
+
+
+def test_ticks_go_on_waiting_for_their_time_and_for_a_resume(owned: Driver) -> None:
+    owned.put("A", first_due_ms=5000, run_on={"zone": "none"})
+    owned.put("B", first_due_ms=50_000, all_nodes=True)
+    owned.apply(fire(tick(5000, None), tick(50_000, None, job_id="B")))
+    owned.apply(c.PauseJob(now_ms=6000, job_id="A", expected_version=1))
+    expected = owned.table("runs")
+    assert [decode_run(value).waits_for for value in expected.values()] == [WaitsFor.RESUME, WaitsFor.TIME]
+    convert_from(owned, 6)
+    assert owned.table("runs") == expected
+
+
 def wait_as_version_6(driver: Driver) -> None:
     """Give the waiting run and its destination the rows of version 6."""
     run, key = driver.run(RUN), team_prefix("t") + pair_prefix("host a")
@@ -53,10 +91,10 @@ def wait_as_version_6(driver: Driver) -> None:
     clear_tables(driver, "destinations", "destination_queue", "destination_queue_by_job", "destination_timers")
     put_rows(driver, "destinations", {key: encode(("t", "host a", "HTTP 503", 1, [("A", b"route", 0)]))})
     put_rows(driver, "destination_timers", {U64.pack(NOW_MS) + key: b""})
-    if run.waits_for_destination:
+    if run.waits_for is WaitsFor.DESTINATION:
         put_rows(driver, "destination_queue", {key + b"t" + U64.pack(0) + RUN.encode(): U64.pack(0) + RUN.encode()})
         put_rows(driver, "destination_queue_by_job", {archive_key("A", 1) + b"\xb2" * 8 + RUN.encode(): b""})
-    if run.waits_for_destination and run.end_by_ms is None:
+    if run.waits_for is WaitsFor.DESTINATION and run.end_by_ms is None:
         put_rows(driver, "deadlines", {due_key(NOW_MS + 86_400_000, bucket_of("A"), RUN): b""})
 
 

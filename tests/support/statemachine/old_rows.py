@@ -8,7 +8,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from statemachine.machine import Machine
-from statemachine.protocol.codec import encode
+from statemachine.model.records import Run, WaitsFor
+from statemachine.protocol.codec import decode_run, encode
 from statemachine.reader import StateReader
 from statemachine.store.tables import VERSIONS_KEY
 from statemachine.upgrade.convert import convert
@@ -36,8 +37,20 @@ def set_fields(driver: Driver, table: str, decode: Callable[[bytes], Any], **fie
     put_rows(driver, table, {key: encode(replace(decode(value), **fields)) for key, value in rows})
 
 
+def with_old_flags(run: Run) -> Run:
+    """Return a run as versions up to 6 told what it waits for. Their flags had the places of today's fields."""
+    turn = run.turn and replace(run.turn, is_lock=run.waits_for is WaitsFor.GROUP)
+    wait = run.destination_wait
+    if run.waits_for is WaitsFor.DESTINATION:
+        wait = replace(wait, released_ms=None)
+    reason = "paused" if run.waits_for is WaitsFor.RESUME else run.reason
+    return replace(run, waits_for=run.parked, turn=turn, destination_wait=wait, reason=reason)
+
+
 def convert_from(driver: Driver, *versions: int) -> None:
     """Convert the state as that of a cluster that has had these versions, and verify its checksums."""
+    runs = driver.table("runs").items()
+    put_rows(driver, "runs", {key: encode(with_old_flags(decode_run(value))) for key, value in runs})
     put_rows(driver, "meta", {VERSIONS_KEY: encode([(version, 0) for version in versions])})
     with driver.environment.begin(write=True) as raw:
         convert(driver.environment, raw, versions[-1])

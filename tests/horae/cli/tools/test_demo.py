@@ -20,7 +20,7 @@ from httpapi.formats import render
 from node.base.clock import unix_ms
 from node.launcher.process import NodePlace, NodeProcess
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import Run, RunState
+from statemachine.model.records import Run, RunState, WaitsFor
 from tests.support.httpapi.backend import open_backend
 from tests.support.node.fixtures import LiveNode
 
@@ -145,7 +145,7 @@ async def test_run_of_the_outage_job_is_shown_waiting_and_uses_no_retry(live: Li
     def waiting() -> Run | None:
         with live.read_view() as view:
             found = view.run(run.run_id)
-        return found if found is not None and found.waits_for_destination else None
+        return found if found is not None and found.waits_for is WaitsFor.DESTINATION else None
 
     with reserve_port() as port:
         [request] = (request for request in sample_jobs(9, port) if request["name"] == "outage")
