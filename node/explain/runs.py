@@ -30,7 +30,7 @@ from statemachine.model.records import (
     SkipReason,
 )
 from statemachine.model.targets import CALL_TYPES
-from statemachine.store.keys import is_tick, parse_run_id
+from statemachine.store.keys import is_tick
 
 
 def explain_run(evidence: Evidence, run: Run, tick_ms: int | None = None) -> Explanation:
@@ -51,8 +51,8 @@ def explain_run(evidence: Evidence, run: Run, tick_ms: int | None = None) -> Exp
 
 def related_run_ids(run: Run) -> list[str]:
     """Return the ids of the runs that blocked or replaced a run."""
-    texts = [(run.reason or "").partition(": ")[2], *(wait.about for wait in run.waits)]
-    return [text for text in texts if (key := parse_run_id(text)) is not None and key.job_id == run.job_id]
+    blocker_ids = [wait.about for wait in run.waits if wait.cause == "overlap"]
+    return list(filter(None, [run.displaced_by, *blocker_ids]))
 
 
 def is_waiting(evidence: Evidence, run: Run) -> bool:
@@ -157,13 +157,14 @@ def _why_cancelled(evidence: Evidence, run: Run) -> Finding:
     code, _, detail = (run.reason or "").partition(": ")
     when = "" if run.finished_ms is None else f" at {instant(run.finished_ms)}"
     if code == "replaced":
+        successor = "A newer run" if run.displaced_by is None else f"Run {run.displaced_by}"
         return Finding(
             code="replaced",
             severity="warning",
-            message=f"Run {detail} replaced it{when}, under the overlap policy replace.",
+            message=f"{successor} replaced it{when}, under the overlap policy replace.",
             remedy="To let each run finish, change the policy.",
             commands=[evidence.command("update", "--overlap-policy queue_one")],
-            run_id=detail,
+            run_id=run.displaced_by,
         )
     message = f"It was cancelled{when}{f' ({detail})' if detail else ''}."
     return Finding(code="cancelled", severity="info", message=message)
@@ -173,9 +174,7 @@ def _why_skipped(evidence: Evidence, run: Run, tick_ms: int) -> list[Finding]:
     reason, _, detail = (run.reason or "").partition(": ")
     skipped_ms = run.finished_ms or run.created_ms
     if reason == SkipReason.OVERLAP:
-        return with_make_up(
-            evidence, run, overlap_finding(evidence, next(iter(related_run_ids(run)), ""), is_skipped=True)
-        )
+        return with_make_up(evidence, run, overlap_finding(evidence, run.displaced_by or "", is_skipped=True))
     if reason == SkipReason.CALENDAR:
         return [calendar_finding(evidence, tick_ms)]
     if reason == SkipReason.PAUSED:

@@ -24,7 +24,7 @@ from statemachine.model.records import FINAL_STATES, FanOut, Job, Run, RunKind, 
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
-from statemachine.runs.lifecycle import attempt_policy, change, create, skip
+from statemachine.runs.lifecycle import attempt_policy, change, create, reason_code, skip
 from statemachine.runs.misfires import is_missed, misfire_reason
 from statemachine.runs.node_runs import (
     node_matches,
@@ -210,5 +210,5 @@ def _end(ctx: ApplyContext, parent: Run, counts: FanOut) -> None:
     elif counts.cancelled:
         move, reason = Transition.CANCEL, f"cancelled: {counts.summary()}"
     else:  # With a detail, so that a later job version does not re-arm the tick.
-        move, reason = Transition.SKIP, f"{str(counts.skip_reason).partition(':')[0]}: on all nodes"
+        move, reason = Transition.SKIP, f"{reason_code(str(counts.skip_reason))}: on all nodes"
     change(ctx, parent, move, reason=reason, stop=None, finished_ms=ctx.now_ms)

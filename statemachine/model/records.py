@@ -600,6 +600,8 @@ class Run(Record, frozen=True, kw_only=True):
     """The place in line of a waiting run that has given way to this one, or that this one has replaced."""
     grace_from_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The time of the last edit of `misfire_grace_s` since the tick fell due."""
+    displaced_by: Annotated[str | None, OMIT_DEFAULT] = None
+    """The run for which the overlap policy has skipped, stopped or cancelled this one. Older versions left it unset."""
 
     @property
     def last_tick_ms(self) -> int:

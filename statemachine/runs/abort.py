@@ -42,6 +42,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
         lease=None,
         attempt_lease=None,
         stop=None,
+        displaced_by=None,
         waits_for=False,
         turn=None,
         destination_wait=None,

@@ -19,7 +19,7 @@ from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, En
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import CancelRun, PlainReply, Reply
 from statemachine.protocol.events import StopRequested
-from statemachine.runs.lifecycle import change, claim_key, is_held, with_attempt
+from statemachine.runs.lifecycle import change, claim_key, is_held, reason_code, with_attempt
 from statemachine.runs.locks import holds_lock, keep_lock
 from statemachine.runs.node_runs import update_parent
 from statemachine.store.apply_context import ApplyContext
@@ -41,7 +41,12 @@ def cancel_run(ctx: ApplyContext, command: CancelRun) -> Reply:
     return PlainReply()
 
 
-def stop(ctx: ApplyContext, run: Run, reason: str) -> None:
+def stop_for(ctx: ApplyContext, run: Run, successor_id: str) -> None:
+    """Stop a run that another one replaces."""
+    stop(ctx, run, f"{REPLACED}: {successor_id}", displaced_by=successor_id)
+
+
+def stop(ctx: ApplyContext, run: Run, reason: str, *, displaced_by: str | None = None) -> None:
     """End an unfinished run now, or when its holder releases it.
 
     A cancellation overrides an earlier stop reason, because the user has been told that the run is cancelled.
@@ -52,7 +57,8 @@ def stop(ctx: ApplyContext, run: Run, reason: str) -> None:
         return
     if run.stop is not None and _is_cancel(reason) <= _is_cancel(run.stop):
         reason = run.stop
-    stopped = msgspec.structs.replace(run, stop=reason)
+        displaced_by = run.displaced_by
+    stopped = msgspec.structs.replace(run, stop=reason, displaced_by=displaced_by)
     if run.lease is not None:
         stop_detached(ctx, stopped, run.lease)
         return
@@ -78,10 +84,14 @@ def stop_detached(ctx: ApplyContext, run: Run, lease: Lease) -> None:
 
 def ended_before_stop(run: Run, attempt: Attempt) -> bool:
     """Return whether the attempt had ended by itself before the run's replacement or timeout was due."""
-    code, _, run_id = str(run.stop).partition(": ")
-    successor = parse_run_id(run_id) if code == REPLACED else None
-    stop_ms = successor.due_ms if successor else run.end_by_ms if code == RUN_TIMEOUT else None
-    return attempt.outcome is not AttemptOutcome.CANCELLED and (attempt.finished_ms or 0) < (stop_ms or 0)
+    return attempt.outcome is not AttemptOutcome.CANCELLED and (attempt.finished_ms or 0) < (_stop_due_ms(run) or 0)
+
+
+def _stop_due_ms(run: Run) -> int | None:
+    """Return when the run's replacement or timeout was due, or None for a cancellation."""
+    if run.displaced_by is not None and (successor := parse_run_id(run.displaced_by)) is not None:
+        return successor.due_ms
+    return run.end_by_ms if run.stop == RUN_TIMEOUT else None
 
 
 def end_stopped(ctx: ApplyContext, run: Run, **fields: Any) -> Run:
@@ -109,4 +119,4 @@ def _cancelled_attempt(ctx: ApplyContext, run: Run) -> Attempt:
 
 
 def _is_cancel(reason: str) -> bool:
-    return reason.partition(":")[0] == CANCELLED
+    return reason_code(reason) == CANCELLED

@@ -76,6 +76,7 @@ _QUEUED, _CLAIMED, _RUNNING = RunState.QUEUED, RunState.CLAIMED, RunState.RUNNIN
 _SKIPPED, _DEAD, _BACKFILL, _NODE = RunState.SKIPPED, RunState.DEAD, RunKind.BACKFILL, RunKind.NODE
 _FOR_NODE, _FOR_TASK_WORKER, _FOR_HOLDER = WaitsFor.NODE, WaitsFor.TASK_WORKER, WaitsFor.HOLDER
 _FOR_GROUP, _FOR_DESTINATION, _FOR_NODE_RUNS = WaitsFor.GROUP, WaitsFor.DESTINATION, WaitsFor.NODE_RUNS
+_DISPLACED = (RunState.SKIPPED, RunState.CANCELLED)
 _ON_TIMERS = (WaitsFor.TIME, WaitsFor.BACKOFF, WaitsFor.COMPLETION)
 
 CATCHING_UP = b"c"
@@ -126,6 +127,8 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         fields["earlier_claims"] = _with_current_claim(run)
     fields["state"] = state
     new = msgspec.structs.replace(run, **fields)
+    if new.displaced_by is not None and new.stop is None and state not in _DISPLACED:
+        new = msgspec.structs.replace(new, displaced_by=None)  # Its own result came first.
     if run.destination_wait is not None and state is not _QUEUED and new.waits_for is not _FOR_HOLDER:
         new = msgspec.structs.replace(new, destination_wait=None)
     if run.turn is not None or (state is _QUEUED and ctx.groups.has_any):

@@ -14,7 +14,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from statemachine.model.health import REPLACED
 from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.limits import LEASE_S_DEFAULT, OUTAGE_GRACE_MS, TIME_MS_MAX
 from statemachine.model.records import Attempt, AttemptOutcome, Ending, Job, Lease, Run, RunState
@@ -37,7 +36,7 @@ def holds_lock(ctx: ApplyContext, run: Run) -> bool:
     if not run.exclusive or (job := ctx.job(run.job_id)) is None:
         return False
     # A manual run can have a policy of its own, and can replace the runs of a job that has none.
-    if (run.stop or "").startswith(REPLACED):
+    if run.displaced_by is not None:
         return concurrency_limit(job, "replace") == 1
     policies = job.overlap_policy, run.overlap_policy or "allow"
     return any(concurrency_limit(job, policy) == 1 for policy in policies)

@@ -11,7 +11,6 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from statemachine.model.health import REPLACED
 from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, NEARBY_TICKS_MAX, OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN
 from statemachine.model.records import (
@@ -28,7 +27,7 @@ from statemachine.model.records import (
 )
 from statemachine.model.transitions import Transition
 from statemachine.runs.blocked import note_blocked
-from statemachine.runs.cancel import stop
+from statemachine.runs.cancel import stop_for
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
 from statemachine.runs.early_release import take_back
 from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, deactivate, skip, with_wait
@@ -158,7 +157,7 @@ def _admit(ctx: ApplyContext, job: Job, run: Run) -> None:
         _park(ctx, run, blockers)
     else:
         blocker_id = blockers.first_parked_id if due.policy == "queue_one" else None
-        skip(ctx, run, f"{SkipReason.OVERLAP.value}: {blocker_id or blockers.first_id}")
+        _skip_for(ctx, run, blocker_id or blockers.first_id)
     note_blocked(ctx, job, run, blockers.first_active_id)
 
 
@@ -195,6 +194,11 @@ def _is_behind_moved_run(ctx: ApplyContext, job: Job, run: Run, blockers: Blocke
     return has_moved(ctx, job, ctx.listed_run(blockers.first_active_id))
 
 
+def _skip_for(ctx: ApplyContext, run: Run, other_id: str | None) -> None:
+    """Skip a run that another one blocks or replaces."""
+    skip(ctx, replace(run, displaced_by=other_id), f"{SkipReason.OVERLAP.value}: {other_id}")
+
+
 def _park(ctx: ApplyContext, run: Run, blockers: Blockers) -> None:
     wait = Wait(cause="overlap", at_ms=ctx.now_ms, about=blockers.first_id or "")
     change(ctx, run, Transition.PARK, waits=with_wait(run, wait))
@@ -216,16 +220,16 @@ def _replace(ctx: ApplyContext, job: Job, run: Run, blockers: Blockers) -> list[
         replaced.append(parked)
         ctx.charge_bulk(job.team, parked)
         if parked.attempts:  # A retry or a redrive. `skipped` would deny that the work ran.
-            stop(ctx, parked, f"{REPLACED}: {run.run_id}")
+            stop_for(ctx, parked, run.run_id)
         else:
-            skip(ctx, parked, f"{SkipReason.OVERLAP.value}: {run.run_id}")
+            _skip_for(ctx, parked, run.run_id)
     remaining = [run_id for run_id in blockers.active_ids if not ctx.is_stopping(run_id)]
     surplus = len(remaining) + 1 - (concurrency_limit(job, "replace") or 1)
     for run_id in islice(filter(is_replaced, remaining), max(surplus, 0)):
         active = ctx.listed_run(run_id)
         replaced.append(active)
         ctx.charge_bulk(job.team, active)
-        stop(ctx, active, f"{REPLACED}: {run.run_id}")
+        stop_for(ctx, active, run.run_id)
     return replaced
 
 

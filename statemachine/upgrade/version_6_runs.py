@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
+from statemachine.model.health import REPLACED
 from statemachine.model.records import FINAL_STATES, Run, RunState, SkipReason, WaitsFor
 from statemachine.protocol.codec import decode_job, decode_run, decoder_of, encode
 from statemachine.queries.run_index import RunIndex
@@ -53,7 +54,7 @@ def convert(state: Transaction) -> None:
         if old is None or old.state in FINAL_STATES:  # The repair scan removes such an orphaned row.
             continue
         run = replace(old, backoffs=old.retries + (old.state is RunState.RETRYING))
-        run = with_waits_for(run)
+        run = replace(with_waits_for(run), displaced_by=_successor_id(run))
         if run.destination_wait is not None:
             destination = _destination(state, run)
             run = replace(run, destination_wait=replace(run.destination_wait, connection=destination.connection))
@@ -88,6 +89,12 @@ def _waits_for(old: Run) -> WaitsFor:
     if old.destination_wait is not None and old.destination_wait.released_ms is None:
         return WaitsFor.DESTINATION
     return WaitsFor.GROUP if is_in_group_queue else taker_of(old.lane)
+
+
+def _successor_id(run: Run) -> str | None:
+    """Return the run that is replacing this one. Only the reason of the stop named it."""
+    code, _, run_id = (run.stop or "").partition(": ")
+    return run_id if code == REPLACED else None
 
 
 def _remove_destinations(state: Transaction) -> dict[tuple[str, str], str]:

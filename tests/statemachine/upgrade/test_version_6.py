@@ -84,6 +84,14 @@ def test_ticks_go_on_waiting_for_their_time_and_for_a_resume(owned: Driver) -> N
     assert owned.table("runs") == expected
 
 
+def test_run_that_is_being_replaced_names_its_successor(owned: Driver) -> None:
+    owned.put("A", overlap_policy="replace")
+    owned.apply(run_now("A", "x"))
+    owned.apply(run_now("A", "y"))
+    convert_from(owned, 6)
+    assert owned.run(RUN).displaced_by == manual("A", "y")
+
+
 def wait_as_version_6(driver: Driver) -> None:
     """Give the waiting run and its destination the rows of version 6."""
     run, key = driver.run(RUN), team_prefix("t") + pair_prefix("host a")

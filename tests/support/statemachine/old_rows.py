@@ -44,6 +44,7 @@ def with_old_flags(run: Run) -> Run:
     if run.waits_for is WaitsFor.DESTINATION:
         wait = replace(wait, released_ms=None)
     reason = "paused" if run.waits_for is WaitsFor.RESUME else run.reason
+    run = replace(run, displaced_by=None)
     return replace(run, waits_for=run.parked, turn=turn, destination_wait=wait, reason=reason)
 
 

@@ -1,0 +1,56 @@
+"""A run that the overlap policy ends names the other run in `displaced_by`, and no other run does."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from statemachine.model.records import AttemptOutcome
+from statemachine.protocol import commands as c
+from tests.support.statemachine.driver import NOW_MS, Driver
+from tests.support.statemachine.runs import finish, manual, run_now
+
+FIRST, SECOND, THIRD = (manual("A", nonce) for nonce in "xyz")
+
+
+def start(driver: Driver, policy: str, nonces: str) -> None:
+    driver.put("A", overlap_policy=policy, max_retries=0)
+    for nonce in nonces:
+        driver.apply(run_now("A", nonce))
+
+
+@pytest.mark.parametrize(
+    ("policy", "expected"),
+    [
+        ("skip", [None, FIRST, FIRST]),
+        ("queue_one", [None, None, SECOND]),
+        ("queue_all", [None, None, None]),
+        ("replace", [SECOND, THIRD, None]),
+    ],
+)
+def test_each_policy_names_the_other_run(owned: Driver, policy: str, expected: list[str | None]) -> None:
+    start(owned, policy, "xyz")
+    assert [owned.run(run_id).displaced_by for run_id in (FIRST, SECOND, THIRD)] == expected
+
+
+@pytest.mark.parametrize(
+    ("outcome", "state"),
+    [
+        (AttemptOutcome.CANCELLED, "cancelled"),
+        (AttemptOutcome.SUCCEEDED, "succeeded"),
+        (AttemptOutcome.FAILED, "dead"),
+    ],
+)
+def test_result_from_before_the_replacement_stands_alone(owned: Driver, outcome: AttemptOutcome, state: str) -> None:
+    start(owned, "replace", "x")
+    later = replace(run_now("A", "y"), now_ms=NOW_MS + 500)
+    successor_id = owned.apply(later).reply.run_id
+    owned.apply(replace(finish(FIRST, outcome), now_ms=NOW_MS + 600, finished_ms=NOW_MS + 100))
+    run = owned.run(FIRST)
+    assert (run.state, run.displaced_by) == (state, successor_id if state == "cancelled" else None)
+
+
+def test_cancellation_overrides_the_replacement(owned: Driver) -> None:
+    start(owned, "replace", "xy")
+    owned.apply(c.CancelRun(now_ms=NOW_MS, run_id=FIRST))
+    assert (owned.run(FIRST).stop, owned.run(FIRST).displaced_by) == ("cancelled", None)
