@@ -467,7 +467,7 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "heartbeats-extend-past-timeout": Mutant(
         "statemachine.runs.attempts:heartbeat",
-        "min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms - is_before_timeout)",
+        "min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms)",
         "ctx.now_ms + lease.heartbeat_ms",
         FUZZ,
     ),

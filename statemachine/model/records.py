@@ -343,6 +343,8 @@ class Lease(Record, frozen=True, kw_only=True):
     """The first of the target's processes that named itself in a heartbeat."""
     ending: Annotated[Ending | None, OMIT_DEFAULT] = None
     """Set once the attempt is over for Horae. Heartbeats are then fenced."""
+    times_out: Annotated[bool, OMIT_DEFAULT] = False
+    """True if the expiry means that the attempt took too long. Otherwise it means that a heartbeat is missing."""
 
 
 class AttemptLease(Record, frozen=True, kw_only=True):

@@ -359,6 +359,7 @@ def detach(ctx: ApplyContext, command: Detach) -> Reply:
         ends_ms=ends_ms,
         heartbeat_ms=command.heartbeat_ms,
         backoff_ms=command.backoff_ms,
+        times_out=ctx.now_ms + command.heartbeat_ms >= ends_ms,
     )
     fields: dict[str, Any] = {"started_ms": started_ms, "log_bytes": command.log_bytes}
     if run.stop is not None:
@@ -382,11 +383,12 @@ def heartbeat(ctx: ApplyContext, command: Heartbeat) -> Reply:
     if lease.ending is not None or command.holder not in (None, holder):
         ctx.count("fenced_writes")
         return PlainReply(code="fenced", detail="stopping" if lease.ending else "running under another holder")
-    # A lease that reaches `ends_ms` reads as a timeout, but a delayed heartbeat may be the last of a lost worker.
-    is_before_timeout = is_task_run(run) and command.now_ms + lease.heartbeat_ms < lease.ends_ms
-    until_ms = max(lease.until_ms, min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms - is_before_timeout))
+    until_ms = max(lease.until_ms, min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms))
+    # A task's heartbeat counts from when it was sent: one that took 10 s to commit may be the last of a lost worker.
+    alive_ms = min(command.now_ms, ctx.now_ms) if is_task_run(run) else ctx.now_ms
+    times_out = lease.times_out or alive_ms + lease.heartbeat_ms >= lease.ends_ms
     progress = lease.progress if command.progress is None else command.progress[:DETAIL_LENGTH_MAX]
-    extended = msgspec.structs.replace(lease, until_ms=until_ms, progress=progress, holder=holder)
+    extended = msgspec.structs.replace(lease, until_ms=until_ms, times_out=times_out, progress=progress, holder=holder)
     change(ctx, run, Transition.EXTEND, lease=extended)
     return LeaseReply(until_ms=until_ms)
 
@@ -430,23 +432,27 @@ def expire_lease(ctx: ApplyContext, run: Run) -> Reply:
     if clock_ms < lease.until_ms:
         return PlainReply(code="leased")
     if clock_ms < (until_ms := outage_grace_until_ms(ctx, run, lease)):
-        # A lease that reaches `ends_ms` reads as a timeout, but a task's silent worker must remain a loss.
-        is_loss = is_task_run(run) and lease.until_ms < lease.ends_ms
-        ends_ms = max(lease.ends_ms, min(until_ms + 1, TIME_MS_MAX)) if is_loss else lease.ends_ms
-        change(ctx, run, Transition.EXTEND, lease=replace(lease, until_ms=until_ms, ends_ms=ends_ms))
+        change(ctx, run, Transition.EXTEND, lease=_after_outage(run, lease, until_ms))
     elif lease.ending is not None:
         _record_ending(ctx, run, lease.ending)
-    elif lease.until_ms >= lease.ends_ms and holds_lock(ctx, run):  # The timeout has cut the lease short.
+    elif lease.times_out and holds_lock(ctx, run):  # The timeout has cut the lease short.
         keep_lock(ctx, run, _timeout(ctx, run, lease))
     else:
         _record_ending(ctx, run, _timeout(ctx, run, lease))
     return OK
 
 
+def _after_outage(run: Run, lease: Lease, until_ms: int) -> Lease:
+    """Return a lease that lasts until `until_ms`. A task's silent worker stays a loss, even beyond the timeout."""
+    if is_task_run(run) and not lease.times_out:
+        return replace(lease, until_ms=until_ms, ends_ms=max(lease.ends_ms, until_ms))
+    return replace(lease, until_ms=until_ms, times_out=until_ms >= lease.ends_ms)
+
+
 def _timeout(ctx: ApplyContext, run: Run, lease: Lease) -> Ending:
-    detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
+    detail = "not completed within timeout_s" if lease.times_out else "no heartbeat in time"
     if run.pull is not None and is_task_run(run):
-        if lease.until_ms < lease.ends_ms:
+        if not lease.times_out:
             detail = f"{LossCause.WORKER_LOST}: worker {run.pull.worker} sent no heartbeat within lease_s"
             return Ending(attempt=_detached_attempt(ctx, run, AttemptOutcome.LOST, detail))
     elif (sender := ctx.nodes.get(str(run.node))) is not None and not sender.session.live:

@@ -91,7 +91,8 @@ def _timers(run: Run, now_ms: int) -> dict[str, Any]:
     fields: dict[str, Any] = {name: back(at_ms) for name, at_ms in timers.items() if at_ms is not None}
     if (lease := run.lease) is not None:
         ends_ms = back(lease.ends_ms)
-        fields["lease"] = replace(lease, until_ms=min(now_ms + lease.heartbeat_ms, ends_ms), ends_ms=ends_ms)
+        until_ms = min(now_ms + lease.heartbeat_ms, ends_ms)
+        fields["lease"] = replace(lease, until_ms=until_ms, ends_ms=ends_ms, times_out=until_ms == ends_ms)
     if (wait := run.destination_wait) is not None:
         times = {"since_ms": min(wait.since_ms, now_ms), "joined_ms": now_ms, "next_ms": 0}
         fields["destination_wait"] = replace(wait, **times)

@@ -55,6 +55,8 @@ def convert(state: Transaction) -> None:
             continue
         run = replace(old, backoffs=old.retries + (old.state is RunState.RETRYING))
         run = replace(with_waits_for(run), displaced_by=_successor_id(run))
+        if run.lease is not None:
+            run = replace(run, lease=replace(run.lease, times_out=run.lease.until_ms >= run.lease.ends_ms))
         if run.destination_wait is not None:
             destination = _destination(state, run)
             run = replace(run, destination_wait=replace(run.destination_wait, connection=destination.connection))

@@ -64,7 +64,7 @@ def test_each_unfinished_run_says_what_it_waits_for(driver: Driver) -> None:
         for nonce in "xyz"[: 3 if job_id in "AB" else 1]:
             driver.apply(run_now(job_id, nonce))
     driver.apply(finish(manual("A", "x"), AttemptOutcome.FAILED))
-    lease = {"left_ms": 9000, "heartbeat_ms": 5000, "backoff_ms": 3}
+    lease = {"left_ms": 5000, "heartbeat_ms": 9000, "backoff_ms": 3}
     driver.apply(c.Detach(now_ms=NOW_MS, run_id=manual("F", "x"), token=1, started_ms=NOW_MS, **lease))
     expected = driver.table("runs")
     elsewhere = {WaitsFor.TIME, WaitsFor.RESUME, WaitsFor.DESTINATION}

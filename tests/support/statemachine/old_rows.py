@@ -38,13 +38,13 @@ def set_fields(driver: Driver, table: str, decode: Callable[[bytes], Any], **fie
 
 
 def with_old_flags(run: Run) -> Run:
-    """Return a run as versions up to 6 told what it waits for. Their flags had the places of today's fields."""
+    """Return a run as versions up to 6 stored it. The flags for what it waits for had the places of today's fields."""
     turn = run.turn and replace(run.turn, is_lock=run.waits_for is WaitsFor.GROUP)
     wait = run.destination_wait
     if run.waits_for is WaitsFor.DESTINATION:
         wait = replace(wait, released_ms=None)
     reason = "paused" if run.waits_for is WaitsFor.RESUME else run.reason
-    run = replace(run, displaced_by=None)
+    run = replace(run, displaced_by=None, lease=run.lease and replace(run.lease, times_out=False))
     return replace(run, waits_for=run.parked, turn=turn, destination_wait=wait, reason=reason)
 
 
