@@ -22,7 +22,8 @@ from statemachine.dispatch.queue_scan import QueueScan
 from statemachine.dispatch.reroute import choose_reachable, note_claim
 from statemachine.dispatch.unavailable import end_if_unmatched
 from statemachine.dispatch.worker_ring import available_pools
-from statemachine.model.limits import AGED_AFTER_MS, DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
+from statemachine.model.aging import aged_class
+from statemachine.model.limits import DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
 from statemachine.model.records import Run, RunKind, RunState, Session, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.model.workers import WorkerPool
@@ -227,7 +228,7 @@ class _Dispatcher:
         position = key[len(prefix) :]
         waited_ms = self._now_ms - U64.unpack_from(position)[0]
         stage = _STALE if capacity is None else _AHEAD if waited_ms < 0 else _DUE
-        class_ = max(prefix[-1] - 1, 0) if waited_ms >= AGED_AFTER_MS else prefix[-1]
+        class_ = aged_class(prefix[-1], waited_ms)
         return _Head(stage, class_, position, prefix, need, capacity)
 
     # Serving candidates

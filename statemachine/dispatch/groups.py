@@ -15,9 +15,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from statemachine.model.aging import aged_class
 from statemachine.model.groups import Group
 from statemachine.model.limits import (
-    AGED_AFTER_MS,
     GROUP_AHEAD_MS,
     GROUP_MISSES_MAX,
     GROUP_RUNS_MAX,
@@ -95,7 +95,7 @@ def _due_heads(ctx: ApplyContext, key: bytes) -> Iterator[QueueHead]:
     now_ms = ctx.now_ms
 
     def order(head: QueueHead) -> tuple[int, int, QueueHead]:
-        return max(head.class_ - (now_ms - head.queue_ms >= AGED_AFTER_MS), 0), head.queue_ms, head
+        return aged_class(head.class_, now_ms - head.queue_ms), head.queue_ms, head
 
     heap = sorted(order(head) for head in ctx.groups.heads(key) if head.queue_ms <= now_ms)
     while heap:

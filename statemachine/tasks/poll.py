@@ -9,8 +9,8 @@ from operator import attrgetter, itemgetter
 from msgspec.structs import replace
 
 from statemachine.dispatch import groups
+from statemachine.model.aging import aged_class
 from statemachine.model.limits import (
-    AGED_AFTER_MS,
     GROUP_WINDOW_MS,
     LOG_MOVES_MS,
     POLL_ARGS_BYTES_MAX,
@@ -174,7 +174,7 @@ def _due_rows(ctx: ApplyContext, team: str, tasks: list[bytes]) -> Iterator[Queu
     now_ms = ctx.now_ms
 
     def ranked(row: QueueRow) -> tuple[int, int, QueueRow]:
-        return max(row.class_ - (now_ms - row.queue_ms >= AGED_AFTER_MS), 0), row.queue_ms, row
+        return aged_class(row.class_, now_ms - row.queue_ms), row.queue_ms, row
 
     heapify(heads := list(map(ranked, queue_heads(ctx.transaction, ctx.tables, tasks))))
     ctx.charge_rows(team, len(heads))
