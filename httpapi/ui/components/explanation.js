@@ -67,7 +67,8 @@ function marked(text, omitRun) {
   });
 }
 
-function commandOf(command, action) {
+/** Render a shell command with a button that copies it, after the button `action` if there is one. */
+export function commandOf(command, action) {
   const code = element("code", {}, command);
   const copy = async () => {
     try {

@@ -6,6 +6,7 @@ import { everySecond, coalesce, now } from "../lib/clock.js";
 import { jobActions } from "../jobs/job_actions.js";
 import { questionPanel, statusPanel } from "../jobs/explain_panels.js";
 import { History } from "../jobs/history.js";
+import { missedTicksOf } from "../jobs/missed_ticks.js";
 import { remedyButtons } from "../jobs/remedies.js";
 import { versionsPanel } from "../jobs/versions.js";
 import { pageUrl, runUrl } from "../lib/urls.js";
@@ -78,7 +79,7 @@ export function showJob(page) {
     const team = element("a", { href: pageUrl("/ui/jobs", { team: job.team }) }, job.team);
     const crumbs = element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", team);
     const head = element("div", { class: "head" }, title, jobActions(job, handlers));
-    top.replaceChildren(...[crumbs, head, aboutOf(job), staleNotice(staleSeconds), status.root].filter(Boolean));
+    top.replaceChildren(...[crumbs, head, aboutOf(job), staleNotice(staleSeconds), status.root, missedTicksOf(job, buttonOf)].filter(Boolean));
   }
 
   function changed() {
