@@ -163,7 +163,7 @@ def run(record: Run, job_name: str | None) -> Json:
         body["log_bytes"] = record.log_bytes
     if record.retry_at_ms is not None:
         body["retry_at"] = rfc3339(record.retry_at_ms)
-    for name in ("parked", "catch_up", "overlap_policy", "stop"):
+    for name in ("waits_for", "parked", "catch_up", "overlap_policy", "stop"):
         if (value := getattr(record, name)) not in (None, False):
             body[name] = value
     if record.lease is not None:

@@ -35,7 +35,7 @@ from node.service.tokens import TokenRequest
 from statemachine.model.fields import doc, field_doc
 from statemachine.model.health import Health
 from statemachine.model.job_spec import IntervalMode, JobRequest, JobSpec, NotifyEvent, OverlapPolicy
-from statemachine.model.records import AttemptOutcome, RunKind, RunState, TokenRole
+from statemachine.model.records import AttemptOutcome, RunKind, RunState, TokenRole, WaitsFor
 
 Item = TypeVar("Item")
 
@@ -417,7 +417,7 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     kind: Annotated[RunKind, doc("Origin of the run.")]
     state: Annotated[RunState, doc("Run state.")]
     due_at: DueAt
-    release_at: Annotated[Instant, doc("Earliest start time: the tick plus the job's jitter.")]
+    release_at: Annotated[Instant, doc("Earliest start time: the tick plus jitter and any wait for its job or group.")]
     started_at: StartedAt
     finished_at: FinishedAt
     attempt: Annotated[int, doc("Current or last attempt number, starting at 1.")]
@@ -429,7 +429,7 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     log_url: Annotated[str, doc("URL of the run's log.")]
     log_bytes: Annotated[int | UnsetType, doc("Size of the last attempt's stored log.")] = UNSET
     retry_at: Annotated[Instant | UnsetType, doc("Time of the next attempt.")] = UNSET
-    parked: Annotated[bool | UnsetType, doc("True while the run waits for other runs of its job.")] = UNSET
+    parked: Annotated[bool | UnsetType, doc("True while `waits_for` is `earlier_run` or `resume`.")] = UNSET
     catch_up: Annotated[bool | UnsetType, doc("True if the run catches up a missed tick.")] = UNSET
     overlap_policy: Annotated[OverlapPolicy | UnsetType, doc("Overlap policy, if it overrides the job's.")] = UNSET
     stop: Annotated[str | UnsetType, doc("Reason why the run is being stopped.")] = UNSET
@@ -443,6 +443,7 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     parent_run_id: Annotated[str | UnsetType, doc("For a node run: the run that it is part of.")] = UNSET
     worker: Annotated[str | UnsetType, doc("For a task: the worker that last took the run.")] = UNSET
     result: Annotated[Any, doc("For a task that has succeeded: the JSON value that it returned, unless null.")] = UNSET
+    waits_for: Annotated[WaitsFor | UnsetType, doc("For an unfinished run: what it needs next.")] = UNSET
 
 
 class RunCancelledResponse(RunResponse, frozen=True, kw_only=True):

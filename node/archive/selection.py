@@ -95,7 +95,7 @@ class TickEntry(Struct, gc=False):
     def of(cls, run: Run) -> TickEntry:
         has_run = run.state in _STARTED or (run.state is not RunState.SKIPPED and run.has_executed)
         reason = run.reason
-        if run.state is RunState.QUEUED and run.parked:  # An earlier attempt is not what holds it back.
+        if run.parked:  # An earlier attempt is not what holds it back.
             reason = "waiting"
         elif run.state not in FINAL_STATES:
             reason = "destination_unavailable" if run.destination_wait else "retrying" if run.attempts else "waiting"

@@ -38,6 +38,14 @@ _LACK_OF_SLOTS = ("slots_reserved", "no_free_slot")
 _STATUS = "horae cluster status"
 _STOP_EVERY_RUN = ("cluster_paused", "quarantined", "outage")
 """Unlike these, a job's pause stops only ticks that have not started."""
+_QUEUES: dict[WaitsFor | bool, str] = {
+    WaitsFor.RESUME: "its job to be resumed",
+    WaitsFor.EARLIER_RUN: "an earlier run of its job",
+    WaitsFor.GROUP: "its group",
+    WaitsFor.DESTINATION: "its destination",
+    WaitsFor.TASK_WORKER: "a task worker",
+    WaitsFor.NODE: "a node",
+}
 
 
 def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
@@ -58,7 +66,7 @@ def why_waiting(evidence: Evidence, run: Run) -> list[Finding]:
             if run.waits_after_answer and run.outage_retries:
                 finding = replace(finding, remedy=_outage_remedy(evidence.job, run))
         found.append(finding)
-    elif run.fan_out is not None:
+    elif run.waits_for is WaitsFor.NODE_RUNS:
         message = f"Team {run.team} has reached its limit on unfinished node runs."
         remedy = "The run continues when node runs of the team finish."
         found.append(Finding(code="node_run_limit", severity="warning", message=message, remedy=remedy))
@@ -351,7 +359,7 @@ def _activity(evidence: Evidence, run: Run) -> str:
         if start_ms is None:
             return f"ended at {instant(run.finished_ms)} without starting"
         return f"ran on {place_of(run)} from {instant(start_ms)} to {instant(run.finished_ms)}"
-    if run.state is RunState.RETRYING and run.retry_at_ms is not None:
+    if run.waits_for is WaitsFor.BACKOFF and run.retry_at_ms is not None:
         return f"failed and is retried at {instant(run.retry_at_ms)}"
     if run.lease is not None and run.ending is not None:
         attempt = run.ending.attempt
@@ -359,8 +367,8 @@ def _activity(evidence: Evidence, run: Run) -> str:
             f"keeps its lock until {instant(run.lease.until_ms)}, because the target may still be working on "
             f"attempt {attempt.attempt} ({attempt.detail or attempt.outcome})"
         )
-    if run.destination_wait is not None and run.state is RunState.QUEUED:
-        return "waits for its destination"
+    if run.waits_for in _QUEUES:
+        return f"waits for {_QUEUES[run.waits_for]}"
     if run.started_ms is None:
         return f"is about to start on node {run.node}" if run.state is RunState.CLAIMED else "has not started yet"
     if _is_disconnected(run):

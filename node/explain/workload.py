@@ -20,9 +20,8 @@ from node.telemetry.applications import Load
 from node.telemetry.metrics import OVERDUE_AFTER_MS
 from statemachine.dispatch.obstacles import Obstacles
 from statemachine.history.activity import LAST_HOUR, percentile_ms
-from statemachine.model.records import Run, RunState
+from statemachine.model.records import Run, RunState, WaitsFor
 from statemachine.queries.read_view import DueTick, ReadView
-from statemachine.store.tasks import is_task_run
 
 TASK_WAIT_MAX_S = 300
 TEAM_CAUSES = ("team_quota", "no_matching_node", "target_type_disabled", "slow_target")
@@ -86,7 +85,7 @@ def check_tick(view: ReadView, obstacles: Obstacles, tick: DueTick) -> Finding |
 def _is_blocked_by_team(view: ReadView, obstacles: Obstacles, run: Run | None) -> bool:
     if run is None or run.state is not RunState.QUEUED:
         return False
-    if is_task_run(run):
+    if run.waits_for is WaitsFor.TASK_WORKER:
         return True
     wait = obstacles.of(run, view.team(run.team), view.team_use(run.team), None)
     return wait is not None and wait.cause in TEAM_CAUSES

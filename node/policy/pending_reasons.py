@@ -19,7 +19,7 @@ from statemachine.model.targets import CALL_TYPES, TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import KIND_MASK, job_id_of, kind_of_lane
 from statemachine.store.sessions import NodeState
-from statemachine.store.tasks import is_task_run, task_key_of
+from statemachine.store.tasks import task_key_of
 from statemachine.tasks.waits import task_wait
 
 UNPLACEABLE_COUNTED_MAX = 10_000
@@ -61,7 +61,7 @@ def _pending_reason(view: ReadView, run: Run) -> str | None:
         return None
     if run.state is RunState.QUEUED and view.scheduling().pause is not None:
         return "the cluster is paused"
-    if run.state is RunState.QUEUED and run.fan_out is not None:
+    if run.state is RunState.QUEUED and run.waits_for is WaitsFor.NODE_RUNS:
         return f"team {run.team} has reached its limit on node runs"
     wait = current_wait(view, run)
     if run.waits_for is WaitsFor.DESTINATION and (known := view.destination_of(run)):
@@ -70,23 +70,33 @@ def _pending_reason(view: ReadView, run: Run) -> str | None:
 
 
 def current_wait(view: ReadView, run: Run) -> Wait | None:
-    """Return the obstacle of a due run that is queued or claimed, or None if there is no evidence of one."""
-    if run.destination_wait is not None and (run.waits_for is WaitsFor.DESTINATION or run.state is RunState.CLAIMED):
-        return Wait(cause="destination_unavailable", at_ms=view.clock_ms() or 0, about=run.destination_wait.name)
-    if run.state is RunState.CLAIMED:
-        return _node_queue(view, run)
-    if run.state is not RunState.QUEUED or run.fan_out is not None or run.waits_for is WaitsFor.RESUME:
-        return None
-    if run.parked:
-        return Wait(cause="overlap", at_ms=view.clock_ms() or 0, about=view.blocking_run_id(run) or "")
-    if run.waits_for is WaitsFor.GROUP and run.turn and (group := view.group(run.team, run.turn.group)) is not None:
-        return group_wait(group, view.clock_ms() or 0)
-    if is_task_run(run):
-        index, key, now_ms = view.task_index, task_key_of(run), view.clock_ms() or 0
-        team, held = view.team(run.team), view.team_use(run.team).held
-        return task_wait(run, index.task(key), team, held, now_ms, has_worker=index.has_worker(key, now_ms))
-    own_node = view.session(str(run.node)) if run.kind is RunKind.NODE else None
-    return obstacles_in(view).of(run, view.team(run.team), view.team_use(run.team), own_node)
+    """Return why a due run does not get what it waits for, or None if there is no evidence of an obstacle."""
+    now_ms = view.clock_ms() or 0
+    match run.waits_for:
+        case WaitsFor.EARLIER_RUN:
+            return Wait(cause="overlap", at_ms=now_ms, about=view.blocking_run_id(run) or "")
+        case WaitsFor.GROUP:
+            group = None if run.turn is None else view.group(run.team, run.turn.group)
+            return None if group is None else group_wait(group, now_ms)
+        case WaitsFor.DESTINATION:
+            return _destination_wait(run, now_ms)
+        case WaitsFor.TASK_WORKER:
+            index, key = view.task_index, task_key_of(run)
+            team, held = view.team(run.team), view.team_use(run.team).held
+            return task_wait(run, index.task(key), team, held, now_ms, has_worker=index.has_worker(key, now_ms))
+        case WaitsFor.NODE:
+            own_node = view.session(str(run.node)) if run.kind is RunKind.NODE else None
+            return obstacles_in(view).of(run, view.team(run.team), view.team_use(run.team), own_node)
+        case WaitsFor.HOLDER if run.state is RunState.CLAIMED:
+            return _destination_wait(run, now_ms) or _node_queue(view, run)
+        case _:
+            return None
+
+
+def _destination_wait(run: Run, now_ms: int) -> Wait | None:
+    """Return the wait for a destination, which lasts until an attempt has a result."""
+    wait = run.destination_wait
+    return None if wait is None else Wait(cause="destination_unavailable", at_ms=now_ms, about=wait.name)
 
 
 def obstacles_in(view: ReadView) -> Obstacles:

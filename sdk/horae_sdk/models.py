@@ -2015,6 +2015,20 @@ class NotificationTestResponse(TypedDict):
 
 RunKind = Literal["backfill", "manual", "node", "scheduled"]
 
+WaitsFor = Literal[
+    "backoff",
+    "completion",
+    "destination",
+    "earlier_run",
+    "group",
+    "holder",
+    "node",
+    "node_runs",
+    "resume",
+    "task_worker",
+    "time",
+]
+
 
 class RunResponse(TypedDict):
     """A scheduled, backfilled or manual run of a job, with its attempts."""
@@ -2034,7 +2048,7 @@ class RunResponse(TypedDict):
     due_at: str
     """Scheduled time of the tick."""
     release_at: str
-    """Earliest start time: the tick plus the job's jitter."""
+    """Earliest start time: the tick plus jitter and any wait for its job or group."""
     started_at: str | None
     """Start time, or null if no start has been reported."""
     finished_at: str | None
@@ -2058,7 +2072,7 @@ class RunResponse(TypedDict):
     retry_at: NotRequired[str]
     """Time of the next attempt."""
     parked: NotRequired[bool]
-    """True while the run waits for other runs of its job."""
+    """True while `waits_for` is `earlier_run` or `resume`."""
     catch_up: NotRequired[bool]
     """True if the run catches up a missed tick."""
     overlap_policy: NotRequired[Literal["allow", "queue_all", "queue_one", "replace", "skip"]]
@@ -2085,6 +2099,8 @@ class RunResponse(TypedDict):
     """For a task: the worker that last took the run."""
     result: NotRequired[Any]
     """For a task that has succeeded: the JSON value that it returned, unless null."""
+    waits_for: NotRequired[WaitsFor]
+    """For an unfinished run: what it needs next."""
 
 
 class UnavailableDestinationResponse(TypedDict):
@@ -2419,7 +2435,7 @@ class RunCancelledResponse(TypedDict):
     due_at: str
     """Scheduled time of the tick."""
     release_at: str
-    """Earliest start time: the tick plus the job's jitter."""
+    """Earliest start time: the tick plus jitter and any wait for its job or group."""
     started_at: str | None
     """Start time, or null if no start has been reported."""
     finished_at: str | None
@@ -2443,7 +2459,7 @@ class RunCancelledResponse(TypedDict):
     retry_at: NotRequired[str]
     """Time of the next attempt."""
     parked: NotRequired[bool]
-    """True while the run waits for other runs of its job."""
+    """True while `waits_for` is `earlier_run` or `resume`."""
     catch_up: NotRequired[bool]
     """True if the run catches up a missed tick."""
     overlap_policy: NotRequired[Literal["allow", "queue_all", "queue_one", "replace", "skip"]]
@@ -2470,6 +2486,8 @@ class RunCancelledResponse(TypedDict):
     """For a task: the worker that last took the run."""
     result: NotRequired[Any]
     """For a task that has succeeded: the JSON value that it returned, unless null."""
+    waits_for: NotRequired[WaitsFor]
+    """For an unfinished run: what it needs next."""
     effective: bool
     """True once the run has ended. If false, it is still certain to end cancelled."""
     detail: str

@@ -507,6 +507,7 @@ class Run(Record, frozen=True, kw_only=True):
     kind: RunKind
     due_ms: int
     release_ms: int
+    """The earliest start of the current attempt. A promotion, a redrive and a group's start time move it."""
     priority: int
     state: RunState
     reason: str | None = None

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import subprocess
+import time
 
 import pytest
 
 from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
+from tests.support.cluster.conditions import api_time
 
 STATUS, ANSWER = "[aria-label=Status]", "[aria-label='Explain a time']"
+MISSED = "[aria-label='Missed ticks']"
 
 
 def test_job_page_explains_a_failure_a_run_and_a_time(screen: Screen, node: DevNode) -> None:
@@ -38,6 +41,29 @@ def test_job_page_explains_a_failure_a_run_and_a_time(screen: Screen, node: DevN
         screen.see("The tick at 29 Feb 2096, 05:45:00 is scheduled", ANSWER)
     finally:
         screen.driver.execute_script("localStorage.removeItem('horae-time-zone')")
+
+
+def test_job_page_shows_missed_ticks_until_they_are_backfilled(screen: Screen, node: DevNode) -> None:
+    node.call("POST", "/v1/cluster:pause", {})
+    try:
+        due_s = int(time.time()) + 4
+        schedule = {"schedule": "@every 1d", "interval_mode": "anchored", "starts_at": api_time(due_s)}
+        job = node.create("missed", misfire_grace_s=1, run_on={"zone": "none"}, **schedule)
+        node.wait_until("the grace is over", lambda: time.time() > due_s + 2, 20)
+    finally:
+        node.call("POST", "/v1/cluster:resume", {})
+    screen.open(f"/ui/jobs/{job}")
+    screen.see("has missed the tick at", MISSED)
+    [command] = node.call("GET", f"/v1/jobs/{job}")["last_error"]["missed"]["commands"]
+    assert screen.text_of(f"{MISSED} .command code", "horae job backfill") == command
+
+    node.call("POST", f"/v1/jobs/{job}:backfill", {"from": api_time(due_s), "to": api_time(due_s + 1)})
+    screen.see("has taken on the work", MISSED)
+    [waiting] = node.call("GET", f"/v1/runs?job_id={job}&state=queued")["items"]
+    assert waiting["waits_for"] == "node"
+    screen.open(f"/ui/runs/{waiting['run_id']}")
+    screen.see("a node", "[aria-label='Run details'] dl > :nth-child(2)")
+    node.call("DELETE", f"/v1/jobs/{job}")
 
 
 def test_job_page_shows_a_script_and_resumes_the_job_from_its_explanation(screen: Screen, node: DevNode) -> None:

@@ -121,11 +121,26 @@ function nodesOf(runs) {
   return element("section", { "aria-label": "Nodes" }, element("h2", {}, "Nodes"), nodes.root);
 }
 
+const WAITS_FOR = {
+  time: "its start time",
+  backoff: "its retry",
+  resume: "its job to be resumed",
+  earlier_run: "an earlier run of its job",
+  group: "its group",
+  destination: "its destination",
+  task_worker: "a task worker",
+  node: "a node",
+  holder: "its node to report",
+  completion: "its target to report",
+  node_runs: "its node runs",
+};
+
 function factsCard(run) {
   const lateness = startDelayOf(run);
   const took = durationOf(run);
   const facts = [
     ["State", [badge(run.state), run.dismissed && element("span", { class: "soft" }, " dismissed")]],
+    ["Waits for", WAITS_FOR[run.waits_for] ?? run.waits_for],
     ["Reason", reasonOf(run) ?? run.stop],
     ["Due", timeElement(run.due_at)],
     ["Starts", run.started_at === null && !FINAL.has(run.state) ? countdown(run.retry_at ?? run.release_at) : null],
