@@ -1,16 +1,15 @@
-"""The checker for runs that end without success.
+"""The checker for dead runs. The model judges those that are skipped or cancelled.
 
 The reason that Horae records only selects the rule. The evidence must come from the faults, the clients' requests and
-the target. The rules are those of docs/concepts/policies.md and docs/concepts/delivery.md.
+the target. The rules are those of docs/concepts/delivery.md.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from math import inf
 
 from chaos.checkers.obstacles import Obstacles
-from chaos.checkers.overdue import may_have_given_way, was_overdue
 from chaos.checkers.progress import IDLE_S, lag_s
 from chaos.history.allowances import JITTER_S, OBSERVATION_LAG_S, Allowance
 from chaos.history.events import Finished, History, Started, Violation
@@ -18,54 +17,36 @@ from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import during
 from chaos.history.queries import backfill_id_of, is_recorded, requested_outage_retries, requested_retries
 from chaos.history.windows import CLOCK_ERROR_MAX_S
+from chaos.model.overdue import may_have_given_way
 from statemachine.model.records import RunState
 
 LOSSES_MAX = Allowance(10, "concepts/delivery.md#at-least-once", "loses ten nodes")
 
 
-def unsuccessful_runs_have_a_cause(history: History) -> Iterator[Violation]:
-    """Check that a run is skipped, cancelled or dead only for a cause that the test contained at that time."""
+def dead_runs_have_a_cause(history: History) -> Iterator[Violation]:
+    """Check that a run is dead only for a cause that the test contained at that time."""
     obstacles = Obstacles(history)
     for life in obstacles.lifetimes:
         # A live test stops its nodes after `end_s`, which loses their attempts.
-        if life.end is not None and life.end_s <= history.end_s and life.end.state is not RunState.SUCCEEDED:
-            state, reason = life.end.state, life.end.reason or ""
-            if not _Ending(obstacles, life, reason).has_cause(state):
-                message = f"run {life.run.run_id} of {life.job.name} was {state.value} ({reason}) at {life.end_s:.1f} s"
-                guarantee = "at-least-once" if state is RunState.DEAD else "no-silent-skips"
-                yield Violation(guarantee, f"{message}, but nothing in the test justifies that")
+        is_dead = life.end is not None and life.end_s <= history.end_s and life.end.state is RunState.DEAD
+        if is_dead and not _Ending(obstacles, life).may_die():
+            message = f"run {life.run.run_id} of {life.job.name} was dead ({life.reason}) at {life.end_s:.1f} s"
+            yield Violation("at-least-once", f"{message}, but nothing in the test justifies that")
 
 
 class _Ending:
     """The evidence about the end of one run."""
 
-    def __init__(self, obstacles: Obstacles, life: Lifetime, reason: str) -> None:
+    def __init__(self, obstacles: Obstacles, life: Lifetime) -> None:
         self._obstacles, self._conditions, self._history = obstacles, obstacles.conditions, obstacles.history
         self._life, self._job = life, life.job
-        self._reason, _, self._detail = reason.partition(": ")
+        self._reason = life.reason
         self._is_disturbed = bool(
             during(min(life.due_s, life.created_s) - OBSERVATION_LAG_S, life.end_s) & self._conditions.disturbed
         )
         self._error_s = CLOCK_ERROR_MAX_S if self._is_disturbed else lag_s(self._history, life.due_s) + JITTER_S
         self._period = during(min(life.due_s, life.end_s) - self._error_s, life.end_s + self._error_s)
         self._definitions = self._conditions.definitions(life.job.job_id, self._period)
-        self._others = [one for one in obstacles.by_job[life.job.job_id] if one.run is not life.run]
-
-    def has_cause(self, state: RunState) -> bool:
-        job = self._job
-        if state is RunState.CANCELLED:
-            return self._was_requested("cancel", "cancel_backfill", "delete") or self._was_replaced()
-        if state is RunState.DEAD:
-            return self._may_die()
-        causes: dict[str, Callable[[], bool]] = {
-            "calendar": lambda: bool(job.exclude_calendars),  # `calendars_are_obeyed` checks the day.
-            "deadline": lambda: self._has_lasted(job.start_deadline_s),
-            "misfire": self._was_displaced if self._life.has_given_way else self._was_missed,
-            "overlap": lambda: self._has_overlapped() or self._was_replaced(),
-            "paused": self._was_paused,
-            "superseded": lambda: self._was_requested("delete"),  # No workload's edit moves a tick.
-        }
-        return self._reason in causes and causes[self._reason]()
 
     def _was_requested(self, *kinds: str) -> bool:
         run_id = self._life.run.run_id
@@ -85,73 +66,7 @@ class _Ending:
             [life.due_s - IDLE_S, *(op.invoked_s for op in self._conditions.requests(life.run.run_id, "run_now"))]
         )
 
-    def _was_replaced(self) -> bool:
-        return any(one.overlap_policy == "replace" and one.run.run_id == self._detail for one in self._rivals())
-
-    def _has_overlapped(self) -> bool:
-        life = self._life
-        rivals = [one for one in self._rivals() if not self._has_displaced(one)]
-        queued = {"skip": 0, "queue_one": 1}.get(
-            life.overlap_policy, inf
-        )  # No workload fills the queue of `queue_all`.
-        is_named = any(one.run.run_id == self._detail for one in rivals)
-        return is_named and len(rivals) >= (life.concurrency_limit or inf) + queued
-
-    def _has_displaced(self, rival: Lifetime) -> bool:
-        """Return whether this tick had to end an overdue run before its own overlap policy applied."""
-        life = self._life
-        return life.is_tick and was_overdue(self._obstacles, rival, life.due_s, until_s=life.end_s)
-
-    def _rivals(self) -> list[Lifetime]:
-        """Return the job's other runs that were unfinished while this one was due."""
-        from_s, until_s = min(self._life.due_s, self._life.end_s) - self._error_s, self._life.end_s + self._error_s
-        return [one for one in self._others if one.due_s <= until_s and from_s <= one.end_s]
-
-    def _was_paused(self) -> bool:
-        """A pause withdraws the ticks that are not due yet. A resume from now skips a schedule's unfired ticks."""
-        life, job = self._life, self._job
-        sent = [op for op in self._conditions.requests(job.job_id, "pause", "resume") if op.invoked_s <= life.end_s]
-        if not life.is_tick or not any(op.kind == "pause" for op in sent) or self._is_dropped_one_off():
-            return False
-        resumes_s = (self._conditions.done_s(op) for op in sent if op.value == "now")
-        is_unfired = life.created_s == life.end_s
-        if is_unfired and any(resume_s + self._error_s >= life.due_s for resume_s in resumes_s):
-            return True
-        ahead = during(min(life.created_s, life.due_s) - self._error_s, life.due_s + job.jitter_s + self._error_s)
-        return bool(self._conditions.paused(job.job_id) & ahead)
-
-    def _is_dropped_one_off(self) -> bool:
-        """Return whether this is the last record of a `run_at` that had to run after its job's resume."""
-        job = self._job
-        is_owed = job.run_at_ms is not None and job.misfire_policy != "skip" and job.misfire_window_s is None
-        is_resumed = job.paused_ms is None and job.deleted_ms is None
-        ticks = [one for one in self._obstacles.by_job[job.job_id] if one.is_tick]
-        return is_owed and is_resumed and ticks[-1] is self._life
-
-    def _was_displaced(self) -> bool:
-        """An overdue run is skipped only if its target has executed none of its attempts."""
-        is_unexecuted = all(one.answer and one.answer.is_rate_limit for one in self._life.attempts if one.call)
-        return is_unexecuted and may_have_given_way(self._obstacles, self._life, self._error_s)
-
-    def _was_missed(self) -> bool:
-        """Only a fault or a pause makes a tick miss its grace. A lack of nodes or of a destination does not."""
-        life, job = self._life, self._job
-        is_past_window = self._has_lasted(job.misfire_window_s)
-        if (
-            not life.is_tick
-            or self._has_failed_in_a_wait()
-            or (job.misfire_policy == "catch_up" and not is_past_window)
-        ):
-            return False
-        due_s = life.due_s + ((life.run.until_ms or life.run.due_ms) - life.run.due_ms) / 1000
-        has_successor = any(one.is_tick and due_s < one.due_s <= life.end_s + self._error_s for one in self._others)
-        if job.misfire_policy == "run_once" and not (has_successor or is_past_window):
-            return False
-        unable = self._conditions.disturbed | self._obstacles.not_scheduled(life)
-        waited, grace_s = during(due_s, life.end_s), min(one.misfire_grace_s for one in self._definitions)
-        return bool(unable & self._period) and (unable & waited).seconds + self._error_s >= grace_s
-
-    def _may_die(self) -> bool:
+    def may_die(self) -> bool:
         job, attempts = self._job, self._life.attempts
         if self._reason == "run_timeout":
             return self._has_lasted(job.run_timeout_s)
@@ -160,9 +75,9 @@ class _Ending:
         if self._reason == "unavailable":
             limit_s = min(job.start_deadline_s or inf, job.run_timeout_s or inf)  # No test lasts a day.
             has_given_way = self._has_failed_in_a_wait() and may_have_given_way(
-                self._obstacles, self._life, self._error_s
+                self._obstacles.model_of(self._life), self._life
             )
-            return has_given_way or (self._has_lasted(limit_s) and self._has_waited())
+            return has_given_way or (self._has_lasted(limit_s - self._next_backoff_s()) and self._has_waited())
         if not attempts or not is_recorded(self._history, job):
             return bool(attempts)
         if self._reason == "lost":
@@ -170,6 +85,14 @@ class _Ending:
             is_last = job.delivery == "at_most_once" and self._has_committed_start(attempts[-1])
             return self._may_be_lost(attempts[-1]) and (is_last or losses >= LOSSES_MAX)
         return self._has_used_its_retries() or self._refused_retry(attempts[-1])
+
+    def _next_backoff_s(self) -> float:
+        """Return the longest backoff after a last answer. A run does not wait for one that reaches its deadline."""
+        job, attempts = self._job, self._life.attempts
+        if not attempts or attempts[-1].answer is None:
+            return 0.0
+        backoff_s = min(job.backoff_base_s * job.backoff_multiplier ** (len(attempts) - 1), job.backoff_max_s)
+        return backoff_s * (1 + job.backoff_jitter)
 
     def _has_used_its_retries(self) -> bool:
         last, limit = self._life.attempts[-1].answer, min(map(requested_retries, self._definitions))

@@ -15,11 +15,14 @@ from math import ceil, inf
 from chaos.checkers.groups import CLAIM_AHEAD_S
 from chaos.history.allowances import JITTER_S, Allowance
 from chaos.history.application import TASK_LIMITS
-from chaos.history.conditions import RECOVERED_S, Conditions
+from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import History, QuotaSet
-from chaos.history.lifetimes import Attempt, Lifetime, attempts_of, lifetimes_of
+from chaos.history.lifetimes import Attempt, Lifetime, attempts_of
 from chaos.history.periods import NEVER, Periods, at_least, during, union
 from chaos.history.queries import latest_state
+from chaos.model import job as model
+from chaos.model.overlap import limit_of
+from chaos.model.waiting import may_be_held
 from statemachine.model.records import Job
 from statemachine.model.targets import TaskTarget
 
@@ -41,8 +44,9 @@ class Obstacles:
 
     def __init__(self, history: History) -> None:
         self.history = history
-        self.conditions = Conditions(history)
-        self.lifetimes = lifetimes_of(history)
+        self._model = model.Model(history)
+        self.conditions = self._model.conditions
+        self.lifetimes = self._model.lifetimes
         self.by_job: defaultdict[str, list[Lifetime]] = defaultdict(list)
         for life in self.lifetimes:
             self.by_job[life.job.job_id].append(life)
@@ -54,20 +58,14 @@ class Obstacles:
 
     def of_job(self, life: Lifetime) -> Periods:
         """Return when the run could not compete with the runs of other jobs."""
-        found = self.conditions.disturbed | self._overlap(life) | self.unavailable(life)
-        if life.is_tick:
-            found |= during(life.due_s, life.due_s + life.job.jitter_s) | self.not_scheduled(life)
-        return found
+        return may_be_held(self.model_of(life), life) | self.unavailable(life)
 
-    def not_scheduled(self, tick: Lifetime) -> Periods:
-        """Return when the job was paused or did not exist yet, or a tick that never ran held the rest of `max_runs`."""
-        job = tick.job
-        found = self._cached(self.conditions.paused, job.job_id)
-        found |= union(during(0.0, create.ended_s) for create in self.conditions.requests(job.job_id, "create"))
-        if job.max_runs is not None:
-            unused = (one for one in self.by_job[job.job_id] if one.has_ended_unexecuted)
-            found |= union(one.unfinished for one in unused if one.end_s < tick.created_s)
-        return found
+    def model_of(self, life: Lifetime) -> model.Job:
+        return self._model.jobs[life.job.job_id]
+
+    def limit_of(self, life: Lifetime) -> float:
+        """Return the run's concurrency limit, which no workload edits."""
+        return limit_of(life, self.model_of(life).timeline.versions[-1].definition)
 
     def of_limits(self, life: Lifetime) -> Periods:
         """Return when a limit that the run shares with other jobs was used up. A claim has passed all but the slots."""
@@ -84,15 +82,6 @@ class Obstacles:
             claimed = during(one.start_s, one.call.at_s if one.call else one.freed_s)
             found |= claimed & self._cached(self._throttled, one.claim.node, job.target.destination())
         return found if isinstance(job.target, TaskTarget) else found | self._no_slot(life)
-
-    def _overlap(self, life: Lifetime) -> Periods:
-        """A run that starts later counts only while it is claimed, or two waiting runs could excuse each other."""
-        others = [one for one in self.by_job[life.job.job_id] if one.end_s > life.due_s and one is not life]
-        active = {one: one.unfinished if _is_before(one, life) else one.claimed for one in others}
-        found = union(when for one, when in active.items() if one.run.catch_up or life.run.catch_up)
-        if life.concurrency_limit is not None:
-            found |= at_least(life.concurrency_limit, active.values())
-        return found - life.claimed
 
     def unavailable(self, life: Lifetime) -> Periods:
         """Return when the run, or one of its group, may have waited for its destination or for the next probe."""
@@ -122,7 +111,7 @@ class Obstacles:
         held = during(attempt.claim.at_s, attempt.freed_s)
         puts = self.conditions.in_force(self.conditions.requests(life.job.group, "put_group"))
         limits = [op.settings.max_concurrent for op, when in puts if op.settings and when & held]
-        return 1 in (*limits, *(one.concurrency_limit for one in self.by_job[life.job.job_id]))
+        return 1 in (*limits, *map(self.limit_of, self.by_job[life.job.job_id]))
 
     def _no_slot(self, life: Lifetime) -> Periods:
         def unusable(node: str) -> Periods:
@@ -235,17 +224,3 @@ class Obstacles:
 
 def _next_probe_s(cut_off_s: float, failed_s: float) -> float:
     return failed_s + min(failed_s - cut_off_s, AVOIDED_S)
-
-
-def _is_before(one: Lifetime, other: Lifetime) -> bool:
-    if not other.attempts and any(attempt.claim.at_s < other.end_s for attempt in one.attempts):
-        return True
-    if _ended_before_claim(one, other) or _ended_before_claim(other, one):
-        return _ended_before_claim(one, other)
-    return (one.start_s, one.due_s, one.run.run_id) < (other.start_s, other.due_s, other.run.run_id)
-
-
-def _ended_before_claim(one: Lifetime, other: Lifetime) -> bool:
-    """Compare two times from the log. A live test sees the log late, so a call can seem to precede what allowed it."""
-    claim_s = next((attempt.claim.at_s for attempt in other.attempts if attempt.call), -inf)
-    return one.has_ended_uncalled and one.end_s <= claim_s

@@ -5,19 +5,20 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import pairwise
+from math import inf
 
 from chaos.checkers.convergence import LEADER_S
 from chaos.checkers.obstacles import Obstacles
-from chaos.history.allowances import JITTER_S, OBSERVATION_LAG_S, Allowance
+from chaos.history.allowances import JITTER_S, OBSERVATION_LAG_S, STEP_COMMITS, Allowance
 from chaos.history.conditions import RECOVERED_S, Conditions
 from chaos.history.events import Detached, History, Violation
 from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import NEVER, Periods, during
 from chaos.history.queries import claims_of, is_recorded, latest_state
-from chaos.history.windows import CLOCK_ERROR_MAX_S, clock_spread_s
+from chaos.history.windows import clock_spread_s
+from chaos.model.overdue import place
 
 IDLE_S = Allowance(2.0, "concepts/chaos.md#checks", "loses at most 2 s")
-STEP_COMMITS = Allowance(3, "concepts/chaos.md#checks", "and three commits")
 LATE_SHARE = Allowance(0.01, "concepts/chaos.md#checks", "99% start within 2 s")
 OUTAGE_LEASE_S = Allowance(30.0, "reference/http-targets.md#asynchronous-completion", "30 s beyond an outage")
 AGED_S = Allowance(300.0, "concepts/fairness.md#dispatch-order", "After five minutes of waiting")
@@ -101,8 +102,8 @@ def _in_progress(obstacles: Obstacles, life: Lifetime, attempt: Attempt) -> Peri
 def runs_start_in_order(history: History) -> Iterator[Violation]:
     """Check that no run overtakes one that waits for the same limits and has a higher priority, or was due earlier.
 
-    A tick that has given way stays in line until its job's next run is taken. The ticks of a job that queues them or
-    is catching up must also reach their target in order.
+    A tick that has given way stays in line until its job's next run is taken. The ticks of a job that queues them
+    must also reach their target in order.
     """
     obstacles = Obstacles(history)
     queues = defaultdict(list)
@@ -153,33 +154,17 @@ def _left_line_s(obstacles: Obstacles, life: Lifetime) -> float:
     return min((at_s for at_s in (*claims_s, *ends_s) if at_s >= life.end_s), default=life.end_s)
 
 
-def _place_s(obstacles: Obstacles, life: Lifetime) -> float:
-    """Return the earliest place in line that a run may have: its own, or one that overdue ticks have passed on."""
-    place_s = life.due_s
-    displaced = (one for one in obstacles.by_job[life.job.job_id] if one.has_given_way and one.due_s < life.due_s)
-    for one in sorted(displaced, key=lambda one: -one.due_s) if life.is_tick else ():
-        if place_s <= one.end_s + CLOCK_ERROR_MAX_S and one.end_s <= life.start_s:
-            place_s = one.due_s
-    return place_s
-
-
 def _is_serial(obstacles: Obstacles, life: Lifetime) -> bool:
     """Return whether the later ticks of the job must wait for this run."""
-    if not life.is_tick or life.has_ended_uncalled:
-        return False
-    if life.concurrency_limit == 1 and life.overlap_policy == "queue_all":
-        return True
-    conditions = obstacles.conditions
-    grace_s = max(one.misfire_grace_s for one in conditions.definitions(life.job.job_id, life.unfinished))
-    paused = (during(life.due_s, life.created_s) & conditions.paused(life.job.job_id)) - conditions.disturbed
-    return life.job.misfire_policy == "catch_up" and (life.run.catch_up or paused.seconds > grace_s + IDLE_S)
+    is_queued = obstacles.limit_of(life) == 1 and life.job.overlap_policy == "queue_all"
+    return is_queued and life.is_tick and not life.has_ended_uncalled
 
 
 def _goes_first(obstacles: Obstacles, life: Lifetime, other: Lifetime, period: Periods, slack_s: float) -> bool:
     """Return whether `life` ranks before `other`, whichever definitions their jobs had in the period."""
-    has_place = life.concurrency_limit is None and life.job.misfire_policy != "catch_up"  # Parking moves the release.
-    other_place_s = _place_s(obstacles, other)
-    is_older = has_place and max(life.due_s + life.job.jitter_s, life.created_s) + slack_s < other_place_s
+    has_place = obstacles.limit_of(life) == inf and life.job.misfire_policy != "catch_up"  # Parking moves the release.
+    other_place_s = place(obstacles.model_of(other), other).earliest_s
+    is_older = has_place and max(obstacles.model_of(life).due(life).latest_s, life.created_s) + slack_s < other_place_s
     raised = other.start_s - other_place_s >= AGED_S
     return all(
         mine.run_on.items() <= theirs.run_on.items() and int(mine.priority) + is_older > int(theirs.priority) + raised

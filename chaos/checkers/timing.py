@@ -1,30 +1,24 @@
-"""Checkers for timing: early misfires and starts, start delay, and deadlines.
+"""Checkers for timing: early starts, start delay, and deadlines.
 
 All times are compared with the true clock, which the history has and the nodes do not.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from chaos.history.allowances import MAINTENANCE_S, Allowance
-from chaos.history.conditions import RECOVERED_S, Conditions
+from chaos.history.allowances import MAINTENANCE_S
+from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import (
     Claimed,
-    Defined,
     Finished,
-    Fired,
     History,
     Started,
     Violation,
     Withdrawn,
 )
-from chaos.history.lifetimes import lifetimes_of
-from chaos.history.periods import during
 from chaos.history.queries import (
-    Redrives,
     accepted_claims,
     claims_of,
     first_deliveries,
@@ -33,58 +27,7 @@ from chaos.history.queries import (
     latest_state,
 )
 from chaos.history.windows import clock_lag_s, clock_lead_s
-from statemachine.model.records import FINAL_STATES, SkipReason
-
-OUTAGE_EDGES_S = Allowance(6.0, "concepts/policies.md#missed-ticks", "first and last seconds of an outage")
-
-
-def no_early_misfires(history: History) -> Iterator[Violation]:
-    """Check that no tick is skipped as a misfire before its grace period ends, unless a clock was ahead."""
-    graces_s = _graces_s(history)
-    for entry in history.truth:
-        if not isinstance(entry, Fired) or entry.at_s is None or entry.job_id not in graces_s:
-            continue
-        versions = graces_s[entry.job_id]
-        grace_ms = round(1000 * versions[max(version for version in versions if version <= entry.version)])
-        now_ms = history.wall_ms(entry.at_s)
-        for _, until_ms, _, reason in entry.skips:
-            early_ms = until_ms + grace_ms - now_ms
-            if reason.startswith(SkipReason.MISFIRE) and early_ms > 1000 * clock_lead_s(history, entry.at_s):
-                message = f"job {entry.job_id}: {until_ms} was skipped as a misfire {early_ms / 1000:.1f} s early"
-                yield Violation("no-silent-skips", message)
-
-
-def missed_ticks_follow_policy(history: History) -> Iterator[Violation]:
-    """Check the ticks that start after every member was down from before their time until well beyond their grace.
-
-    With `skip` there are none, with `run_once` one per outage, and with `catch_up` they are catch-up runs.
-    """
-    conditions, redrives = Conditions(history), Redrives(history)
-    outages = conditions.cluster_outages()
-    started: Counter[tuple[str, float]] = Counter()
-    for life in lifetimes_of(history) if outages else ():
-        if not life.is_tick or life.due_s not in outages or redrives.original(life.run).catch_up:
-            continue
-        from_s = (during(0.0, life.due_s) - outages).last_s
-        until_s = (during(life.due_s) - outages).first_s
-        grace_s = max(one.misfire_grace_s for one in conditions.definitions(life.job.job_id, life.unfinished))
-        late_s = until_s - life.due_s - life.job.jitter_s - grace_s
-        is_missed = from_s + clock_lead_s(history, from_s) < life.due_s and late_s > OUTAGE_EDGES_S
-        # A worker may start a run that it held when the outage began.
-        if is_missed and not life.has_ended_uncalled and until_s <= life.start_s < history.end_s:
-            started[life.job.job_id, from_s] += 1
-            if started[life.job.job_id, from_s] > (life.job.misfire_policy == "run_once"):
-                message = f"run {life.run.run_id} started {late_s:.0f} s after it was missed"
-                yield Violation("no-silent-skips", f"{message} ({life.job.misfire_policy})")
-
-
-def _graces_s(history: History) -> dict[str, dict[int, float]]:
-    """Return the misfire grace periods by job and version. The final value, as version 0, is the fallback."""
-    graces_s = {job_id: {0: job.misfire_grace_s} for state in history.states for job_id, job in state.jobs.items()}
-    for entry in history.truth:
-        if isinstance(entry, Defined):
-            graces_s.setdefault(entry.job_id, {})[entry.version] = entry.misfire_grace_s
-    return graces_s
+from statemachine.model.records import FINAL_STATES
 
 
 def no_early_starts(history: History) -> Iterator[Violation]:

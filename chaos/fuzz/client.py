@@ -18,8 +18,10 @@ from chaos.fuzz.checks.access import OUTSIDERS, check_access, sweep
 from chaos.fuzz.checks.tasks import check_tasks
 from chaos.fuzz.cluster import CLUSTER_SECRET, MemoryCluster
 from chaos.fuzz.definitions import ALL_GRANTS
-from chaos.fuzz.model import FINAL, PROMPT_MS, Exchange, Finding, JobModel, Model, Span, Token
+from chaos.fuzz.history import operation
+from chaos.fuzz.model import FINAL, PROMPT_MS, RECOVERY_MS, Exchange, Finding, JobModel, Model, Span, Token
 from chaos.fuzz.scenario import REFERENCE, Json, Step
+from chaos.history.events import OperationKind
 from httpapi.sso.sign_on import SignOn
 from node.base.access_keys import cluster_token
 from node.base.clock import unix_ms
@@ -28,8 +30,6 @@ from statemachine.model.records import AttemptOutcome
 from statemachine.protocol.commands import Command, Finish, ReportStall
 
 SHUTDOWN_MS = 10_000
-RECOVERY_MS = 10_000
-"""Time after a restart for the node's old session to expire and its buckets to move."""
 HISTORY_EVERY_S = 25.0
 """Interval between history reads. No run is archived or pruned that soon, so no final state is missed."""
 COMMIT_LATENCIES = 16
@@ -40,6 +40,15 @@ OBSERVE_S = 9.0
 DRAIN_S = 30
 
 _JOB_PATH = re.compile(r"/v1/jobs/(\w+)(?::(\w+))?")
+_OPERATIONS: dict[str, OperationKind] = {
+    **dict.fromkeys(("PUT", "PATCH", "rollback"), "update"),
+    "DELETE": "delete",
+    "pause": "pause",
+    "resume": "resume",
+    "run": "run_now",
+    "backfill": "backfill",
+}
+"""The kind of operation of each write to a job."""
 
 
 class Failed(Exception):
@@ -76,6 +85,7 @@ class Client:
         self._wait_until(step.at_s)
         if step.verb == "LATENCY":
             cluster.latency_s = step.body
+            cluster.latency_max_s = max(cluster.latency_max_s, step.body)
         elif step.verb in ("KILL", "STOP"):
             down_ms = step.body * 1000 + (SHUTDOWN_MS if step.verb == "STOP" else 0)
             self._model.faults.append(Span(cluster.now_ms, cluster.now_ms + down_ms + RECOVERY_MS))
@@ -106,7 +116,7 @@ class Client:
     def finish(self) -> list[Finding]:
         """End the scenario: remove limits and `run_on`, run all jobs briefly, pause them and wait. Raises Failed.
 
-        Return the findings of `horae verify`. They do not end the scenario, so that the oracle still gives its own.
+        Return the findings of `horae verify`. They do not end the scenario, so that the model still gives its own.
         """
         cluster, jobs = self._cluster, self._model.jobs.values()
         for node in list(self._halted):
@@ -365,7 +375,7 @@ class Client:
         if job_id in model.jobs:
             return
         job = JobModel(job_id=job_id, name=body["name"], workers=model.workers)
-        job.runs_before, job.starts_finished = body.get("runs_used", 0), body.get("finished", False)
+        model.operations.append(operation("create", job_id, body, when))
         shown, _ = self._send("GET", f"/v1/jobs/{job_id}")
         if shown.ok:  # A one-off may have run and deleted itself already.
             job.define(_verified(shown.body, body, when), when)
@@ -381,6 +391,9 @@ class Client:
 
     def _record(self, job: JobModel, action: str, body: Json, response: Json, when: Span) -> None:
         """Update the model after a successful write to a job."""
+        if action in _OPERATIONS:
+            subject = response.get("run_id") or response.get("backfill_id") or job.job_id
+            self._model.operations.append(operation(_OPERATIONS[action], subject, body, when))
         if action in ("PUT", "PATCH"):
             definition = _verified(
                 response, job.current.definition | body if action == "PATCH" else body, when, job.current.definition
@@ -406,7 +419,7 @@ class Client:
                 job.define(job.current.definition, when)
             job.paused_until_ms = until_ms
         elif action == "resume" and job.current.paused is not None:
-            job.resume(when, body.get("from", "now"))
+            job.resume(when)
         elif action == "release" and job.is_quarantined:
             job.quarantines[-1] = Span(job.quarantines[-1].first_ms, when.last_ms)
         elif action == "DELETE":
@@ -427,7 +440,7 @@ class Client:
         (status, shown), when = self._send("GET", f"/v1/jobs/{job.job_id}")
         if (until_ms := job.paused_until_ms) is not None and status == 200 and until_ms <= self._cluster.now_ms:
             if shown["state"] == "active":  # However late the resume was, the ticks from `until_ms` on must run.
-                job.resume(Span(until_ms - 1, max(until_ms - 1, job.current.started.last_ms)), "now", is_automatic=True)
+                job.resume(Span(until_ms - 1, max(until_ms - 1, job.current.started.last_ms)), is_automatic=True)
             elif when.first_ms > until_ms + PROMPT_MS and not self._model.has_fault(until_ms, when.last_ms):
                 raise Failed("pause-end", f"job {job.name} is still paused after {shown['paused_until']}")
         current = job.current

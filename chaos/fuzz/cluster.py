@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from chaos.fuzz.target import Alerts, Notification, Webhooks
+from chaos.history.events import Outage
+from chaos.recording.recorder import RecordingMachine, TruthLog
 from chaos.sim.environment.channels import ArchiveTransport, SimulatedChannel
 from chaos.sim.environment.network import NO_PROCESS, Link
 from chaos.sim.environment.virtual_loop import Process, VirtualLoop
@@ -47,7 +49,6 @@ from raftlog.base.interface import (
 )
 from raftlog.base.load import Load
 from raftlog.storage.disk import LmdbDisk
-from statemachine.machine import Machine
 from statemachine.model.cluster_version import VERSION_MAX
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import Command, OpenSession
@@ -86,12 +87,15 @@ class MemoryCluster:
         self.epoch_ms = epoch_ms
         self.latency_s = 0.002
         """Delay from a proposal to its commit, and again from the commit to the reply."""
+        self.latency_max_s = self.latency_s
         self.has_instant_reads = False
         """Whether a client's read takes no time, so that an extra one does not move the steps of a scenario."""
         self.loop = VirtualLoop()  # type: ignore[abstract]  # no sockets, signals or child processes
         self.root = root
         self.disk = LmdbDisk(root / "db", synchronous=False)
-        self.machine = Machine(self.disk.environment)
+        self.truth = TruthLog(self.loop.time, lambda digest: None)
+        self.machine = RecordingMachine("log", self.disk.environment, self.truth, lambda: None)
+        self.outages: list[Outage] = []
         self.reader = StateReader(self.disk.environment)
         self.index = 0
         self.term = 1
@@ -240,7 +244,7 @@ class MemoryCluster:
         for event in applied.events:
             for one in self.nodes.values():
                 one.publish(event.topic, self.index, [event.body])
-        return applied.replies[0]
+        return bytes(applied.replies[0])
 
     def close(self) -> None:
         self._client_process.alive = self._worker_process.alive = False
@@ -327,6 +331,9 @@ class MemoryNode(Proposer):
         cluster = self._cluster
         self.is_up, self.node, self.restart_after_s = False, None, None
         self.process.kill()
+        cluster.outages.append(
+            Outage(node=self.name, from_s=cluster.now_s, until_s=cluster.now_s + downtime_s, kind="down")
+        )
         self._dead.append(self.process)
         if cluster.leader == self.name or not cluster.has_quorum:
             cluster.leader = None

@@ -1,4 +1,4 @@
-"""The client's record of a scenario, and the ticks that follow from it. Times are Unix milliseconds."""
+"""The client's record of a scenario. Times are Unix milliseconds."""
 
 from __future__ import annotations
 
@@ -16,16 +16,18 @@ from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.scenario import Json
 from chaos.fuzz.target import Call, Notification
 from chaos.history.allowances import PROMPT_S, Allowance
+from chaos.history.conditions import RECOVERED_S
+from chaos.history.events import History, Operation
 from chaos.history.tick_oracle import ticks_of
 from node.base.clock import unix_ms
-from node.cron.schedule import stable_jitter_ms
 
-_SCHEDULE = ("schedule", "run_at", "tz", "dst_gap", "dst_fold", "starts_at", "ends_at")
 FINAL = ("succeeded", "dead", "cancelled", "skipped")
 PROMPT_MS = round(1000 * PROMPT_S)
 """A healthy cluster starts a run, or records a result, within this time."""
 AHEAD_MS = Allowance(10_000, "concepts/how-it-works.md#life-of-a-run", "looks five seconds ahead")
-"""Ticks are recorded at most this long before they are due."""
+"""Runs are claimed at most this long before they are due."""
+RECOVERY_MS = round(1000 * RECOVERED_S)
+"""Time after a restart for the node's old session to expire and its buckets to move."""
 _GROUP_PATH = re.compile(r"/v1/groups/(\w+)(?::(\w+))?(?:\?team=(\w+))?")
 SECRET_REFERENCE = re.compile(r"\$\{secret:(\w+)\}")
 
@@ -81,18 +83,14 @@ class Revision:
     version: int
     definition: Json
     """The job's fields, after the client has verified them against its request."""
-    jitter_ms: int
     workers: dict[str, Token]
     started: Span
     """The time span within which this revision was committed."""
-    ticks_after: Span
-    """Bounds on the time after which ticks belong to this revision. The client cannot know the exact time."""
     paused: Span | None = None
     """The time span within which the job was paused, or None if it is active."""
     ended: Span = Span(inf, inf)  # noqa: RUF009 (immutable)
     fenced_ms: float = inf
     """The time at which a later change was acknowledged as effective."""
-    resumed_from: str | None = None
     is_automatic: bool = False
     """True if the job paused or resumed itself."""
 
@@ -105,11 +103,6 @@ class Revision:
         if (retries := self.definition.get("outage_retries")) is not None:
             return int(retries)
         return 0 if self["max_retries"] == 0 or self["delivery"] == "at_most_once" else 7
-
-    @property
-    def has_lock(self) -> bool:
-        """True if the job's concurrency limit is one."""
-        return self["max_concurrent"] == 1 or (self["max_concurrent"] is None and self["overlap_policy"] != "allow")
 
     @property
     def nodes(self) -> list[str]:
@@ -149,10 +142,6 @@ class JobModel:
     revisions: list[Revision] = field(default_factory=list)
     deleted: bool = False
     paused_until_ms: int | None = None
-    runs_before: int = 0
-    """The `runs_used` that the job was created with."""
-    starts_finished: bool = False
-    """True if the job was created with `finished`, so that a `run_at` in the past does not run."""
     runs: dict[str, Json] = field(default_factory=dict)
     """The last seen state of every run that the job's history ever listed, by run ID."""
     pruned: set[str] = field(default_factory=set)
@@ -196,55 +185,32 @@ class JobModel:
         """Return the parent of a node run. Any other run is returned itself."""
         return self.runs.get(run.get("parent_run_id", ""), run)
 
-    def rivals(self, run: Json) -> list[Json]:
-        """Return the other runs that share the run's overlap limit, which is per node for node runs."""
-        others = [one for one in self.runs.values() if one is not run and not one.get("nodes", {}).get("total")]
-        if run["kind"] == "node":
-            return [one for one in others if one["kind"] == "node" and one["node"] == run["node"]]
-        return [one for one in others if one["kind"] != "node"]
-
     def ever(self, name: str) -> list[Any]:
         """Return every non-null value that the client has given to a field."""
         bodies = [*(revision.definition for revision in self.revisions), *self.overrides]
         return [body[name] for body in bodies if body.get(name) is not None]
 
     def define(self, definition: Json, when: Span) -> None:
-        """Record a create or an update.
-
-        An update takes over the ticks that are not yet released; for a paused job, those not released when the pause
-        started, unless the schedule is new. A schedule that replaces a one-off time takes over none that were due.
-        """
-        jitter_ms = stable_jitter_ms(self.job_id, definition["jitter_s"])
+        """Record a create or an update."""
         before = self.current if self.revisions else None
-        after = when
         if before is not None:
             before.ended = when
-            becomes_recurring = before["run_at"] is not None and definition["run_at"] is None
-            is_new_schedule = definition["run_at"] is None and any(before[one] != definition[one] for one in _SCHEDULE)
-            since = when if is_new_schedule else before.paused or when
-            back_ms = 0 if becomes_recurring or since is when else min(jitter_ms, before.jitter_ms)
-            after = Span(*(max(old, new - back_ms) for old, new in zip(before.ticks_after, since, strict=True)))
-        is_new_time = not self.starts_finished if before is None else before["run_at"] != definition["run_at"]
-        if definition["run_at"] is not None and is_new_time:
-            after = Span(*(min(at_ms, unix_ms(definition["run_at"]) - 1) for at_ms in after))
         self.revisions.append(
             Revision(
                 version=len(self.revisions) + 1,
                 definition=definition,
-                jitter_ms=jitter_ms,
                 workers=self.workers,
                 started=when,
-                ticks_after=after,
                 paused=None if before is None else before.paused,
             )
         )
 
     def pause(self, when: Span, *, is_automatic: bool = False) -> None:
-        self._continue(when, paused=when, resumed_from=None, is_automatic=is_automatic)
+        self._continue(when, paused=when, is_automatic=is_automatic)
 
-    def resume(self, when: Span, resumed_from: str, *, is_automatic: bool = False) -> None:
+    def resume(self, when: Span, *, is_automatic: bool = False) -> None:
         self.paused_until_ms = None
-        self._continue(when, paused=None, resumed_from=resumed_from, is_automatic=is_automatic)
+        self._continue(when, paused=None, is_automatic=is_automatic)
 
     def delete(self, when: Span) -> None:
         self.current.ended, self.deleted = when, True
@@ -270,6 +236,8 @@ class Model:
     joined_ms: dict[str, int] = field(default_factory=dict)
     """The time by which each worker had started, by node ID."""
     exchanges: list[Exchange] = field(default_factory=list)
+    operations: list[Operation] = field(default_factory=list)
+    """The writes to jobs, for the History."""
     notifications: list[Notification] = field(default_factory=list)
     halts: list[tuple[str | None, Span]] = field(default_factory=list)
     """Spans in which a drained node, or with None the paused cluster, must start nothing."""
@@ -281,6 +249,8 @@ class Model:
     cancelled_ms: dict[str, int] = field(default_factory=dict)
     """The time at which each run's cancellation was acknowledged as effective, by run ID."""
     end_ms: int = 0
+    history: History | None = None
+    """Set when the scenario has finished."""
 
     def has_fault(self, first_ms: float, last_ms: float) -> bool:
         return any(fault.meets(first_ms, last_ms) for fault in self.faults)
@@ -307,8 +277,8 @@ class Model:
         times_ms = [at_ms for at_ms, path, _ in self.writes if path in paths]
         if run["attempt"] > 1 or not times_ms:
             return bool(times_ms)
-        # A run that died before it started keeps its attempt number, but gets a release time beyond its jitter.
-        released_ms = unix_ms(run["due_at"]) + min(one.jitter_ms for one in job.revisions)
+        # A run that died before it started keeps its attempt number, but gets a new release time.
+        released_ms = unix_ms(run["due_at"])
         return any(released_ms < at_ms <= unix_ms(run["release_at"]) for at_ms in times_ms)
 
     def groups(self) -> dict[tuple[str, str], list[tuple[Span, Json]]]:

@@ -15,18 +15,20 @@ from tempfile import TemporaryDirectory
 from typing import get_args
 
 from chaos.fuzz import invariants
-from chaos.fuzz.checks.oracle import check_model
-from chaos.fuzz.checks.overdue import check_overdue
-from chaos.fuzz.checks.policies import check_policies
+from chaos.fuzz.checks.limits import check_limits
 from chaos.fuzz.checks.receivers import check_receivers
 from chaos.fuzz.checks.run_values import check_previous_successes
+from chaos.fuzz.checks.runs import check_runs
 from chaos.fuzz.checks.timing import check_timing
 from chaos.fuzz.client import Client, Failed
 from chaos.fuzz.cluster import MemoryCluster
 from chaos.fuzz.generate import generate
+from chaos.fuzz.history import history_of
 from chaos.fuzz.model import Finding, Model
 from chaos.fuzz.scenario import EPOCH_MS, Step
 from chaos.fuzz.target import scripted_executors
+from chaos.model import job as policies
+from chaos.model.judge import judge
 from chaos.sim.campaign import MEMORY_DISK
 from chaos.sim.hosts.node import ARCHIVE
 from chaos.sim.parallel import worker_pool
@@ -36,7 +38,6 @@ from statemachine.protocol.commands import RepairTable
 
 CHECK_EVERY_STEPS = 4
 SHRINK_TRIES_MAX = 150
-MODEL_CHECKS = (check_model, check_overdue, check_receivers, check_previous_successes, check_timing, check_policies)
 
 
 def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Finding]:
@@ -62,8 +63,8 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
                     return findings
             unaccounted = client.finish()
             findings += _check_state(cluster)
-            for check in MODEL_CHECKS:
-                findings += check(model)
+            model.history = history_of(cluster, model)
+            findings += check_scenario(model)
             findings += unaccounted
             if not findings:
                 client.run_tasks()
@@ -73,6 +74,17 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
         except Exception as error:
             findings.append(Finding("exception", _describe(error)))
         return findings
+
+
+def check_scenario(model: Model) -> Iterator[Finding]:
+    """Judge a finished scenario by the model of the policies, and then by the fuzzer's own checks."""
+    assert model.history is not None
+    judged = policies.Model(model.history)
+    yield from (Finding(breach.rule, breach.message) for breach in judge(judged))
+    for check in (check_runs, check_timing):
+        yield from check(model, judged)
+    for other in (check_receivers, check_previous_successes, check_limits):
+        yield from other(model)
 
 
 def run_seed(seed: int) -> list[Finding]:

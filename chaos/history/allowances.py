@@ -27,6 +27,8 @@ class Allowance(float):
 OBSERVATION_LAG_S = Allowance(1.0, MEASUREMENT, "a commit or a call up to 1 s late")
 JITTER_S = Allowance(0.3, MEASUREMENT, "vary by 0.3 s")
 """Variation in the time that a call or a clock reading takes to arrive."""
+ROUNDING_S = Allowance(0.005, MEASUREMENT, "by up to 5 ms")
+STEP_COMMITS = Allowance(3, "concepts/chaos.md#checks", "and three commits")
 PROMPT_S = Allowance(1.5, "concepts/how-it-works.md#background-work", "within 1.5 s")
 """Time for a healthy cluster to start a run or to commit a result."""
 MAINTENANCE_S = Allowance(15.0, "concepts/how-it-works.md#background-work", "within 15 s")

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
-from chaos.history.events import CalendarSet, History
+from chaos.history.events import CalendarSet, Definition, History
 from statemachine.model.records import Job
 
 
@@ -21,7 +21,9 @@ class CalendarOracle:
             if isinstance(entry, CalendarSet):
                 self._versions[entry.name].append(entry)
 
-    def may_be_excluded(self, job: Job, due_ms: int, from_s: float = 0.0, until_s: float = float("inf")) -> bool:
+    def may_be_excluded(
+        self, job: Job | Definition, due_ms: int, from_s: float = 0.0, until_s: float = float("inf")
+    ) -> bool:
         """Return whether any calendar version in effect between `from_s` and `until_s` excludes the tick."""
         return any(
             is_excluded(version, job.tz, due_ms)
@@ -29,7 +31,9 @@ class CalendarOracle:
             for version in self._in_effect(name, from_s, until_s)
         )
 
-    def may_be_allowed(self, job: Job, due_ms: int, from_s: float = 0.0, until_s: float = float("inf")) -> bool:
+    def may_be_allowed(
+        self, job: Job | Definition, due_ms: int, from_s: float = 0.0, until_s: float = float("inf")
+    ) -> bool:
         """Return whether each of the job's calendars allowed the tick at some time between `from_s` and `until_s`."""
         return all(
             not versions or any(not is_excluded(version, job.tz, due_ms) for version in versions)

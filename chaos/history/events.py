@@ -8,7 +8,7 @@ milliseconds.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from http import HTTPStatus
 from typing import Literal
 
@@ -160,15 +160,55 @@ class Operation:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Defined:
-    """Creation (version 1) or update of a job. `first_ms` is the first tick of the new definition."""
+class Definition:
+    """The fields of a job that docs/concepts/policies.md refers to."""
+
+    expressions: tuple[str, ...]
+    run_at_ms: int | None
+    tz: str
+    dst_gap: str
+    dst_fold: str
+    interval_mode: str | None
+    starts_at_ms: int | None
+    ends_at_ms: int | None
+    jitter_s: float
+    exclude_calendars: tuple[str, ...]
+    max_runs: int | None
+    overlap_policy: str
+    max_concurrent: int | None
+    misfire_policy: str
+    misfire_grace_s: float
+    misfire_window_s: float | None
+    start_deadline_s: float | None
+    kill_grace_s: float
+    run_on: Mapping[str, str]
+    all_nodes: bool
+
+    @classmethod
+    def of(cls, job: Job) -> Definition:
+        return cls(**{one.name: getattr(job, one.name) for one in fields(cls)})
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class JobChanged:
+    """The commit of a job's creation, edit, pause, resume or deletion, and the state in which it left the job."""
 
     index: int
+    at_s: float
     job_id: str
     version: int
-    first_ms: int | None
-    misfire_grace_s: float
-    max_runs: int | None = None
+    definition: Definition
+    state: Literal["active", "paused", "deleted"] = "active"
+    paused_until_ms: int | None = None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClusterPaused:
+    """The commit of a cluster-wide pause or, if not `is_paused`, of its end."""
+
+    index: int
+    at_s: float
+    is_paused: bool
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -205,21 +245,6 @@ class QuotaSet:
     team: str
     max_concurrent: int | None
     at_s: float = 0.0
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Fired:
-    """An accepted item of a Fire command: the ticks of one job that got a run, and those that were skipped."""
-
-    index: int
-    job_id: str
-    runs_ms: Sequence[int]
-    skips: Sequence[tuple[int, int, int, str]]
-    """(from_ms, until_ms, count, reason)."""
-    at_s: float | None = None
-    """Time at which the first replica applied it."""
-    version: int = 1
-    """Version of the job definition that fired."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -440,7 +465,7 @@ class BucketsAssigned:
 
 
 Truth = (
-    Defined | JobAutoChanged | CalendarSet | QuotaSet | Fired | Claimed | Started | Finished | Withdrawn
+    JobChanged | JobAutoChanged | ClusterPaused | CalendarSet | QuotaSet | Claimed | Started | Finished | Withdrawn
     | Detached | Completed | Released | Redriven | Pruned | Archived | FileListed | BackfillStepped | BackfillCancelled
     | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned | TokenChanged | RunChanged
 )  # fmt: skip
@@ -584,6 +609,15 @@ class Outage(Window):
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class Quarantined:
+    """A period from the report of a job's stall until its release."""
+
+    job_id: str
+    from_s: float
+    until_s: float
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class LeaderObserved:
     """The leader that a majority knew from `at_s` on, or None if there was none."""
 
@@ -712,6 +746,7 @@ class History:
     clock_errors: Sequence[ClockError] = field(default=())
     small_disks: Sequence[str] = field(default=())
     """The nodes to which the harness gave a disk of under 1 GiB."""
+    quarantines: Sequence[Quarantined] = field(default=())
 
     @property
     def observation_lag_s(self) -> float:
@@ -721,6 +756,10 @@ class History:
     def wall_ms(self, at_s: float) -> int:
         """Convert a time on the test clock to true Unix milliseconds."""
         return self.epoch_ms + round(at_s * 1000)
+
+    def seconds(self, at_ms: int) -> float:
+        """Convert true Unix milliseconds to a time on the test clock."""
+        return (at_ms - self.epoch_ms) / 1000
 
     def healthy_s_since(self, at_ms: int) -> float:
         """Return the seconds from `at_ms` or from healing, whichever is later, to the end of the test."""

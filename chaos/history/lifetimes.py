@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import cached_property
 from math import inf
 
 from chaos.history.events import (
@@ -17,7 +18,7 @@ from chaos.history.events import (
     TargetCallEnd,
 )
 from chaos.history.periods import Periods, during, union
-from chaos.history.queries import Redrives, backfill_id_of, latest_state
+from chaos.history.queries import Redrives, backfill_id_of, latest_state, parent_id_of
 from statemachine.model.records import FINAL_STATES, OVERDUE, UNAVAILABLE, Job, Run, RunKind, RunState
 
 
@@ -49,12 +50,17 @@ class Attempt:
         return self.answer is not None and (self.answer.is_rate_limit or self.answer.is_outage) and not self.is_retried
 
     @property
+    def is_lost(self) -> bool:
+        """True if its node reported that it does not know the result."""
+        return isinstance(self.report, Finished) and self.report.outcome == "lost"
+
+    @property
     def is_unsent(self) -> bool:
         """True if its node reported that it could not reach the target."""
         return isinstance(self.report, Finished) and self.report.is_unsent
 
 
-@dataclass(kw_only=True, slots=True, eq=False)
+@dataclass(kw_only=True, eq=False)
 class Lifetime:
     """A run from its creation or redrive to its end. `run` and `job` are the final records.
 
@@ -66,8 +72,16 @@ class Lifetime:
     created_s: float
     due_s: float
     is_tick: bool
-    """True for a scheduled run, until it is redriven."""
-    overlap_policy: str
+    """True for a scheduled run and its node runs, until it is redriven."""
+    is_redrive: bool = False
+    override: str | None = None
+    """The overlap policy that a manual run or a backfill requested."""
+    parent_id: str
+    """The ID of a node run's parent, or else its own."""
+    backfill_id: str | None = None
+    node: str | None = None
+    """The node of a node run."""
+    is_parent: bool = False
     attempts: list[Attempt] = field(default_factory=list)
     end: RunChanged | None = None
 
@@ -75,39 +89,50 @@ class Lifetime:
     def end_s(self) -> float:
         return inf if self.end is None else self.end.at_s
 
-    @property
+    @cached_property
     def start_s(self) -> float:
         """The time of the first call, or the end if there was none."""
         return next((attempt.call.at_s for attempt in self.attempts if attempt.call), self.end_s)
 
-    @property
+    @cached_property
+    def is_called(self) -> bool:
+        return any(attempt.call for attempt in self.attempts)
+
+    @cached_property
     def has_ended_uncalled(self) -> bool:
-        return self.end is not None and not any(attempt.call for attempt in self.attempts)
+        return self.end is not None and not self.is_called
 
     @property
-    def has_ended_unexecuted(self) -> bool:
-        """True if it has ended, and any call that its target received got a rate limit."""
+    def has_ended_executed(self) -> bool:
+        """True if it has ended, after a call that did not get a rate limit."""
         ends = (attempt.call_end for attempt in self.attempts if attempt.call)
-        return self.end is not None and all(end is not None and end.is_rate_limit for end in ends)
+        return self.end is not None and any(end is None or not end.is_rate_limit for end in ends)
+
+    @property
+    def reason(self) -> str:
+        """The reason for its end, without the detail."""
+        return ((self.end and self.end.reason) or "").partition(":")[0]
+
+    def is_live_at(self, at_s: float) -> bool:
+        return self.created_s <= at_s < self.end_s
+
+    def __str__(self) -> str:
+        return f"run {self.run.run_id} ({self.due_s:.3f} s)"
 
     @property
     def has_given_way(self) -> bool:
-        """True if its recorded reason is one with which an overdue tick ends. causes.py checks the reason."""
+        """True if its recorded reason is one with which an overdue tick ends. The model checks the reason."""
         reason = (self.end and self.end.reason) or ""
         return self.is_tick and reason.startswith((OVERDUE, UNAVAILABLE))
 
-    @property
+    @cached_property
     def unfinished(self) -> Periods:
         return during(self.due_s, self.end_s)
 
-    @property
+    @cached_property
     def claimed(self) -> Periods:
         """When the run was allowed to start, or held its locks."""
         return union(during(attempt.start_s, attempt.freed_s) for attempt in self.attempts)
-
-    @property
-    def concurrency_limit(self) -> int | None:
-        return self.job.max_concurrent or (None if self.overlap_policy == "allow" else 1)
 
 
 def attempts_of(history: History) -> dict[tuple[str, int], Attempt]:
@@ -142,6 +167,8 @@ def lifetimes_of(history: History) -> list[Lifetime]:
     run_ids = {entry.run_id for entry in history.truth if isinstance(entry, RunChanged)}
     run_ids &= {run.run_id for run in state.runs.values() if run.job_id in state.jobs}
     redrives = Redrives(history)
+    parent_ids = {run.run_id: parent_id_of(run.run_id) for run in state.runs.values() if run.kind is RunKind.NODE}
+    parents = {*parent_ids.values(), *(run.run_id for run in state.runs.values() if run.fan_out)}
     lifetimes: list[Lifetime] = []
     current: dict[str, Lifetime] = {}
     for entry in history.truth:
@@ -149,21 +176,30 @@ def lifetimes_of(history: History) -> list[Lifetime]:
             continue
         run = state.runs[entry.run_id]
         is_end = isinstance(entry, RunChanged) and entry.state in FINAL_STATES
-        life, is_redrive = current.get(run.run_id), isinstance(entry, Redriven)
+        life = current.get(run.run_id)
+        was_dead = life is not None and life.end is not None and life.end.state is RunState.DEAD
+        follows_parent = run.run_id in parent_ids or run.run_id in parents  # A redrive names only one of the two.
+        is_redrive = isinstance(entry, Redriven) or (was_dead and follows_parent and not is_end)
         if life is None or is_redrive or (life.end and not is_end):
             if life is not None and life.end is None:  # The same entry ended and redrove it.
                 life.end = RunChanged(index=entry.index, at_s=entry.at_s, run_id=run.run_id, state=RunState.DEAD)
-            job, is_tick = state.jobs[run.job_id], run.kind is RunKind.SCHEDULED and not is_redrive
+            parent_id = parent_ids.get(run.run_id, run.run_id)
+            is_redrive |= parent_id != run.run_id and parent_id in current and current[parent_id].is_redrive
+            is_tick = state.runs.get(parent_id, run).kind is RunKind.SCHEDULED and not is_redrive
+            backfill_id = backfill_id_of(parent_id)
             stored = redrives.original(run).overlap_policy
-            policy = None if is_redrive else overrides.get(backfill_id_of(run.run_id) or run.run_id, stored)
-            waits = job.overlap_policy != "allow" and (is_redrive or run.kind is RunKind.BACKFILL)
             life = current[run.run_id] = Lifetime(
                 run=run,
-                job=job,
+                job=state.jobs[run.job_id],
                 created_s=entry.at_s,
                 due_s=_seconds(history, run.due_ms) if is_tick else entry.at_s,
                 is_tick=is_tick,
-                overlap_policy=policy or ("queue_all" if waits else job.overlap_policy),
+                is_redrive=is_redrive,
+                override=None if is_redrive else overrides.get(backfill_id or parent_id, stored),
+                parent_id=parent_id,
+                backfill_id=backfill_id,
+                node=run.node if run.kind is RunKind.NODE else None,
+                is_parent=run.run_id in parents,
             )
             lifetimes.append(life)
         if isinstance(entry, Claimed):

@@ -184,6 +184,13 @@ def is_recorded(history: History, job: Job | JobRequest | None) -> bool:
     return job is not None and type(job.target).__struct_config__.tag in history.recorded_targets
 
 
+def parent_id_of(run_id: str) -> str:
+    """Return the ID of a node run's parent. The third part of its own ID is "n", that of the parent's, "_" and more."""
+    due, job_id, suffix = run_id.split("-", 2)
+    parent_suffix = suffix[1:].rpartition("_")[0]
+    return "-".join(filter(None, (due, job_id, parent_suffix)))
+
+
 def backfill_id_of(run_id: str) -> str | None:
     """Return the ID of the run's backfill, or None. It is the third part of the run ID, after a "b"."""
     parts = run_id.split("-", 2)

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
+from chaos.history.events import Definition
 from statemachine.model.records import Job
 
 MINUTE_MS = 60_000
@@ -51,10 +52,19 @@ def ticks_of(
     return ticks
 
 
-def job_ticks(job: Job, from_ms: int, until_ms: int) -> set[int]:
+def job_ticks(job: Job | Definition, from_ms: int, until_ms: int) -> set[int]:
     """Return the ticks of a recurring job in [`from_ms`, `until_ms`]."""
     until_ms = until_ms if job.ends_at_ms is None else min(until_ms, job.ends_at_ms)
-    return ticks_of(job.expressions, job.tz, from_ms, until_ms, mode=job.interval_mode, starts_at_ms=job.starts_at_ms)
+    return ticks_of(
+        job.expressions,
+        job.tz,
+        from_ms,
+        until_ms,
+        gap=job.dst_gap,
+        fold=job.dst_fold,
+        mode=job.interval_mode,
+        starts_at_ms=job.starts_at_ms,
+    )
 
 
 def period_ms_of(expressions: Sequence[str]) -> int | None:

@@ -15,19 +15,21 @@ from typing import Any
 from msgspec import structs
 
 from chaos.history.events import (
+    HOSTILE_TEAM,
     Adopted,
     BackfillCancelled,
     BackfillStepped,
     BucketsAssigned,
     CalendarSet,
     Claimed,
+    ClusterPaused,
     Completed,
-    Defined,
+    Definition,
     Detached,
     FinalState,
     Finished,
-    Fired,
     JobAutoChanged,
+    JobChanged,
     LeaseExpired,
     Pruned,
     QuotaSet,
@@ -52,8 +54,8 @@ from statemachine.queries.read_view import ReadView
 from statemachine.recovery.rollback import ApplyFailure
 
 REPORTS_KEPT = 200
-RunOf = Callable[[str], Run | None]
-"""Function that reads a run as the entry has left it."""
+StateAfter = Callable[[], ReadView]
+"""Function that returns the state as the entry has left it."""
 
 
 class PrunedRecords:
@@ -113,6 +115,7 @@ class TruthLog:
         self._proposal_ids: set[tuple[str, int, int]] = set()
         self._pulled: set[tuple[str, int, str, int]] = set()
         self._before_redrive: dict[str, Run | None] = {}
+        self._job_states: dict[str, tuple[int, str]] = {}
 
     @property
     def last_index(self) -> int:
@@ -130,7 +133,7 @@ class TruthLog:
             if b"redrive" in content and isinstance(command := _unwrap(content)[0], c.Redrive):
                 self._before_redrive[command.run_id] = view_of(machine, transaction).run(command.run_id)
 
-    def applied(self, node: str, index: int, proposal: Proposal | None, applied: Applied, run_of: RunOf) -> None:
+    def applied(self, node: str, index: int, proposal: Proposal | None, applied: Applied, after: StateAfter) -> None:
         """Record the first apply of an index, or compare a later one with it."""
         digest = _digest(proposal, applied)
         known = self._digests.setdefault(index, digest)
@@ -141,9 +144,9 @@ class TruthLog:
         elif known is digest:
             self._on_entry(digest)
             if proposal is not None:
-                self._record(index, proposal, applied, run_of)
+                self._record(index, proposal, applied, after)
 
-    def _record(self, index: int, proposal: Proposal, applied: Applied, run_of: RunOf) -> None:
+    def _record(self, index: int, proposal: Proposal, applied: Applied, after: StateAfter) -> None:
         name = (proposal.node, proposal.incarnation, proposal.seq)
         if name in self._proposal_ids:
             return  # A duplicate proposal gets the cached reply and has no effect.
@@ -154,26 +157,40 @@ class TruthLog:
             if isinstance(command, c.Finish):
                 self.reports.append(content)
             if isinstance(command, c.PollTasks) and isinstance(polled := decode_reply(reply), c.PollReply):
-                self.truth.extend(self._of_poll(index, command, polled, run_of))
+                self.truth.extend(self._of_poll(index, command, polled, after))
             if isinstance(command, c.Redrive) and decode_reply(reply).code == "ok":
-                self.truth.append(self._of_redrive(index, command.run_id, run_of))
+                self.truth.append(self._of_redrive(index, command.run_id, after))
             commanded |= _jobs_changed_by(command)
             self.truth.extend(_of_command(index, self._now(), command, decode_reply(reply), token_id))
+        changed = set(commanded)
         for event in applied.events:
             for entry in _of_event(index, self._now(), event, commanded):
                 self.truth.append(entry)
                 if isinstance(entry, Claimed):
                     self.on_claimed(entry)
+                if isinstance(entry, JobAutoChanged):
+                    changed.add(entry.job_id)
+        for job_id in sorted(changed):
+            self._record_job(index, after().job(job_id))
         self.truth.extend(self.pruned_records.events(index, self._now(), applied))
         self.truth.extend(self.archive.events(index, self._now(), proposal, applied))
 
-    def _of_redrive(self, index: int, run_id: str, run_of: RunOf) -> Redriven:
-        dead, after = self._before_redrive[run_id], run_of(run_id)
-        if dead and after and dead.state is not RunState.DEAD:  # An earlier command of the same entry ended it.
-            dead = structs.replace(dead, state=RunState.DEAD, attempts=after.attempts, finished_ms=after.release_ms)
+    def _record_job(self, index: int, job: Job | None) -> None:
+        """Record the job if the entry has changed it. A command that was rejected or repeated has not."""
+        if job is None or job.team == HOSTILE_TEAM:
+            return
+        change = job_changed(index, self._now(), job)
+        if self._job_states.get(job.job_id) != (change.version, change.state):
+            self._job_states[job.job_id] = (change.version, change.state)
+            self.truth.append(change)
+
+    def _of_redrive(self, index: int, run_id: str, after: StateAfter) -> Redriven:
+        dead, run = self._before_redrive[run_id], after().run(run_id)
+        if dead and run and dead.state is not RunState.DEAD:  # An earlier command of the same entry ended it.
+            dead = structs.replace(dead, state=RunState.DEAD, attempts=run.attempts, finished_ms=run.release_ms)
         return Redriven(index=index, at_s=self._now(), run_id=run_id, dead=dead)
 
-    def _of_poll(self, index: int, command: c.PollTasks, reply: c.PollReply, run_of: RunOf) -> Iterator[Truth]:
+    def _of_poll(self, index: int, command: c.PollTasks, reply: c.PollReply, after: StateAfter) -> Iterator[Truth]:
         for result, log in zip(command.results, reply.logs, strict=True):
             outcome = "lost" if result.outcome == "interrupted" else result.outcome
             code = "fenced" if log is None else "ok"
@@ -182,7 +199,7 @@ class TruthLog:
             if (key := (command.worker, command.sequence, taken.run_id, taken.token)) in self._pulled:
                 continue  # A repeated poll gets the same runs.
             self._pulled.add(key)
-            run = run_of(taken.run_id)
+            run = after().run(taken.run_id)
             assert run is not None
             yield Claimed(
                 index=index,
@@ -216,7 +233,7 @@ class RecordingMachine(Machine):
         applied: Any = super().apply(transaction, index=index, proposal=proposal)
         self._log.archive.after_apply(self, transaction)
         self._charge()
-        self._log.applied(self._node, index, proposal, applied, lambda run_id: view_of(self, transaction).run(run_id))
+        self._log.applied(self._node, index, proposal, applied, lambda: view_of(self, transaction))
         return applied
 
 
@@ -244,17 +261,8 @@ def _digest(proposal: Proposal | None, applied: Applied) -> bytes:
 def _of_command(
     index: int, at_s: float, command: c.Command, reply: c.AnyReply, token_id: str | None
 ) -> Sequence[Truth]:
-    if isinstance(command, c.Fire) and isinstance(reply, c.FireReply):
-        return [
-            _fired(index, at_s, item) for item, code in zip(command.items, reply.codes, strict=False) if code == "ok"
-        ]
     if isinstance(command, c.PutTeam) and reply.code == "ok":
         return [QuotaSet(index=index, at_s=at_s, team=command.team.team, max_concurrent=command.team.max_concurrent)]
-    if isinstance(command, c.PutJob) and reply.code == "ok":
-        return [_defined(index, command.job)]
-    if isinstance(command, c.CreateJobs) and isinstance(reply, c.CreateJobsReply):
-        creates = zip(command.creates, reply.replies, strict=False)
-        return [_defined(index, create.job) for create, one in creates if one.code == "ok"]
     if isinstance(command, c.ExpireLeases) and reply.code == "ok":
         return [LeaseExpired(index=index, at_s=at_s, run_id=run_id, node=command.node) for run_id in command.run_ids]
     if isinstance(command, c.Finish | c.Abandon):
@@ -309,6 +317,8 @@ def _of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -
             # The backfill of a deleted job ends without creating runs, and the reply has no ID.
             created = () if reply.backfill_id is None else command.due_ms
             return [BackfillStepped(index=index, backfill_id=command.backfill_id, ticks_ms=created)]
+        case c.PauseCluster() | c.ResumeCluster():
+            return [ClusterPaused(index=index, at_s=at_s, is_paused=isinstance(command, c.PauseCluster))]
         case c.CancelBackfill():
             return [BackfillCancelled(index=index, backfill_id=command.backfill_id)]
         case c.Release() if command.token:
@@ -336,37 +346,27 @@ def _jobs_changed_by(command: c.Command) -> set[str]:
     match command:
         case c.PutJob(job=job):
             return {job.job_id}
+        case c.CreateJobs(creates=creates):
+            return {create.job.job_id for create in creates}
         case c.PauseJob(job_id=job_id) | c.ResumeJob(job_id=job_id) | c.DeleteJob(job_id=job_id):
             return {job_id}
     return set()
+
+
+def job_changed(index: int, at_s: float, job: Job) -> JobChanged:
+    """Return the event of a change that has left the job as it is."""
+    change = JobChanged(index=index, at_s=at_s, job_id=job.job_id, version=job.version, definition=Definition.of(job))
+    if job.deleted_ms is not None:
+        return replace(change, state="deleted")
+    if job.paused_ms is not None:
+        return replace(change, state="paused", paused_until_ms=job.paused_until_ms)
+    return change
 
 
 def _assigned(index: int, command: c.AssignBuckets, reply: c.AssignReply) -> Sequence[Truth]:
     moves = zip(command.moves, reply.codes, strict=False)
     assigned = Counter(move.node for move, code in moves if code == "ok" and move.node is not None)
     return [BucketsAssigned(index=index, node=node, count=count) for node, count in sorted(assigned.items())]
-
-
-def _defined(index: int, job: Job) -> Defined:
-    return Defined(
-        index=index,
-        job_id=job.job_id,
-        version=job.version,
-        first_ms=job.first_due_ms,
-        misfire_grace_s=job.misfire_grace_s,
-        max_runs=job.max_runs,
-    )
-
-
-def _fired(index: int, at_s: float, item: c.FireItem) -> Fired:
-    return Fired(
-        index=index,
-        at_s=at_s,
-        job_id=item.job_id,
-        runs_ms=[run.due_ms for run in item.runs],
-        version=item.version,
-        skips=[(skip.from_ms, skip.until_ms, skip.count, skip.reason) for skip in item.skips],
-    )
 
 
 def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Sequence[Truth]:

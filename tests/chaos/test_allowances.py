@@ -15,7 +15,13 @@ from chaos.history.allowances import Allowance
 from tests.support.chaos.edges import Edge
 
 ROOT = Path(__file__).resolve().parents[2]
-SOURCES = ("chaos/checkers/*.py", "chaos/history/*.py", "chaos/fuzz/checks/*.py", "chaos/fuzz/model.py")
+SOURCES = (
+    "chaos/checkers/*.py",
+    "chaos/history/*.py",
+    "chaos/model/*.py",
+    "chaos/fuzz/checks/*.py",
+    "chaos/fuzz/model.py",
+)
 TOLERATE_NOTHING = {
     *("DAY_MS", "MINUTE_MS", "STEPS_PER_S"),  # units
     *("NAME_TAKEN", "NOT_FOUND", "_LEASED", "KEEP_DAYS_DEFAULT"),  # codes and defaults

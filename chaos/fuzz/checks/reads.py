@@ -12,6 +12,7 @@ from typing import Any
 from chaos.fuzz.definitions import SIGNING_KEY, TEAMS
 from chaos.fuzz.model import FINAL, PROMPT_MS, Finding, JobModel, Model, Token
 from chaos.fuzz.scenario import Json, second
+from chaos.model.ticks import jitters_s
 from executor.http.signing import SECRET_MASK
 from node.base.clock import rfc3339, unix_ms
 from statemachine.model.limits import OLDER_EDITS_KEPT_MAX
@@ -114,9 +115,13 @@ def check_job_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
     upcoming = [(one["job_id"], unix_ms(one["due_at"])) for one in get(path) if not one["run_id"]]
     for job_id, job in jobs.items():
         if not job["max_runs"] and not job["exclude_calendars"]:
-            first_ms, last_ms = int(start_ms) - job.jitter_ms + 1, int(start_ms) - job.jitter_ms + 9_999
-            ticks = [tick for key, tick in upcoming if key == job_id and first_ms <= tick <= last_ms]
-            yield from _compare(path, ticks, () if job.paused else job.ticks(first_ms, last_ms))
+            times_ms = sorted(job.ticks(start_ms - 1000 * job["jitter_s"], start_ms + 10_000 + 1000 * job["jitter_s"]))
+            jitters = jitters_s(job_id, job["jitter_s"], times_ms)
+            due_ms = {tick: tick + round(1000 * jitter_s) for tick, jitter_s in jitters.items()}
+            on_edge = {tick for tick in times_ms if due_ms[tick] in (start_ms, start_ms + 10_000)}
+            expected = {tick for tick in times_ms if start_ms < due_ms[tick] < start_ms + 10_000}
+            ticks = [tick for key, tick in upcoming if key == job_id and tick not in on_edge]
+            yield from _compare(path, ticks, () if job.paused else expected)
 
 
 def check_run_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:

@@ -10,16 +10,19 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise, permutations
 from math import inf
-from operator import itemgetter
 
 from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Revision, Span
 from chaos.fuzz.scenario import EPOCH_MS, Json, second
 from chaos.fuzz.target import Call
-from chaos.history.allowances import JITTER_S, MEASUREMENT, Allowance
+from chaos.history.allowances import JITTER_S, ROUNDING_S
+from chaos.history.lifetimes import Lifetime
 from chaos.history.periods import ALWAYS, NEVER, Periods, at_least, during, union
+from chaos.model import job as policies
+from chaos.model.overdue import place
+from chaos.model.waiting import idle
 from node.base.clock import unix_ms
 
-ROUNDING_MS = Allowance(5, MEASUREMENT, "by up to 5 ms")
+ROUNDING_MS = 1000 * ROUNDING_S
 
 
 @dataclass(frozen=True)
@@ -27,6 +30,8 @@ class _Run:
     job: JobModel
     record: Json
     calls: list[Call]
+    judged: policies.Job
+    life: Lifetime
 
     @property
     def due_ms(self) -> int:
@@ -50,70 +55,79 @@ class _Run:
         """The time from which a tick may start, or None unless one revision was in force from then until it started."""
         for one in self.job.revisions:
             if one.started.last_ms + PROMPT_MS < self.due_ms and self.start_ms < one.ended.first_ms:
-                return self.due_ms + one.jitter_ms if self.record["kind"] == "scheduled" else None
+                return (
+                    self.judged.history.wall_ms(self.judged.due(self.life).latest_s)
+                    if self.record["kind"] == "scheduled"
+                    else None
+                )
         return None
 
     def __str__(self) -> str:
         return f"job {self.job.name}: the run due at {second(self.due_ms)}"
 
 
-def check_timing(model: Model) -> Iterator[Finding]:
+def check_timing(model: Model, judged: policies.Model) -> Iterator[Finding]:
     """Yield a finding for each attempt that started or ended too early or too late."""
-    runs = list(_undisturbed_runs(model))
+    runs = list(_undisturbed_runs(model, judged))
     for run in runs:
-        for check, detail in (*_check_start(model, run), *_check_retries(model, run), *_check_timeouts(model, run)):
+        for check, detail in (*_check_deadline(run), *_check_retries(model, run), *_check_timeouts(model, run)):
             yield Finding(check, f"{run} {detail}")
     yield from _check_order(runs)
+    for job in model.jobs.values():
+        yield from _check_starts(model, job, judged.jobs[job.job_id])
 
 
-def _undisturbed_runs(model: Model) -> Iterator[_Run]:
+def _undisturbed_runs(model: Model, judged: policies.Model) -> Iterator[_Run]:
     calls = defaultdict(list)
     for call in model.calls:
         calls[call.assignment.run_id].append(call)
+    lives = {life.run.run_id: life for life in judged.lifetimes}
     touched = " ".join(path for _, path, _ in model.writes if not path.endswith(":heartbeat"))
     for job in model.jobs.values():
         for run_id, record in () if model.may_fail_unsent(job) or job.quarantines else job.runs.items():
-            run = _Run(job, record, calls[run_id])
+            if not calls[run_id]:
+                continue
+            run = _Run(job, record, calls[run_id], judged.jobs[job.job_id], lives[run_id])
             is_redriven = record["attempt"] > 1 and "/v1/runs:redrive" in touched
-            if run.calls and not is_redriven and record.get("parent_run_id", run_id) not in touched:
+            if not is_redriven and record.get("parent_run_id", run_id) not in touched:
                 end_ms = unix_ms(record["finished_at"]) if record["finished_at"] else inf
                 if not model.has_fault(run.due_ms - AHEAD_MS, end_ms):
                     yield run
 
 
-def _check_start(model: Model, run: _Run) -> Iterator[Finding]:
-    release_ms = run.release_ms
-    if release_ms is None or (revision := run.under("run_on", "start_deadline_s")) is None:
+def _check_deadline(run: _Run) -> Iterator[Finding]:
+    release_ms, revision = run.release_ms, run.under("start_deadline_s")
+    if release_ms is None or revision is None:
         return
-    may_wait = model.may_wait(run.job, revision, release_ms, run.start_ms) or run.job.ever("max_runs")
-    limit_ms = min(inf if may_wait else PROMPT_MS, 1000 * (revision["start_deadline_s"] or inf) + PROMPT_MS)
-    if run.start_ms > release_ms + limit_ms:
-        yield Finding("late-start", f"started at {second(run.start_ms)}")
-    elif may_wait and (idle_s := _idle(model, run, release_ms).seconds) > 2 * PROMPT_MS / 1000:
-        yield Finding("late-start", f"started at {second(run.start_ms)}, after {idle_s} s in which its limits had room")
+    if run.start_ms > release_ms + 1000 * (revision["start_deadline_s"] or inf) + PROMPT_MS:
+        yield Finding("late-start", f"started at {second(run.start_ms)}, after its deadline")
 
 
-def _idle(model: Model, run: _Run, release_ms: int) -> Periods:
-    """Return when a tick waited although its job, team and group had room, judging by the calls of other runs."""
-    job, revision = run.job, run.under("group", "run_on")
+def _check_starts(model: Model, job: JobModel, judged: policies.Job) -> Iterator[Finding]:
+    """Check that a run which the model lets start does so, unless it lacks something that jobs share."""
+    for life in () if model.may_fail_unsent(job) else judged.runs:
+        if (waited := idle(judged, life)).seconds > judged.step_s:
+            lacking = union(_lacking(model, job, one, waited) for one in job.revisions)
+            limit_s = judged.step_s * (2 if waited & lacking or job.has_overlap_limit else 1)
+            if (idle_s := (waited - lacking).seconds) > limit_s:
+                yield Finding("late-start", f"job {job.name}: {life} waited for {idle_s} s with nothing in its way")
+
+
+def _lacking(model: Model, job: JobModel, revision: Revision, waited: Periods) -> Periods:
+    """Return when a run may have lacked a node, its destination, or room in its team or group, under one revision."""
+    in_force = _during(revision.started.first_ms, revision.ended.last_ms)
+    first_ms, last_ms = (EPOCH_MS + 1000 * at_s for at_s in (waited.first_s, waited.last_s))
+    if not in_force & waited or not model.may_lack(job, revision, first_ms, last_ms):
+        return NEVER
     team = [other for other in model.jobs.values() if other.team == job.team]
-    if revision is None or not revision.nodes or job.ever("max_runs") or model.has_fault(0, run.start_ms):
-        return NEVER
-    if any(model.may_fail_unsent(other) or other.quarantines for other in team):
-        return NEVER  # Their attempts use places without a call.
-    if model.is_throttled(job, revision, run.start_ms):
-        return NEVER
-    idle = _during(release_ms, run.start_ms) - _during(0, model.first_node_ms(revision))
-    for other in job.runs.values() if job.has_overlap_limit else ():
-        if (
-            other is not run.record
-            and other["finished_at"]
-            and unix_ms(other["finished_at"]) <= run.start_ms + PROMPT_MS
-        ):
-            idle -= _during(0, unix_ms(other["finished_at"]))
-    for settings in model.values(f"/v1/teams/{job.team}", release_ms - PROMPT_MS, run.start_ms):
+    if model.has_fault(0, last_ms) or any(model.may_fail_unsent(other) or other.quarantines for other in team):
+        return in_force  # Attempts may have used places without a call.
+    if model.is_throttled(job, revision, last_ms):
+        return in_force
+    lacking = _during(0, model.first_node_ms(revision))
+    for settings in model.values(f"/v1/teams/{job.team}", first_ms - PROMPT_MS, last_ms):
         if quota := settings.get("max_concurrent"):  # Claims ahead of time may use half.
-            idle -= at_least(quota - quota // 2, _attempts(model, team))
+            lacking |= at_least(quota - quota // 2, _attempts(model, team))
     attempts = list(_attempts(model, [other for other in team if revision["group"] in other.ever("group")]))
     changes = model.groups().get((job.team, revision["group"]), [])
     for (since, settings), (until, _) in pairwise([*changes, (Span(inf, inf), {})]):
@@ -122,8 +136,8 @@ def _idle(model: Model, run: _Run, release_ms: int) -> Periods:
             closed |= at_least(limit, attempts)
         if rate := settings.get("max_per_s"):
             closed |= union(during(one.first_s, one.first_s + 1 / rate) for one in attempts)
-        idle -= closed & _during(since.first_ms, until.last_ms)
-    return idle
+        lacking |= closed & _during(since.first_ms, until.last_ms)
+    return lacking & in_force
 
 
 def _attempts(model: Model, jobs: list[JobModel]) -> Iterator[Periods]:
@@ -197,29 +211,16 @@ def _check_timeouts(model: Model, run: _Run) -> Iterator[Finding]:
 def _check_order(runs: list[_Run]) -> Iterator[Finding]:
     """Check that runs that waited for their team's quota started by priority, and then by their place in line."""
     waited = [
-        (run, -job["priority"], release_ms, _place(run, job))
+        (run, -job["priority"], release_ms, place(run.judged, run.life))
         for run in runs
         if (release_ms := run.release_ms) is not None and run.start_ms > release_ms + PROMPT_MS
         if (job := run.under("priority")) and not run.job.has_overlap_limit and not run.job.ever("max_runs")
         if not run.job.ever("group")
     ]
-    for (run, priority, _, place), (other, other_priority, other_release_ms, other_place) in permutations(waited, 2):
+    for (run, priority, _, own_place), (other, other_priority, other_release_ms, other_place) in permutations(
+        waited, 2
+    ):
         was_waiting = other_release_ms + PROMPT_MS < run.start_ms < other.start_ms - PROMPT_MS
-        is_ahead = (other_priority, other_place.last_ms) < (priority, place.first_ms)
+        is_ahead = (other_priority, other_place.latest_s) < (priority, own_place.earliest_s)
         if run.job.team == other.job.team and is_ahead and was_waiting:
             yield Finding("dispatch-order", f"{run} started before {other}")
-
-
-def _place(run: _Run, revision: Revision) -> Span:
-    """Return bounds on a tick's place in line: its release time, or the place of an overdue run that it displaced."""
-    ticks = sorted((one for one in run.job.rivals(run.record) if one["kind"] == "scheduled"), key=itemgetter("due_at"))
-    ended = [one for one in ticks if (one["reason"] or "").startswith(("misfire", "unavailable"))]
-    first_ms = min([run.due_ms, *(unix_ms(one["due_at"]) for one in ended)])
-    last_ms = run.due_ms
-    for one in reversed(ended):
-        # The heir is certain if no other tick fell due from the end of the grace until the run was skipped.
-        due_ms, end_ms = unix_ms(one["due_at"]), unix_ms(one["finished_at"])
-        heirs = revision.ticks(due_ms + max(1000 * revision["misfire_grace_s"], 1), end_ms - revision.jitter_ms)
-        if heirs == {last_ms} and not one["attempts"] and not run.is_changed(due_ms, run.start_ms):
-            last_ms = due_ms
-    return Span(first_ms + min(one.jitter_ms for one in run.job.revisions), last_ms + revision.jitter_ms)

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import UTC, datetime
 from math import inf
 from typing import Any
 
-from chaos.checkers import convergence, delivery, dispatch, reads, ticks
-from chaos.history.events import CalendarSet, Fired, History, LeaderObserved, Observation, Sample
+from chaos.checkers import convergence, delivery, dispatch, reads
+from chaos.history.events import History, LeaderObserved, Observation, Sample
 from statemachine.model.records import RunState
-from tests.support.chaos.cases import at_ms, change_op, dead_run_history, job_history, partition, paused
+from tests.support.chaos.cases import change_op, dead_run_history, job_history, partition, paused
 from tests.support.chaos.edges import Edge
-from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, RUNS, job, run, state, with_runs
+from tests.support.chaos.histories import GOOD, run, with_runs
 
 IDLE = Sample(at_s=6, node="n1", process="node", descriptors=0, threads=0, rss_bytes=0, disk_bytes=0)
 
@@ -33,15 +32,6 @@ def open_call(open_s: float, timeout_s: float) -> History:
 def dead_node(for_s: float) -> History:
     holding = with_runs(run(2, RunState.CLAIMED, node="n1"))
     return replace(holding, truth=GOOD.truth[:1], outages=[paused(95 - for_s, inf, kind="down")])
-
-
-def old_calendar(for_s: float) -> History:
-    """Return a history in which a tick fires `for_s` after its day was excluded."""
-    day = datetime.fromtimestamp(EPOCH_MS / 1000, UTC).toordinal()
-    empty = CalendarSet(index=1, at_s=0, name="c", version=1, tz="UTC", spans=[])
-    fired = Fired(index=3, at_s=10 + for_s, job_id=JOB, runs_ms=[at_ms(40)], skips=[])
-    truth: list[Any] = [empty, replace(empty, index=2, at_s=10, version=2, spans=[(day, day)]), fired]
-    return replace(GOOD, truth=truth, states=[state([], jobs={JOB: job(exclude_calendars=("c",))})])
 
 
 def stale_read(age_s: float) -> History:
@@ -91,15 +81,6 @@ EDGES = [
     Edge("disk", "DISK_BYTES_MAX", convergence.no_resource_leaks, lambda n: leaking(disk_bytes=n), 2**31),
     Edge("resources of a backlog", "", convergence.no_resource_leaks, lambda s: leaking(threads=9, at_s=50 + s), 15),
     Edge("redeliveries", "", delivery.retries_stay_within_budget, lambda n: dead_run_history("called " * int(n)), 11),
-    Edge("unrecorded tick", "BOUND_MS", ticks.every_tick_is_recorded, lambda s: replace(GOOD, end_s=92 + s), 10),
-    Edge(
-        "tick fired ahead",
-        "FIRED_AHEAD_MS",
-        ticks.every_tick_is_recorded,
-        lambda s: replace(with_runs(*RUNS, run(150)), end_s=150 - s),
-        60,
-    ),
-    Edge("replaced calendar", "CALENDAR_LAG_S", ticks.calendars_are_obeyed, old_calendar, 20),
     Edge("stale read", "DRIFT", reads.job_names_are_linearizable, stale_read, 101),
     Edge("full disk", "", reads.repeats_are_accepted, no_space, 15),
 ]

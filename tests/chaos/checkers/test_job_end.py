@@ -1,4 +1,4 @@
-"""Tests of the checkers for schedule limits, auto-delete and auto-pause."""
+"""Tests of the checkers for auto-delete and auto-pause."""
 
 from __future__ import annotations
 
@@ -7,15 +7,13 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.ticks import (
+from chaos.checkers.jobs import (
     completed_jobs_auto_delete,
     failing_jobs_auto_pause,
-    max_runs_counts_executions,
-    schedule_limits_hold,
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Completed, History, JobAutoChanged
-from statemachine.model.records import Attempt, AttemptOutcome, RunState
+from statemachine.model.records import RunState
 from tests.support.chaos.cases import (
     AUTO_PAUSED,
     THREE_RUNS,
@@ -23,21 +21,14 @@ from tests.support.chaos.cases import (
     ValidCase,
     assert_violation,
     at_ms,
-    dead_run_history,
     job_history,
     params,
 )
-from tests.support.chaos.histories import JOB, claimed, finished, operation, run, skip, state, target_call_end
+from tests.support.chaos.histories import JOB, claimed, finished, operation, run
 
-FAILED = AttemptOutcome.FAILED
 DELETE: dict[str, Any] = {"after_completion": "delete"}
 DELETED: dict[str, Any] = {**DELETE, "deleted_ms": at_ms(9)}
 RESUMED: dict[str, Any] = {"pause_on_failure": 2, "version": 3, "operations": [operation("resume", JOB)]}
-REFUSED = replace(
-    dead_run_history("failed", max_runs=1),
-    call_ends=[replace(target_call_end(8, 1, outcome="failed"), status=429)],
-    states=[state([run(8, RunState.SKIPPED, attempts=(Attempt(attempt=1, node="n1", outcome=FAILED, status=429),))])],
-)
 DEAD = [run(due_s, RunState.DEAD) for due_s in (2, 4)]
 AUTO_DELETED = JobAutoChanged(index=8, at_s=8.0, job_id=JOB, version=None)
 
@@ -53,52 +44,13 @@ INVALID: list[InvalidCase] = [
         job_history(run(14, RunState.DEAD), run(16, RunState.DEAD), **RESUMED),
         "is not paused",
     ),
-    ("never executed", max_runs_counts_executions, dead_run_history("unstarted", max_runs=1), "no-silent-skips"),
-    (
-        "retry counted as a tick",
-        max_runs_counts_executions,
-        dead_run_history("failed failed", max_runs=2),
-        "no-silent-skips",
-    ),
-    ("refusal counted as a tick", max_runs_counts_executions, REFUSED, "executed 0 ticks"),
-    ("more than max_runs", schedule_limits_hold, job_history(*THREE_RUNS, max_runs=2), "3 scheduled runs"),
-    (
-        "run before starts_at",
-        schedule_limits_hold,
-        job_history(*THREE_RUNS, starts_at_ms=at_ms(3)),
-        "outside its start and end",
-    ),
-    (
-        "run after ends_at",
-        schedule_limits_hold,
-        job_history(*THREE_RUNS, ends_at_ms=at_ms(5)),
-        "outside its start and end",
-    ),
     ("completed job not deleted", completed_jobs_auto_delete, job_history(*THREE_RUNS, **DELETE), "was not deleted"),
-    (
-        "deleted before its last tick",
-        completed_jobs_auto_delete,
-        job_history(*THREE_RUNS, ends_at_ms=at_ms(9), **DELETED),
-        "before it completed",
-    ),
-    (
-        "deleted before max_runs",
-        completed_jobs_auto_delete,
-        job_history(*THREE_RUNS, max_runs=4, **DELETED),
-        "before it completed",
-    ),
     (
         "deleted during its last run",
         completed_jobs_auto_delete,
         job_history(
             *THREE_RUNS, max_runs=3, truth=[claimed(6), AUTO_DELETED, replace(finished(6), index=9)], **DELETED
         ),
-        "before it completed",
-    ),
-    (
-        "deletion withdrew the last run",
-        completed_jobs_auto_delete,
-        job_history(*THREE_RUNS[:2], run(6, RunState.SKIPPED, reason="superseded"), max_runs=3, **DELETED),
         "before it completed",
     ),
     (
@@ -135,15 +87,6 @@ INVALID: list[InvalidCase] = [
 ]
 VALID: list[ValidCase] = [
     ("one death after a resume", failing_jobs_auto_pause, job_history(*DEAD, run(14, RunState.DEAD), **RESUMED)),
-    ("retries count once", max_runs_counts_executions, dead_run_history("failed failed", max_runs=1)),
-    ("committed start counts", max_runs_counts_executions, dead_run_history("committed", max_runs=1)),
-    ("exactly max_runs", schedule_limits_hold, job_history(*THREE_RUNS, max_runs=3)),
-    ("skips do not count", schedule_limits_hold, job_history(*THREE_RUNS, skip(count=41), max_runs=3)),
-    (
-        "ticks on both limits",
-        schedule_limits_hold,
-        job_history(*THREE_RUNS, starts_at_ms=at_ms(2), ends_at_ms=at_ms(6)),
-    ),
     (
         "deletion timestamped by a slow clock",
         completed_jobs_auto_delete,
@@ -153,13 +96,6 @@ VALID: list[ValidCase] = [
             max_runs=3,
             truth=[claimed(6), finished(6), AUTO_DELETED, replace(finished(6, code="stale_token"), index=9)],
             **DELETED,
-        ),
-    ),
-    (
-        "run withdrawn by an update",
-        completed_jobs_auto_delete,
-        job_history(
-            *THREE_RUNS, run(6, RunState.SKIPPED, reason="superseded"), version=2, ends_at_ms=at_ms(7), **DELETED
         ),
     ),
     (

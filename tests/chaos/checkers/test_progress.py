@@ -11,6 +11,7 @@ import pytest
 from chaos.checkers.progress import due_runs_make_progress, runs_start_in_order, runs_start_on_matching_nodes
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, QuotaSet, Redriven
+from node.cron.hashing import stable_jitter_ms
 from statemachine.model.records import OVERDUE
 from statemachine.model.targets import TaskTarget
 from tests.support.chaos.cases import InvalidCase, assert_violation, params
@@ -152,12 +153,14 @@ EDGES = [
     Edge("lock of a run without a call", "", due_runs_make_progress, after_unused_lock, 52.1, 0.02),
     Edge("place of a run without a call", "", due_runs_make_progress, beside_unused_lock, 42, 0.02),
     starts_by("nothing in the way", 12, due, "IDLE_S"),
-    starts_by("jitter", 15, lambda: due(jitter_s=3.0)),
+    starts_by("jitter", 12 + stable_jitter_ms("a", 3.0) / 1000, lambda: due(jitter_s=3.0, schedule="@every 10s")),
     starts_by("fault", 32, lambda: due().fault("partition", 9, 20), "RECOVERED_S"),
     starts_by("pause", 22, lambda: due().request("pause", 9).request("resume", 20)),
     starts_by("overlap", 22, lambda: behind(1, overlap_policy="queue_all")),
     starts_by("job below its limit", 12, lambda: behind(1, max_concurrent=2)),
-    starts_by("catch-up", 22, lambda: Timeline().due(9, catch_up=True).runs(10, 10).due(10)),
+    starts_by(
+        "catch-up", 22, lambda: Timeline(misfire_policy="catch_up", misfire_grace_s=1.0).due(9).runs(10, 10).due(10)
+    ),
     starts_by("full group", 22, lambda: behind(4, group="g").group(max_concurrent=4)),
     starts_by("group with room", 12, lambda: behind(3, group="g").group(max_concurrent=4)),
     starts_by("group's rate", 16, lambda: behind(1, group="g").group(max_per_s=0.25)),
@@ -240,12 +243,6 @@ INVALID: list[InvalidCase] = [
         "queue out of order",
         runs_start_in_order,
         due(overlap_policy="queue_all").runs(21).due(11).runs(20).history(),
-        "ahead of a0",
-    ),
-    (
-        "catch-up overtaken",
-        runs_start_in_order,
-        Timeline(misfire_policy="catch_up").due(10, catch_up=True).runs(21).due(11).runs(20).history(),
         "ahead of a0",
     ),
     ("place of an overdue tick lost", runs_start_in_order, after_giving_way(90, 95), "ahead of a0"),

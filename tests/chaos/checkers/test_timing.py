@@ -9,8 +9,6 @@ import pytest
 
 from chaos.checkers.timing import (
     deadlines_are_enforced,
-    missed_ticks_follow_policy,
-    no_early_misfires,
     no_early_starts,
     no_starts_after_deadline,
     start_delay,
@@ -20,10 +18,7 @@ from chaos.checkers.verdict import Checker
 from chaos.history.events import (
     ClockError,
     Fault,
-    Fired,
     History,
-    Outage,
-    Redriven,
     Started,
     Truth,
     Withdrawn,
@@ -53,7 +48,6 @@ from tests.support.chaos.histories import (
     with_calls,
     with_truth,
 )
-from tests.support.chaos.timelines import Timeline
 
 
 def ending_with(final: Run) -> History:
@@ -80,33 +74,11 @@ UNSENT = replace(finished(4, 2), outcome="failed", is_unsent=True)
 WITHDRAWN = Withdrawn(index=6, run_id=f"4-{JOB}", token=2, code="ok")
 
 
-def after_outage(
-    *dues_s: int, back_s: float = 30.0, nodes: str = "n1 n2", start_s: float = 40, **fields: Any
-) -> History:
-    """Return a history in which the nodes are down from 1 s on, and these ticks start afterwards. The grace is 2 s."""
-    timeline = Timeline(misfire_grace_s=2.0, **fields)
-    for due_s in dues_s:
-        timeline.due(due_s).runs(start_s)
-    outages = [Outage(node=node, kind="down", from_s=1.0, until_s=back_s) for node in nodes.split()]
-    return replace(timeline.history(), outages=outages)
-
-
 SOON_MS = EPOCH_MS + 6000
 LATER_MS = EPOCH_MS + 10_000_000
 
 
 INVALID: list[InvalidCase] = [
-    ("missed tick not skipped", missed_ticks_follow_policy, after_outage(4), "after it was missed"),
-    ("two missed ticks run", missed_ticks_follow_policy, after_outage(4, 6, misfire_policy="run_once"), "run_once"),
-    ("missed tick not in order", missed_ticks_follow_policy, after_outage(4, misfire_policy="catch_up"), "catch_up"),
-    (
-        "early misfire",
-        no_early_misfires,
-        with_truth(
-            Fired(index=9, at_s=143.9, job_id=JOB, runs_ms=[], skips=[(EPOCH_MS, EPOCH_MS + 90_000, 46, "misfire")])
-        ),
-        "misfire 6.1 s early",
-    ),
     (
         "early start",
         no_early_starts,
@@ -139,10 +111,6 @@ INVALID: list[InvalidCase] = [
     ("late start that was lost", no_starts_after_deadline, redelivered(START, claimed_s=23.0), "13.0 s after"),
 ]
 VALID: list[ValidCase] = [
-    ("only one node was down", missed_ticks_follow_policy, after_outage(4, nodes="n1")),
-    ("due before the outage", missed_ticks_follow_policy, after_outage(1)),
-    ("started by a worker in the outage", missed_ticks_follow_policy, after_outage(4, start_s=4)),
-    ("one missed tick runs", missed_ticks_follow_policy, after_outage(4, misfire_policy="run_once")),
     ("finished run", deadlines_are_enforced, ending_with(run(4, end_by_ms=SOON_MS))),
     ("deadline not reached", deadlines_are_enforced, ending_with(run(4, RunState.QUEUED, start_by_ms=LATER_MS))),
     (
@@ -193,11 +161,6 @@ def early(by_s: float, *errors: ClockError, **changes: Any) -> History:
     return replace(GOOD, truth=[claimed(40)], calls=[target_call(40, at_s=40 - by_s)], clock_errors=errors, **changes)
 
 
-def misfired(early_s: float) -> History:
-    skips = [(EPOCH_MS, EPOCH_MS, 1, "misfire")]
-    return with_truth(Fired(index=9, at_s=60 - early_s, job_id=JOB, runs_ms=[], skips=skips))
-
-
 EDGES = [
     Edge("early start", "", no_early_starts, early, 0.3),
     Edge("early start with a wrong clock", "", no_early_starts, lambda s: early(s, wrong_clock(1)), 1.3),
@@ -209,7 +172,6 @@ EDGES = [
         lambda s: early(s, wrong_clock(60), outages=[paused(20, 30, kind="down")]),
         6,
     ),
-    Edge("early misfire", "", no_early_misfires, misfired, 0.3),
     Edge("start deadline", "", no_starts_after_deadline, lambda s: started(10 + s), 2),
     Edge(
         "start deadline in a fault",
@@ -225,12 +187,4 @@ EDGES = [
         lambda s: replace(started(20), faults=[partition(20 - s)]),
         30,
     ),
-    Edge("missed tick", "OUTAGE_EDGES_S", missed_ticks_follow_policy, lambda s: after_outage(4, back_s=6 + s), 6),
 ]
-
-
-def test_missed_tick_may_start_only_after_its_redrive() -> None:
-    late = after_outage(4)
-    created, redrive = late.truth[:1], Redriven(index=1, at_s=35.0, run_id="a0")
-    assert not any(missed_ticks_follow_policy(replace(late, truth=[*created, redrive, *late.truth[1:]])))
-    assert any(missed_ticks_follow_policy(replace(late, truth=[*late.truth, redrive])))

@@ -14,15 +14,13 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from chaos.fuzz.checks.oracle import check_model
 from chaos.fuzz.checks.reads import check_settings
 from chaos.fuzz.generate import generate
-from chaos.fuzz.model import JobModel, Model, Span
-from chaos.fuzz.runner import run_scenario
+from chaos.fuzz.model import Model, Span
+from chaos.fuzz.runner import check_scenario, run_scenario
 from chaos.fuzz.scenario import EPOCH_MS, parse_scenario
 from executor.noop import NoopExecutor
 from horae.cli.tools.chaos_fuzz import fuzz
-from node.base.clock import rfc3339, unix_ms
 from node.cron.schedule import Schedule
 from node.policy.misfire import without_recorded
 from statemachine.model.records import FanOut, Run, SkipReason
@@ -68,41 +66,20 @@ def test_regression_scenario(path: Path) -> None:
     assert run_scenario(parse_scenario(path.read_text())) == []
 
 
-def played(name: str) -> tuple[Model, JobModel]:
-    """Return the model of a regression scenario, and its only job."""
-    model = Model()
-    assert run_scenario(parse_scenario((SCENARIOS / f"{name}.txt").read_text()), model) == []
-    (job,) = model.jobs.values()
-    return model, job
-
-
-def failed_checks(model: Model) -> set[str]:
-    return {finding.check for finding in check_model(model)}
-
-
-def test_the_oracle_rejects_a_kept_tick_that_starts_within_both_jitters() -> None:
-    model, job = played("due_one_off_becomes_recurring_without_jitter")
-    job.revisions[1].jitter_ms = job.revisions[0].jitter_ms
-    del model.calls[1:]
-    assert "unrequested-start" in failed_checks(model)
-
-
-def test_the_oracle_rejects_a_call_for_the_old_time_of_a_moved_job() -> None:
-    model, job = played("due_one_off_kept_through_a_schedule")
-    job.revisions[1].definition |= {"schedule": None, "run_at": job.revisions[2]["run_at"]}
-    assert "unrequested-start" in failed_checks(model)
-
-
 @pytest.mark.parametrize(
     "name", ["one_off_moved_inside_a_skipped_range", "unreleased_ticks_of_a_job_that_becomes_one_off"]
 )
-def test_the_oracle_rejects_a_range_that_counts_too_few_ticks_of_earlier_schedules(name: str) -> None:
-    model, job = played(name)
-    max(job.runs.values(), key=lambda run: run.get("count", 0))["count"] -= 1
-    assert "range-count" in failed_checks(model)
+def test_a_range_that_counts_too_few_ticks_of_earlier_schedules_is_found(name: str) -> None:
+    model = Model()
+    assert run_scenario(parse_scenario((SCENARIOS / f"{name}.txt").read_text()), model) == []
+    assert model.history is not None
+    runs: Any = model.history.states[0].runs
+    longest = max((run for run in runs.values() if run.until_ms), key=lambda run: run.count)
+    runs[longest.run_id] = replace(longest, count=longest.count - 1)
+    assert "every_record_has_its_ticks" in {finding.check for finding in check_scenario(model)}
 
 
-def test_the_oracle_rejects_a_new_secret_value_without_an_audit_entry() -> None:
+def test_a_new_secret_value_without_an_audit_entry_is_found() -> None:
     model = Model()
     assert run_scenario(parse_scenario((SCENARIOS / "secret_saved_again.txt").read_text()), model) == []
     unaudited = [one.detail for one in check_settings(model, lambda _: []) if one.check == "audit"]
@@ -126,8 +103,8 @@ def end_as_succeeded(ctx: ApplyContext, parent: Run, _counts: FanOut) -> None:
     [
         ("statemachine.jobs.skips.create", lambda *_: None, "tables"),
         ("statemachine.jobs.pause.record_skip", lambda *_: 1 / 0, "error-log"),
-        ("statemachine.jobs.fire.is_rearmed_by", lambda *_: False, "unjustified-skipped-paused"),
-        ("statemachine.runs.overlap.decide", lambda *_: Verdict.SKIP, "unjustified-skipped-overlap"),
+        ("statemachine.jobs.fire.is_rearmed_by", lambda *_: False, "dropped_runs_have_a_cause"),
+        ("statemachine.runs.overlap.decide", lambda *_: Verdict.SKIP, "dropped_runs_have_a_cause"),
         ("chaos.fuzz.target._NoopTarget.run", NoopExecutor.run, "unjustified-succeeded"),
     ],
 )
@@ -143,8 +120,8 @@ def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: A
     [
         ("statemachine.dispatch.fan_out._nodes", lambda *_: iter(["n1", "n3"]), "node-runs"),
         ("statemachine.dispatch.fan_out._end", end_as_succeeded, "parent-result"),
-        ("statemachine.runs.overlap.decide", lambda *_: Verdict.START, "overlap"),
-        ("statemachine.model.records.Run.has_executed", False, "max-runs"),
+        ("statemachine.runs.overlap.decide", lambda *_: Verdict.START, "runs_stay_within_the_limit"),
+        ("statemachine.model.records.Run.has_executed", False, "max_runs_is_not_exceeded"),
     ],
 )
 def test_planted_all_nodes_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: Any, check: str) -> None:
@@ -157,7 +134,7 @@ def test_planted_all_nodes_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: s
     assert check in {finding.check for finding in run_scenario(steps)}
 
 
-@pytest.mark.parametrize("name", ["statemachine.runs.overlap.stop", "node.runner.attempts.Attempts._stop_now"])
+@pytest.mark.parametrize("name", ["statemachine.runs.overlap.stop_for", "node.runner.attempts.Attempts._stop_now"])
 def test_a_call_that_is_not_replaced_is_found(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     """Its run is never stopped, or the call outlasts its grace."""
     monkeypatch.setattr(name, lambda *_: None)
@@ -166,7 +143,7 @@ def test_a_call_that_is_not_replaced_is_found(monkeypatch: pytest.MonkeyPatch, n
         '"schedule": "@every 1s", "overlap_policy": "replace", "args": {"takes_s": 7}, '
         f'"kill_grace_s": {10 if "overlap" in name else 1}}}'
     )
-    assert "not-replaced" in {finding.check for finding in run_scenario(steps)}
+    assert "overlapping_ticks_take_effect" in {finding.check for finding in run_scenario(steps)}
 
 
 def test_a_dry_run_that_misses_a_rejection_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -179,14 +156,14 @@ def test_a_redelivery_that_an_edit_drops_is_found(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr("statemachine.runs.supersede.cutoff_reason", lambda *_: SkipReason.PAUSED)
     create, update, _pause, kill = parse_scenario((SCENARIOS / "node_lost_while_paused.txt").read_text())
     findings = run_scenario([create, update, kill])
-    assert any(check == "unjustified-skipped-paused" and "due at 5.000" in detail for check, detail in findings)
+    assert any(check == "dropped_runs_have_a_cause" and "(5.000 s)" in detail for check, detail in findings)
 
 
 def test_a_loss_is_excused_only_by_a_fault_before_it_is_recorded() -> None:
     model = Model()
     run_scenario(parse_scenario((SCENARIOS / "attempts_lost_in_a_long_outage.txt").read_text()), model)
     model.faults = [Span(EPOCH_MS + 32_000, fault.last_ms) for fault in model.faults]  # The outage ends at 30.
-    assert "unjustified-dead" in {finding.check for finding in check_model(model)}
+    assert "unjustified-dead" in {finding.check for finding in check_scenario(model)}
 
 
 @pytest.mark.parametrize("error", [-1, 2])
@@ -198,7 +175,7 @@ def test_a_wrong_count_is_found_although_one_tick_races_with_an_edit(
 
     monkeypatch.setattr("node.policy.resume_point.without_recorded", miscount)
     steps = parse_scenario((SCENARIOS / "schedule_changes_at_a_tick_in_a_pause.txt").read_text())
-    assert "range-count" in {finding.check for finding in run_scenario(steps)}
+    assert "every_record_has_its_ticks" in {finding.check for finding in run_scenario(steps)}
 
 
 def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -206,7 +183,7 @@ def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.
     for module in ("chaos.fuzz.runner", "horae.cli.tools.chaos_fuzz"):
         monkeypatch.setattr(f"{module}.generate", lambda seed: PAUSED_UPDATE)
     found = CliRunner().invoke(fuzz, ["--seeds", "1"])
-    assert found.exit_code == 1 and "missing-tick" in found.stdout
+    assert found.exit_code == 1 and "every_tick_has_one_record" in found.stdout
     assert 0 < len(parse_scenario(found.stdout)) < len(PAUSED_UPDATE)
     replayed = CliRunner().invoke(fuzz, ["--replay", "-"], input=found.stdout)
     assert replayed.exit_code == 1 and replayed.stdout and found.stdout.endswith(replayed.stdout)
@@ -258,38 +235,3 @@ def test_the_speed_of_the_machine_does_not_change_a_scenario(monkeypatch: pytest
         assert run_scenario(BURST_AND_EDIT, model) == []
     (fast_job,), (slow_job,) = fast.jobs.values(), slow.jobs.values()
     assert fast_job.runs == slow_job.runs
-
-
-@pytest.mark.parametrize(
-    "edit", ['{"schedule": "@yearly"}', '{"run_at": "2030-01-01T00:00:00.000Z", "schedule": null}']
-)
-def test_a_tick_that_an_edit_drops_during_its_jitter_is_found(edit: str) -> None:
-    first, create, *_ = parse_scenario((SCENARIOS / "schedule_restored_within_jitter.txt").read_text())
-    steps = [first, create, *parse_scenario(f"32.5 PATCH /v1/jobs/{{a}} {edit}\n340 GET /v1/jobs/{{a}}")]
-    model = Model()
-    assert run_scenario(steps, model) == []
-    job = next(job for job in model.jobs.values() if job.name == "a")
-    run = next(iter(job.runs.values()))
-    model.calls = [call for call in model.calls if call.assignment.run_id != run["run_id"]]
-    run |= {"state": "skipped", "reason": "superseded"}
-    assert failed_checks(model) == {"unjustified-skipped-superseded"}
-    del job.runs[run["run_id"]]
-    assert failed_checks(model) == {"missing-tick"}
-
-
-def test_the_oracle_rejects_a_misfire_before_a_newer_tick_is_due() -> None:
-    """The tick of 5 s is overdue at 25 s. A later edit adds a jitter, which the tick of 25 s may or may not have."""
-    model, job = played("longer_jitter_without_a_node")
-    run = min(job.runs.values(), key=lambda run: run["due_at"])
-    for end_ms, checks in ((20_000, set()), (19_999, {"unjustified-skipped-misfire"})):
-        run["finished_at"] = rfc3339(unix_ms(run["due_at"]) + end_ms)
-        assert failed_checks(model) == checks
-
-
-@pytest.mark.parametrize("name", ["a", "b"])
-def test_the_oracle_requires_a_past_one_off_if_its_limit_has_room(name: str) -> None:
-    model = Model()
-    assert run_scenario(parse_scenario((SCENARIOS / "past_one_off_with_a_used_limit.txt").read_text()), model) == []
-    for revision in next(job for job in model.jobs.values() if job.name == name).revisions:
-        revision.definition = revision.definition | {"max_runs": revision["max_runs"] + 1}
-    assert failed_checks(model) == {"missing-tick"}

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import replace
 from functools import cache
 
 import msgspec
 
-from chaos.fuzz.checks.oracle import check_model
-from chaos.fuzz.checks.policies import check_policies
-from chaos.fuzz.checks.receivers import check_receivers
-from chaos.fuzz.checks.timing import check_timing
 from chaos.fuzz.model import Exchange, Finding, JobModel, Model, Span, Token
-from chaos.fuzz.runner import run_scenario
+from chaos.fuzz.runner import check_scenario, run_scenario
 from chaos.fuzz.scenario import EPOCH_MS, Json, parse_scenario
 from chaos.fuzz.target import Call
 from executor.base.interface import OutcomeKind
@@ -48,14 +44,11 @@ def recorded(**settings: object) -> tuple[Model, JobModel, Json, Call]:
     return model, job, job.runs[call.assignment.run_id], call
 
 
-def only(check: str, checker: Callable[[Model], Iterable[Finding]] = check_model) -> Callable[[Model], list[Finding]]:
-    return lambda model: [finding for finding in checker(model) if finding.check == check]
+def only(check: str) -> Callable[[Model], list[Finding]]:
+    def findings(model: Model) -> list[Finding]:
+        return [finding for finding in check_scenario(model) if finding.check == check]
 
-
-def replaced(answers_after_s: float, state: str = "cancelled") -> Model:
-    model, _, run, call = recorded(overlap_policy="replace", kill_grace_s=3)
-    run["state"], call.duration_ms = state, 1000 * (12 + answers_after_s)
-    return model
+    return findings
 
 
 def repeated(fault_after_s: float) -> Model:
@@ -94,14 +87,6 @@ def claimed_retry(for_s: float) -> Model:
     return model
 
 
-def gave_way(after_s: float) -> Model:
-    """Return a model in which the first tick dies in its wait after an outage answer. The next tick is due at 18 s."""
-    model, _, run, call = recorded(misfire_grace_s=10)
-    call.outcome, call.refusal = OutcomeKind.FAILED, "crashed"
-    run |= {"state": "dead", "reason": "unavailable", "finished_at": rfc3339(at(6 + after_s))}
-    return model
-
-
 def quarantined(for_s: float) -> Model:
     model, job, _, _ = recorded()
     job.quarantines.append(Span(at(6 - for_s), at(10)))
@@ -137,31 +122,26 @@ def throttled(refused_before_s: float, idle_s: float = 0) -> Model:
     model.calls.append(replace(other, duration_ms=1000 * (30 - refused_before_s), retry_after_s=1))
     model.calls.append(replace(other, duration_ms=1000 * (30 - idle_s)))
     call.at_ms = at(10)
+    assert model.history is not None
+    first, *rest = model.history.calls
+    model.history = replace(model.history, calls=[replace(first, at_s=10.0), *rest])
     return model
 
 
 EDGES = [
-    Edge("start after a refusal", "", only("late-start", check_timing), throttled, 16),
-    Edge("start at an idle target", "", only("late-start", check_timing), lambda s: throttled(5, s), 1.5),
-    Edge("early retry", "ROUNDING_MS", only("backoff", check_timing), retried, 5, step=1),
-    Edge("kill grace", "", only("not-replaced", check_policies), replaced, 4.5),
-    Edge(
-        "no kill grace for a success", "", only("not-replaced", check_policies), lambda s: replaced(s, "succeeded"), 1.5
-    ),
-    Edge("lock during the kill grace", "", only("overlap", check_policies), replaced, 0, step=0.1),
+    Edge("start after a refusal", "", only("late-start"), throttled, 16),
+    Edge("start at an idle target", "", only("late-start"), lambda s: throttled(5, s), 1.5),
+    Edge("early retry", "ROUNDING_S", only("backoff"), retried, 5, step=1),
     Edge("lost result", "", only("extra-attempt"), repeated, 1.5),
     Edge("run timeout", "", only("unjustified-dead"), timed_out, 1.5),
     Edge("retry after the run timeout", "", only("unjustified-dead"), lambda s: timed_out(s, OutcomeKind.FAILED), 6.5),
     Edge("missing secret", "", only("unjustified-dead"), died, 1.5),
     Edge("outage retries left", "", only("unjustified-dead"), lambda n: refused("dead", int(-n)), -3.5, step=0.5),
     Edge("outage retries", "", only("extra-attempt"), lambda n: refused("dead", int(n)), 4.5, step=0.5),
-    Edge("failed tick gives way", "", only("unjustified-dead"), lambda s: gave_way(-s), -12),
     Edge("rate limit", "", only("unjustified-queued"), lambda s: refused("queued", for_s=s, refusal="limited"), 14),
     Edge("claimed retry", "", only("unjustified-claimed"), claimed_retry, 23),
-    Edge("quarantine", "AHEAD_MS", only("quarantine", check_receivers), quarantined, 10),
-    Edge("group pause", "", only("group-pause", check_policies), lambda s: paused_group(s, -60), 1.5),
-    Edge(
-        "group pause after a fault", "BACKOFF_MS", only("group-pause", check_policies), lambda s: paused_group(s, 0), 4
-    ),
-    Edge("lease margin", "LEASE_MARGIN", only("assignment", check_receivers), short_lease, 6),
+    Edge("quarantine", "AHEAD_MS", only("quarantine"), quarantined, 10),
+    Edge("group pause", "", only("group-pause"), lambda s: paused_group(s, -60), 1.5),
+    Edge("group pause after a fault", "BACKOFF_MS", only("group-pause"), lambda s: paused_group(s, 0), 4),
+    Edge("lease margin", "LEASE_MARGIN", only("assignment"), short_lease, 6),
 ]

@@ -54,18 +54,23 @@ def skip_the_single_time(before: Any, _since: str, now_ms: int) -> Any:
 
 
 BUGS = {
-    "no run gives way": (NO_NODE, "runs.overdue._successors", lambda *_: [], "not-displaced"),
-    "a refused run is called again": (REFUSED, "runs.overdue._successors", lambda *_: [], "not-displaced"),
-    "the grace is ignored": (NO_NODE, "runs.overdue._overdue_ms", lambda *_: 0, "unjustified-skipped-misfire"),
+    "no run gives way": (NO_NODE, "runs.overdue._successors", lambda *_: [], "displaced_runs_do_not_start"),
+    "a refused run is called again": (
+        REFUSED,
+        "runs.overdue._successors",
+        lambda *_: [],
+        "displaced_runs_do_not_start",
+    ),
+    "the grace is ignored": (NO_NODE, "runs.overdue._overdue_ms", lambda *_: 0, "dropped_runs_have_a_cause"),
     "no newer tick is needed": (
         NO_NODE.replace("@every 2s", "@every 10s"),
         "runs.overdue._successors",
         lambda _ctx, _job, run: [replace(run, lane=b"other")],
-        "unjustified-skipped-misfire",
+        "dropped_runs_have_a_cause",
     ),
-    "queue_all drops runs": (KEPT, "runs.overdue._keeps_overdue_runs", lambda *_: False, "unjustified-skipped-misfire"),
+    "queue_all drops runs": (KEPT, "runs.overdue._keeps_overdue_runs", lambda *_: False, "dropped_runs_have_a_cause"),
     "the place is lost": (QUOTA, "runs.overdue._pass_on_place", lambda *_: None, "dispatch-order"),
-    "a held run is dropped": (HELD, "jobs.pause.next_cutoffs", withdraw_due_runs, "unjustified-skipped-paused"),
+    "a held run is dropped": (HELD, "jobs.pause.next_cutoffs", withdraw_due_runs, "dropped_runs_have_a_cause"),
 }
 
 
@@ -79,4 +84,4 @@ def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, scenario: str, na
 def test_a_resume_that_skips_a_single_time_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     assert run_scenario(parse_scenario(ONE_OFF)) == []
     monkeypatch.setattr("node.service.jobs.resume_point", skip_the_single_time)
-    assert "unjustified-skipped-paused" in {finding.check for finding in run_scenario(parse_scenario(ONE_OFF))}
+    assert "dropped_runs_have_a_cause" in {finding.check for finding in run_scenario(parse_scenario(ONE_OFF))}

@@ -11,9 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.timing import no_early_misfires, no_early_starts
+from chaos.checkers.timing import no_early_starts
 from chaos.checkers.verdict import find_violations
-from chaos.history.events import Claimed, Fired, History
+from chaos.history.events import Claimed, History, RunChanged
+from chaos.model.job import Model
+from chaos.model.judge import judge
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.environment.network import NO_PROCESS
 from chaos.sim.faults import FaultInjector
@@ -21,6 +23,7 @@ from chaos.sim.plan import Plan
 from chaos.workload import jobs
 from node.session.clock_skew import TRUSTED_MS
 from statemachine.model import clock as state_clock
+from statemachine.model.records import OVERDUE
 from statemachine.store import apply_context
 
 JUMP_AT_S = 12.0
@@ -92,10 +95,14 @@ def delays_s(history: History) -> Iterator[float]:
             yield min(delay_s, 0) if claim.is_pulled else delay_s
 
 
-def skipped(history: History) -> list[tuple[int, int, int, str]]:
-    """Return the skipped tick ranges, except calendar exclusions."""
-    fired = [entry for entry in history.truth if isinstance(entry, Fired)]
-    return [ticks for entry in fired for ticks in entry.skips if ticks[3] != "calendar"]
+def skipped(history: History) -> list[RunChanged]:
+    """Return the records of missed ticks."""
+    changes = (entry for entry in history.truth if isinstance(entry, RunChanged))
+    return [one for one in changes if (one.reason or "").startswith("misfire") and one.reason != OVERDUE]
+
+
+def early_misfires(history: History) -> list[str]:
+    return [one.message for one in judge(Model(history)) if "skipped (misfire" in one.message]
 
 
 @pytest.mark.long(repeat=True)
@@ -137,7 +144,7 @@ def test_shared_clock_jump_does_not_move_runs(
 def test_shared_clock_jump_that_the_leader_follows_is_caught(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.leader.timekeeper.CLOCK_SKEW_MAX_MS", 10**12)
     history = play(tmp_path, monkeypatch, 3600.0, everyone)
-    assert list(no_early_misfires(history)) != []
+    assert early_misfires(history) != []
     assert list(no_early_starts(history)) != []
 
 
@@ -151,5 +158,5 @@ def test_clock_jump_without_skew_checks_is_caught(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr("statemachine.jobs.fire._is_ahead_of", lambda clock_ms, item: False)
     history = play(tmp_path, monkeypatch, 3600.0, leader)
     assert skipped(history) != []
-    assert list(no_early_misfires(history)) != []
+    assert early_misfires(history) != []
     assert list(no_early_starts(history)) != []

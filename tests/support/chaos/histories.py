@@ -10,7 +10,6 @@ from chaos.history.events import (
     Claimed,
     FinalState,
     Finished,
-    Fired,
     History,
     Operation,
     SessionEnded,
@@ -133,8 +132,6 @@ GOOD = History(
     operations=[operation("create", JOB), operation("create", DELETED_JOB), operation("delete", DELETED_JOB)],
     truth=[
         SessionOpened(index=1, at_s=0.5, node="n1", incarnation=1, capacity=8),
-        Fired(index=1, job_id=JOB, runs_ms=[EPOCH_MS + due_s * 1000 for due_s in DUE_S], skips=[]),
-        Fired(index=1, job_id=JOB, runs_ms=[], skips=[(EPOCH_MS + 10_000, EPOCH_MS + 90_000, 41, "misfire")]),
         *(entry for due_s in DUE_S for entry in (claimed(due_s), finished(due_s))),
         SessionEnded(index=60, at_s=60.0, node="n1", incarnation=1),
     ],

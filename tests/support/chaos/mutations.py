@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import pairwise
@@ -12,7 +13,6 @@ import msgspec
 
 from chaos.checkers.convergence import REQUEST_S_MAX
 from chaos.checkers.dispatch import exclusive_jobs
-from chaos.checkers.ticks import counted_runs
 from chaos.history.allowances import MAINTENANCE_S
 from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import (
@@ -20,13 +20,14 @@ from chaos.history.events import (
     Claimed,
     Completed,
     Finished,
-    Fired,
     History,
+    JobChanged,
     LeaderObserved,
     Observation,
     Operation,
     Pruned,
     Redriven,
+    RunChanged,
     SessionEnded,
 )
 from chaos.history.queries import requested_definitions
@@ -87,8 +88,9 @@ def drop_a_run(history: History, rng: random.Random) -> History:
 
 
 def fire_a_tick_twice(history: History, rng: random.Random) -> History:
-    fired = pick(rng, [entry for entry in history.truth if isinstance(entry, Fired) and entry.runs_ms])
-    return replace(history, truth=[*history.truth, fired])
+    run = pick(rng, [run for run in runs_of(history, RunState.SUCCEEDED) if run.kind is RunKind.SCHEDULED])
+    again = RunChanged(index=0, at_s=history.end_s, run_id=run.run_id, state=RunState.QUEUED)
+    return replace(history, truth=[*history.truth, again])
 
 
 def duplicate_a_call(history: History, rng: random.Random) -> History:
@@ -344,30 +346,40 @@ def send_wrong_args(history: History, rng: random.Random) -> History:
     return replace(history, calls=instead(history.calls, call, replace(call, args='"other"')))
 
 
+def with_definition(history: History, job_id: str, **fields: Any) -> History:
+    """Change every definition that a job had."""
+    truth = [
+        replace(entry, definition=replace(entry.definition, **fields))
+        if isinstance(entry, JobChanged) and entry.job_id == job_id
+        else entry
+        for entry in history.truth
+    ]
+    return replace(history, truth=truth)
+
+
+def succeeded_ticks(history: History) -> list[Run]:
+    return [run for run in runs_of(history, RunState.SUCCEEDED) if run.kind is RunKind.SCHEDULED]
+
+
 def skip_a_catch_up_tick(history: History, rng: random.Random) -> History:
-    """Give an unchanged job the `catch_up` policy, which few histories have, and make one of its ticks a misfire."""
-    jobs = history.states[0].jobs
-    run = pick(rng, [run for run in runs_of(history, *RunState) if jobs[run.job_id].version == 1])
-    job = msgspec.structs.replace(jobs[run.job_id], misfire_policy="catch_up", misfire_window_s=None)
-    states = [replace(state, jobs={**state.jobs, job.job_id: job}) for state in history.states]
-    return with_run(replace(history, states=states), run, state=RunState.SKIPPED, reason="misfire")
+    """Give a job the `catch_up` policy, which few histories have, and make one of its ticks a misfire."""
+    run = pick(rng, succeeded_ticks(history))
+    history = with_definition(history, run.job_id, misfire_policy="catch_up", misfire_window_s=None)
+    return with_run(history, run, state=RunState.SKIPPED, reason="misfire")
 
 
 def exclude_every_day(history: History, rng: random.Random) -> History:
-    """Give a job that has fired a calendar that always excluded every day."""
-    job_id = pick(rng, [entry.job_id for entry in history.truth if isinstance(entry, Fired) and entry.runs_ms])
-    job = msgspec.structs.replace(history.states[0].jobs[job_id], exclude_calendars=("always",))
+    """Give a job that has run a calendar that always excluded every day."""
+    history = with_definition(history, pick(rng, succeeded_ticks(history)).job_id, exclude_calendars=("always",))
     always = CalendarSet(index=0, at_s=0.0, name="always", version=1, tz="UTC", spans=[(1, 3_000_000)])
-    states = [replace(state, jobs={**state.jobs, job_id: job}) for state in history.states]
-    return replace(history, truth=[always, *history.truth], states=states)
+    return replace(history, truth=[always, *history.truth])
 
 
 def exceed_max_runs(history: History, rng: random.Random) -> History:
-    """Give a job a limit that is one below its number of runs."""
-    first = history.states[0]
-    job = pick(rng, [job for job in first.jobs.values() if counted_runs(first, job.job_id) > 1])
-    job = msgspec.structs.replace(job, max_runs=counted_runs(first, job.job_id) - 1)
-    return replace(history, states=[replace(state, jobs={**state.jobs, job.job_id: job}) for state in history.states])
+    """Give a job a limit that is one below its number of successes."""
+    counts = Counter(run.job_id for run in succeeded_ticks(history))
+    job_id = pick(rng, [job_id for job_id, count in counts.items() if count > 1])
+    return with_definition(history, job_id, max_runs=counts[job_id] - 1)
 
 
 def lose_a_notification(history: History, rng: random.Random) -> History:

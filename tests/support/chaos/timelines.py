@@ -1,29 +1,47 @@
-"""A builder of histories with whole runs, for the checkers of progress and causes."""
+"""A builder of histories with whole runs, for the model and the checkers of progress and causes."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from typing import Any, Self
 
-from msgspec import structs
-
-from chaos.history.events import Detached, Fault, Finished, History, Operation, RunChanged, SessionOpened, Started
+from chaos.history.events import (
+    Detached,
+    Fault,
+    Finished,
+    History,
+    JobChanged,
+    Operation,
+    Outage,
+    RunChanged,
+    SessionOpened,
+    Started,
+)
+from chaos.recording.recorder import job_changed
 from statemachine.model.groups import GroupSpec
-from statemachine.model.records import RunState
+from statemachine.model.records import Job, RunState
 from statemachine.model.targets import HttpTarget, TaskTarget
 from tests.support.chaos.cases import at_ms
 from tests.support.chaos.histories import GOOD, claimed, create, job, run, state, target_call, target_call_end
 
 USUAL: dict[str, Any] = {"target": HttpTarget(url="http://sink/"), "timeout_s": 20.0, "lease_s": 10.0, "max_retries": 0}
+STATES: dict[str, Any] = {"pause": "paused", "resume": "active", "delete": "deleted"}
+
+
+def _stored(name: str, schedule: str = "@every 1s", **fields: Any) -> Job:
+    return job(name, expressions=() if "run_at_ms" in fields else (schedule,), **USUAL | fields)
 
 
 class Timeline:
     """A test of 500 s on nodes n1 and n2. It has job "a" with `fields`. Each method adds to the latest job or run."""
 
     def __init__(self, slots: int = 100, **fields: Any) -> None:
-        self._parts: dict[str, list[Any]] = {name: [] for name in ("operations", "calls", "call_ends", "faults")}
+        self._parts: dict[str, list[Any]] = {
+            name: [] for name in ("operations", "calls", "call_ends", "faults", "outages")
+        }
         self._truth: list[tuple[float, Any]] = []
         self._jobs: dict[str, Any] = {}
+        self._changes: dict[str, JobChanged] = {}
         self._runs: dict[str, dict[str, Any]] = {}
         for node in ("n1", "n2"):
             self.log(SessionOpened, 0.0, node=node, incarnation=1, slots=slots)
@@ -34,20 +52,32 @@ class Timeline:
         return self
 
     def job(self, name: str, **fields: Any) -> Self:
-        self._job_id, self._jobs[name] = name, job(name, **USUAL | fields)
+        self._job_id, self._jobs[name] = name, _stored(name, **fields)
         return self.edit(0.0, "create", **fields)
 
-    def stored(self, **fields: Any) -> Self:
-        """Set fields of the job's record that its request does not have."""
-        self._jobs[self._job_id] = structs.replace(self._jobs[self._job_id], **fields)
-        return self
-
     def edit(self, at_s: float, kind: str = "update", **fields: Any) -> Self:
-        return self.request(kind, at_s, definition=create(**USUAL | fields).definition)
+        """Replace the whole definition. `run_at_ms` makes it a one-off job, and `ends_at_ms` ends its schedule."""
+        change = job_changed(1, at_s, _stored(self._job_id, **fields))
+        self._change(at_s, replace(self._changes.get(self._job_id, change), definition=change.definition))
+        requested = {name: value for name, value in fields.items() if not name.endswith("_ms")}
+        return self.request(kind, at_s, definition=create(**USUAL | requested).definition)
 
-    def request(self, kind: Any, at_s: float, **fields: Any) -> Self:
+    def request(self, kind: Any, at_s: float, *, until_s: float | None = None, **fields: Any) -> Self:
+        if kind in STATES:
+            until_ms = None if until_s is None else at_ms(until_s)
+            self._change(at_s, replace(self._changes[self._job_id], state=STATES[kind], paused_until_ms=until_ms))
         fields = {"subject": self._job_id, "node": "n1", "result": "ok"} | fields
         self._parts["operations"].append(Operation(kind=kind, invoked_s=at_s, ended_s=at_s, **fields))
+        return self
+
+    def _change(self, at_s: float, change: JobChanged) -> None:
+        self._changes[self._job_id] = replace(change, at_s=at_s, version=change.version + 1)
+        self._truth.append((at_s, self._changes[self._job_id]))
+
+    def outage(self, from_s: float, until_s: float, nodes: str = "n1 n2") -> Self:
+        self._parts["outages"] += [
+            Outage(node=one, kind="down", from_s=from_s, until_s=until_s) for one in nodes.split()
+        ]
         return self
 
     def group(self, at_s: float = 0.0, **limits: Any) -> Self:

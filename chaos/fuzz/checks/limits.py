@@ -1,8 +1,4 @@
-"""Check the exact effect of each policy on the jobs whose definition never changed (docs/concepts/policies.md).
-
-The oracle accepts any result that some version of a job justifies. With one version, and no fault during a run, a
-policy allows only one result.
-"""
+"""Check the limits of groups, and the exact effect of retries and `pause_on_failure` on jobs that were never edited."""
 
 from __future__ import annotations
 
@@ -11,7 +7,6 @@ from itertools import pairwise
 from math import inf
 
 from chaos.checkers.groups import BACKOFF_LASTS_S, LATE_START_S
-from chaos.fuzz.checks.overdue import OverdueRule
 from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Span
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
@@ -23,15 +18,15 @@ ROLLUP_MS = 3 * PROMPT_MS
 BACKOFF_MS = Allowance(2_500, "how-to/groups.md#pause-a-group", "2.5 s further ahead")
 
 
-def check_policies(model: Model) -> Iterator[Finding]:
-    """Yield a finding for each run or pause that contradicts its job's policies."""
+def check_limits(model: Model) -> Iterator[Finding]:
+    """Yield a finding for each run or pause that contradicts these settings."""
     yield from _check_groups(model)
     for job in model.jobs.values():
         # The end of a scenario removes `run_on`, which no check here depends on.
         first, *rest = (one.definition | {"run_on": None} for one in job.revisions)
         is_plain = not (job.quarantines or first["all_nodes"] or model.may_fail_unsent(job))
         if is_plain and all(one == first for one in rest):
-            for check, detail in _Policies(model, job).findings():
+            for check, detail in _Failures(model, job).findings():
                 yield Finding(check, f"job {job.name}: {detail}")
 
 
@@ -65,24 +60,20 @@ def _check_groups(model: Model) -> Iterator[Finding]:
                     yield Finding("group-rate", detail)
 
 
-class _Policies:
+class _Failures:
     def __init__(self, model: Model, job: JobModel) -> None:
         self.model = model
         self.job = job
         self.settings = job.revisions[0]
         self.calls = model.calls_by_run(job)
-        self.may_give_way = OverdueRule(model, job).may_give_way
 
     def findings(self) -> Iterator[Finding]:
         yield from self._check_pauses()
         for run in self.job.runs.values():
             due_ms = unix_ms(run["due_at"])
             if run["finished_at"] and not self.model.has_fault(due_ms - AHEAD_MS, unix_ms(run["finished_at"])):
-                for check, detail in (*self._check_attempts(run), *self._check_overlap(run), *self._check_misfire(run)):
+                for check, detail in self._check_attempts(run):
                     yield Finding(check, f"the {run['kind']} run due at {second(due_ms)} {detail}")
-
-    def _release_ms(self, tick: Json) -> int:
-        return unix_ms(tick["due_at"]) + self.settings.jitter_ms
 
     def _check_attempts(self, run: Json) -> Iterator[Finding]:
         """Check that a dead run had all the retries that its target allowed, and again after each redrive."""
@@ -91,8 +82,8 @@ class _Policies:
             return
         redrives = len(self.model.requested(f"{path}:redrive"))
         has_waited = any(call in calls for call in self.model.refusals(self.job))
-        if has_waited and (redrives or self.job.deleted or run["reason"].startswith("unavailable")):
-            return  # The oracle checks the runs that may have ended in a wait for their destination.
+        if has_waited and (redrives or self.job.deleted or (run["reason"] or "").startswith("unavailable")):
+            return  # runs.py checks the runs that may have ended in a wait for their destination.
         expected = 0
         for _ in range(1 + redrives):
             expected += self._calls_until_death(calls[expected:])
@@ -110,72 +101,6 @@ class _Policies:
             if call.refuses_retry or failures > retries:
                 return number
         return len(calls) + 1
-
-    def _check_overlap(self, run: Json) -> Iterator[Finding]:
-        """Check the concurrency limit, that `replace` stops a run, and that a backfill's runs wait for their turn."""
-        policy = self.settings["overlap_policy"]
-        if any("overlap_policy" in body for body in self.job.overrides):
-            return
-        if run["kind"] == "backfill" and (run["reason"] or "").startswith(("overlap", "replaced")):
-            yield Finding("backfill-overlap", "was dropped instead of queued")
-        limit = self.settings["max_concurrent"] or (inf if policy == "allow" else 1)
-        others = [one for one in self.job.runs.values() if one is not run]
-        # A replaced call may answer within `kill_grace_s`, but its run must then end as cancelled.
-        has_grace = self.settings["target"]["type"] in ("http", "grpc") and run["state"] == "cancelled"
-        grace_ms = 1000 * self.settings["kill_grace_s"] if has_grace else 0
-        for call in self.calls[run["run_id"]]:
-            active = sum(
-                one.outcome is not None and one.at_ms <= call.at_ms < one.at_ms + one.duration_ms - 1
-                for other in others
-                if other["state"] != "cancelled" or self.settings["target"]["type"] in ("http", "grpc")
-                for one in self.calls[other["run_id"]]
-            )
-            if active >= limit:
-                yield Finding("overlap", f"started at {second(call.at_ms)} beside {active} runs")
-            # After a pause or a resume, a tick may not be due at its release time.
-            replacing = sum(
-                call.at_ms < self._release_ms(one) < end_ms
-                and not any(later.started.meets(call.at_ms, end_ms) for later in self.job.revisions)
-                for end_ms in [call.at_ms + call.duration_ms - grace_ms - PROMPT_MS]
-                for one in others
-                if one["kind"] == "scheduled"
-                and (self.calls[one["run_id"]] or (one["reason"] or "").startswith("overlap"))
-            )
-            is_in_order = self.settings["misfire_policy"] == "catch_up" or self.job.backfills
-            if policy == "replace" and not is_in_order and call.outcome is not None and replacing >= limit:
-                yield Finding("not-replaced", f"ran on although {replacing} newer ticks were due")
-
-    def _check_misfire(self, run: Json) -> Iterator[Finding]:
-        """Check a tick that was due during a pause, and so was missed until the job was resumed from that pause."""
-        release_ms, settings = self._release_ms(run), self.settings
-        resumes = [
-            after.started
-            for before, after in pairwise(self.job.revisions)
-            if before.paused and after.resumed_from == "paused_at" and not after.paused
-            if before.paused.last_ms + PROMPT_MS < release_ms < after.started.first_ms
-            if after.ended.first_ms > after.started.last_ms + ROLLUP_MS
-            if not self.model.has_fault(release_ms, after.started.last_ms + ROLLUP_MS)
-        ]
-        if run["kind"] != "scheduled" or not resumes:
-            return
-        policy, window_s = settings["misfire_policy"], settings["misfire_window_s"]
-        limit_s = 0 if policy == "skip" else inf if window_s is None else window_s
-        last_ms = release_ms + 1000 * max(limit_s, settings["misfire_grace_s"])
-        if self.calls[run["run_id"]] and resumes[0].first_ms > last_ms + PROMPT_MS:
-            yield Finding("misfire", f"ran although it was missed until {second(resumes[0].first_ms)}")
-        # A range must run its latest tick, unless `run_once` has a later one.
-        latest_ms = unix_ms(run.get("until_at") or run["due_at"])
-        is_owed = policy == "catch_up" or not settings.ticks(latest_ms + 1, resumes[0].last_ms + PROMPT_MS)
-        is_recent = resumes[0].last_ms + PROMPT_MS < last_ms + latest_ms - unix_ms(run["due_at"])
-        may_wait = settings["max_runs"] or (policy == "catch_up" and run.get("count", 1) > 1)
-        if policy == "catch_up":  # Its window also applies to the ticks behind an overdue run.
-            may_wait = may_wait or (window_s is not None and unix_ms(run["finished_at"]) >= last_ms)
-        is_by_next_pause = unix_ms(run["finished_at"]) > resumes[0].last_ms + PROMPT_MS
-        reasons = ("misfire",) if is_by_next_pause else ("misfire", "paused")
-        if (run["reason"] or "").startswith(reasons) and is_owed and is_recent and not may_wait:
-            if self.may_give_way(run):
-                return
-            yield Finding("misfire", f"was skipped although the job was resumed at {second(resumes[0].last_ms)}")
 
     def _check_pauses(self) -> Iterator[Finding]:
         """Check that the job paused itself after `pause_on_failure` dead runs since its last resume, and not before."""

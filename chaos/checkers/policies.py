@@ -1,0 +1,15 @@
+"""The checker that applies the model of docs/concepts/policies.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from chaos.history.events import History, Violation
+from chaos.model.job import Model
+from chaos.model.judge import judge
+
+
+def ticks_follow_the_policies(history: History) -> Iterator[Violation]:
+    """Check that each tick has one record, and that every call, skip and cancellation follows the job's policies."""
+    for breach in judge(Model(history)):
+        yield Violation(breach.guarantee, breach.message)

@@ -1,0 +1,42 @@
+"""The model's verdict on a history."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from chaos.model import limits, missed, overdue, overlap, records, skips
+from chaos.model.job import Job, Model
+
+Rule = Callable[[Job], Iterator[str]]
+
+RULES: dict[Rule, str] = {
+    records.every_tick_has_one_record: "no-silent-skips",
+    records.every_record_has_its_ticks: "no-silent-skips",
+    records.no_tick_runs_twice: "one-run-per-tick",
+    records.no_call_is_early: "start-delay",
+    limits.excluded_ticks_do_not_run: "no-silent-skips",
+    limits.max_runs_is_not_exceeded: "no-silent-skips",
+    skips.dropped_runs_have_a_cause: "no-silent-skips",
+    overlap.runs_stay_within_the_limit: "concurrency-limits",
+    overlap.overlapping_ticks_take_effect: "concurrency-limits",
+    overdue.displaced_runs_do_not_start: "no-silent-skips",
+    missed.missed_ticks_follow_their_policy: "no-silent-skips",
+    missed.missed_ticks_catch_up_in_order: "concurrency-limits",
+    missed.paused_jobs_start_no_ticks: "effective-changes",
+}
+"""Each rule, with the guarantee that it belongs to."""
+
+
+class Breach(NamedTuple):
+    rule: str
+    guarantee: str
+    message: str
+
+
+def judge(model: Model) -> Iterator[Breach]:
+    """Yield every way in which a history contradicts the page."""
+    for job in model.jobs.values():
+        for rule, guarantee in RULES.items():
+            for message in rule(job):
+                yield Breach(rule.__name__, guarantee, f"job {job.name}: {message}")

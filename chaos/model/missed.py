@@ -1,0 +1,134 @@
+"""What becomes of the ticks that could not fire in time. See "Missed ticks" and "Pause and resume"."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import inf
+
+from chaos.history.events import Definition
+from chaos.history.lifetimes import Lifetime
+from chaos.history.periods import during, union
+from chaos.model.job import Job
+from chaos.model.limits import may_be_beyond_max_runs, may_be_excluded
+from chaos.model.ticks import Tick
+from chaos.model.timeline import Pause
+from chaos.model.uncertainty import Span
+from chaos.model.waiting import may_be_delayed
+
+
+def may_be_skipped_as_missed(job: Job, tick: Tick, decided: Span) -> bool:
+    """Return whether a tick may have been missed, and its misfire policy may have skipped it."""
+    age_s = decided.latest_s - tick.due.earliest_s
+    pauses = (one for one in job.timeline.pauses if "paused_at" in one.resumed_from or "run_at" in tick.kinds)
+    unable = may_be_delayed(job, tick) | union(during(one.start.earliest_s, one.end.latest_s) for one in pauses)
+    if not unable & during(tick.due.earliest_s - job.step_s, decided.latest_s):
+        return False
+    for definition in job.timeline.definitions(*decided):
+        grace = during(tick.due.latest_s, tick.due.earliest_s + definition.misfire_grace_s)
+        able_s = (grace - unable - job.timeline.may_be_inactive).seconds
+        is_missed = age_s >= definition.misfire_grace_s and able_s <= job.step_s + job.uncertainty.error_s(
+            tick.due.latest_s
+        )
+        has_newer = any(
+            tick.at_ms < one.at_ms and one.due.earliest_s <= decided.latest_s for one in job.ticks.by_time.values()
+        )
+        if is_missed and _skips(definition, age_s, has_newer=has_newer):
+            return True
+    return False
+
+
+def may_be_skipped_as_paused(job: Job, tick: Tick, record: Lifetime) -> bool:
+    """Rule: "A schedule's unfired ticks are skipped as `paused`". A resume "drops no run and no `run_at`"."""
+    return "schedule" in tick.kinds and any(
+        "now" in pause.resumed_from
+        and pause.start.earliest_s <= record.end_s
+        and tick.due.earliest_s < pause.end.latest_s
+        and may_be_unfired_at(job, tick, record, pause.start)
+        for pause in job.timeline.pauses
+    )
+
+
+def may_be_unfired_at(job: Job, tick: Tick, record: Lifetime, at: Span) -> bool:
+    """Rule: "Until it is due, a tick counts as unfired", even if its run was created ahead."""
+    fired_s = max(tick.due.latest_s, record.created_s)
+    return at.earliest_s <= fired_s + job.uncertainty.error_s(fired_s)
+
+
+def missed_ticks_follow_their_policy(job: Job) -> Iterator[str]:
+    for life in job.runs:
+        if (tick := job.tick_of(life)) is None or not life.is_called:
+            continue
+        if any(_drops(pause, tick) for pause in job.timeline.pauses):
+            yield f"{life} ran, although it fell due in a pause that ended with a plain resume"
+        until_s = _stopped_until_s(job, tick)
+        if until_s > life.start_s:  # A worker may start a run that it held when an outage began.
+            continue
+        age_s = until_s - tick.due.latest_s
+        definitions = job.definitions(life, life.start_s)
+        grace_s = max(one.misfire_grace_s for one in definitions)
+        newer = (
+            one for one in job.ticks.by_time.values() if one.at_ms > tick.at_ms and one.due.latest_s + grace_s < until_s
+        )
+        has_newer = any(_was_to_run(job, one) for one in newer)
+        if age_s > grace_s and all(_skips(one, age_s, has_newer=has_newer) for one in definitions):
+            yield f"{life} ran, although it was missed until {until_s:.3f} s"
+
+
+def missed_ticks_catch_up_in_order(job: Job) -> Iterator[str]:
+    """With `catch_up`, they run "one at a time and in order. Newer ticks wait behind them"."""
+    for life in job.runs:
+        if (tick := job.tick_of(life)) is None or not life.is_called:
+            continue
+        definitions = job.definitions(life, life.end_s)
+        fired_s = max(
+            job.uncertainty.decided(job.records[tick.at_ms].created_s).earliest_s, _stopped_until_s(job, tick)
+        )
+        is_missed = all(fired_s > tick.due.latest_s + one.misfire_grace_s for one in definitions)
+        if not is_missed or any(one.misfire_policy != "catch_up" for one in definitions):
+            continue
+        for other in job.rivals(life):
+            if not other.is_tick or not other.is_called or other.node != life.node:
+                continue
+            first, second = sorted((life, other), key=lambda one: job.due(one))
+            is_held = (
+                during(first.created_s, second.start_s) & job.timeline.may_be_inactive
+                and first.start_s > second.start_s
+            )
+            if fired_s <= second.start_s < first.end_s - job.uncertainty.error_s(first.end_s) and not is_held:
+                yield f"{second} started at {second.start_s:.3f} s, before {first} had finished catching up"
+
+
+def paused_jobs_start_no_ticks(job: Job) -> Iterator[str]:
+    """Rule: "A pause holds a job's ticks and their unstarted runs." Its nodes need a step to give them back."""
+    for life in job.runs:
+        attempt = next((one for one in life.attempts if one.call or one.report), None)
+        if not life.is_tick or attempt is None or attempt.call is None:
+            continue
+        for pause in job.timeline.pauses:
+            is_paused = pause.start.latest_s + job.step_s < life.start_s < pause.end.earliest_s
+            if is_paused and not during(pause.start.earliest_s, life.start_s) & job.disturbed:
+                yield f"{life} started at {life.start_s:.3f} s, while its job was paused"
+
+
+def _skips(definition: Definition, age_s: float, *, has_newer: bool) -> bool:
+    """Return whether the misfire policy and window skip a missed tick of this age."""
+    if definition.misfire_window_s is not None and age_s >= definition.misfire_window_s:
+        return True
+    return definition.misfire_policy == "skip" or (definition.misfire_policy == "run_once" and has_newer)
+
+
+def _drops(pause: Pause, tick: Tick) -> bool:
+    is_inside = pause.start.latest_s < tick.due.earliest_s and tick.due.latest_s < pause.end.earliest_s < inf
+    return is_inside and pause.resumed_from == {"now"} and tick.kinds == {"schedule"}
+
+
+def _stopped_until_s(job: Job, tick: Tick) -> float:
+    """Return the time until which an outage or a pause that began before a tick was due kept it from firing."""
+    stops = job.uncertainty.stops + [(one.start.latest_s, one.end.earliest_s) for one in job.timeline.pauses]
+    return max((until_s for from_s, until_s in stops if from_s < tick.due.earliest_s), default=-inf)
+
+
+def _was_to_run(job: Job, tick: Tick) -> bool:
+    """Return whether a newer tick certainly existed, and had a record that no calendar or limit explains."""
+    is_excluded = may_be_excluded(job, tick.at_ms, tick.time, Span(0.0, inf))
+    return tick.is_certain and tick.at_ms in job.records and not (is_excluded or may_be_beyond_max_runs(job, tick))

@@ -1,0 +1,131 @@
+"""Which runs give way to a newer tick. See "Overdue runs".
+
+The history does not say when a run left its job's queue. The earliest possible time therefore justifies a skip, and
+only the latest forbids a start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from chaos.history.allowances import MAINTENANCE_S
+from chaos.history.events import Definition
+from chaos.history.lifetimes import Attempt, Lifetime
+from chaos.history.periods import during
+from chaos.model.job import Job
+from chaos.model.overlap import may_be_queued, was_queued
+from chaos.model.uncertainty import Span
+
+
+def may_have_given_way(job: Job, life: Lifetime) -> bool:
+    """Return whether a run may have been overdue when a newer tick fell due, and ended only then."""
+    ended = job.ended(life)
+    graces_s = [one.misfire_grace_s for one in job.timeline.definitions(*ended) if not _keeps_overdue_runs(one)]
+    if not life.is_tick or not graces_s:
+        return False
+    due_s, error_s = job.due(life).earliest_s, job.uncertainty.error_s(life.end_s)
+    left_queue_s = (during(due_s) - was_queued(job, life)).first_s
+    overdue_s = max(due_s, left_queue_s - job.step_s) + min(graces_s)
+    return any(
+        overdue_s - error_s <= job.due(newer).latest_s
+        and job.due(newer).earliest_s <= ended.latest_s
+        and _may_displace(job, newer, life.end_s)
+        for newer in _newer_ticks(job, life)
+    )
+
+
+def displaced_runs_do_not_start(job: Job) -> Iterator[str]:
+    """Rule: "The first tick from then on skips it as `misfire`." Nothing may take it then, and it ends soon."""
+    for life in filter(lambda one: one.is_tick, job.runs):
+        for attempt in life.attempts:
+            taken_s = job.uncertainty.decided(attempt.claim.at_s).earliest_s
+            if attempt.call and (newer := _displaced_by(job, life, taken_s, attempt.claim.at_s)):
+                yield f"{life} was taken at {attempt.claim.at_s:.3f} s, although {newer} had displaced it"
+        end_s = min(life.end_s, job.history.end_s)
+        is_calm = not during(end_s - MAINTENANCE_S, end_s) & (job.disturbed | job.timeline.may_be_inactive)
+        if not life.is_called and is_calm and (newer := _displaced_by(job, life, end_s - MAINTENANCE_S, end_s)):
+            yield f"{life} waited until {end_s:.3f} s, although {newer} had displaced it"
+
+
+def was_overdue(job: Job, life: Lifetime, at_s: float, until_s: float) -> bool:
+    """Return whether a run was certainly overdue from `at_s` until `until_s`."""
+    if not life.is_tick or at_s < life.due_s:
+        return False
+    definitions = job.definitions(life, until_s)
+    attempts = (one for one in life.attempts if one.claim.at_s < until_s)
+    if any(map(_keeps_overdue_runs, definitions)) or not all(_left_it_waiting(job, one, at_s) for one in attempts):
+        return False
+    held = may_be_queued(job, life) | job.timeline.may_be_inactive | during(0.0, life.created_s)
+    held_s = (held & during(0.0, until_s)).last_s
+    # "A new time limit counts from the edit at the earliest."
+    version = job.timeline.during(until_s, until_s)[-1]
+    edited_s = job.timeline.since(version, lambda one: one.definition.misfire_grace_s).latest_s
+    let_through_s = max(job.due(life).latest_s, held_s + job.uncertainty.error_s(held_s), edited_s)
+    return let_through_s + max(one.misfire_grace_s for one in definitions) <= at_s
+
+
+def place(job: Job, life: Lifetime) -> Span:
+    """Return a run's place in line: its due time, or the place of an overdue run that it has displaced."""
+    earliest_s, latest_s = job.due(life)
+    heir = life
+    displaced = (one for one in job.rivals(life) if _has_left_its_place(one) and one.due_s < life.due_s)
+    for one in sorted(displaced, key=lambda one: -one.due_s):
+        ended = job.ended(one)
+        if earliest_s <= ended.latest_s and one.end_s <= life.start_s:
+            earliest_s = job.due(one).earliest_s
+        overdue_s = job.due(one).earliest_s + min(each.misfire_grace_s for each in job.definitions(one, one.end_s))
+        heirs = [
+            newer
+            for newer in _newer_ticks(job, one)
+            if overdue_s <= job.due(newer).latest_s and job.due(newer).earliest_s <= ended.latest_s
+        ]
+        is_unchanged = len(job.timeline.during(one.due_s, life.start_s)) == 1
+        if heirs == [heir] and is_unchanged and one.has_given_way and not one.attempts:
+            heir, latest_s = one, job.due(one).latest_s
+    return Span(earliest_s, latest_s)
+
+
+def _has_left_its_place(life: Lifetime) -> bool:
+    """With `replace`, too, a run "takes any place in line"."""
+    return life.has_given_way or life.reason in ("overlap", "replaced")
+
+
+def _displaced_by(job: Job, life: Lifetime, due_by_s: float, at_s: float) -> Lifetime | None:
+    """Return a tick that was due by `due_by_s`, and to which the run had to give way before `at_s`."""
+    if due_by_s <= life.due_s:
+        return None
+    due = (one for one in _newer_ticks(job, life) if job.due(one).latest_s <= due_by_s and one.created_s < at_s)
+    live = (one for one in due if one.node == life.node and not one.is_parent and _was_to_run(job, one, at_s))
+    newest = max(live, key=lambda one: one.due_s, default=None)
+    return newest if newest and was_overdue(job, life, job.due(newest).earliest_s, at_s) else None
+
+
+def _keeps_overdue_runs(definition: Definition) -> bool:
+    return definition.misfire_policy == "catch_up" or definition.overlap_policy == "queue_all"
+
+
+def _left_it_waiting(job: Job, attempt: Attempt, at_s: float) -> bool:
+    """Return whether an attempt had ended by `at_s`, and left its run "unstarted or refused"."""
+    was_given_back = not (attempt.call or attempt.report or job.may_be_lost(attempt))
+    return attempt.freed_s < at_s and (attempt.is_refused or attempt.is_unsent or was_given_back)
+
+
+def _newer_ticks(job: Job, life: Lifetime) -> Iterator[Lifetime]:
+    ticks = (one for one in job.lives if one.is_tick and one.run.until_ms is None and one.due_s > life.due_s)
+    return (one for one in ticks if None in (one.node, life.node) or one.node == life.node)
+
+
+def _was_to_run(job: Job, tick: Lifetime, at_s: float) -> bool:
+    """Rule: "A skipped tick displaces no run", unless it was live at `at_s` and gave way in its turn."""
+    is_dropped = tick.end is not None and tick.end.state in ("skipped", "cancelled")
+    return not is_dropped or (tick.has_given_way and at_s < tick.end_s)
+
+
+def _may_displace(job: Job, tick: Lifetime, at_s: float) -> bool:
+    """A tick displaces a run "before its own overlap policy applies", and may give way itself in the same step."""
+    if tick.is_live_at(at_s):
+        return True
+    if tick.end is None or tick.created_s > at_s:
+        return False
+    was_judged_next = tick.has_given_way or tick.reason in ("overlap", "replaced")
+    return tick.end.state in ("succeeded", "dead") or (tick.end_s == at_s and was_judged_next)

@@ -1,0 +1,179 @@
+"""What happens to a due run while an earlier one is unfinished. See "Overlapping runs"."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import inf
+
+from chaos.history.events import Definition
+from chaos.history.lifetimes import Lifetime
+from chaos.history.periods import NEVER, Periods, at_least, during, union
+from chaos.model.job import Job
+
+QUEUE_LENGTHS = {"skip": 0, "queue_one": 1, "queue_all": 1000}
+
+
+def policy_of(life: Lifetime, definition: Definition) -> str:
+    """Return a run's overlap policy. A backfill or a redrive waits where a tick might be dropped."""
+    if life.override is not None:
+        return life.override
+    is_queued = definition.overlap_policy != "allow" and (life.backfill_id or life.is_redrive)
+    return "queue_all" if is_queued else definition.overlap_policy
+
+
+def limit_of(life: Lifetime, definition: Definition) -> float:
+    """Return how many of the job's runs may be let through at once."""
+    return definition.max_concurrent or (inf if policy_of(life, definition) == "allow" else 1)
+
+
+def may_be_queued(job: Job, life: Lifetime) -> Periods:
+    """Return when a run may have been in its job's queue.
+
+    A run that started later counts only while it was claimed, or two waiting runs could excuse each other.
+    """
+    rivals = (one for one in job.rivals(life) if one.end_s > life.due_s and one.created_s <= life.end_s)
+    active = {one: one.unfinished if _went_first(one, life) else one.claimed for one in rivals}
+    queued = NEVER
+    for version in job.timeline.during(job.due(life).earliest_s, life.end_s):
+        in_force = during(version.start.earliest_s, version.end.latest_s)
+        if (limit := limit_of(life, version.definition)) < inf:
+            queued |= in_force & at_least(limit, active.values())
+        if version.definition.misfire_policy == "catch_up":  # Missed ticks run "one at a time and in order".
+            is_missed = _may_be_missed(job, life)
+            queued |= during(version.start.earliest_s) & union(
+                when for one, when in active.items() if is_missed or _may_be_missed(job, one)
+            )
+    return queued - life.claimed
+
+
+def was_queued(job: Job, life: Lifetime) -> Periods:
+    """Return when earlier ticks certainly kept a run in its job's queue."""
+    due = job.due(life)
+    limit = max(limit_of(life, one) for one in job.definitions(life, job.ended(life).latest_s))
+    arrival = during(due.earliest_s, max(due.latest_s, life.created_s) + job.step_s)
+    if limit == inf or arrival & (job.disturbed | job.timeline.may_be_inactive):
+        return NEVER
+    earlier = (one for one in job.rivals(life) if one.node == life.node and one.is_tick and one.due_s < life.due_s)
+    return at_least(limit, (_blocked(job, one) for one in earlier))
+
+
+def unfinished_at_end(job: Job, life: Lifetime) -> list[Lifetime]:
+    """Return the rivals that may have been unfinished when a run ended."""
+    return [one for one in job.rivals(life) if _may_be_unfinished(job, one, *job.ended(life))]
+
+
+def may_have_overlapped(job: Job, life: Lifetime, unfinished: list[Lifetime]) -> bool:
+    """Return whether these rivals may have filled the job's limit and its queue when the run was skipped."""
+    return any(
+        len(unfinished) >= limit_of(life, one) + QUEUE_LENGTHS.get(policy_of(life, one), inf)
+        for one in job.timeline.definitions(*job.ended(life))
+    )
+
+
+def may_be_replaced(job: Job, life: Lifetime) -> bool:
+    """Rule: "Each stops the run before it." A tick never replaces a backfill's run."""
+    since_s, until_s = job.due(life).earliest_s, job.ended(life).latest_s
+    return any(
+        policy_of(one, definition) == "replace" and not (one.is_tick and life.backfill_id)
+        for one in job.rivals(life)
+        if _may_be_unfinished(job, one, since_s, until_s)
+        for definition in job.definitions(one, until_s)
+    )
+
+
+def runs_stay_within_the_limit(job: Job) -> Iterator[str]:
+    """Rule: "A run is unfinished until the cluster has its result, even while it waits", as for a retry."""
+    for life in filter(lambda one: one.is_called, job.runs):
+        rivals = (one for one in job.rivals(life) if one.node == life.node and one.override != "allow")
+        ahead = [one for one in rivals if one.start_s <= life.start_s and _was_working(job, one, life.start_s)]
+        if ahead:
+            since_s = min(job.uncertainty.decided(one.created_s).earliest_s for one in (life, *ahead))
+            # A run without a limit may have passed this one after it was let through.
+            judged = [life, *(one for one in ahead if not _blocked_on_arrival(job, one, life))]
+            limit = max(
+                limit_of(one, each) for one in judged for each in job.timeline.definitions(since_s, life.start_s)
+            )
+            if len(ahead) >= limit:
+                yield f"{life} started at {life.start_s:.3f} s, while {ahead[0]} was unfinished"
+
+
+def overlapping_ticks_take_effect(job: Job) -> Iterator[str]:
+    """With `skip`, a tick that is due during a call never runs. With `replace`, it stops that call."""
+    for life in job.runs:
+        if not life.is_tick or not life.is_live_at(life.created_s) or job.tick_of(life) is None:
+            continue
+        due = job.due(life)
+        judged_s = max(due.latest_s, life.created_s) + job.step_s
+        definitions = job.definitions(life, judged_s)
+        policies = {"catch_up" if one.misfire_policy == "catch_up" else one.overlap_policy for one in definitions}
+        if policies not in ({"skip"}, {"replace"}):
+            continue
+        is_replacing = policies == {"replace"}
+        until_s = judged_s + is_replacing * max(one.kill_grace_s for one in definitions)
+        if during(due.earliest_s, until_s) & (job.disturbed | job.timeline.may_be_inactive):
+            continue
+        rivals = (one for one in job.rivals(life) if one.node == life.node and one.is_tick)
+        calling = [
+            one for one in rivals if _was_in_a_call(one, due.earliest_s - job.uncertainty.error_s(judged_s), judged_s)
+        ]
+        if len(calling) < max(limit_of(life, one) for one in definitions):
+            continue
+        if not is_replacing and life.is_called:
+            yield f"{life} ran, although {calling[0]} was unfinished when it fell due"
+        is_stopped = any(_was_stopped(one, judged_s, until_s) for one in calling)
+        if is_replacing and life.is_live_at(judged_s) and not is_stopped:
+            yield f"{calling[0]} ran on, although {life} had to replace it"
+
+
+def _blocked_on_arrival(job: Job, rival: Lifetime, life: Lifetime) -> bool:
+    arrival_s = max(life.created_s, life.due_s)
+    return rival.start_s < job.due(life).earliest_s and _was_working(job, rival, arrival_s)
+
+
+def _was_stopped(life: Lifetime, from_s: float, until_s: float) -> bool:
+    has_succeeded = life.end is not None and life.end.state == "succeeded"
+    return not has_succeeded and not _was_in_a_call(life, from_s, until_s)
+
+
+def _was_in_a_call(life: Lifetime, from_s: float, until_s: float) -> bool:
+    return any(
+        one.call and one.call_end and one.call.at_s < from_s and until_s < one.call_end.at_s for one in life.attempts
+    )
+
+
+def _was_working(job: Job, life: Lifetime, at_s: float) -> bool:
+    """Return whether a run that had started certainly counted against the limit. A held run blocks nothing."""
+    if life.end_s - job.uncertainty.error_s(at_s) <= at_s:
+        return False
+    is_retrying = any(one.is_retried and one.freed_s < at_s for one in life.attempts)
+    is_in_attempt = any(one.call and one.call.at_s <= at_s < one.freed_s for one in life.attempts)
+    return is_retrying or is_in_attempt or not during(life.start_s, at_s) & job.timeline.may_be_inactive
+
+
+def _blocked(job: Job, life: Lifetime) -> Periods:
+    since_s = max(job.due(life).latest_s, life.created_s)
+    until_s = min(life.end_s, (during(since_s) & job.timeline.may_be_inactive).first_s)
+    return during(since_s, until_s)
+
+
+def _may_be_unfinished(job: Job, life: Lifetime, from_s: float, until_s: float) -> bool:
+    return max(job.due(life).earliest_s, life.created_s) <= until_s and from_s <= life.end_s
+
+
+def _may_be_missed(job: Job, life: Lifetime) -> bool:
+    grace_s = min(one.misfire_grace_s for one in job.definitions(life, life.start_s))
+    return life.is_tick and life.start_s + job.uncertainty.error_s(life.due_s) >= job.due(life).earliest_s + grace_s
+
+
+def _went_first(one: Lifetime, other: Lifetime) -> bool:
+    if not other.attempts and any(attempt.claim.at_s < other.end_s for attempt in one.attempts):
+        return True
+    if _ended_before_claim(one, other) or _ended_before_claim(other, one):
+        return _ended_before_claim(one, other)
+    return (one.start_s, one.due_s, one.run.run_id) < (other.start_s, other.due_s, other.run.run_id)
+
+
+def _ended_before_claim(one: Lifetime, other: Lifetime) -> bool:
+    """Compare two times from the log. A live test sees the log late, so a call can seem to precede what allowed it."""
+    claim_s = next((attempt.claim.at_s for attempt in other.attempts if attempt.call), -inf)
+    return one.has_ended_uncalled and one.end_s <= claim_s

@@ -1,0 +1,141 @@
+"""The justification of each skipped or cancelled run. The recorded reason only selects the rule."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from math import inf
+
+from chaos.history.lifetimes import Lifetime
+from chaos.model import missed, overdue, overlap
+from chaos.model.job import Job
+from chaos.model.limits import may_be_excluded
+from chaos.model.records import fired_by_s, ticks_of
+from chaos.model.ticks import Tick
+from chaos.model.uncertainty import Span
+
+
+def dropped_runs_have_a_cause(job: Job) -> Iterator[str]:
+    last = {life.run.run_id: life for life in job.lives if life.is_tick}
+    for life in job.lives:
+        # A live test stops its nodes after the end. A parent's result follows from its node runs.
+        if life.end is None or life.end_s > job.history.end_s or life.run.run_id in job.node_runs:
+            continue
+        is_undone = life.is_tick and life is not last[life.run.run_id]
+        if life.end.state not in ("skipped", "cancelled") or is_undone:
+            continue
+        rule = _may_be_cancelled if life.end.state == "cancelled" else SKIP_RULES.get(life.reason)
+        if rule is None or not rule(job, life):
+            yield f"{life} was {life.end.state} ({life.end.reason}) at {life.end_s:.3f} s, but nothing justifies that"
+
+
+def _may_be_cancelled(job: Job, life: Lifetime) -> bool:
+    subjects = filter(None, (job.job_id, life.run.run_id, life.parent_id, life.backfill_id))
+    requests = (op for one in subjects for op in job.conditions.requests(one, "cancel", "cancel_backfill", "delete"))
+    return any(op.invoked_s <= life.end_s for op in requests) or overlap.may_be_replaced(job, life)
+
+
+def _calendar(job: Job, life: Lifetime) -> bool:
+    is_excluded = (may_be_excluded(job, tick.at_ms, tick.time, job.ended(life)) for tick in ticks_of(job, life))
+    return life.is_tick and not life.is_called and all(is_excluded)
+
+
+def _deadline(job: Job, life: Lifetime) -> bool:
+    """Waiting ends "at `start_deadline_s` if the run never started". A new limit "counts from the edit"."""
+    ended = job.ended(life)
+    for version in job.timeline.during(*ended):
+        if (deadline_s := version.definition.start_deadline_s) is not None:
+            set_at = job.timeline.since(version, lambda one: one.definition.start_deadline_s is None)
+            since_s = job.due(life).earliest_s
+            if set_at is not job.timeline.created:
+                since_s = max(since_s, set_at.earliest_s)
+            if since_s + deadline_s <= ended.latest_s:
+                return not _is_known_to_have_run(life)
+    return False
+
+
+def _misfire(job: Job, life: Lifetime) -> bool:
+    """A run that has failed "ends `dead` instead", and a redelivery "is never overdue"."""
+    if not life.is_tick or life.has_ended_executed:
+        return False
+    if life.has_given_way:
+        return overdue.may_have_given_way(job, life)
+    return all(missed.may_be_skipped_as_missed(job, tick, job.ended(life)) for tick in ticks_of(job, life))
+
+
+def _overlap(job: Job, life: Lifetime) -> bool:
+    """A tick skips an overdue run "before its own overlap policy applies"."""
+    due_s = job.due(life).earliest_s
+    rivals = [
+        one
+        for one in overlap.unfinished_at_end(job, life)
+        if not (life.is_tick and overdue.was_overdue(job, one, due_s, life.end_s))
+    ]
+    is_justified = overlap.may_have_overlapped(job, life, rivals) or overlap.may_be_replaced(job, life)
+    names_a_rival = any(((life.end and life.end.reason) or "").endswith(one.run.run_id) for one in job.rivals(life))
+    return is_justified and names_a_rival and not _is_known_to_have_run(life)
+
+
+def _paused(job: Job, life: Lifetime) -> bool:
+    was_paused = any(pause.start.earliest_s <= life.end_s for pause in job.timeline.pauses)
+    return (
+        life.is_tick
+        and was_paused
+        and all(
+            missed.may_be_skipped_as_paused(job, tick, life) or _may_stay_withdrawn(job, tick, life)
+            for tick in ticks_of(job, life)
+        )
+    )
+
+
+def _superseded(job: Job, life: Lifetime) -> bool:
+    """Rule: "An edit changes how waiting work runs, never whether it runs", with the exceptions of "Update a job"."""
+    if job.timeline.deleted.earliest_s <= life.end_s or _may_have_lost_its_node(job, life) or _was_moved(job, life):
+        return True
+    return life.is_tick and all(
+        not one.is_certain or _may_stay_withdrawn(job, one, life) for one in ticks_of(job, life)
+    )
+
+
+def _was_moved(job: Job, life: Lifetime) -> bool:
+    """Rule: "A new `run_at` moves a one-off job's work: the old run is not retried or redriven"."""
+    tick, record = job.ticks.by_time.get(life.run.due_ms), job.records.get(life.run.due_ms)
+    if tick is None or record is None:
+        return False
+    return life.parent_id == record.run.run_id and tick.moved_s <= life.end_s
+
+
+def _is_known_to_have_run(life: Lifetime) -> bool:
+    """Return whether the cluster got the result of a call that did work. It cannot know of one that was lost."""
+    answers = (one.call_end for one in life.attempts if one.report and not one.is_lost)
+    return any(answer is not None and not answer.is_rate_limit for answer in answers)
+
+
+def _may_stay_withdrawn(job: Job, tick: Tick, life: Lifetime) -> bool:
+    """A run that was created ahead and withdrawn must fire again. It keeps its reason only if it would be skipped."""
+    changes = (one.start for one in job.timeline.versions[1:] if life.created_s <= one.start.latest_s)
+    if life.is_called or not any(missed.may_be_unfired_at(job, tick, life, change) for change in changes):
+        return False
+    decided = Span(min(life.end_s, tick.time.earliest_s), fired_by_s(job, tick))
+    if decided.latest_s == inf:
+        return True
+    return may_be_excluded(job, tick.at_ms, tick.time, decided) or missed.may_be_skipped_as_missed(job, tick, decided)
+
+
+def _may_have_lost_its_node(job: Job, life: Lifetime) -> bool:
+    """Rule: "With `all_nodes`, a node that no longer matches skips its runs." A worker's token can require tags."""
+    if life.node is None:
+        return False
+    first, *later = (one.run_on for one in job.timeline.definitions(job.due(life).earliest_s, life.end_s))
+    tags = job.history.tags.get(life.node, {})
+    is_worker = life.node in job.history.workers
+    return any(not run_on.items() <= tags.items() or (is_worker and run_on != first) for run_on in later)
+
+
+SKIP_RULES: dict[str, Callable[[Job, Lifetime], bool]] = {
+    "calendar": _calendar,
+    "deadline": _deadline,
+    "misfire": _misfire,
+    "overlap": _overlap,
+    "paused": _paused,
+    "superseded": _superseded,
+}

@@ -1,0 +1,134 @@
+"""Tests of the model's rules for runs that must not start: overdue, missed, paused and overlapping ones."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from chaos.history.events import ClusterPaused, History, Redriven
+from chaos.model import missed, overdue, overlap
+from chaos.model.judge import Rule
+from statemachine.model.records import OVERDUE
+from tests.support.chaos.cases import at_ms
+from tests.support.chaos.timelines import Timeline
+from tests.support.chaos.verdicts import at_most, breaches
+
+DISPLACED, MISSED = overdue.displaced_runs_do_not_start, missed.missed_ticks_follow_their_policy
+IN_ORDER, PAUSED = missed.missed_ticks_catch_up_in_order, missed.paused_jobs_start_no_ticks
+LIMIT, EFFECT = overlap.runs_stay_within_the_limit, overlap.overlapping_ticks_take_effect
+
+
+def waiting(**fields: Any) -> Timeline:
+    """Return a timeline with a tick that is due at 10 s. Its grace is 60 s."""
+    return Timeline(**fields).due(10)
+
+
+def answered(status: int, state: str, **fields: Any) -> Timeline:
+    return waiting(max_retries=1, **fields).claim(10).call(10, 11, "failed", status=status).becomes(state, 11)
+
+
+def taken(timeline: Timeline, at_s: float = 100, newer_s: float = 75) -> Timeline:
+    """Start the timeline's run at `at_s`, and add a newer tick."""
+    return timeline.runs(at_s).due(newer_s)
+
+
+def after_outage(
+    *dues_s: int, back_s: float = 30.0, nodes: str = "n1 n2", start_s: float = 40, **fields: Any
+) -> Timeline:
+    """Return a timeline in which the nodes are down from 1 s on, and these ticks start afterwards. The grace is 2 s."""
+    timeline = Timeline(misfire_grace_s=2.0, **fields).outage(1.0, back_s, nodes)
+    for due_s in dues_s:
+        timeline.due(due_s).runs(start_s)
+    return timeline
+
+
+def after_pause(resumed_from: str, **fields: Any) -> Timeline:
+    return waiting(**fields).request("pause", 8).request("resume", 100, value=resumed_from).runs(100)
+
+
+def catching_up(first_s: float, second_s: float) -> Timeline:
+    """Return a timeline in which two missed ticks take a second each."""
+    return after_outage(misfire_policy="catch_up").due(4, 30).runs(first_s, 1).due(6, 30).runs(second_s, 1)
+
+
+def replaced(answer_s: float, state: str = "cancelled") -> Timeline:
+    timeline = waiting(overlap_policy="replace", kill_grace_s=3.0).claim(10).call(10, answer_s)
+    return timeline.becomes(state, answer_s).due(15).runs(30)
+
+
+BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
+    "unstarted": (DISPLACED, taken(waiting())),
+    "run_once": (DISPLACED, taken(waiting(misfire_policy="run_once"))),
+    "rate limit": (DISPLACED, taken(answered(429, "queued"))),
+    "outage retry": (DISPLACED, taken(answered(503, "queued"))),
+    "newer tick gives way later": (DISPLACED, taken(waiting()).becomes("skipped", 200, OVERDUE)),
+    "newer tick has run": (DISPLACED, taken(waiting()).runs(90)),
+    "missed tick not skipped": (MISSED, after_outage(4)),
+    "two missed ticks run": (MISSED, after_outage(4, 6, misfire_policy="run_once")),
+    "missed in a pause": (MISSED, after_pause("paused_at")),
+    "beyond the window": (MISSED, after_pause("paused_at", misfire_policy="catch_up", misfire_window_s=70.0)),
+    "missed in a cluster pause": (
+        MISSED,
+        waiting().log(ClusterPaused, 5, is_paused=True).log(ClusterPaused, 99, is_paused=False).runs(100),
+    ),
+    "not skipped by a plain resume": (MISSED, after_pause("now", misfire_policy="catch_up")),
+    "missed ticks out of order": (IN_ORDER, catching_up(42, 40)),
+    "two missed ticks at once": (IN_ORDER, catching_up(40, 40.5)),
+    "newer tick overtakes": (IN_ORDER, catching_up(40, 50).due(45).runs(45)),
+    "two calls at once": (LIMIT, waiting(overlap_policy="queue_all").runs(10, 5).due(12).runs(12)),
+    "call during a backoff": (LIMIT, answered(500, "retrying", overlap_policy="queue_all").runs(20).due(12).runs(12)),
+    "above max_concurrent": (LIMIT, waiting(max_concurrent=2).runs(10, 5).due(11).runs(11, 5).due(12).runs(12)),
+    "queued instead of skipped": (EFFECT, waiting(overlap_policy="skip").runs(10, 5).due(12).runs(15)),
+}
+KEPT: dict[str, tuple[Rule, Timeline | History]] = {
+    "newest tick": (DISPLACED, waiting().runs(100)),
+    "catch_up": (DISPLACED, taken(waiting(misfire_policy="catch_up"))),
+    "queue_all": (DISPLACED, taken(waiting(overlap_policy="queue_all"))),
+    "newer tick was skipped": (DISPLACED, taken(waiting()).becomes("skipped", 75, "calendar")),
+    "newer tick is about to be skipped": (DISPLACED, taken(waiting()).becomes("skipped", 101, "misfire")),
+    "newer tick was not fired yet": (DISPLACED, waiting().runs(100).due(75, created_s=101)),
+    "retry": (DISPLACED, taken(answered(500, "retrying"))),
+    "redelivery": (DISPLACED, taken(waiting().claim(10).becomes("queued", 20)).fault("kill", 10, 20)),
+    "redrive": (DISPLACED, taken(answered(500, "dead").log(Redriven, 12, run_id="a0"))),
+    "held by a pause": (DISPLACED, taken(waiting().request("pause", 11).request("resume", 50))),
+    "grace raised": (DISPLACED, taken(waiting().edit(20, misfire_grace_s=600.0))),
+    "only one node was down": (MISSED, after_outage(4, nodes="n1")),
+    "due before the outage": (MISSED, after_outage(1)),
+    "started by a worker in the outage": (MISSED, after_outage(4, start_s=4)),
+    "the last missed tick runs": (MISSED, after_outage(4, misfire_policy="run_once")),
+    "missed tick is redriven": (
+        MISSED,
+        after_outage().due(4).becomes("dead", 34).log(Redriven, 35, run_id="a0").runs(40),
+    ),
+    "one-off job after a plain resume": (MISSED, after_pause("now", run_at_ms=at_ms(10), misfire_policy="run_once")),
+    "missed ticks in order": (IN_ORDER, catching_up(40, 41).due(41).runs(42)),
+    "retry in a pause": (PAUSED, answered(500, "retrying").request("pause", 12).runs(20)),
+    "within max_concurrent": (LIMIT, waiting(max_concurrent=2).runs(10, 5).due(12).runs(12)),
+    "limit set by an edit": (LIMIT, waiting().runs(10, 5).due(11).edit(12, overlap_policy="skip").runs(13)),
+}
+EDGES = [
+    at_most("start after the grace", DISPLACED, 70, lambda s: taken(waiting(), newer_s=s)),
+    at_most("start after a newer tick", DISPLACED, 76.505, lambda s: taken(waiting(), s)),
+    at_most(
+        "start after a turn",
+        DISPLACED,
+        75.005,
+        lambda s: taken(Timeline(overlap_policy="queue_one").due(5).runs(5, 10).due(10), newer_s=s),
+    ),
+    at_most("end of a displaced run", DISPLACED, 90, lambda s: waiting().becomes("skipped", s, OVERDUE).due(75)),
+    at_most("missed tick", MISSED, 6, lambda s: after_outage(4, back_s=6 + s), "OUTAGE_EDGES_S"),
+    at_most("start in a pause", PAUSED, 1.505, lambda s: waiting().request("pause", 10).runs(10 + s)),
+    at_most("kill grace", EFFECT, 19.5, replaced),
+    at_most("no kill grace for a success", EFFECT, 16.5, lambda s: replaced(s, "succeeded")),
+]
+
+
+@pytest.mark.parametrize(("rule", "history"), BROKEN.values(), ids=BROKEN)
+def test_breach_is_found(rule: Rule, history: Timeline | History) -> None:
+    assert breaches(rule, history) != []
+
+
+@pytest.mark.parametrize(("rule", "history"), KEPT.values(), ids=KEPT)
+def test_history_that_keeps_the_rule_passes(rule: Rule, history: Timeline | History) -> None:
+    assert breaches(rule, history) == []
