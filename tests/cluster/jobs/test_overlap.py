@@ -51,12 +51,10 @@ async def test_runs_of_a_job_never_overlap_when_the_leader_is_killed(
     else:
         raise AssertionError("the leader does not hold a run of each policy")
     await cluster.kill(leader)
-    await until("the killed leader holds no runs", lambda: taken_over(api, list(held), leader), 35)  # two leases
+    await until("the killed leader holds no runs", lambda: taken_over(api, list(held), leader), 35)
     gate.open.set()
     for job_id in policies:
-        await until(
-            "two runs succeed", partial(has_succeeded_twice, api, job_id), 25
-        )  # A replaced call keeps its lock.
+        await until("two runs succeed", partial(has_succeeded_twice, api, job_id), 35)
     await spread(list(policies), lambda job_id: api.call("POST", f"/v1/jobs/{job_id}:pause", json={}))
     for job_id, policy in policies.items():
         runs = await final_runs_of(api, job_id)
@@ -70,7 +68,7 @@ def job_fields(policy: str, sink: Sink) -> Json:
     return {
         "schedule": "@every 1s",
         "overlap_policy": policy,
-        "timeout_s": 60,
+        "timeout_s": 20,  # A lost or replaced call keeps its lock for this long.
         "lease_s": 10,
         "kill_grace_s": 1,
         "backoff_base_s": 0.5,
