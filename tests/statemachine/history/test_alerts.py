@@ -419,6 +419,14 @@ def test_a_one_off_that_is_missed_and_deletes_itself_is_notified(line: Timeline)
         ]
 
 
+def test_a_one_off_that_succeeds_and_deletes_itself_is_not_notified(line: Timeline) -> None:
+    line.create(notify=DEFAULT, after_completion="delete")
+    line.finish(line.tick(is_last=True))
+    line.wait(2)
+    with line.driver.read_view() as view:
+        assert not list(view.jobs()) and not list(view.notifications_until(line.now_ms))
+
+
 def test_alerts_wait_for_room_in_the_outbox(line: Timeline, monkeypatch: pytest.MonkeyPatch) -> None:
     set_team(line.driver, notify=DEFAULT)
     monkeypatch.setattr(notifications, "OUTBOX_TEAM_MAX", 0)

@@ -15,7 +15,7 @@ from statemachine.model.records import OVERDUE, AttemptOutcome, RunState, Team
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.runs import scopes
-from tests.support.statemachine.driver import Driver, fire, skipped, tick
+from tests.support.statemachine.driver import Driver, fire, put_job, skipped, tick
 from tests.support.statemachine.tasks import task
 from tests.support.statemachine.ticking import GRACE_S, Cluster, ms, one_by_one, second_of
 from tests.support.statemachine.workers import open_worker, renew_workers, worker_token
@@ -271,6 +271,16 @@ def test_a_new_grace_counts_from_the_edit(driver: Driver, name: str, grace_s: in
     cluster.edit(misfire_grace_s=grace_s, first_due_ms=ms(8))
     cluster.wait(2)
     assert sorted(chain(*clear(cluster, name))) == started
+
+
+def test_a_new_grace_counts_from_the_edit_if_a_tick_is_fired_in_the_same_apply(driver: Driver) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, misfire_grace_s=600)
+    cluster.wait(7)
+    times = {"now_ms": ms(8), "updated_ms": ms(8), "first_due_ms": ms(8)}
+    edit = put_job(version=2, **cluster.fields | times | {"misfire_grace_s": 1})
+    driver.apply(edit, fire(tick(ms(8), version=2), now_ms=ms(8)))
+    cluster.wait(1, fires=False)
+    assert clear(cluster, "node down") == [[4, 8]]
 
 
 def test_another_edit_does_not_extend_the_grace(driver: Driver) -> None:
@@ -565,3 +575,14 @@ def test_a_long_jitter_is_spent_on_a_timer(driver: Driver, overlap: str, jitter_
     run = c.FireRun(due_ms=ms(1), release_ms=ms(1 + jitter_s))
     cluster.apply(fire(replace(tick(ms(1), ms(10_000)), runs=(run,)), now_ms=cluster.now_ms))
     assert cluster.run(1).state is state
+
+
+def test_a_tick_that_waits_for_its_jitter_starts_with_the_edited_definition(driver: Driver) -> None:
+    cluster = Cluster(driver, jitter_s=3600)
+    run = c.FireRun(due_ms=ms(1), release_ms=ms(101))
+    cluster.apply(fire(replace(tick(ms(1), ms(10_000)), runs=(run,)), now_ms=cluster.now_ms))
+    cluster.wait(100, fires=False)
+    cluster.edit(priority=9, first_due_ms=ms(10_000))
+    assert cluster.held() == []
+    cluster.wait(1, fires=False)
+    assert [(second_of(run), run.priority) for run in cluster.held()] == [(1, 9)]
