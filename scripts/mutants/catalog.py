@@ -121,7 +121,7 @@ MUTANTS: dict[str, Mutant] = {
         TARGET_OUTAGES,
     ),
     "group-ignores-priority": Mutant(
-        "statemachine.dispatch.groups:_due_heads", "max(head.class_ - (", "max(-(", BACKLOGS
+        "statemachine.dispatch.groups:_due_heads", "aged_class(head.class_,", "aged_class(0,", BACKLOGS
     ),
     "dispatch-ignores-priority": Mutant(
         "statemachine.dispatch.dispatcher:_Dispatcher._head", "(stage, class_,", "(stage, 0,", BACKLOGS
@@ -324,7 +324,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.runs.overdue:_overdue_ms", "ctx.grace_ms(job, since_ms)", "ctx.grace_ms(job, since_ms) // 2"
     ),
     "grace-counts-while-parked": Mutant(
-        "statemachine.runs.overdue:_overdue_ms", "max(run.ready_ms, run.created_ms)", "run.due_ms", BACKLOGS
+        "statemachine.runs.overdue:_overdue_ms", "run.ready_ms, run.created_ms", "run.due_ms", BACKLOGS
     ),
     "queue-all-gives-way": Mutant(
         "statemachine.runs.overdue:_keeps_overdue_runs", ' or job.overlap_policy == "queue_all"', "", BACKLOGS
