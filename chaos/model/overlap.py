@@ -110,7 +110,10 @@ def overlapping_ticks_take_effect(job: Job) -> Iterator[str]:
             continue
         is_replacing = policies == {"replace"}
         until_s = judged_s + is_replacing * max(one.kill_grace_s for one in definitions)
-        if during(due.earliest_s, until_s) & (job.disturbed | job.timeline.may_be_inactive):
+        if (
+            during(due.earliest_s, until_s) & job.disturbed
+            or during(due.earliest_s, judged_s) & job.timeline.may_be_inactive
+        ):
             continue
         rivals = (one for one in job.rivals(life) if one.node == life.node and one.is_tick)
         calling = [
