@@ -30,20 +30,16 @@ def excluded_ticks_do_not_run(job: Job) -> Iterator[str]:
 
 def may_be_beyond_max_runs(job: Job, tick: Tick) -> bool:
     """Return whether earlier ticks, executed or still unfinished, may have used up `max_runs` at a tick's time."""
+    runs = (one for one in job.records.values() if one.run.until_ms is None and one.run.due_ms != tick.at_ms)
+    earlier = [one for one in runs if one.due_s < tick.time.latest_s]
     for version in job.timeline.during(tick.time.earliest_s, max(tick.time.latest_s, tick.due.latest_s)):
         has_tick = "schedule" in tick.kinds or version.definition.run_at_ms == tick.at_ms
         if version.definition.max_runs is None or not has_tick:
             continue
         since_s = _limited_since(job, version).earliest_s
-        earlier = (
-            one for one in job.records.values() if one.due_s < tick.time.latest_s and one.run.due_ms != tick.at_ms
-        )
-        used = sum(
-            job.ended(one).latest_s >= (since_s if _may_count(job, one) else tick.time.earliest_s - job.step_s)
-            for one in earlier
-            if one.run.until_ms is None
-        )
-        if used >= _runs_allowed(job, version):
+        used = [one for one in earlier if _may_count(job, one) and job.ended(one).latest_s >= since_s]
+        unfinished = [one for one in earlier if job.ended(one).latest_s >= tick.time.earliest_s - job.step_s]
+        if len({*used, *unfinished}) >= _runs_allowed(job, version):
             return True
     return False
 

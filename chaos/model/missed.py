@@ -23,15 +23,13 @@ def may_be_skipped_as_missed(job: Job, tick: Tick, decided: Span) -> bool:
     unable = may_be_delayed(job, tick) | union(during(one.start.earliest_s, one.end.latest_s) for one in pauses)
     if not unable & during(tick.due.earliest_s - job.step_s, decided.latest_s):
         return False
+    newer = (one for one in job.ticks.by_time.values() if one.at_ms > tick.at_ms)
+    has_newer = any(one.due.earliest_s <= decided.latest_s for one in newer)
+    firing_s = job.step_s + job.uncertainty.error_s(tick.due.latest_s)
     for definition in job.timeline.definitions(*decided):
         grace = during(tick.due.latest_s, tick.due.earliest_s + definition.misfire_grace_s)
         able_s = (grace - unable - job.timeline.may_be_inactive).seconds
-        is_missed = age_s >= definition.misfire_grace_s and able_s <= job.step_s + job.uncertainty.error_s(
-            tick.due.latest_s
-        )
-        has_newer = any(
-            tick.at_ms < one.at_ms and one.due.earliest_s <= decided.latest_s for one in job.ticks.by_time.values()
-        )
+        is_missed = age_s >= definition.misfire_grace_s and able_s <= firing_s
         if is_missed and _skips(definition, age_s, has_newer=has_newer):
             return True
     return False
@@ -55,6 +53,7 @@ def may_be_unfired_at(job: Job, tick: Tick, record: Lifetime, at: Span) -> bool:
 
 
 def missed_ticks_follow_their_policy(job: Job) -> Iterator[str]:
+    """A tick that was certainly missed runs only if `misfire_policy` and `misfire_window_s` let it."""
     for life in job.runs:
         if (tick := job.tick_of(life)) is None or not life.is_called:
             continue
@@ -66,10 +65,8 @@ def missed_ticks_follow_their_policy(job: Job) -> Iterator[str]:
         age_s = until_s - tick.due.latest_s
         definitions = job.definitions(life, life.start_s)
         grace_s = max(one.misfire_grace_s for one in definitions)
-        newer = (
-            one for one in job.ticks.by_time.values() if one.at_ms > tick.at_ms and one.due.latest_s + grace_s < until_s
-        )
-        has_newer = any(_was_to_run(job, one) for one in newer)
+        newer = (one for one in job.ticks.by_time.values() if one.at_ms > tick.at_ms)
+        has_newer = any(one.due.latest_s + grace_s < until_s and _was_to_run(job, one) for one in newer)
         if age_s > grace_s and all(_skips(one, age_s, has_newer=has_newer) for one in definitions):
             yield f"{life} ran, although it was missed until {until_s:.3f} s"
 
@@ -80,21 +77,18 @@ def missed_ticks_catch_up_in_order(job: Job) -> Iterator[str]:
         if (tick := job.tick_of(life)) is None or not life.is_called:
             continue
         definitions = job.definitions(life, life.end_s)
-        fired_s = max(
-            job.uncertainty.decided(job.records[tick.at_ms].created_s).earliest_s, _stopped_until_s(job, tick)
-        )
+        recorded = job.uncertainty.decided(job.records[tick.at_ms].created_s)
+        fired_s = max(recorded.earliest_s, _stopped_until_s(job, tick))
         is_missed = all(fired_s > tick.due.latest_s + one.misfire_grace_s for one in definitions)
         if not is_missed or any(one.misfire_policy != "catch_up" for one in definitions):
             continue
-        for other in job.rivals(life):
-            if not other.is_tick or not other.is_called or other.node != life.node:
+        ticks = (one for one in job.rivals(life) if one.is_tick and one.node == life.node)
+        for other in filter(lambda one: one.is_called, ticks):
+            first, second = sorted((life, other), key=job.due)
+            was_paused = during(first.created_s, second.start_s) & job.timeline.may_be_inactive
+            if was_paused and second.start_s < first.start_s:  # Held runs "block nothing meanwhile".
                 continue
-            first, second = sorted((life, other), key=lambda one: job.due(one))
-            is_held = (
-                during(first.created_s, second.start_s) & job.timeline.may_be_inactive
-                and first.start_s > second.start_s
-            )
-            if fired_s <= second.start_s < first.end_s - job.uncertainty.error_s(first.end_s) and not is_held:
+            if fired_s <= second.start_s < first.end_s - job.uncertainty.error_s(first.end_s):
                 yield f"{second} started at {second.start_s:.3f} s, before {first} had finished catching up"
 
 

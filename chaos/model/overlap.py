@@ -40,17 +40,15 @@ def may_be_queued(job: Job, life: Lifetime) -> Periods:
             queued |= in_force & at_least(limit, active.values())
         if version.definition.misfire_policy == "catch_up":  # Missed ticks run "one at a time and in order".
             is_missed = _may_be_missed(job, life)
-            queued |= during(version.start.earliest_s) & union(
-                when for one, when in active.items() if is_missed or _may_be_missed(job, one)
-            )
+            blocking = (when for one, when in active.items() if is_missed or _may_be_missed(job, one))
+            queued |= during(version.start.earliest_s) & union(blocking)
     return queued - life.claimed
 
 
 def was_queued(job: Job, life: Lifetime) -> Periods:
     """Return when earlier ticks certainly kept a run in its job's queue."""
-    due = job.due(life)
     limit = max(limit_of(life, one) for one in job.definitions(life, job.ended(life).latest_s))
-    arrival = during(due.earliest_s, max(due.latest_s, life.created_s) + job.step_s)
+    arrival = during(job.due(life).earliest_s, _judged_by_s(job, life))
     if limit == inf or arrival & (job.disturbed | job.timeline.may_be_inactive):
         return NEVER
     earlier = (one for one in job.rivals(life) if one.node == life.node and one.is_tick and one.due_s < life.due_s)
@@ -86,46 +84,54 @@ def runs_stay_within_the_limit(job: Job) -> Iterator[str]:
     for life in filter(lambda one: one.is_called, job.runs):
         rivals = (one for one in job.rivals(life) if one.node == life.node and one.override != "allow")
         ahead = [one for one in rivals if one.start_s <= life.start_s and _was_working(job, one, life.start_s)]
-        if ahead:
-            since_s = min(job.uncertainty.decided(one.created_s).earliest_s for one in (life, *ahead))
-            # A run without a limit may have passed this one after it was let through.
-            judged = [life, *(one for one in ahead if not _blocked_on_arrival(job, one, life))]
-            limit = max(
-                limit_of(one, each) for one in judged for each in job.timeline.definitions(since_s, life.start_s)
-            )
-            if len(ahead) >= limit:
-                yield f"{life} started at {life.start_s:.3f} s, while {ahead[0]} was unfinished"
+        if not ahead:
+            continue
+        since_s = min(job.uncertainty.decided(one.created_s).earliest_s for one in (life, *ahead))
+        definitions = job.timeline.definitions(since_s, life.start_s)
+        # A rival with a higher limit may have passed this run after it was let through.
+        passers = [one for one in ahead if not _blocked_on_arrival(job, one, life)]
+        limit = max(limit_of(one, definition) for one in (life, *passers) for definition in definitions)
+        if len(ahead) >= limit:
+            yield f"{life} started at {life.start_s:.3f} s, while {ahead[0]} was unfinished"
 
 
-def overlapping_ticks_take_effect(job: Job) -> Iterator[str]:
-    """With `skip`, a tick that is due during a call never runs. With `replace`, it stops that call."""
+def overlapping_ticks_are_skipped(job: Job) -> Iterator[str]:
+    """With `skip`, a tick that falls due while the limit is used up never runs."""
     for life in job.runs:
-        if not life.is_tick or not life.is_live_at(life.created_s) or job.tick_of(life) is None:
-            continue
-        due = job.due(life)
-        judged_s = max(due.latest_s, life.created_s) + job.step_s
-        definitions = job.definitions(life, judged_s)
-        policies = {"catch_up" if one.misfire_policy == "catch_up" else one.overlap_policy for one in definitions}
-        if policies not in ({"skip"}, {"replace"}):
-            continue
-        is_replacing = policies == {"replace"}
-        until_s = judged_s + is_replacing * max(one.kill_grace_s for one in definitions)
-        if (
-            during(due.earliest_s, until_s) & job.disturbed
-            or during(due.earliest_s, judged_s) & job.timeline.may_be_inactive
-        ):
-            continue
-        rivals = (one for one in job.rivals(life) if one.node == life.node and one.is_tick)
-        calling = [
-            one for one in rivals if _was_in_a_call(one, due.earliest_s - job.uncertainty.error_s(judged_s), judged_s)
-        ]
-        if len(calling) < max(limit_of(life, one) for one in definitions):
-            continue
-        if not is_replacing and life.is_called:
+        if life.is_called and (calling := _calls_in_the_way(job, life, "skip")):
             yield f"{life} ran, although {calling[0]} was unfinished when it fell due"
-        is_stopped = any(_was_stopped(one, judged_s, until_s) for one in calling)
-        if is_replacing and life.is_live_at(judged_s) and not is_stopped:
+
+
+def overlapped_calls_are_replaced(job: Job) -> Iterator[str]:
+    """With `replace`, it stops a call, which gets `kill_grace_s` to answer and does not count as a success."""
+    for life in job.runs:
+        judged_s = _judged_by_s(job, life)
+        if not life.is_live_at(judged_s) or not (calling := _calls_in_the_way(job, life, "replace")):
+            continue
+        killed_s = judged_s + max(one.kill_grace_s for one in job.definitions(life, judged_s))
+        is_stopped = any(_was_stopped(one, judged_s, killed_s) for one in calling)
+        if not is_stopped and not during(judged_s, killed_s) & job.disturbed:
             yield f"{calling[0]} ran on, although {life} had to replace it"
+
+
+def _calls_in_the_way(job: Job, life: Lifetime, policy: str) -> list[Lifetime]:
+    """Return the ticks whose calls certainly used up the limit while `policy` judged a tick, or else none."""
+    if job.tick_of(life) is None:
+        return []
+    judged_s = _judged_by_s(job, life)
+    due_s = job.due(life).earliest_s - job.uncertainty.error_s(judged_s)
+    definitions = job.definitions(life, judged_s)
+    has_policy = all(one.overlap_policy == policy and one.misfire_policy != "catch_up" for one in definitions)
+    if not has_policy or during(due_s, judged_s) & (job.disturbed | job.timeline.may_be_inactive):
+        return []
+    rivals = (one for one in job.rivals(life) if one.node == life.node and one.is_tick)
+    calling = [one for one in rivals if _was_in_a_call(one, due_s, judged_s)]
+    return calling if all(len(calling) >= limit_of(life, one) for one in definitions) else []
+
+
+def _judged_by_s(job: Job, life: Lifetime) -> float:
+    """Return the time by which a healthy cluster has applied the overlap policy to a run."""
+    return max(job.due(life).latest_s, life.created_s) + job.step_s
 
 
 def _blocked_on_arrival(job: Job, rival: Lifetime, life: Lifetime) -> bool:

@@ -143,7 +143,7 @@ def test_a_call_that_is_not_replaced_is_found(monkeypatch: pytest.MonkeyPatch, n
         '"schedule": "@every 1s", "overlap_policy": "replace", "args": {"takes_s": 7}, '
         f'"kill_grace_s": {10 if "overlap" in name else 1}}}'
     )
-    assert "overlapping_ticks_take_effect" in {finding.check for finding in run_scenario(steps)}
+    assert "overlapped_calls_are_replaced" in {finding.check for finding in run_scenario(steps)}
 
 
 def test_a_dry_run_that_misses_a_rejection_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,7 +16,7 @@ from tests.support.chaos.verdicts import at_most, breaches
 
 DISPLACED, MISSED = overdue.displaced_runs_do_not_start, missed.missed_ticks_follow_their_policy
 IN_ORDER, PAUSED = missed.missed_ticks_catch_up_in_order, missed.paused_jobs_start_no_ticks
-LIMIT, EFFECT = overlap.runs_stay_within_the_limit, overlap.overlapping_ticks_take_effect
+LIMIT, REPLACED = overlap.runs_stay_within_the_limit, overlap.overlapped_calls_are_replaced
 
 
 def waiting(**fields: Any) -> Timeline:
@@ -79,7 +79,10 @@ BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
     "two calls at once": (LIMIT, waiting(overlap_policy="queue_all").runs(10, 5).due(12).runs(12)),
     "call during a backoff": (LIMIT, answered(500, "retrying", overlap_policy="queue_all").runs(20).due(12).runs(12)),
     "above max_concurrent": (LIMIT, waiting(max_concurrent=2).runs(10, 5).due(11).runs(11, 5).due(12).runs(12)),
-    "queued instead of skipped": (EFFECT, waiting(overlap_policy="skip").runs(10, 5).due(12).runs(15)),
+    "queued instead of skipped": (
+        overlap.overlapping_ticks_are_skipped,
+        waiting(overlap_policy="skip").runs(10, 5).due(12).runs(15),
+    ),
 }
 KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     "newest tick": (DISPLACED, waiting().runs(100)),
@@ -119,8 +122,8 @@ EDGES = [
     at_most("end of a displaced run", DISPLACED, 90, lambda s: waiting().becomes("skipped", s, OVERDUE).due(75)),
     at_most("missed tick", MISSED, 6, lambda s: after_outage(4, back_s=6 + s), "OUTAGE_EDGES_S"),
     at_most("start in a pause", PAUSED, 1.505, lambda s: waiting().request("pause", 10).runs(10 + s)),
-    at_most("kill grace", EFFECT, 19.5, replaced),
-    at_most("no kill grace for a success", EFFECT, 16.5, lambda s: replaced(s, "succeeded")),
+    at_most("kill grace", REPLACED, 19.5, replaced),
+    at_most("no kill grace for a success", REPLACED, 16.5, lambda s: replaced(s, "succeeded")),
 ]
 
 
