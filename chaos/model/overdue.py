@@ -14,6 +14,7 @@ from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import during
 from chaos.model.job import Job
 from chaos.model.overlap import may_be_queued, was_queued
+from chaos.model.timeline import Version
 from chaos.model.uncertainty import Span
 
 
@@ -25,7 +26,12 @@ def may_have_given_way(job: Job, life: Lifetime) -> bool:
         return False
     due_s, error_s = job.due(life).earliest_s, job.uncertainty.error_s(life.end_s)
     left_queue_s = (during(due_s) - was_queued(job, life)).first_s
-    overdue_s = max(due_s, left_queue_s - job.step_s) + min(graces_s)
+    let_through_s = max(due_s, left_queue_s - job.step_s)
+    versions = job.timeline.during(min(due_s, life.end_s), ended.latest_s)
+    first_expiry_s = min(
+        max(let_through_s, _grace_set(job, one).earliest_s) + one.definition.misfire_grace_s for one in versions
+    )
+    overdue_s = max(first_expiry_s, let_through_s + min(graces_s))
     return any(
         overdue_s - error_s <= job.due(newer).latest_s
         and job.due(newer).earliest_s <= ended.latest_s
@@ -57,9 +63,7 @@ def was_overdue(job: Job, life: Lifetime, at_s: float, until_s: float) -> bool:
         return False
     held = may_be_queued(job, life) | job.timeline.may_be_inactive | during(0.0, life.created_s)
     held_s = (held & during(0.0, until_s)).last_s
-    # "A new time limit counts from the edit at the earliest."
-    version = job.timeline.during(until_s, until_s)[-1]
-    edited_s = job.timeline.since(version, lambda one: one.definition.misfire_grace_s).latest_s
+    edited_s = _grace_set(job, job.timeline.during(until_s, until_s)[-1]).latest_s
     let_through_s = max(job.due(life).latest_s, held_s + job.uncertainty.error_s(held_s), edited_s)
     return let_through_s + max(one.misfire_grace_s for one in definitions) <= at_s
 
@@ -98,6 +102,11 @@ def _displaced_by(job: Job, life: Lifetime, due_by_s: float, at_s: float) -> Lif
     live = (one for one in due if one.node == life.node and not one.is_parent and _was_to_run(job, one, at_s))
     newest = max(live, key=lambda one: one.due_s, default=None)
     return newest if newest and was_overdue(job, life, job.due(newest).earliest_s, at_s) else None
+
+
+def _grace_set(job: Job, version: Version) -> Span:
+    """Rule: "A new time limit counts from the edit at the earliest"."""
+    return job.timeline.since(version, lambda one: one.definition.misfire_grace_s)
 
 
 def _keeps_overdue_runs(definition: Definition) -> bool:

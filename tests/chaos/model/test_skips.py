@@ -58,6 +58,7 @@ EDGES = [
         lambda s: skipped("misfire").request("pause", 5).request("resume", s, value="paused_at"),
     ),
     at_least("newer tick after the grace", RULE, 69.995, lambda s: skipped(OVERDUE).due(s)),
+    at_least("lower grace", RULE, 34.99, lambda s: skipped(OVERDUE).edit(30, misfire_grace_s=5.0).due(s)),
     at_least("newer tick is due", RULE, 74.995, lambda s: skipped(OVERDUE, s).due(75)),
     at_least(
         "grace after a turn",
