@@ -162,7 +162,7 @@ class Runtime(NodePart):
             reader=reader,
             clock=clock,
             ticker=Ticker(config, plans, monotonic=clock.monotonic, on_deferred=metrics.count_deferred_tick),
-            backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
+            backfills=BackfillSteps(node=config.node, monotonic=clock.monotonic),
             session=lambda: self.runner.session,
         )
         self._leader = LeaderLoop(context, self.heartbeats.lagging)

@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import get_args
 
-from node.cron.schedule import Schedule, compile_schedule, stable_jitter_ms
+from node.cron.schedule import Schedule
 from node.interface.explanations import Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.make_up import MakeUp, job_command
-from node.policy.misfire import next_allowed
-from node.policy.plans import excluded_days_of, spec_of
+from node.policy.plans import excluded_days_of, next_tick_to_run
+from node.policy.timeline import due_ms_of, schedule_of
 from statemachine.model.limits import LAST_TICKS_MAX
 from statemachine.model.records import FINAL_STATES, Job, Run
 from statemachine.queries.read_view import ReadView
@@ -52,8 +52,7 @@ class Evidence:
     @cached_property
     def next_tick_ms(self) -> int | None:
         """The next tick that is to run. It is in the past if it is overdue."""
-        tick_ms = None if self.job.deleted_ms is not None else self.view.upcoming_ms(self.job)
-        return None if tick_ms is None else next_allowed(self.schedule, self.excluded, tick_ms - 1)
+        return next_tick_to_run(self.view, self.job)
 
     @cached_property
     def has_work_left(self) -> bool:
@@ -61,9 +60,8 @@ class Evidence:
         recent = self.view.runs_of_job(self.job.job_id, limit=LAST_TICKS_MAX).items
         return any(run.state not in FINAL_STATES for run in recent) or not self.view.is_finished(self.job)
 
-    @property
-    def jitter_ms(self) -> int:
-        return stable_jitter_ms(self.job.job_id, self.job.jitter_s)
+    def due_ms(self, tick_ms: int) -> int:
+        return due_ms_of(self.job, tick_ms)
 
     def calendars_excluding(self, tick_ms: int) -> list[str]:
         """Return the names of the job's calendars that now exclude a tick."""
@@ -73,10 +71,6 @@ class Evidence:
     def command(self, verb: str, options: str = "") -> str:
         """Return a `horae job` command for this job."""
         return job_command(self.job, verb, options)
-
-
-def schedule_of(job: Job) -> Schedule:
-    return compile_schedule(spec_of(job), job.job_id)
 
 
 def ranked(findings: Iterable[Finding]) -> list[Finding]:

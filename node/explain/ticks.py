@@ -7,11 +7,12 @@ from dataclasses import replace
 
 from node.base.clock import instant
 from node.base.wording import plural
-from node.explain.evidence import LATE_MS, Evidence, duration, ranked, schedule_of, worst
+from node.explain.evidence import LATE_MS, Evidence, duration, ranked, worst
 from node.explain.interruptions import current_interruptions, interruptions_between
 from node.explain.runs import calendar_finding, deleted_finding, explain_run
 from node.explain.waits import jitter
 from node.interface.explanations import Explanation, Finding
+from node.policy.timeline import schedule_of
 from statemachine.history.retention import RetentionRule
 from statemachine.model.health import WRONG_NEXT_TICK
 from statemachine.model.records import Job, Run, RunKind
@@ -54,7 +55,7 @@ def explain_time(
 
 
 def _without_record(evidence: Evidence, tick_ms: int, before: Run | None, keep: RetentionRule) -> Explanation:
-    job, is_past = evidence.job, tick_ms + evidence.jitter_ms <= evidence.now_ms
+    job, is_past = evidence.job, evidence.due_ms(tick_ms) <= evidence.now_ms
     pending_ms = evidence.view.first_unrecorded_ms(job.job_id)
     if pending_ms is not None and pending_ms <= tick_ms:
         findings = current_interruptions(evidence) or list(overdue(evidence, tick_ms))
@@ -64,7 +65,7 @@ def _without_record(evidence: Evidence, tick_ms: int, before: Run | None, keep: 
         if evidence.calendars_excluding(tick_ms):
             predicate, findings = "is skipped", [calendar_finding(evidence, tick_ms)]
         elif not findings:
-            findings = list(jitter(evidence, evidence.jitter_ms))
+            findings = list(jitter(evidence, evidence.due_ms(tick_ms) - tick_ms))
     elif job.deleted_ms is not None and job.deleted_ms <= tick_ms:
         predicate, findings = "has no run", [deleted_finding(job.deleted_ms)]
     elif before is not None and (ended := [one for one in why_no_next_tick(evidence) if one.code == "max_runs"]):
@@ -99,7 +100,7 @@ def _no_record(evidence: Evidence, tick_ms: int, before: Run | None, keep: Reten
 
 def overdue(evidence: Evidence, tick_ms: int) -> Iterator[Finding]:
     """Report a tick without a run that is well past its time, although nothing is paused."""
-    late_ms = evidence.now_ms - tick_ms - evidence.jitter_ms
+    late_ms = evidence.now_ms - evidence.due_ms(tick_ms)
     if late_ms >= OVERDUE_MS:
         yield Finding(
             code="tick_overdue",

@@ -141,7 +141,7 @@ def ready_at_ms(evidence: Evidence, run: Run) -> int:
     """Return when a run was first allowed to start. `release_ms` moves when it is unparked or redriven."""
     if run.kind is RunKind.SCHEDULED or run.kind is RunKind.NODE:
         has_moved = run.retries or run.exclusive or run.waits or run.kind is RunKind.NODE
-        return min(run.release_ms, run.due_ms + evidence.jitter_ms) if has_moved else run.release_ms
+        return min(run.release_ms, run.jitter_until_ms or evidence.due_ms(run.due_ms)) if has_moved else run.release_ms
     return run.created_ms
 
 

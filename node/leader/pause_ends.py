@@ -12,7 +12,7 @@ from itertools import islice, takewhile
 from executor.base.fair_queue import FairQueue
 from node.base.clock import Clock
 from node.base.isolation import contain
-from node.policy.resume_point import read_before, resume_point, timed_resume_from
+from node.policy.resume_point import resume_point, timed_resume_from
 from statemachine.protocol.commands import AnyReply, Command, ResumeJob
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
@@ -69,26 +69,23 @@ class PauseEnds:
         with self._reader.read_view() as view:
             return list(islice(takewhile(lambda end: end[0] <= now_ms, view.job_index().pause_ends(after)), READ_AHEAD))
 
-    async def _resume(self, until_ms: int, job_id: str, rejected_ms: int | None = None) -> bool:
+    async def _resume(self, until_ms: int, job_id: str) -> bool:
         try:
-            command = self._command(until_ms, job_id, rejected_ms)
+            command = self._command(until_ms, job_id)
         except Exception as error:
             contain("schedule", f"job {job_id}", error)
             return False
         if command is None or (reply := await self._commit(command, f"resume job {job_id}")) is None:
             return False
-        if reply.code == "not_due" and rejected_ms is None and command.first_due_ms is not None:
-            return await self._resume(until_ms, job_id, command.first_due_ms)
         return reply.code == "ok"
 
-    def _command(self, until_ms: int, job_id: str, rejected_ms: int | None) -> ResumeJob | None:
+    def _command(self, until_ms: int, job_id: str) -> ResumeJob | None:
         now_ms = self._clock.wall_ms()
         with self._reader.read_view() as view:
             job = view.job(job_id)
             if job is None or job.paused_until_ms != until_ms or job.quarantine is not None:
                 return None
-            before = read_before(view, job, rejected_ms)
-            first_ms, skip = resume_point(before, timed_resume_from(before), now_ms)
+            first_ms, skip = resume_point(view, job, timed_resume_from(job), now_ms)
         return ResumeJob(
             now_ms=now_ms,
             job_id=job_id,

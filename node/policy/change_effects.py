@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from node.cron.schedule import InvalidSchedule
-from node.policy.misfire import account_ticks
-from node.policy.plans import make_plan
-from statemachine.model.records import AttemptOutcome, Job, Run, RunState, SkipReason
+from node.policy.accounts import account_ticks
+from node.policy.plans import Plan
+from node.policy.timeline import timeline_of
+from statemachine.model.records import AttemptOutcome, Job, Run, RunState, SkipReason, Withdrawal
 from statemachine.queries.read_view import ReadView
-from statemachine.runs.cutoffs import cutoff_reason
 from statemachine.store.keys import run_id_of
 
 _WAITING = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED, RunState.RETRYING)
@@ -37,13 +37,13 @@ def _dropped_by_delete(view: ReadView, job: Job, at_ms: int) -> Iterator[int]:
         yield run.was_due_at(at_ms) and (run.state in _WAITING or _is_skipped(run, SkipReason.SUPERSEDED, at_ms))
     until_ms = job.paused_ms or at_ms
     if job.first_due_ms is not None and job.stopped_ms is not None and job.stopped_ms <= until_ms:
-        plan = make_plan(job)
-        yield plan.due_ticks.count_between(job.stopped_ms - 1, until_ms - plan.jitter_ms)
+        timeline = timeline_of(job)
+        yield timeline.ticks.count_between(job.stopped_ms - 1, timeline.due_until_ms(until_ms))
 
 
 def _dropped_by_resume(view: ReadView, job: Job, paused_ms: int) -> Iterator[int]:
     for run in view.stored_runs_of_job(job.job_id):
-        is_withdrawn = run.state in _WAITING[:-1] and cutoff_reason(job, run, run.job_version) == SkipReason.PAUSED
+        is_withdrawn = run.state in _WAITING[:-1] and run.withdrawal == Withdrawal(SkipReason.PAUSED)
         is_past = run.was_due_at(job.updated_ms) and (job.first_due_ms is None or run.due_ms < job.first_due_ms)
         yield run.count if is_past and (is_withdrawn or _is_skipped(run, SkipReason.PAUSED, paused_ms)) else 0
     yield _misfires(job, job)
@@ -57,15 +57,9 @@ def _misfires(job: Job, policy: Job) -> int:
     """Count the ticks that were overdue when `job` was written, and that the misfire policy of `policy` skips."""
     if job.first_due_ms is None or job.first_due_ms >= job.updated_ms:
         return 0
-    plan, at_ms = make_plan(job), job.updated_ms
+    plan = Plan(job=policy, timeline=timeline_of(job))
     account = account_ticks(
-        plan.due_ticks,
-        policy,
-        expected_ms=job.first_due_ms,
-        now_ms=at_ms,
-        until_ms=at_ms,
-        jitter_ms=plan.jitter_ms,
-        runs_max=1,
+        plan, expected_ms=job.first_due_ms, now_ms=job.updated_ms, until_ms=job.updated_ms, runs_max=1
     )
     return sum(skip.count for skip in account.skips)
 

@@ -9,6 +9,7 @@ from copy import copy
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
+from node.cron.schedule import Schedule
 from node.cron.zones import zone_info
 from statemachine.model.limits import DAY_MAX
 from statemachine.model.records import Calendar
@@ -76,6 +77,26 @@ class ExcludedDays:
 def excluded_days(calendars: tuple[Calendar, ...], tz: str) -> ExcludedDays:
     """Return a cached instance, shared by all jobs with the same calendars and time zone."""
     return ExcludedDays(calendars, tz)
+
+
+def last_allowed(ticks: Schedule, excluded: ExcludedDays, after_ms: int, until_ms: int) -> int | None:
+    """Return the last tick t with after_ms < t <= until_ms that is not excluded."""
+    while (tick_ms := ticks.last_between(after_ms, until_ms)) is not None:
+        from_ms = excluded.excluded_from(tick_ms)
+        if from_ms is None:
+            return tick_ms
+        until_ms = from_ms - 1
+    return None
+
+
+def next_allowed(ticks: Schedule, excluded: ExcludedDays | None, after_ms: int) -> int | None:
+    """Return the first tick after `after_ms` that is not excluded."""
+    while (tick_ms := ticks.next(after_ms)) is not None:
+        until_ms = None if excluded is None else excluded.excluded_until(tick_ms)
+        if until_ms is None:
+            return tick_ms
+        after_ms = until_ms - 1
+    return None
 
 
 def _start_ms(day: int, zone: ZoneInfo) -> int:

@@ -14,9 +14,9 @@ from node.base.clock import instant, rfc3339
 from node.base.shell import job_arguments
 from node.cron.schedule import InvalidSchedule, Schedule
 from node.interface.responses import MissedTicksResponse
-from node.policy.excluded_days import ExcludedDays
-from node.policy.misfire import next_allowed
-from node.policy.plans import excluded_days_of, make_plan
+from node.policy.excluded_days import ExcludedDays, next_allowed
+from node.policy.plans import excluded_days_of
+from node.policy.timeline import schedule_of
 from statemachine.model.limits import BACKFILLS_SCAN_MAX, MISSED_SPANS_MAX, TIME_MS_MAX
 from statemachine.model.records import Backfill, Job, MissedTicks, Run, RunKind, RunState, TickSpan
 from statemachine.queries.read_view import ReadView
@@ -90,7 +90,7 @@ def _backfilled_ticks(view: ReadView, job: Job, span: TickSpan) -> _Ticks | None
     if not job.expressions:
         return None
     try:
-        ticks = _Ticks(make_plan(job).ticks, excluded_days_of(view, job))
+        ticks = _Ticks(schedule_of(job), excluded_days_of(view, job))
     except InvalidSchedule:
         return None
     is_in_schedule = all(ticks.schedule.next(tick_ms - 1) == tick_ms for tick_ms in span)

@@ -14,13 +14,13 @@ from operator import attrgetter
 from msgspec.structs import asdict, replace
 
 from node.cron.schedule import RULE_SHIFT_MAX_MS, InvalidSchedule, instant_text, parse_run_at
-from node.policy.misfire import would_skip
-from node.policy.plans import make_plan
-from node.policy.resume_point import skipped_range
+from node.policy.skipped_ranges import skipped_range
+from node.policy.timeline import timeline_of
 from statemachine.jobs.reschedule import was_deleted_early
 from statemachine.model.health import LOST_TICK_DETAILS, WRONG_NEXT_TICK
 from statemachine.model.job_spec import LATE_DEFAULT_S
 from statemachine.model.limits import DETAIL_LENGTH_MAX, MISDATED_AFTER_MS, REDATED_RUNS_MAX
+from statemachine.model.misfire_policy import reason_to_skip
 from statemachine.model.records import Job, Run, RunState, SkipReason
 from statemachine.protocol.commands import JobTimes, RescheduleItem
 from statemachine.queries.read_view import ReadView
@@ -72,8 +72,8 @@ class _Check:
         self._view, self._job, self._stored_ms, self._now_ms = view, job, stored_ms, now_ms
         self._found = list(misdated)
         self._times = _changed_times(job) if stored_ms is not None or job.run_at_ms is None else None
-        plan = make_plan(job if self._times is None else replace(job, **asdict(self._times)))
-        self._ticks, self._jitter_ms = plan.due_ticks, plan.jitter_ms
+        self._timeline = timeline_of(job if self._times is None else replace(job, **asdict(self._times)))
+        self._ticks = self._timeline.ticks
         self._until_ms = now_ms if job.paused_ms is None else min(job.paused_ms, now_ms)
         """The present or, for a paused job, the time at which its schedule stopped."""
         self._is_job_misdated = is_future(max(job.updated_ms, job.ticks_after_ms), now_ms)
@@ -189,7 +189,7 @@ class _Check:
 
     def _rewind(self, passed: list[Run]) -> RescheduleItem:
         """Return to the first tick that has not really run. `passed` are the misdated ticks before the stored one."""
-        after_ms = self._until_ms - self._jitter_ms
+        after_ms = self._timeline.due_until_ms(self._until_ms)
         # It is not known when a pause or update at the wrong time really happened, so the job continues from now.
         if passed and not self._is_job_misdated and all(run.reason != SkipReason.PAUSED for run in passed):
             after_ms = max(min(after_ms, passed[0].due_ms - 1), self._job.ticks_after_ms)
@@ -235,7 +235,9 @@ class _Check:
         if stored_ms is None or job.paused_ms is not None or stored_ms == next_ms:
             return False
         is_old_time = self._ticks.counterpart(stored_ms) == next_ms
-        return is_old_time and next_ms < self._now_ms and would_skip(job, self._now_ms + MISDATED_AFTER_MS - next_ms)
+        late_ms = self._now_ms + MISDATED_AFTER_MS - next_ms
+        is_missed = next_ms < self._now_ms and late_ms > job.misfire_grace_s * 1000
+        return is_old_time and is_missed and reason_to_skip(job, late_ms=late_ms, is_latest=True) is not None
 
     def _expected_ms(self) -> int | None:
         """Return the next tick that the job should have."""

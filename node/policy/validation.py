@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, TypeVar, get_args
 
@@ -28,12 +27,11 @@ from node.cron.schedule import (
     instant_text,
     is_in_gap,
     parse_run_at,
-    stable_jitter_ms,
 )
 from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
 from node.interface.timeouts import timeout_of
-from node.policy.plans import spec_of
+from node.policy.timeline import spec_of
 from statemachine.jobs.validation import task_errors
 from statemachine.model.defaults import non_default_reader
 from statemachine.model.fields import ErrorAt, limit_errors
@@ -71,46 +69,26 @@ Times = tuple[ScheduleSpec, int | None]
 """A parsed schedule and its first tick."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Before:
-    """The state of a job that is about to be replaced."""
-
-    job: Job
-    unrecorded_ms: int | None
-    """The job's first tick that has no run or skip record yet, or None if no tick remains."""
-    settled_ms: int | None = None
-    """End of a skipped range that the job must continue after. Set when a command that overlapped it was rejected."""
-    recorded_ms: frozenset[int] = frozenset()
-    """Due times from `unrecorded_ms` on that already have a run or skip record from an earlier job version."""
-
-    @property
-    def floor_ms(self) -> int:
-        """Return the time up to which ticks are never scheduled again."""
-        return max(self.job.ticks_after_ms, self.settled_ms or 0)
-
-    def since_ms(self, now_ms: int, jitter_ms: int) -> int:
-        """Return the time after which ticks may be rescheduled, because none was released by now or by the pause."""
-        since_ms = now_ms if self.job.paused_ms is None else self.job.paused_ms
-        return max(since_ms - jitter_ms, self.floor_ms)
-
-
 def admit(
     request: JobRequest,
     *,
     job_id: str,
     now_ms: int,
     allow_link_local: bool = False,
-    before: Before | None = None,
+    before: Job | None = None,
 ) -> Job:
-    """Return the job for a request or, with `before`, its next version. Raises Invalid with every field error."""
+    """Return the job for a request or, with `before`, its next version. Raises Invalid with every field error.
+
+    The job's timeline starts now. For an update, edits.py adds the earlier part.
+    """
     if before is not None:
-        target = with_stored_secret(request.target, before.job.target)
-        notify = with_stored_secret(request.notify, before.job.notify)
+        target = with_stored_secret(request.target, before.target)
+        notify = with_stored_secret(request.notify, before.notify)
         request = msgspec.structs.replace(request, target=target, notify=notify)
     over_limit = limit_errors(request)
     errors = _name_errors(request, dict(over_limit) if over_limit else ())
     target, run_texts = msgspec.to_builtins(request.target), texts_with_run_values(request.target)
-    if run_texts and before and not before.job.has_run_values and run_texts == texts_with_run_values(before.job.target):
+    if run_texts and before and not before.has_run_values and run_texts == texts_with_run_values(before.target):
         run_texts = {}  # The stored text is literal, and stays so until it is edited.
     errors += check_target(target, allow_link_local=allow_link_local, has_run_values=bool(run_texts))
     if request.notify is not None:
@@ -127,26 +105,22 @@ def admit(
     if request.run_in is not None:
         request = _with_run_at(request, now_ms, errors, is_in_range="run_in" not in dict(over_limit))
     if before is not None:
-        errors += _replacement_errors(request, before.job)
+        errors += _replacement_errors(request, before)
     args = _encode_args(request.args, errors)
     times = _parse_times(request, job_id, now_ms, errors, before)
     if errors or over_limit or times is None:
         raise Invalid(errors=field_errors(errors, dict(over_limit).items()))
-    since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
     spec, first_due_ms = times
-    if first_due_ms is not None and first_due_ms <= since_ms:
-        # An overdue tick can be that of an earlier schedule, and must not move the start of this one.
-        since_ms = max(first_due_ms - 1, before.job.ticks_after_ms if before and spec.run_at_ms is None else 0)
     fields = _read_spec(request)
     # These have another default in a request than in a job, or another form.
     fields["team"], fields["tz"], fields["args"] = request.team, spec.tz, args
-    fields["timeout_s"] = timeout_of(request, None if before is None else before.job)
+    fields["timeout_s"] = timeout_of(request, before)
     fields["interval_mode"] = spec.interval_mode
     fields["max_retries"] = DEFAULT_RETRIES[request.delivery] if request.max_retries is None else request.max_retries
     fields["priority"] = PRIORITIES[request.priority] if isinstance(request.priority, str) else request.priority
     fields["misfire_policy"] = request.misfire_policy or ("skip" if request.run_at is None else "run_once")
     if before is not None and request.source is None:
-        fields["source"] = before.job.source
+        fields["source"] = before.source
     if run_texts:
         fields["has_run_values"] = True
         fields["uses_previous_success"] = "previous_success_due_at" in names_in(run_texts)
@@ -157,11 +131,11 @@ def admit(
         run_at_ms=spec.run_at_ms,
         starts_at_ms=spec.starts_at_ms,
         ends_at_ms=spec.ends_at_ms,
-        version=1 if before is None else before.job.version + 1,
-        created_ms=now_ms if before is None else before.job.created_ms,
+        version=1 if before is None else before.version + 1,
+        created_ms=now_ms if before is None else before.created_ms,
         updated_ms=now_ms,
         first_due_ms=first_due_ms,
-        ticks_after_ms=since_ms,
+        ticks_after_ms=now_ms if first_due_ms is None else min(now_ms, first_due_ms - 1),
     )
 
 
@@ -306,7 +280,7 @@ def _with_run_at(request: JobRequest, now_ms: int, errors: list[ErrorAt], *, is_
 
 
 def _parse_times(
-    request: JobRequest, job_id: str, now_ms: int, errors: list[ErrorAt], before: Before | None
+    request: JobRequest, job_id: str, now_ms: int, errors: list[ErrorAt], before: Job | None
 ) -> Times | None:
     """Return the schedule and its first tick, or add to `errors` and return None."""
     if (request.schedule is None) == (request.run_at is None):
@@ -315,23 +289,17 @@ def _parse_times(
     try:
         spec = _schedule_spec(request, _zone(request))
         if spec.expressions:
-            spec = with_interval_mode(spec, request.interval_mode, None if before is None else before.job)
+            spec = with_interval_mode(spec, request.interval_mode, before)
         schedule = compile_schedule(spec, job_id)
         if request.starts_at is not None and schedule.has_local_days:
             _check_anchor(request.starts_at, spec.tz)
-        if before is not None and has_same_ticks(spec, before.job):
-            return spec, _continue_at_ms(request, schedule, job_id, now_ms, before)
+        if before is not None and has_same_ticks(spec, before):
+            return spec, schedule.next(now_ms)
         if before is None and request.max_runs is not None and request.runs_used >= request.max_runs:
             return spec, None
         if before is None and request.finished:
             return spec, schedule.next(now_ms)
-        since_ms = now_ms if before is None else _since_ms(request, job_id, now_ms, before)
-        if before is not None and spec.run_at_ms is not None and spec.run_at_ms <= (before.settled_ms or -1):
-            raise InvalidSchedule(
-                field="run_at",
-                reason=f"the run at {instant_text(spec.run_at_ms)} was already skipped; use a later time",
-            )
-        return spec, _first_due_ms(request, schedule, spec, now_ms, since_ms)
+        return spec, _first_due_ms(request, schedule, spec, now_ms)
     except InvalidSchedule as error:
         errors.append(_error_at(error))
         if error.field == "tz":
@@ -404,34 +372,12 @@ def _zone(request: JobRequest) -> str:
     return TZ_WITHOUT_WALL_TIMES
 
 
-def _since_ms(request: JobRequest, job_id: str, now_ms: int, before: Before) -> int:
-    """Return the time after which ticks follow the new version. A due tick stays, even if its jitter still holds it.
-
-    A pause withdraws such ticks, so they are scheduled again.
-    """
-    if before.job.paused_ms is None:
-        return before.since_ms(now_ms, 0)
-    if before.job.run_at_ms is not None and request.run_at is None:
-        return before.since_ms(now_ms, 0)  # A `run_at` in the past lowers `ticks_after_ms` below ticks that have run.
-    jitter_ms = min(stable_jitter_ms(job_id, jitter_s) for jitter_s in (request.jitter_s, before.job.jitter_s))
-    return before.since_ms(now_ms, jitter_ms)
-
-
-def _continue_at_ms(request: JobRequest, schedule: Schedule, job_id: str, now_ms: int, before: Before) -> int | None:
-    """Return the next tick of a job whose schedule is unchanged. An overdue tick is kept."""
-    since_ms = _since_ms(request, job_id, now_ms, before)
-    if before.job.paused_ms is not None:  # The pause withdrew the ticks that the old jitter still held.
-        since_ms = before.since_ms(now_ms, stable_jitter_ms(job_id, before.job.jitter_s))
-    next_ms = schedule.next(since_ms)
-    return min((at_ms for at_ms in (next_ms, before.unrecorded_ms) if at_ms is not None), default=None)
-
-
-def _first_due_ms(request: JobRequest, schedule: Schedule, spec: ScheduleSpec, now_ms: int, since_ms: int) -> int:
+def _first_due_ms(request: JobRequest, schedule: Schedule, spec: ScheduleSpec, now_ms: int) -> int:
     """Return the first tick. A one-off time may be slightly in the past, because the request takes time to arrive."""
     if spec.run_at_ms is not None:
         _check_run_at(request, spec.run_at_ms, now_ms)
         return spec.run_at_ms
-    first_due_ms = schedule.next(since_ms)
+    first_due_ms = schedule.next(now_ms)
     if first_due_ms is None:
         field = "schedule" if spec.ends_at_ms is None else "ends_at"
         raise InvalidSchedule(

@@ -20,7 +20,7 @@ from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.config import NodeConfig
 from node.cron.schedule import InvalidSchedule, compile_schedule
-from node.policy.plans import spec_of
+from node.policy.timeline import spec_of
 from node.runner.concurrency_limit import ConcurrencyLimit
 from node.runner.target_secrets import ResolvedTarget, SecretMissing, StepSecrets
 from node.runner.timers import ClaimKey

@@ -8,14 +8,16 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 
+from msgspec.structs import replace
+
 from executor.base import watchdog
 from executor.base.fair_queue import FairQueue
 from node.base.isolation import contain
-from node.policy.misfire import next_allowed
-from node.policy.plans import Plan, PlanCache
+from node.policy.excluded_days import next_allowed
+from node.policy.plans import Plan, make_plan
 from node.scheduling.ticker import BACKLOG_MS, ERROR_DELAY_MS, STEP_S
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX, BACKFILL_SLICE_MAX
-from statemachine.model.records import Backfill
+from statemachine.model.records import Backfill, Job
 from statemachine.protocol.commands import StepBackfill
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import bucket_of
@@ -29,13 +31,12 @@ STEPS_IN_FLIGHT_MAX = 16
 class BackfillSteps:
     """Proposer of steps for the backfills in this node's buckets. Call `on_result` for each."""
 
-    def __init__(self, *, node: str, plans: PlanCache, monotonic: Callable[[], float] = lambda: 0.0) -> None:
+    def __init__(self, *, node: str, monotonic: Callable[[], float] = lambda: 0.0) -> None:
         self._monotonic = monotonic
         self._turns: dict[str, int] = {}
         """The turn in which each backfill was last served."""
         self._turn = 0
         self._node = node
-        self._plans = plans
         self._next_poll_ms = 0
         self._last_ms = 0
         self._waits: dict[str, int | None] = {}
@@ -113,29 +114,34 @@ class BackfillSteps:
     def _next(self, view: ReadView, backfill: Backfill) -> tuple[tuple[int, ...], int | None, int, int]:
         """Return the ticks to create runs for, the tick after them, the job version and `StepBackfill.previous_ms`."""
         job = view.job(backfill.job_id)
-        plan = None if job is None else self._plans.plan(view, job.job_id, job.version)
-        if job is None or plan is None:
+        if job is None or job.deleted_ms is not None:
             return (), None, 0, 0  # The job was deleted, so any step ends the backfill.
         if backfill.next_ms is None:
             return (), None, job.version, 0
+        plan = backfill_plan(view, job)
         capacity = BACKFILL_OUTSTANDING_MAX - view.backfill_outstanding(backfill.backfill_id)
         ticks_ms, next_ms = ticks_of(plan, backfill.next_ms, backfill.to_ms, min(capacity, BACKFILL_SLICE_MAX))
         previous_ms = tick_before(plan, ticks_ms[0]) if ticks_ms and job.uses_previous_success else 0
         return tuple(ticks_ms), next_ms, job.version, previous_ms
 
 
+def backfill_plan(view: ReadView, job: Job) -> Plan:
+    """Return a plan in which the job's current schedule and calendars apply at all times."""
+    return make_plan(view, replace(job, earlier_schedules=None))
+
+
 def tick_before(plan: Plan, tick_ms: int) -> int:
     """Return the last allowed tick before the allowed tick `tick_ms`, or 0 if there is none."""
     return bisect_left(
-        range(tick_ms), tick_ms, key=lambda at_ms: next_allowed(plan.ticks, plan.excluded, at_ms) or tick_ms
+        range(tick_ms), tick_ms, key=lambda at_ms: next_allowed(plan.timeline.ticks, plan.excluded, at_ms) or tick_ms
     )
 
 
 def ticks_of(plan: Plan, from_ms: int, to_ms: int, count_max: int) -> tuple[list[int], int | None]:
     """Return up to `count_max` allowed ticks in [from_ms, to_ms), and the next one in that range if there is one."""
     ticks_ms: list[int] = []
-    tick_ms = next_allowed(plan.ticks, plan.excluded, from_ms - 1)
+    tick_ms = next_allowed(plan.timeline.ticks, plan.excluded, from_ms - 1)
     while tick_ms is not None and tick_ms < to_ms and len(ticks_ms) < count_max:
         ticks_ms.append(tick_ms)
-        tick_ms = next_allowed(plan.ticks, plan.excluded, tick_ms)
+        tick_ms = next_allowed(plan.timeline.ticks, plan.excluded, tick_ms)
     return ticks_ms, tick_ms if tick_ms is not None and tick_ms < to_ms else None

@@ -44,6 +44,8 @@ class Releases:
         self._in_flight_max = in_flight_max
         self.expires_leases = True
         """False while targets may not have been able to report. The caller sets it before each step."""
+        self.releases_ticks = True
+        """False in a cluster pause. Only its end shows whether a tick is missed, or displaces an overdue run."""
         self._queue = DueQueue[TimerDue]()
         self._read_to: DuePlace | None = None
         self._rows_read = 0
@@ -94,11 +96,15 @@ class Releases:
             self._queue.charge(timer.team, 1)
             job_id, key = job_id_of(timer.run_id), (timer.run_id, timer.token)
             is_held_back = job_id in catching_up or first_rejected.get(job_id, timer) < timer or key in self._in_flight
-            is_held_back |= timer.kind == "lease" and not self.expires_leases
-            if not is_held_back and timer.bucket in owned and view.has_timer(timer):
+            if not is_held_back and self._handles(timer) and timer.bucket in owned and view.has_timer(timer):
                 self._in_flight[key] = timer
                 releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
         return releases, now_ms if self._queue and len(self._in_flight) < limit else wake_ms
+
+    def _handles(self, timer: TimerDue) -> bool:
+        if timer.kind == "lease":
+            return self.expires_leases
+        return timer.kind == "retry" or self.releases_ticks
 
     def _start_pass(self, now_ms: int, view: ReadView, owned: Container[int]) -> None:
         self._read_to, self._rows_read, self._read_all_ms = None, 0, None

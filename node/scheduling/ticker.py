@@ -19,9 +19,11 @@ from executor.base import watchdog
 from node.base.config import COVER_MS, NodeConfig
 from node.base.isolation import contain
 from node.cron.schedule import Schedule
+from node.policy.accounts import Account, account_ticks, held_until_ms
+from node.policy.backlogged import is_only_backlogged
 from node.policy.excluded_days import ExcludedDays
-from node.policy.misfire import Account, account_ticks, held_until_ms, is_only_backlogged, skip_range, without_recorded
 from node.policy.plans import Plan, PlanCache
+from node.policy.skipped_ranges import skip_range, without_recorded
 from node.scheduling.due_queue import (
     FIRE_RECORDS_MAX,
     REREAD_DELAY_MAX_MS,
@@ -186,6 +188,7 @@ class Ticker:
         firing = owned if self.scheduling.pause is None else {}
         fires = self._fires(now_ms, view, firing)
         self._releases.expires_leases = self.expires_leases
+        self._releases.releases_ticks = self.scheduling.pause is None
         # Without a quorum, a Release would commit late, but with a time that makes it look punctual.
         releasing = owned if self.has_quorum else {}
         releases, wake_ms = self._releases.step(now_ms, view, releasing, self._catching_up, self.load)
@@ -414,7 +417,7 @@ class Ticker:
         skips = account.skips
         if skips and tick.version > 1:
             recorded_ms = view.recorded_ticks(tick.job_id, tick.due_ms)
-            skips = tuple([without_recorded(plan.due_ticks, skip, recorded_ms) for skip in skips])
+            skips = tuple([without_recorded(plan.timeline.ticks, skip, recorded_ms) for skip in skips])
         if any(run.catch_up for run in account.runs):
             self._catching_up.add(tick.job_id)
         return FireItem(
@@ -434,11 +437,17 @@ class Ticker:
         The backlog is therefore bounded by a few runs per job. A job without a waiting run is never deferred, so a
         single burst of any size runs completely, and so do the jobs of teams that the backlog does not affect.
         """
-        return self._has_backlog and view.is_tick_waiting(plan.job.job_id, self._past_ms - WAITED_MS - plan.jitter_ms)
+        return self._has_backlog and view.is_tick_waiting(
+            plan.job.job_id, plan.timeline.due_until_ms(self._past_ms - WAITED_MS)
+        )
 
     def _is_excused(self, view: ReadView, plan: Plan, due_ms: int) -> bool:
         """Return whether a tick is beyond its grace period, but must run because only Horae has delayed it."""
-        job, now_ms, release_ms = plan.job, self._past_ms, due_ms + plan.jitter_ms
+        job = plan.job
+        now_ms = self._past_ms
+        if due_ms >= now_ms:
+            return False
+        release_ms = plan.timeline.due_ms(due_ms)
         if now_ms - release_ms <= job.misfire_grace_s * 1000:
             return False
         if now_ms - release_ms <= grace_ms(job, release_ms, self.scheduling.downtime):
@@ -470,30 +479,22 @@ def _interruptions(view: ReadView, now_ms: int) -> list[Interruption]:
 
 def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, runs_max: int, memo: Memo) -> Account:
     """Return a job's runs and skips up to `until_ms`. Jobs with equal schedules and settings share one result."""
-    job, ticks = plan.job, plan.due_ticks
-    rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s, held_until_ms(job), job.calendars_added)
-    key = (id(ticks), id(plan.excluded), due_ms, until_ms, runs_max, *rules, plan.jitter_ms)
+    job = plan.job
+    ticks = plan.timeline.ticks
+    rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s, held_until_ms(job))
+    key = (id(ticks), id(plan.excluded), due_ms, until_ms, runs_max, *rules, plan.timeline.current.offset_ms)
     known = memo.get(key)
     if known is not None:
         return known[2]
-    account = account_ticks(
-        ticks,
-        job,
-        expected_ms=due_ms,
-        now_ms=now_ms,
-        until_ms=until_ms,
-        jitter_ms=plan.jitter_ms,
-        runs_max=runs_max,
-        excluded=plan.excluded,
-    )
+    account = account_ticks(plan, expected_ms=due_ms, now_ms=now_ms, until_ms=until_ms, runs_max=runs_max)
     memo[key] = (ticks, plan.excluded, account)
     return account
 
 
 def _skip_missed(plan: Plan, due_ms: int, until_ms: int) -> Account:
     """Skip a job's ticks up to `until_ms`, as requested when the cluster was resumed."""
-    skip = skip_range(plan.due_ticks, due_ms, until_ms, SkipReason.PAUSED)
-    return Account(runs=(), skips=(skip,), next_ms=plan.due_ticks.next(skip.until_ms))
+    skip = skip_range(plan.timeline.ticks, due_ms, until_ms, SkipReason.PAUSED)
+    return Account(runs=(), skips=(skip,), next_ms=plan.timeline.ticks.next(skip.until_ms))
 
 
 def _records(fire: Fire) -> int:

@@ -10,7 +10,8 @@ from node.cron.schedule import instant_text
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound
 from node.interface.paging import Page, PageOptions
 from node.policy.excluded_days import ExcludedDays
-from node.policy.plans import excluded_days_of, make_plan
+from node.policy.plans import excluded_days_of
+from node.policy.timeline import schedule_of
 from node.policy.validation import parse_args
 from node.service.core.base import BaseService
 from node.service.core.idempotency import request_digest
@@ -55,7 +56,7 @@ class Backfills(BaseService):
         with await self._reads.open() as (view, _):
             job = live_job(view, job_id)
             excluded = excluded_days_of(view, job)
-        ticks = make_plan(job).ticks
+        ticks = schedule_of(job)
         count, first_ms, last_part = 0, None, None
         async for start_ms, end_ms in in_turns(_allowed_parts(excluded, from_ms, to_ms)):
             if found := ticks.count_between(start_ms - 1, end_ms - 1):

@@ -15,7 +15,6 @@ from typing import Any, NamedTuple, TypeVar, Unpack
 from msgspec.structs import replace
 
 from node.base.isolation import contain
-from node.cron.schedule import stable_jitter_ms
 from node.interface.access import HAS_CLIENT_LEFT
 from node.interface.edits import Step, find_pair
 from node.interface.errors import (
@@ -28,6 +27,7 @@ from node.interface.errors import (
     NotFound,
     Overloaded,
     PreconditionFailed,
+    Quarantined,
     Unauthorized,
     Unavailable,
 )
@@ -53,19 +53,13 @@ from node.interface.responses import LabelListResponse
 from node.interface.timeouts import SHORT_TIMEOUT_S
 from node.policy import previews
 from node.policy.change_effects import dropped_runs, had_started
+from node.policy.edits import with_timeline
 from node.policy.make_up import report_missed
-from node.policy.misfire import next_allowed
 from node.policy.pending_reasons import with_waiting_cause
-from node.policy.plans import excluded_days_of, make_plan, spec_of
-from node.policy.resume_point import (
-    check_new_run_at,
-    pause_end_ms,
-    read_before,
-    resume_point,
-    with_due_ticks,
-)
+from node.policy.plans import excluded_days_of, next_tick_to_run
+from node.policy.resume_point import pause_end_ms, resume_point
+from node.policy.timeline import due_ms_of, spec_of
 from node.policy.validation import (
-    Before,
     admit,
     local_times_of,
     parse_args,
@@ -285,9 +279,10 @@ class Jobs(BaseService):
     def _in_group(self, create: PutJob) -> Awaitable[AnyReply | None]:
         return self._create_groups.add(create)
 
-    def _admit(self, request: JobRequest, job_id: str, now_ms: int, before: Before | None = None) -> Job:
-        job = admit(request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=before)
-        replaced = None if before is None else before.job
+    def _admit(self, request: JobRequest, job_id: str, now_ms: int, replaced: Job | None = None) -> Job:
+        job = admit(
+            request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=replaced
+        )
         if job.notify is not None:
             stored = None if replaced is None else replaced.notify
             job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
@@ -443,20 +438,18 @@ class Jobs(BaseService):
         ]
 
     async def _put(self, put: JobPut) -> JobCreated:
-        rejected_ms: int | None = None
         async for _ in self._tries():
             with await self._reads.open() as (view, _):
-                plan = self.plan(view, put, rejected_ms)
+                plan = self.plan(view, put)
             if isinstance(plan, JobCreated):
                 return plan
             require_waiting_client()
             reply = None if plan.expected_version else await self._in_group(plan)
             if result := await self._put_result(put, plan, reply):
                 return result
-            rejected_ms = plan.job.first_due_ms
         raise _contended()
 
-    def plan(self, view: ReadView, put: JobPut, rejected_ms: int | None = None) -> PutJob | JobCreated:
+    def plan(self, view: ReadView, put: JobPut) -> PutJob | JobCreated:
         """Return the command for a put, or its result if nothing has to be written.
 
         The command is a compare-and-set: a create needs a free name, and a replacement the version that was read.
@@ -473,19 +466,16 @@ class Jobs(BaseService):
         _check_preconditions(put, stored)
         if stored is None:
             return self._plan_create(view, put, digest, now_ms)
-        before = read_before(view, stored, rejected_ms)
-        job = self._admit(request, stored.job_id, now_ms, before)
+        job = self._admit(request, stored.job_id, now_ms, _changeable(stored))
         if is_same_definition(job, stored):
             return _unchanged(view, stored)
-        check_new_run_at(view, before, job.run_at_ms, now_ms)
-        job, skip = with_due_ticks(replace(job, restored_version=put.restored_version), before, now_ms)
+        job = with_timeline(view, replace(job, restored_version=put.restored_version), stored)
         return PutJob(
             now_ms=now_ms,
             job=self._put_by_name(job) if is_by_name or stored.is_put_by_name else job,
             expected_version=stored.version,
             idempotency_key=key,
             body_digest=digest,
-            skip=skip,
             unless_started=_is_task_move(put, stored),
         )
 
@@ -539,11 +529,11 @@ class Jobs(BaseService):
         """Pause a job's schedule and hold its due ticks until the resume. See `pause_end_ms` for `until`."""
         digest = request_digest("pause", job_id=job_id, reason=reason or None, until=until)
 
-        def command(before: Before) -> PauseJob:
+        def command(_: ReadView, job: Job) -> PauseJob:
             now_ms = self._clock.wall_ms()
             return PauseJob(
                 now_ms=now_ms,
-                until_ms=None if until is None else pause_end_ms(until, before.job.tz, now_ms),
+                until_ms=None if until is None else pause_end_ms(until, job.tz, now_ms),
                 job_id=job_id,
                 reason=reason,
                 expected_version=expected_version,
@@ -571,13 +561,13 @@ class Jobs(BaseService):
     ) -> JobChanged:
         """Resume a job from `now`, skipping the ticks of the pause, or from `paused_at`, treating them as missed."""
 
-        def command(before: Before) -> ResumeJob:
+        def command(view: ReadView, job: Job) -> ResumeJob:
             now_ms = self._clock.wall_ms()
-            first_due_ms, skip = resume_point(before, since, now_ms)
+            first_due_ms, skip = resume_point(view, job, since, now_ms)
             return ResumeJob(
                 now_ms=now_ms,
                 job_id=job_id,
-                expected_version=before.job.version if expected_version is None else expected_version,
+                expected_version=job.version if expected_version is None else expected_version,
                 first_due_ms=first_due_ms,
                 skip=skip,
                 idempotency_key=idempotency_key,
@@ -626,28 +616,26 @@ class Jobs(BaseService):
         raise _contended()
 
     async def _change(
-        self, job_id: str, expected_version: int | None, build: Callable[[Before], Command], done: str
+        self, job_id: str, expected_version: int | None, build: Callable[[ReadView, Job], Command], done: str
     ) -> JobChanged:
         """Read the job, propose the command that `build` returns, and wait until it is effective.
 
         Commands depend on what was read, so the state machine rejects them if the job has changed or fired since. They
         are then rebuilt.
         """
-        rejected_ms: int | None = None
         async for _ in self._tries():
             with await self._reads.open() as (view, _):
-                before = read_before(view, live_job(view, job_id), rejected_ms)
+                before = _changeable(live_job(view, job_id))
+                command = build(view, before)
             require_waiting_client()
-            command = build(before)
             reply = await self._proposer.propose(command)
             if reply.code == "version_conflict" and expected_version is not None:
                 raise PreconditionFailed
             if reply.code not in RETRY_CODES:
                 version = _new_version(job_id, reply)
-                is_news = version != before.job.version or reply.code == "existing"
+                is_news = version != before.version or reply.code == "existing"
                 changed = await read_after_commit(done, self._changed(job_id, version, ("pause", "resume")))
                 return changed if is_news else dataclasses.replace(changed, dropped_runs=0)
-            rejected_ms = command.first_due_ms if isinstance(command, ResumeJob) else None
         raise _contended()
 
     async def _tries(self) -> AsyncIterator[object]:
@@ -734,12 +722,10 @@ def _as_digested(request: JobRequest) -> JobRequest:
 def job_view(view: ReadView, job: Job) -> JobView:
     """Return a live or deleted job with its status."""
     is_finished = False
-    jitter_ms = stable_jitter_ms(job.job_id, job.jitter_s)
     try:
-        next_ms = None if job.deleted_ms is not None else view.upcoming_ms(job, jitter_ms)
-        is_finished = next_ms is None and view.first_unrecorded_ms(job.job_id) is None
-        if next_ms is not None and job.exclude_calendars:
-            next_ms = next_allowed(make_plan(job).ticks, excluded_days_of(view, job), next_ms - 1)
+        tick_ms = next_tick_to_run(view, job)
+        is_finished = tick_ms is None and view.first_unrecorded_ms(job.job_id) is None
+        next_ms = None if tick_ms is None else due_ms_of(job, tick_ms)
     except Exception as error:  # One broken job must not fail every list that contains it.
         contain("schedule", f"job {job.job_id}", error)
         next_ms = None
@@ -747,7 +733,7 @@ def job_view(view: ReadView, job: Job) -> JobView:
     cause = view.last_error(job.job_id, health, stats)
     return JobView(
         job=job,
-        next_run_ms=None if next_ms is None else next_ms + jitter_ms,
+        next_run_ms=next_ms,
         stats=stats,
         health=health,
         last_error=with_waiting_cause(view, cause),
@@ -785,6 +771,12 @@ def _check_preconditions(put: JobPut, stored: Job | None) -> None:
 def _is_task_move(put: JobPut, stored: Job) -> bool:
     """Return whether a patch changes only a task's time. Other jobs are claimed early, and may set their next time."""
     return stored.target_type == "task" and put.patch is not None and put.patch.keys() <= {"run_at", "run_in"}
+
+
+def _changeable(job: Job) -> Job:
+    if job.quarantine is not None:
+        raise Quarantined
+    return job
 
 
 def _unchanged(view: ReadView, job: Job) -> JobCreated:
@@ -864,6 +856,6 @@ def put_result(job: Job, reply: AnyReply) -> JobCreated:
     return JobCreated(
         job_id=reply.job_id,
         version=reply.version or 1,
-        next_run_ms=None if reply.next_ms is None else reply.next_ms + stable_jitter_ms(reply.job_id, job.jitter_s),
+        next_run_ms=None if reply.next_ms is None else due_ms_of(job, reply.next_ms),
         created=reply.code == "ok",
     )

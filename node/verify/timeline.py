@@ -14,7 +14,7 @@ from typing import Literal, NamedTuple
 from node.archive.scan import retention_class
 from node.archive.selection import TickEntry
 from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule, stable_jitter_ms
-from node.policy.plans import make_plan, spec_of
+from node.policy.timeline import schedule_of, spec_of, timeline_of
 from node.policy.validation import has_same_ticks
 from statemachine.history.retention import RetentionRule, retention_of
 from statemachine.model.history_files import DAY_MS
@@ -92,7 +92,7 @@ class Timeline:
                 keeps_ticks = version.earlier_schedules and None in (before.run_at_ms, version.run_at_ms)
                 self._end_period(before, None if keeps_ticks else version.paused_ms, at_ms)
             try:
-                periods.append(Period(version, make_plan(version).ticks, version.ticks_after_ms))
+                periods.append(Period(version, schedule_of(version), version.ticks_after_ms))
             except InvalidSchedule:  # This node may not know its time zone.
                 self.periods, self.known_from_ms = [], TIME_MS_MAX
                 return
@@ -123,7 +123,7 @@ class Timeline:
         period = next((period for period in reversed(self.periods) if period.first.version <= version), None)
         if period is None or not period.first.earlier_schedules:
             return period
-        return replace(period, ticks=make_plan(period.first).due_ticks)
+        return replace(period, ticks=timeline_of(period.first).ticks)
 
     def counts(self, first_ms: int, last_ms: int) -> Iterator[int]:
         """Yield the number of ticks between two times, inclusive, for each period."""
@@ -176,7 +176,7 @@ def _unfired(view: ReadView, job: Job, now_ms: int) -> Iterator[Cover]:
     if job.deleted_ms is not None or (next_ms := view.tick_index().stored_ms(job)) is None:
         return
     with suppress(InvalidSchedule):
-        next_ms = min(next_ms, make_plan(job).due_ticks.counterpart(next_ms))
+        next_ms = min(next_ms, timeline_of(job).ticks.counterpart(next_ms))
     if job.paused_ms is not None:
         reason = "paused"
     elif job.quarantine is not None:

@@ -33,6 +33,7 @@ from statemachine.runs.cancel import RUN_TIMEOUT, stop
 from statemachine.runs.deadlines import end_by_ms, is_past_run_timeout, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, next_token, skip
+from statemachine.runs.misfires import is_skipped_by_resume
 from statemachine.runs.overlap import end_if_stale
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
@@ -41,7 +42,6 @@ from statemachine.store.keys import (
     LANE_END,
     LANE_SLOW,
     U64,
-    is_tick,
     need_of,
     queue_of,
     row_prefix,
@@ -372,7 +372,7 @@ def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:
     """End or update a queued run that must not start as it is. Return whether it has changed."""
     if is_superseded(ctx, run):
         supersede(ctx, run)
-    elif run.due_ms <= ctx.scheduling.skip_until_ms and _is_skipped_by_resume(ctx, run):
+    elif run.due_ms <= ctx.scheduling.skip_until_ms and is_skipped_by_resume(ctx, run):
         skip(ctx, run, SkipReason.PAUSED.value)
     elif missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
@@ -384,11 +384,6 @@ def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:
     else:
         return False
     return True
-
-
-def _is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
-    """Return whether the run is an unstarted tick that existed at the last resume with `skip_missed`."""
-    return is_tick(run) and not run.has_started and run.created_ms <= ctx.scheduling.skip_until_ms
 
 
 def claim(ctx: ApplyContext, run: Run, session: Session) -> None:

@@ -142,7 +142,7 @@ def find_expired(
 
 
 def may_fire_again(job: Job, run: Run, at_ms: int) -> bool:
-    """Return whether an update or resume from `at_ms` on, which looks back by the job's jitter, may reach this tick.
+    """Return whether an edit or a pause from `at_ms` on may find this tick waiting for its jitter, and fire it again.
 
     Its record must then stay in the database, or Fire would create it a second time. Apply does not check this again,
     because no later version looks back further.
@@ -150,7 +150,9 @@ def may_fire_again(job: Job, run: Run, at_ms: int) -> bool:
     is_released = run.started_ms is not None and run.job_version == job.version
     if is_released or run.kind is not RunKind.SCHEDULED or job.deleted_ms is not None:
         return False
-    return (run.until_ms or run.due_ms) > max(job.ticks_after_ms, at_ms - job.jitter_s * 1000)
+    starts = [(one.after_ms, one.jitter_s) for one in job.earlier_schedules or ()]
+    starts.append((job.ticks_after_ms, job.jitter_s))
+    return any(run.last_tick_ms > max(after_ms, at_ms - jitter_s * 1000) for after_ms, jitter_s in starts)
 
 
 def _last_kept(
@@ -287,7 +289,7 @@ def doubted_from_ms(transaction: Transaction, tables: Tables) -> int | None:
 def revisited_from_ms(transaction: Transaction, tables: Tables, job: Job) -> int | None:
     """Return the earliest tick that the job's position in its schedule, an update or a resume depends on."""
     if job.deleted_ms is None and job.paused_ms is not None:
-        # A resume or an update can fire again any tick whose jitter delay had not passed when the pause began.
+        # An edit can fire again a tick whose jitter had not passed when the pause began.
         unreleased_ms = job.paused_ms - round(job.jitter_s * 1000)
         return unreleased_ms if job.first_due_ms is None else min(unreleased_ms, job.first_due_ms)
     if job.deleted_ms is not None or job.first_due_ms is None:

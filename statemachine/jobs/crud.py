@@ -14,7 +14,7 @@ from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs,
 from statemachine.jobs.completed import runs_used_before_deletion
 from statemachine.jobs.groups import count_attempts_in_group, has_unknown_group
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key, unindex_job
-from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
+from statemachine.jobs.skips import record_moved_tick, revisits_skipped_range
 from statemachine.jobs.validation import job_error
 from statemachine.jobs.versions import archive, repeated_reply, replay_idempotent, store_idempotency_key
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS
@@ -24,6 +24,7 @@ from statemachine.model.records import (
     Job,
     RunState,
     has_concurrency_limit,
+    has_same_timeline,
     is_same_definition,
     is_same_for_runs,
 )
@@ -31,18 +32,18 @@ from statemachine.protocol.codec import encode_all
 from statemachine.protocol.commands import CreateJobs, CreateJobsReply, DeleteJob, JobReply, PutJob
 from statemachine.protocol.events import JobDeleted, JobUpdated
 from statemachine.recovery.quarantine import clear_quarantine
-from statemachine.runs.cutoffs import next_cutoffs
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import delete_budget, start_budget
 from statemachine.runs.overlap import mark_active_runs
 from statemachine.runs.release import retry_at_once, skip_timed_runs
 from statemachine.runs.scopes import has_active_runs
-from statemachine.runs.supersede import has_moved, supersede, supersede_reserved
+from statemachine.runs.supersede import has_moved, supersede
+from statemachine.runs.withdrawals import withdraw_for_edit
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.errors import best_effort
 from statemachine.store.job_health import forget_health, index_health, read_health, read_stats
-from statemachine.store.keys import pack_row, prefixes_in, run_id_of
+from statemachine.store.keys import prefixes_in, run_id_of
 from statemachine.store.schedule_cursor import (
     clear_next_due,
     first_unrecorded,
@@ -299,15 +300,11 @@ def _update_rejection(ctx: ApplyContext, command: PutJob) -> JobReply | None:
 
 
 def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
-    job, before = command.job, ctx.job(command.job.job_id)
-    assert before is not None
-    clear_next_due(ctx, before)
-    if command.skip is not None:
-        record_skip(ctx, before, command.skip, pack_row(before.version, None))
+    job = command.job
+    before = _end_timeline(ctx, job)
     change = "describe" if is_same_for_runs(job, before) and not is_same_definition(job, before) else "edit"
     pause = {name: getattr(before, name) for name in PAUSE_FIELDS}
     job = msgspec.structs.replace(job, change=change, updated_by=ctx.caller, **pause)
-    job = msgspec.structs.replace(job, cutoffs=next_cutoffs(before, job))
     if job.max_runs is None:
         delete_budget(ctx, before)
     if before.uses_previous_success and not job.uses_previous_success:
@@ -322,8 +319,6 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
         set_next_due(ctx, job, next_ms)
         notify_bucket_owner(ctx, job.job_id, next_ms)
     _skip_moved_run(ctx, before, job)
-    if job.max_runs is not None:
-        supersede_reserved(ctx, job)
     maybe_request_completion_check(ctx, job)
     if has_concurrency_limit(job) and not has_concurrency_limit(before):
         mark_active_runs(ctx, job)
@@ -334,6 +329,23 @@ def _replace(ctx: ApplyContext, command: PutJob) -> JobReply:
     store_idempotency_key(ctx, job, command)
     ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=job.version))
     return JobReply(job_id=job.job_id, version=job.version, next_ms=next_ms)
+
+
+def _end_timeline(ctx: ApplyContext, job: Job) -> Job:
+    """Stop firing the version that `job` replaces, take back what it has fired ahead, and return it."""
+    if not has_same_timeline(job, ctx.listed_job(job.job_id)):
+        withdraw_for_edit(ctx, job)
+    before = ctx.listed_job(job.job_id)  # A refund of `max_runs` may have changed it.
+    tick_ms = first_unrecorded(ctx.transaction, ctx.tables, before)
+    clear_next_due(ctx, before)
+    if tick_ms is not None and tick_ms <= job.updated_ms and _moves_tick(before, job, tick_ms):
+        record_moved_tick(ctx, before, tick_ms)
+    return before
+
+
+def _moves_tick(before: Job, job: Job, tick_ms: int) -> bool:
+    """Return whether the tick is a one-off job's time, and the edit gives it another."""
+    return tick_ms == before.run_at_ms and job.run_at_ms not in (None, tick_ms)
 
 
 def _may_have_started(ctx: ApplyContext, job: Job) -> bool:
@@ -352,16 +364,12 @@ def _skip_moved_run(ctx: ApplyContext, before: Job, job: Job) -> None:
 
 
 def _is_accounted_for(ctx: ApplyContext, before: Job, command: PutJob) -> bool:
-    """Return whether the update loses none of the previous version's overdue, unfired ticks.
+    """Return whether the update keeps the job's first unfired tick, if its time has come.
 
-    A tick is overdue if it precedes the update or, for a paused job, the pause. The update must either record these
-    ticks as skipped or start its schedule at or before the first of them.
+    The proposer read the cursor earlier, and a refund of `max_runs` may have moved it back since.
     """
     tick_ms = first_unrecorded(ctx.transaction, ctx.tables, before)
-    until_ms = command.now_ms if before.paused_ms is None else before.paused_ms
-    if command.skip is not None:
-        return is_skip_from(command.skip, tick_ms, until_ms) and not collides(ctx, before.job_id, command.skip)
-    if tick_ms is None or tick_ms + before.jitter_s * 1000 >= until_ms:
+    if tick_ms is None or tick_ms >= command.now_ms or _moves_tick(before, command.job, tick_ms):
         return True
     return command.job.first_due_ms is not None and command.job.first_due_ms <= tick_ms
 

@@ -22,19 +22,18 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import FINAL_STATES, Job, RunState, SkipReason
-from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.early_release import is_out_of_order, may_release_early
 from statemachine.runs.lanes import lane_of
-from statemachine.runs.lifecycle import activate, change, create, is_held, reason_code
+from statemachine.runs.lifecycle import activate, create, reason_code
 from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.misdated import is_unused_tick
 from statemachine.runs.overdue import clear_overdue_ticks
 from statemachine.runs.overlap import apply_overlap_policy, is_behind
 from statemachine.runs.scopes import parked_keys_of_job
-from statemachine.runs.supersede import is_rearmed_by
-from statemachine.runs.ticks import rearm, scheduled_run
+from statemachine.runs.ticks import scheduled_run
+from statemachine.runs.withdrawals import refire
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import watch_overdue
 from statemachine.store.keys import SEPARATOR, bucket_of, due_key, pack_row, run_id_of, tick_row_key
@@ -181,12 +180,8 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> No
         else:
             early = replace(run, state=RunState.QUEUED, lane=lane_of(ctx, job), rearm_release_ms=run.release_ms)
             activate(ctx, create(ctx, early))
-    elif is_rearmed_by(before, job):
-        rearmed = rearm(ctx, before, run)
-        if run.state is RunState.QUEUED:
-            change(ctx, rearmed, Transition.RELEASE)
-    elif is_held(before):
-        ctx.put_run(replace(before, rearm_release_ms=tick.release_ms))
+    else:
+        refire(ctx, job, before, run)
 
 
 def _may_be_rewound(ctx: ApplyContext, job: Job) -> bool:

@@ -13,11 +13,11 @@ from statemachine.access.grants import missing_grant
 from statemachine.jobs.indexes import index_pause, unindex_pause
 from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
-from statemachine.model.records import PAUSE_FIELDS, Job, JobChange
+from statemachine.model.records import PAUSE_FIELDS, Job, JobChange, SkipReason
 from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
 from statemachine.protocol.events import JobUpdated
-from statemachine.runs.cutoffs import next_cutoffs
 from statemachine.runs.finished_queue import maybe_request_completion_check
+from statemachine.runs.withdrawals import withdraw_undue_ticks
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health
@@ -78,7 +78,11 @@ def pause(
     ctx: ApplyContext, job: Job, reason: str | None, *, by: str | None = None, until_ms: int | None = None
 ) -> Job:
     """Pause an active job, on request or automatically, and return its new version."""
+    withdrawn_ms = withdraw_undue_ticks(ctx, job.job_id, SkipReason.PAUSED)
+    job = ctx.listed_job(job.job_id)  # A refund of `max_runs` may have changed it.
     next_ms = next_tick(ctx.transaction, ctx.tables, job)
+    if withdrawn_ms is not None:
+        next_ms = min(withdrawn_ms, next_ms or withdrawn_ms)
     clear_next_due(ctx, job)
     fields: dict[str, Any] = {
         "paused_ms": ctx.now_ms,
@@ -125,7 +129,6 @@ def put_next_version(ctx: ApplyContext, job: Job, change: JobChange, by: str | N
     changed = msgspec.structs.replace(job, version=job.version + 1, **(stamp | fields))
     if job.stopped_ms is not None and changed.first_due_ms is not None:
         changed = msgspec.structs.replace(changed, stopped_ms=None)
-    changed = msgspec.structs.replace(changed, cutoffs=next_cutoffs(job, changed))
     ctx.put_job(changed)
     unindex_pause(ctx, job)
     if changed.paused_ms is not None:

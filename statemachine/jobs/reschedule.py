@@ -14,13 +14,13 @@ from statemachine.jobs.crud import restore_job
 from statemachine.jobs.pause import put_next_version
 from statemachine.jobs.skips import collides, is_skip_from, record_skip
 from statemachine.model.health import WRONG_NEXT_TICK
-from statemachine.model.records import Job, JobError, RunState
+from statemachine.model.records import EarlierSchedule, Job, JobError, SkipReason
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import Reschedule, RescheduleItem, RescheduleReply
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.misdated import is_future, is_misdated, is_unused_tick, redate
-from statemachine.runs.supersede import is_superseded, supersede
+from statemachine.runs.withdrawals import withdraw, withdraw_undue_ticks
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import clear_late, mark_late, read_error
 from statemachine.store.keys import job_id_of, pack_row, run_id_of, tick_row_key
@@ -85,11 +85,16 @@ def _is_fired(ctx: ApplyContext, job: Job, item: RescheduleItem) -> bool:
 
 def _correct(ctx: ApplyContext, job: Job, item: RescheduleItem) -> Job:
     """Store the item's next tick, and return the job."""
+    if item.action == "rewind":
+        withdraw_undue_ticks(ctx, job.job_id, SkipReason.SUPERSEDED)
+        job = ctx.listed_job(job.job_id)  # A refund of `max_runs` may have changed it.
     clear_next_due(ctx, job)
     row = None if job.paused_ms is not None else tick_row(ctx.transaction, ctx.tables, job)
     if item.action == "rewind":
         stamps = {name: getattr(job, name) for name in ("created_ms", "paused_ms", "ticks_after_ms", "stopped_ms")}
         fields: dict[str, Any] = {name: ctx.now_ms for name, at_ms in stamps.items() if (at_ms or 0) > ctx.now_ms}
+        if "ticks_after_ms" in fields:  # The edit was made at the wrong time, and so were the ends of these.
+            fields["earlier_schedules"] = _ended_by(job, ctx.now_ms)
         times = {} if item.times is None else asdict(item.times)
         job = put_next_version(ctx, job, "reschedule", None, first_due_ms=item.next_ms, **fields, **times)
     elif row is None:
@@ -105,6 +110,11 @@ def _correct(ctx: ApplyContext, job: Job, item: RescheduleItem) -> Job:
     return job
 
 
+def _ended_by(job: Job, at_ms: int) -> tuple[EarlierSchedule, ...] | None:
+    earlier = job.earlier_schedules or ()
+    return tuple([one._replace(until_ms=min(one.until_ms, at_ms)) for one in earlier if one.after_ms < at_ms]) or None
+
+
 def _redate_runs(ctx: ApplyContext, job: Job, item: RescheduleItem, next_ms: int | None) -> None:
     for run_id in item.run_ids:
         run = ctx.run(run_id) if job_id_of(run_id) == job.job_id else None
@@ -113,9 +123,9 @@ def _redate_runs(ctx: ApplyContext, job: Job, item: RescheduleItem, next_ms: int
         if is_unused_tick(run):
             if item.action != "rewind" and (next_ms is None or run.due_ms < next_ms):
                 continue  # The schedule has passed this tick, so its record must stay.
-            if run.state in (RunState.SCHEDULED, RunState.QUEUED) and is_superseded(ctx, run):
-                supersede(ctx, run)  # Now, because it may hold a unit of `max_runs`.
-                run = ctx.run(run_id) or run
+            if item.action == "rewind" and run.first_release_ms > ctx.now_ms:
+                withdraw(ctx, run, SkipReason.SUPERSEDED)  # It may lie below ticks that ran at the wrong time.
+                run = ctx.listed_run(run_id)
         redate(ctx, run)
 
 

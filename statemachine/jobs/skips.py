@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from statemachine.model.limits import DETAIL_LENGTH_MAX, INT_MAX, TIME_MS_MAX
-from statemachine.model.records import SKIP_REASONS, Job, Run, RunKind, RunState
+from msgspec.structs import replace
+
+from statemachine.model.limits import DETAIL_LENGTH_MAX, INT_MAX, TICKS_AHEAD_MAX, TIME_MS_MAX
+from statemachine.model.records import SKIP_REASONS, Job, Run, RunKind, RunState, SkipReason
 from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import create, reason_code
+from statemachine.runs.withdrawals import skip_withdrawn_tick
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import run_id_of, tick_row_key
+from statemachine.store.keys import pack_row, run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import first_unrecorded, is_archived_tick, skipped_until
 
 
@@ -18,6 +21,8 @@ def is_valid_skip(ticks: FireSkip) -> bool:
         and ticks.from_ms + ticks.count - 1 <= ticks.until_ms
         and 0 <= ticks.recorded <= ticks.count
         and 0 <= ticks.offset_ms <= ticks.until_ms - ticks.from_ms
+        and len(ticks.recorded_ms) <= min(ticks.recorded, TICKS_AHEAD_MAX)
+        and all(ticks.from_ms <= at_ms <= ticks.until_ms for at_ms in ticks.recorded_ms)
         and len(ticks.reason) <= DETAIL_LENGTH_MAX
         and reason_code(ticks.reason) in SKIP_REASONS
     )
@@ -50,27 +55,39 @@ def collides(ctx: ApplyContext, job_id: str, ticks: FireSkip | None) -> bool:
 def record_skip(ctx: ApplyContext, job: Job, ticks: FireSkip, row: bytes) -> None:
     """Store one record, and its `row` in `job_runs`, for the ticks of the range that have no record yet.
 
-    Existing records and their rows are not touched. The caller has checked `collides`."""
-    from_ms, count = ticks.from_ms + ticks.offset_ms, ticks.count - ticks.recorded
+    The rows of existing records are not touched. The caller has checked `collides`.
+    """
+    for due_ms in ticks.recorded_ms:
+        skip_withdrawn_tick(ctx, job, due_ms, ticks.reason)
+    count = ticks.count - ticks.recorded
     if count:
-        ctx.transaction.put(tick_row_key(job.job_id, from_ms), row, db=ctx.tables.job_runs)
-        create(ctx, _range_of(ctx, job, from_ms, count, ticks))
+        record = _skipped_tick(ctx, job, ticks.from_ms + ticks.offset_ms, ticks.reason)
+        _store(ctx, replace(record, until_ms=ticks.until_ms, count=count), row)
 
 
-def _range_of(ctx: ApplyContext, job: Job, from_ms: int, count: int, ticks: FireSkip) -> Run:
+def record_moved_tick(ctx: ApplyContext, job: Job, due_ms: int) -> None:
+    """Record the old time of a one-off job that was moved after it had passed, unless it has a record."""
+    if ctx.transaction.get(tick_row_key(job.job_id, due_ms), db=ctx.tables.job_runs) is None:
+        _store(ctx, _skipped_tick(ctx, job, due_ms, SkipReason.SUPERSEDED.value), pack_row(job.version, None))
+
+
+def _store(ctx: ApplyContext, record: Run, row: bytes) -> None:
+    ctx.transaction.put(tick_row_key(record.job_id, record.due_ms), row, db=ctx.tables.job_runs)
+    create(ctx, record)
+
+
+def _skipped_tick(ctx: ApplyContext, job: Job, due_ms: int, reason: str) -> Run:
     return Run(
-        run_id=run_id_of(job.job_id, from_ms),
+        run_id=run_id_of(job.job_id, due_ms),
         job_id=job.job_id,
         job_version=job.version,
         team=job.team,
         kind=RunKind.SCHEDULED,
-        due_ms=from_ms,
-        release_ms=from_ms,
+        due_ms=due_ms,
+        release_ms=due_ms,
         priority=job.priority,
         state=RunState.SKIPPED,
-        reason=ticks.reason,
+        reason=reason,
         created_ms=ctx.now_ms,
         finished_ms=ctx.now_ms,
-        until_ms=ticks.until_ms,
-        count=count,
     )

@@ -88,8 +88,6 @@ ERROR_LENGTH_MAX = 500
 
 LOSSES_MAX = 10
 """Lost attempts after which a run is dead, because it is probably crashing its nodes."""
-RESERVED_SCAN_MAX = 128
-"""Number of a job's newest runs that an update checks for `max_runs` reservations. Covers all runs created ahead."""
 ATTEMPTS_KEPT_MAX = 50
 """The most recent attempts stored in a run."""
 DAY_S = 24 * 3600
@@ -180,8 +178,10 @@ OLDER_EDITS_KEPT_MAX = 50
 OLDER_PAUSES_KEPT_MAX = 100
 OLDER_VERSIONS_BYTES_MAX = 256 * 1024
 """Limits of the versions before those, which make up the job's history. A resume counts as a pause."""
-CUTOFFS_KEPT_MAX = 16
-"""Cutoffs per job. A withdrawn tick runs after all if its run is not visited during this many further ones."""
+EARLIER_SCHEDULES_MAX = 100
+"""Replaced schedules in a job's timeline."""
+TICKS_AHEAD_MAX = 1_000
+"""Records that a job change visits. A job that ticks every second has fewer within BURST_AHEAD_MAX_MS."""
 JOB_VERSIONS_KEPT_MS = 400 * 86_400_000
 """Time for which a replaced version is kept: as long as `keep_days` can keep its runs."""
 OVERLAP_SCAN_MAX = 1000

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 from itertools import takewhile
+from operator import attrgetter
 from typing import Annotated, Literal, NamedTuple, get_args
 
 import msgspec
@@ -128,22 +129,16 @@ TimeField = Literal["run_at_ms", "starts_at_ms", "ends_at_ms"]
 LocalTime = Annotated[str, msgspec.Meta(max_length=WORD_LENGTH_MAX)]
 
 
-class Cutoff(NamedTuple):
-    """A job change that withdraws the unstarted ticks of earlier versions that lie after both times."""
-
-    version: int
-    reason: str
-    released_after_ms: int = -1
-    due_after_ms: int = -1
-
-
 class EarlierSchedule(NamedTuple):
-    """A replaced schedule whose ticks t with `after_ms` < t <= `until_ms` were due, but had not been fired."""
+    """A replaced part of a job's timeline: its ticks t with `after_ms` < t <= `until_ms`, and the settings for them."""
 
     after_ms: int
     until_ms: int
     spec: bytes
-    """The schedule's fields as JSON. Only nodes evaluate them (node/policy/plans.py)."""
+    """The schedule's fields as JSON. Only nodes evaluate them (node/policy/timeline.py)."""
+    jitter_s: float = 0.0
+    exclude_calendars: tuple[str, ...] = ()
+    max_runs: int | None = None
 
 
 class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
@@ -162,13 +157,11 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     updated_ms: int
     deleted_ms: int | None = None
     first_due_ms: int | None = None
-    """The first tick of this version, computed by the proposer. For a paused job, the first tick without a record."""
+    """The job's cursor, which is its first unrecorded tick, until this version fires (store/schedule_cursor.py)."""
     ticks_after_ms: int = 0
-    """Later versions schedule only ticks after this time. A resume looks back by the job's jitter for unreleased
-    ticks; this bound keeps it from firing ticks that predate the job, or that already ran and were pruned.
-    """
+    """The start of the current schedule in the job's timeline."""
     stopped_ms: Annotated[int | None, OMIT_DEFAULT] = None
-    """The first tick that is not fired, because `max_runs` is used up or the job was deleted."""
+    """The cursor of a job that fires no more, because `max_runs` is used up or the job was deleted."""
     paused_ms: int | None = None
     """The time of the pause. A paused job has no next tick, and stays paused when it is updated."""
     pause_reason: str | None = None
@@ -193,15 +186,8 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The version whose definition this edit restored, if it was a rollback."""
     paused_until_ms: Annotated[int | None, OMIT_DEFAULT] = None
     """The time at which the pause ends by itself."""
-    cutoffs: Annotated[tuple[Cutoff, ...] | None, OMIT_DEFAULT] = None
-    """The latest changes that withdrew fired ticks, oldest first (runs/cutoffs.py)."""
     earlier_schedules: Annotated[tuple[EarlierSchedule, ...] | None, OMIT_DEFAULT] = None
-    """The ticks to fire before those of the job's own schedule, oldest first."""
-    calendars_added: Annotated[tuple[tuple[str, int], ...] | None, OMIT_DEFAULT] = None
-    """The calendars that were added while due ticks had no run, each with the time from which it excludes ticks."""
-    earlier_max_runs: Annotated[tuple[tuple[int, int | None], ...] | None, OMIT_DEFAULT] = None
-    """The more generous limits that were replaced while due ticks had no run, oldest first, each after the time up to
-    which it applies. None is no limit."""
+    """The rest of the job's timeline, oldest first: the schedules that had unfired ticks at the last edit."""
     is_completed: Annotated[bool, OMIT_DEFAULT] = False
     """True if `after_completion` has deleted the job, rather than a request."""
 
@@ -234,10 +220,7 @@ _SERVER_FIELDS = (
     "updated_by",
     "change",
     "restored_version",
-    "cutoffs",
     "earlier_schedules",
-    "calendars_added",
-    "earlier_max_runs",
     "is_completed",
     *PAUSE_FIELDS,
 )
@@ -247,6 +230,17 @@ _SERVER_FIELDS = (
 def is_same_definition(job: Job, before: Job) -> bool:
     """Return whether `job` equals the version that it replaces in every field that a request can set."""
     return msgspec.structs.replace(job, **{name: getattr(before, name) for name in _SERVER_FIELDS}) == before
+
+
+_timeline_fields = attrgetter(
+    *("expressions", "run_at_ms", "tz", "dst_gap", "dst_fold", "interval_mode", "starts_at_ms", "ends_at_ms"),
+    *("jitter_s", "exclude_calendars", "max_runs"),
+)
+
+
+def has_same_timeline(job: Job, before: Job) -> bool:
+    """Return whether an edit changes neither which ticks run nor when they are due."""
+    return bool(_timeline_fields(job) == _timeline_fields(before))
 
 
 def is_same_for_runs(job: Job, before: Job) -> bool:
@@ -393,6 +387,14 @@ class DestinationWait(Record, frozen=True, kw_only=True):
     failures: int = 0
     group: Annotated[str | None, OMIT_DEFAULT] = None
     """The run's concurrency group, whose later runs wait behind it while it cannot be sent."""
+
+
+class Withdrawal(NamedTuple):
+    """Marks a run whose tick a job change has taken back while a node held it (runs/withdrawals.py)."""
+
+    reason: SkipReason
+    refired_ms: int | None = None
+    """The tick's new release time, if the job has fired it again."""
 
 
 class Pull(Record, frozen=True, kw_only=True):
@@ -558,9 +560,7 @@ class Run(Record, frozen=True, kw_only=True):
     end_by_ms: int | None = None
     """Run deadline, set by the first claim. A run that has not finished by then is dead."""
     rearm_release_ms: int | None = None
-    """The release time if the run is scheduled again. It is set by a job version that was created while a node held the
-    run, and by an early release (runs/early_release.py).
-    """
+    """The release time of a run that was released early (runs/early_release.py)."""
     late_noted: bool = False
     """True if the run was already reported as late before it started."""
     delivery: DeliveryMode = "at_least_once"
@@ -596,7 +596,7 @@ class Run(Record, frozen=True, kw_only=True):
     pull: Annotated[Pull | None, OMIT_DEFAULT] = None
     """Set once a task's worker has taken the run. `node` is then the member that answered its poll."""
     jitter_until_ms: Annotated[int | None, OMIT_DEFAULT] = None
-    """The tick's `first_release_ms`. An edit stores it, because the new definition may no longer tell."""
+    """The time at which a tick with jitter is due."""
     outage_retries: Annotated[int, OMIT_DEFAULT] = 0
     """How many of its job's `outage_retries` the run has used since it was created or redriven."""
     inherited_ms: Annotated[int | None, OMIT_DEFAULT] = None
@@ -605,6 +605,7 @@ class Run(Record, frozen=True, kw_only=True):
     """The time of the last edit of `misfire_grace_s` since the tick fell due."""
     displaced_by: Annotated[str | None, OMIT_DEFAULT] = None
     """The run for which the overlap policy has skipped, stopped or cancelled this one. Older versions left it unset."""
+    withdrawal: Annotated[Withdrawal | None, OMIT_DEFAULT] = None
 
     @property
     def last_tick_ms(self) -> int:
@@ -650,9 +651,17 @@ class Run(Record, frozen=True, kw_only=True):
             return self.release_ms
         return self.place_ms
 
-    def first_release_ms(self, job: Job) -> int:
-        """Return when the jitter of `job` let this tick start, or an upper bound. A promotion moves `release_ms`."""
-        return self.jitter_until_ms or min(self.release_ms, self.due_ms + round(job.jitter_s * 1000))
+    @property
+    def is_withdrawn(self) -> bool:
+        """Return whether the run's tick was taken back, has not been fired again, and has not run after all."""
+        if self.withdrawal is None or self.withdrawal.refired_ms is not None:
+            return False
+        return self.state not in FINAL_STATES and not self.retries
+
+    @property
+    def first_release_ms(self) -> int:
+        """Return when a tick is due, after its jitter. Unlike `release_ms`, this never moves."""
+        return self.jitter_until_ms or self.due_ms
 
     def was_due_at(self, at_ms: int) -> bool:
         """Return whether the run was due. A node run exists only once its parent has been released."""

@@ -174,6 +174,8 @@ class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     state machine does not evaluate schedules, and other records in the range may belong to another schedule."""
     offset_ms: int = 0
     """Milliseconds from `from_ms` to the first tick that has no record yet. That tick determines the range's run id."""
+    recorded_ms: tuple[int, ...] = ()
+    """The first of the recorded ticks. Any that was withdrawn gets the reason of this range."""
 
 
 class FireItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
@@ -256,15 +258,13 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     """Create a job (`expected_version` 0) or replace it. `job.version` must be `expected_version` + 1.
 
     Reusing an idempotency key within the team returns the first job (`existing`) if the body digest matches, and
-    `idempotency_conflict` otherwise.
+    `idempotency_conflict` otherwise. An update whose cursor would pass an unfired tick gets `not_due`.
     """
 
     job: Job
     expected_version: Count = 0
     idempotency_key: IdempotencyKey | None = None
     body_digest: Digest = b""
-    skip: FireSkip | None = None
-    """The previous version's overdue ticks, to record as skipped. An update that would lose one gets `not_due`."""
     runs_used: Annotated[Count, OMIT_DEFAULT] = 0
     """The part of `max_runs` that a new job has already used elsewhere. An update ignores it."""
     unless_started: Annotated[bool, OMIT_DEFAULT] = False

@@ -278,9 +278,9 @@ class ReadView(TableReader):
             return None
         return next_tick(self._transaction, self._tables, job)
 
-    def upcoming_ms(self, job: Job, jitter_ms: int = 0) -> int | None:
-        """Return the tick of a live job's next run, which may have been created ahead or be waiting for `jitter_ms`."""
-        return upcoming_ms(self._transaction, self._tables, job, max((self.clock_ms() or 0) - jitter_ms, 0))
+    def upcoming_ms(self, job: Job, after_ms: int) -> int | None:
+        """Return the first tick after a time whose run has not started, or else the live job's next tick."""
+        return upcoming_ms(self._transaction, self._tables, job, after_ms)
 
     def is_finished(self, job: Job) -> bool:
         """Return whether a live job has no tick left, and the runs of its last ticks have ended."""

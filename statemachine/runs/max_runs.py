@@ -22,7 +22,7 @@ from statemachine.store.keys import run_id_of
 from statemachine.store.schedule_cursor import notify_bucket_owner, set_next_due
 from statemachine.store.tables import Tables
 
-_BUDGET = Struct(">QQQQ")
+_BUDGET = Struct(">QQ")
 
 
 class _Budget(NamedTuple):
@@ -32,16 +32,13 @@ class _Budget(NamedTuple):
     """Number of runs that have executed, or are unfinished and may still execute."""
     budget_id: int
     """The job version that created this budget. It tells these runs from those counted under a since-removed limit."""
-    stopped_version: int = 0
-    """The job version whose schedule was stopped by the limit, or 0. A refund restarts it at `stopped_at_ms`."""
-    stopped_at_ms: int = 0
 
 
 def fire_within_limit(
     ctx: ApplyContext, job: Job, item: FireItem, create_run: Callable[[ApplyContext, Job, FireRun], None]
 ) -> FireItem:
     """Call `create_run` for each tick that fits the budget. Return the item, cut off where the budget ends."""
-    used, budget_id, *_ = _read(ctx, job.job_id) or _Budget(0, job.version)
+    used, budget_id = _read(ctx, job.job_id) or _Budget(0, job.version)
     next_ms = item.next_ms
     for tick in sorted(item.runs, key=lambda tick: tick.due_ms):
         run_id = run_id_of(job.job_id, tick.due_ms)
@@ -55,10 +52,9 @@ def fire_within_limit(
         if run is not None and not is_reserved and run.state not in FINAL_STATES and limit < inf:
             ctx.put_run(replace(run, budget_id=budget_id))
             used += 1
+    _write(ctx, job.job_id, _Budget(used, budget_id))
     if next_ms is None or used < _limit_at(job, next_ms):
-        _write(ctx, job.job_id, _Budget(used, budget_id))
         return item
-    _write(ctx, job.job_id, _Budget(used, budget_id, job.version, next_ms))
     ctx.put_job(replace(job, first_due_ms=None, stopped_ms=next_ms))
     runs = tuple([tick for tick in item.runs if tick.due_ms < next_ms])
     skips = tuple([ticks for ticks in item.skips if ticks.until_ms < next_ms])
@@ -66,8 +62,8 @@ def fire_within_limit(
 
 
 def _limit_at(job: Job, due_ms: int) -> float:
-    """Return the limit for a tick. One that was due before `max_runs` was set or lowered keeps the earlier limit."""
-    earlier = (limit for until_ms, limit in job.earlier_max_runs or () if due_ms <= until_ms)
+    """Return the limit that the job's timeline has for a tick."""
+    earlier = (one.max_runs for one in job.earlier_schedules or () if due_ms <= one.until_ms)
     return next(earlier, job.max_runs) or inf
 
 
@@ -91,15 +87,14 @@ def refund(ctx: ApplyContext, run: Run) -> None:
     job = ctx.job(run.job_id)
     assert job is not None and job.max_runs is not None, "a budget is deleted with its limit"
     budget = budget._replace(used=budget.used - 1)
-    # A pause increments the version but keeps the next tick, so `stopped_at_ms` stays valid. Other changes do not.
-    version = job.version if job.paused_ms is None else job.version - 1
-    if budget.used < _limit_at(job, budget.stopped_at_ms) and budget.stopped_version == version:
-        ctx.put_job(replace(job, first_due_ms=budget.stopped_at_ms, stopped_ms=None))
-        if job.paused_ms is None and job.quarantine is None:
-            set_next_due(ctx, job, budget.stopped_at_ms)
-            notify_bucket_owner(ctx, job.job_id, budget.stopped_at_ms)
-        budget = _Budget(budget.used, budget.budget_id)
     _write(ctx, job.job_id, budget)
+    cursor_ms = job.stopped_ms
+    if cursor_ms is None or budget.used >= _limit_at(job, cursor_ms):
+        return
+    ctx.put_job(replace(job, first_due_ms=cursor_ms, stopped_ms=None))
+    if job.paused_ms is None and job.quarantine is None:
+        set_next_due(ctx, job, cursor_ms)
+        notify_bucket_owner(ctx, job.job_id, cursor_ms)
 
 
 def start_budget(ctx: ApplyContext, job: Job, used: int) -> None:

@@ -1,6 +1,6 @@
 """Apply the misfire policy to a tick whose run was created ahead, and that then fell due in an outage or a pause.
 
-The ticker applies the policy to the ticks that it fires late (node/policy/misfire.py). Firing ahead must not change
+The ticker applies the policy to the ticks that it fires late (node/policy/accounts.py). Firing ahead must not change
 the result. If the cluster is down from 01:59:58 to 09:00, the tick at 02:00 is missed, although it has a run.
 """
 
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, NEARBY_TICKS_MAX
+from statemachine.model.misfire_policy import MISSED, misfire_window_ms, reason_to_skip
 from statemachine.model.records import Job, Run, RunState, SkipReason
 from statemachine.runs.tick_rows import runs_after
 from statemachine.store.apply_context import ApplyContext
@@ -18,8 +19,6 @@ from statemachine.store.keys import is_tick
 from statemachine.store.schedule_cursor import next_tick
 
 INTERRUPTED = f"{SkipReason.MISFIRE.value}: the cluster was down or paused when it was due"
-NOT_LATEST = f"{INTERRUPTED}, and only the latest missed tick runs"
-TOO_OLD = f"{SkipReason.MISFIRE.value}: older than misfire_window_s"
 
 
 def may_misfire(run: Run) -> bool:
@@ -27,9 +26,14 @@ def may_misfire(run: Run) -> bool:
     return is_tick(run) and not run.has_started
 
 
+def is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
+    """Return whether the run is an unstarted tick that had come at the last resume with `skip_missed`."""
+    return may_misfire(run) and max(run.due_ms, run.created_ms) <= ctx.scheduling.skip_until_ms
+
+
 def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether the cluster was down or paused from before the tick was due until after its grace."""
-    release_ms = run.first_release_ms(job)
+    release_ms = run.first_release_ms
     grace_ms = ctx.grace_ms(job, release_ms)
     if ctx.now_ms - release_ms <= grace_ms or not may_misfire(run):
         return False
@@ -47,26 +51,20 @@ def _interruptions(ctx: ApplyContext) -> list[tuple[int, int]]:
 
 def misfire_reason(ctx: ApplyContext, job: Job, run: Run) -> str | None:
     """Return the reason to skip a missed run, or None if the job's misfire policy lets it run."""
-    if job.misfire_policy == "skip":
-        return INTERRUPTED
-    if is_past_window(ctx, job, run):
-        return TOO_OLD
-    if job.misfire_policy == "run_once" and _is_next_tick_missed(ctx, job, run):
-        return NOT_LATEST
-    return None
+    late_ms = ctx.now_ms - run.first_release_ms
+    reason = reason_to_skip(job, late_ms=late_ms, is_latest=not _is_next_tick_missed(ctx, job, run))
+    return INTERRUPTED if reason == MISSED else reason
 
 
 def is_past_window(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """Return whether a tick is older than both its grace and its job's `misfire_window_s`."""
-    if job.misfire_window_s is None:
-        return False
-    age_ms = ctx.now_ms - run.first_release_ms(job)
-    return age_ms > 1000 * max(job.misfire_window_s, job.misfire_grace_s)
+    """Return whether a tick is too old to run."""
+    window_ms = misfire_window_ms(job)
+    return window_ms is not None and ctx.now_ms - run.first_release_ms > window_ms
 
 
 def was_fired_late(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether the ticker has already applied the misfire policy to the tick."""
-    release_ms = run.first_release_ms(job)
+    release_ms = run.first_release_ms
     return run.created_ms - release_ms > ctx.grace_ms(job, release_ms)
 
 
@@ -92,7 +90,7 @@ def is_unfired_tick_missed(job: Job, run: Run, unfired_ms: int | None, now_ms: i
     """Return whether the ticker is going to run a missed tick after that of `run`. Dispatch often comes first."""
     if unfired_ms is None or job.exclude_calendars:  # A calendar may exclude every one of them.
         return False
-    jitter_ms = run.first_release_ms(job) - run.due_ms
+    jitter_ms = run.first_release_ms - run.due_ms
     return run.due_ms < unfired_ms < now_ms - jitter_ms - job.misfire_grace_s * 1000
 
 

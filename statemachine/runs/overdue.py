@@ -70,26 +70,27 @@ def _successors(ctx: ApplyContext, job: Job, run: Run) -> list[Run]:
 
     A tick that was skipped does not count. Friday's run still waits on a Saturday that a calendar excludes.
     """
-    jitter_ms = run.first_release_ms(job) - run.due_ms
-    from_ms = max(_overdue_ms(ctx, job, run) - jitter_ms, run.due_ms + 1)
-    until_ms = ctx.now_ms - jitter_ms
+    overdue_ms = _overdue_ms(ctx, job, run)
+    from_ms = run.due_ms + 1
+    until_ms = ctx.now_ms
     runs = list(islice(runs_between(ctx, run.job_id, pinned_node(run), from_ms, until_ms), NEARBY_TICKS_MAX))
     if run.kind is RunKind.NODE:
         # A parent may be waiting for its team's limit on node runs, which this very run helps to fill.
         parents = islice(runs_between(ctx, run.job_id, None, from_ms, until_ms), NEARBY_TICKS_MAX)
         runs += [one for one in parents if one is not None and one.state is RunState.QUEUED]
-    return [one for one in filter(None, runs) if _is_successor(ctx, job, one)]
+    newer = [one for one in filter(None, runs) if one.first_release_ms >= overdue_ms]
+    return [one for one in newer if _is_successor(ctx, job, one)]
 
 
 def _is_successor(ctx: ApplyContext, job: Job, later: Run) -> bool:
     if later.state in (RunState.SKIPPED, RunState.CANCELLED):
         return False
     is_waiting = later.state in (RunState.SCHEDULED, RunState.QUEUED)
-    if is_waiting and later.job_version != job.version:  # An edit may yet withdraw it.
+    if is_waiting and later.job_version != job.version:  # The change may hold it back, or have withdrawn it.
         return False
     if later.started_ms is None and _may_yet_be_missed(ctx, job, later):
         return False
-    return later.first_release_ms(job) <= ctx.now_ms
+    return later.first_release_ms <= ctx.now_ms
 
 
 def _may_yet_be_missed(ctx: ApplyContext, job: Job, tick: Run) -> bool:
@@ -124,11 +125,15 @@ def clear_overdue_ticks(ctx: ApplyContext, job: Job, node: str | None = None) ->
 
     This reads back from the end of the grace, up to the first tick that does not wait.
     """
-    until_ms = ctx.now_ms - round((job.jitter_s + job.misfire_grace_s) * 1000)
+    until_ms = ctx.now_ms - round(job.misfire_grace_s * 1000)
     runs = islice(runs_between(ctx, job.job_id, node, 0, until_ms), OVERDUE_TICKS_MAX)
-    # Without a grace, the newest of them is the tick that is about to be let through.
-    released = dropwhile(lambda run: run is not None and run.state is RunState.SCHEDULED, runs)
+    released = dropwhile(lambda run: run is not None and _is_too_new(run, until_ms), runs)
     waiting = list(takewhile(lambda run: run is not None and _is_waiting_tick(run), released))
     for run in filter(None, reversed(waiting)):
         ctx.items += 1
         give_way(ctx, job, ctx.listed_run(run.run_id))  # It may have inherited a place since it was read.
+
+
+def _is_too_new(run: Run, until_ms: int) -> bool:
+    """Return whether a tick fell due after `until_ms`, or has yet to be let through."""
+    return run.first_release_ms > until_ms or run.state is RunState.SCHEDULED

@@ -31,7 +31,7 @@ from statemachine.runs.cancel import stop_for
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
 from statemachine.runs.early_release import take_back
 from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, deactivate, skip, with_wait
-from statemachine.runs.misfires import can_catch_up, is_missed, may_misfire, misfire_reason
+from statemachine.runs.misfires import can_catch_up, is_missed, is_skipped_by_resume, may_misfire, misfire_reason
 from statemachine.runs.overdue import clear_overdue_ticks, give_way, is_overdue
 from statemachine.runs.overlap_policy import DueRun, Verdict, decide
 from statemachine.runs.promotion import due_run, promote
@@ -49,6 +49,8 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
     if job is None or is_superseded(ctx, run):
         if supersede(ctx, run):
             apply_overlap_policy(ctx, ctx.listed_run(run.run_id))
+    elif is_skipped_by_resume(ctx, run):
+        skip(ctx, run, SkipReason.PAUSED.value)
     elif missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
     elif job.all_nodes and run.kind is not RunKind.NODE:

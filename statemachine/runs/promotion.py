@@ -11,13 +11,14 @@ from itertools import islice
 
 from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.limits import POSTPONED_SCOPES_MAX
+from statemachine.model.misfire_policy import TOO_OLD
 from statemachine.model.records import Job, Run, WaitsFor
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.deadlines import backfill_deadline_fields
 from statemachine.runs.destinations import resume_backoff
 from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, skip
-from statemachine.runs.misfires import TOO_OLD, is_past_window, was_fired_late
+from statemachine.runs.misfires import is_past_window, was_fired_late
 from statemachine.runs.overlap_policy import DueRun, has_room
 from statemachine.runs.scopes import (
     PARKED_SCAN_MAX,

@@ -5,16 +5,13 @@ Runs can lose their order if more than DISPATCH_MAX / 2 in the ready queue chang
 
 from __future__ import annotations
 
-from itertools import islice
 from operator import attrgetter
 from typing import Any
 
 from msgspec.structs import replace
 
-from statemachine.model.limits import RESERVED_SCAN_MAX
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, WaitsFor, has_concurrency_limit
 from statemachine.model.transitions import Transition
-from statemachine.runs.cutoffs import cutoff_reason
 from statemachine.runs.deadlines import end_by_ms, start_by_ms
 from statemachine.runs.destinations import resume_backoff, suspend_wait
 from statemachine.runs.groups import with_turn
@@ -35,12 +32,8 @@ from statemachine.store.keys import (
     is_backfill_id,
     is_tick,
     overlap_scope,
-    row_prefix,
-    row_run_id,
-    tick_row_key,
-    unpack_row,
 )
-from statemachine.store.schedule_cursor import is_range, notify_bucket_owner, rows_before
+from statemachine.store.schedule_cursor import notify_bucket_owner
 
 _limits = attrgetter("overlap_policy", "max_concurrent", "uses_previous_success", "all_nodes")
 
@@ -56,14 +49,13 @@ def supersede(ctx: ApplyContext, run: Run) -> bool:
     job = ctx.job(run.job_id)
     if job is None or has_moved(ctx, job, run) or not _has_node(ctx, job, run):
         skip(ctx, run, SkipReason.SUPERSEDED.value)
-    elif cutoff_reason(job, run, run.job_version) is None:
+    elif run.withdrawal is None or run.retries:
         if is_held(run):
             requeue(ctx, run, Transition.WITHDRAW)
         return _update(ctx, job, ctx.listed_run(run.run_id))
-    elif reason := cutoff_reason(job, run, _fired_by(ctx, run)):
-        skip(ctx, run, reason)
-    else:  # The new schedule fired the same tick while a node held the run.
-        release_ms = run.rearm_release_ms or run.ready_ms
+    elif (release_ms := run.withdrawal.refired_ms) is None:
+        skip(ctx, run, run.withdrawal.reason.value)
+    else:
         fresh = scheduled_run(ctx, job, run.run_id, run.due_ms, release_ms, catch_up=run.catch_up)
         _update(ctx, job, rearm(ctx, run, fresh))
         notify_bucket_owner(ctx, run.job_id, release_ms)
@@ -80,11 +72,6 @@ def has_moved(ctx: ApplyContext, job: Job, run: Run) -> bool:
 
 def _has_node(ctx: ApplyContext, job: Job, run: Run) -> bool:
     return run.kind is not RunKind.NODE or node_matches(ctx, str(run.node), job.team, job.run_on, job.target_type)
-
-
-def _fired_by(ctx: ApplyContext, run: Run) -> int:
-    row = ctx.transaction.get(tick_row_key(run.job_id, run.due_ms), db=ctx.tables.job_runs)
-    return max(run.job_version, 0 if row is None else unpack_row(row)[0])
 
 
 def _update(ctx: ApplyContext, job: Job, run: Run) -> bool:
@@ -134,8 +121,6 @@ def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
     was_due_tick = is_tick(run) and run.ready_ms < job.updated_ms
     if was_due_tick and before.misfire_grace_s != job.misfire_grace_s:
         fields["grace_from_ms"] = job.updated_ms
-    if before.jitter_s and is_tick(run) and not run.retries:
-        fields["jitter_until_ms"] = run.first_release_ms(before)
     fields |= _refusal_fields(ctx, run, before, job)
     run = replace(run, job_version=job.version, priority=job.priority, **fields)
     if run.destination_wait is not None:  # Its next claim, which would set the limit, may be hours away.
@@ -154,22 +139,3 @@ def _refusal_fields(ctx: ApplyContext, run: Run, before: Job, job: Job) -> dict[
     if is_moved or loses_place:
         return {"waits_for": WaitsFor.NODE, "destination_wait": replace(wait, released_ms=ctx.now_ms, next_ms=0)}
     return {"destination_wait": replace(wait, group=job.group)}
-
-
-def supersede_reserved(ctx: ApplyContext, job: Job) -> None:
-    """Supersede an updated job's scheduled runs now, so that the new definition can use their `max_runs` budget."""
-    rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job.job_id, scheduled=True), None)
-    for key, _ in islice(rows, RESERVED_SCAN_MAX):
-        run = ctx.run(row_run_id(job.job_id, key))
-        if run is not None and run.state is RunState.SCHEDULED and run.budget_id is not None:
-            supersede(ctx, run)
-
-
-def is_rearmed_by(run: Run, job: Job) -> bool:
-    """Return whether this existing run starts afresh when version `job` fires its tick. False while a node holds it."""
-    if run.job_version == job.version or run.retries or is_range(run):
-        return False
-    if run.state is RunState.SKIPPED:
-        return run.reason in (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
-    is_waiting = run.state in (RunState.SCHEDULED, RunState.QUEUED)
-    return is_waiting and cutoff_reason(job, run, run.job_version) is not None

@@ -57,6 +57,8 @@ def scheduled_run(
         lane=b"" if must_wait else lane_of(ctx, job),
         run_on=job.run_on,
     )
+    if release_ms != due_ms:
+        run = msgspec.structs.replace(run, jitter_until_ms=release_ms)
     if catch_up or job.start_deadline_s is not None:
         return msgspec.structs.replace(run, catch_up=catch_up, start_by_ms=start_by_ms(job, release_ms))
     return run

@@ -320,6 +320,12 @@ class ApplyContext:
             self._last_read = {run_id: run}
         return run
 
+    def listed_job(self, job_id: str) -> Job:
+        """Return a job that is known to be live."""
+        job = self.job(job_id)
+        assert job is not None, "a listed job must exist"
+        return job
+
     def listed_run(self, run_id: str) -> Run:
         """Return a run that an index refers to, and that must therefore exist."""
         run = self.run(run_id)

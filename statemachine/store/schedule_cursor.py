@@ -200,14 +200,14 @@ def is_over_budget(ctx: ApplyContext, team: str) -> bool:
     return ctx.history_reads.get(team, 0) >= HISTORY_READS_MAX
 
 
-def upcoming_ms(transaction: Transaction, tables: Tables, job: Job, now_ms: int) -> int | None:
-    """Return the due time of the job's first unstarted future run, or else its next tick. None if it has neither."""
+def upcoming_ms(transaction: Transaction, tables: Tables, job: Job, after_ms: int) -> int | None:
+    """Return the first tick after a time whose run has not started, or else the job's next tick, if it has one."""
     if job.paused_ms is not None or job.quarantine is not None:
         return None
     prefix = row_prefix(job.job_id, scheduled=True)
-    rows = transaction.rows(prefix, tick_row_key(job.job_id, now_ms + 1), db=tables.job_runs)
+    rows = transaction.rows(prefix, tick_row_key(job.job_id, after_ms + 1), db=tables.job_runs)
     for key, _ in islice(rows, RUNS_AHEAD_MAX):
         run = transaction.read(row_run_id(job.job_id, key).encode(), tables.runs, decode_run)
-        if run is not None and run.job_version == job.version and run.state in _UNSTARTED:
+        if run is not None and run.state in _UNSTARTED and not run.is_withdrawn:
             return run.due_ms
     return next_tick(transaction, tables, job)

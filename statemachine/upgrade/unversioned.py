@@ -40,8 +40,10 @@ from statemachine.model.records import (
     Run,
     RunState,
     Secret,
+    SkipReason,
     Team,
     Token,
+    Withdrawal,
 )
 from statemachine.protocol.codec import encode, encode_all
 from statemachine.runs.lanes import waiting_fields
@@ -51,7 +53,7 @@ from statemachine.runs.ticks import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.job_health import HealthChange, index_health, read_error, read_stats
-from statemachine.store.keys import U64, dead_key, pair_key
+from statemachine.store.keys import U64, dead_key, is_tick, pair_key, tick_row_key, unpack_row
 from statemachine.store.schedule_cursor import next_tick, set_next_due
 from statemachine.store.tables import APPLIED_KEY, CLOCK_KEY, COUNTERS_KEY, DEAD_LIST_KEY, OUTBOX_KEY
 from statemachine.store.usage import add_to_count
@@ -206,7 +208,7 @@ def _add_run(ctx: ApplyContext, run: Run) -> None:
     if run.state is RunState.DEAD:
         run = _list_dead(ctx, run)
     if run.state not in FINAL_STATES:
-        run = _with_policy(ctx, with_waits_for(run))
+        run = _with_withdrawal(ctx, _with_policy(ctx, with_waits_for(run)))
         _index_unfinished(ctx, run)
     if (failure := _last_failure(run)) is not None:
         _note_failure(ctx, run.job_id, failure)
@@ -223,6 +225,17 @@ def _with_policy(ctx: ApplyContext, run: Run) -> Run:
     # The holder of a claim did not commit its start, so the attempt may have begun without a trace.
     commit_start = attempt_policy(job)["commit_start"] and not is_held(run)
     return replace(run, delivery=job.delivery, commit_start=commit_start)
+
+
+def _with_withdrawal(ctx: ApplyContext, run: Run) -> Run:
+    """Mark the run of a changed job. Every change withdrew all the ticks that had not been attempted."""
+    job = ctx.job(run.job_id)
+    if job is None or job.version == run.job_version or run.retries or not is_tick(run):
+        return run
+    row = ctx.transaction.get(tick_row_key(run.job_id, run.due_ms), db=ctx.tables.job_runs)
+    is_refired = row is not None and unpack_row(row)[0] == job.version
+    reason = SkipReason.SUPERSEDED if job.paused_ms is None else SkipReason.PAUSED
+    return replace(run, withdrawal=Withdrawal(reason, run.release_ms if is_refired else None))
 
 
 def _index_unfinished(ctx: ApplyContext, run: Run) -> None:

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from statemachine.model.records import Counters, Cutoff, IdempotencyEntry, Job, Run, Session, SkipReason
+from statemachine.model.records import Counters, IdempotencyEntry, Job, Run, Session
 from statemachine.model.targets import CommandTarget
 from statemachine.store.errors import CorruptState
 
@@ -85,7 +85,7 @@ def decode_job(data: bytes) -> Job:
         target = replace(target, cwd="/")
     # A lost attempt used a retry, so a job without retries never ran a tick twice.
     delivery = "at_least_once" if job.max_retries else "at_most_once"
-    return replace(job, target=target, delivery=delivery, ticks_after_ms=_ticks_after_ms(job), cutoffs=_cutoffs(job))
+    return replace(job, target=target, delivery=delivery, ticks_after_ms=_ticks_after_ms(job))
 
 
 def _ticks_after_ms(job: Job) -> int:
@@ -93,12 +93,6 @@ def _ticks_after_ms(job: Job) -> int:
     if job.paused_ms == job.updated_ms:  # A resume may take up the ticks that were waiting for their jitter.
         after_ms = max(job.created_ms, after_ms - round(job.jitter_s * 1000))
     return after_ms if job.first_due_ms is None else min(after_ms, job.first_due_ms - 1)
-
-
-def _cutoffs(job: Job) -> tuple[Cutoff, ...] | None:
-    """Return the cutoffs of a job. Every change withdrew all the ticks that had not been attempted."""
-    reason = SkipReason.SUPERSEDED if job.paused_ms is None else SkipReason.PAUSED
-    return None if job.version == 1 else (Cutoff(job.version, reason.value),)
 
 
 def decode_run(data: bytes) -> Run:

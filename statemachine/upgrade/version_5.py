@@ -6,12 +6,9 @@ import msgspec
 from msgspec.structs import replace
 
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
-from statemachine.model.records import FINAL_STATES, Cutoff, RunState, SkipReason
 from statemachine.protocol.codec import decode_audit_entry, decode_job, decode_token, decoder_of, encode
-from statemachine.queries.run_index import RunIndex
 from statemachine.store.apply_context import ApplyContext, read_clock_ms
 from statemachine.store.checksums import Transaction
-from statemachine.store.keys import job_id_of
 from statemachine.upgrade.batches import batches
 from statemachine.upgrade.old_tables import OldTables
 
@@ -33,20 +30,8 @@ _decode_deletion = decoder_of(_Deletion)
 
 
 def convert(old: OldTables, state: Transaction) -> None:
-    _add_cutoffs(state)
     _mark_completed_jobs(state)
     _add_token_owners(state)
-
-
-def _add_cutoffs(state: Transaction) -> None:
-    """Record that each change of a job withdrew its future ticks. Only an unfinished run can be such a tick."""
-    run_ids = RunIndex(state, state.tables).unfinished(set(RunState) - FINAL_STATES)
-    for job_id in sorted({job_id_of(run_id).encode() for run_id in filter(None, run_ids)}):
-        job = state.read(job_id, state.tables.jobs, decode_job)
-        if job is not None and job.version > 1 and job.cutoffs is None:
-            reason = SkipReason.SUPERSEDED if job.paused_ms is None else SkipReason.PAUSED
-            cutoff = Cutoff(job.version, reason.value, job.paused_ms or job.updated_ms)
-            state.put(job_id, encode(replace(job, cutoffs=(cutoff,))), db=state.tables.jobs)
 
 
 def _mark_completed_jobs(state: Transaction) -> None:

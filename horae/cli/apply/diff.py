@@ -20,7 +20,7 @@ from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule, ScheduleSpec
 from node.interface.errors import FieldError, Invalid
 from node.interface.timeouts import default_timeout_s
-from node.policy.plans import spec_of
+from node.policy.timeline import spec_of
 from node.policy.validation import admit
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT

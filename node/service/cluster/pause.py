@@ -12,8 +12,9 @@ from itertools import chain, islice
 from node.cron.schedule import InvalidSchedule
 from node.interface.errors import Overloaded, Unavailable
 from node.interface.responses import ClusterResumedResponse, ResumePreviewJobResponse
+from node.policy.accounts import account_ticks
 from node.policy.plans import make_plan
-from node.service.cluster.resume_report import Backlog, Resume, account_unfired, report_resume
+from node.service.cluster.resume_report import Backlog, Resume, report_resume
 from node.service.core.base import BaseService
 from node.service.core.paging import in_turns
 from node.service.core.proposer import expect_ok, read_after_commit
@@ -164,8 +165,8 @@ def _may_start(run: Run, is_restored: bool) -> bool:
 def _count_missed(view: ReadView, job: Job, first_ms: int, now_ms: int) -> tuple[int, int]:
     """Return the number of ticks from `first_ms` to `now_ms`, and how many of them the ticker would skip at once."""
     try:
-        plan = make_plan(job)
+        plan = make_plan(view, job)
     except InvalidSchedule:
         return 0, 0  # written by another version, so it cannot be evaluated
-    account = account_unfired(view, plan, first_ms, now_ms, runs_max=FIRE_RUNS_MAX)
-    return 1 + plan.due_ticks.count_between(first_ms, now_ms), sum(skip.count for skip in account.skips)
+    account = account_ticks(plan, expected_ms=first_ms, now_ms=now_ms, until_ms=now_ms, runs_max=FIRE_RUNS_MAX)
+    return 1 + plan.timeline.ticks.count_between(first_ms, now_ms), sum(skip.count for skip in account.skips)

@@ -12,10 +12,13 @@ from dataclasses import dataclass
 
 from node.cron.schedule import InvalidSchedule
 from node.interface.responses import ClusterResumedResponse, MissedJobResponse
+from node.policy.accounts import account_ticks
+from node.policy.backlogged import is_only_backlogged
 from node.policy.make_up import report_missed
-from node.policy.misfire import Account, account_ticks, is_only_backlogged, skip_range, would_skip
-from node.policy.plans import Plan, excluded_days_of, make_plan
+from node.policy.plans import Plan, make_plan
+from node.policy.skipped_ranges import skip_range
 from node.service.core.paging import in_turns
+from statemachine.model.misfire_policy import reason_to_skip
 from statemachine.model.records import Interruption, Job, MissedTicks, Run, RunKind, SkipReason, TickSpan
 from statemachine.protocol.commands import FireSkip
 from statemachine.queries.read_view import ReadView
@@ -69,15 +72,15 @@ async def report_resume(view: ReadView, backlog: Backlog, resume: Resume, limit:
 
 def _missed(view: ReadView, job: Job, fired: list[Run], unfired_ms: int | None, resume: Resume) -> MissedTicks | None:
     try:
-        plan = make_plan(job)
+        plan = make_plan(view, job)
     except InvalidSchedule:
         return None
     counts = {TickSpan(due_ms, due_ms): 1 for due_ms in _skipped_runs(job, fired, unfired_ms, resume)}
     if unfired_ms is not None:
-        counts |= {TickSpan(one.from_ms, one.until_ms): one.count for one in _skips(view, job, unfired_ms, resume)}
+        counts |= {TickSpan(one.from_ms, one.until_ms): one.count for one in _skips(view, plan, unfired_ms, resume)}
     spans: list[TickSpan] = []
     for span in sorted(counts):
-        if spans and plan.due_ticks.next(spans[-1].last_ms) == span.first_ms:
+        if spans and plan.timeline.ticks.next(spans[-1].last_ms) == span.first_ms:
             spans[-1] = TickSpan(spans[-1].first_ms, span.last_ms)
         else:
             spans.append(span)
@@ -90,43 +93,28 @@ def _skipped_runs(job: Job, fired: list[Run], unfired_ms: int | None, resume: Re
         yield from (run.due_ms for run in fired if run.due_ms <= resume.now_ms)
         return
     missed_before_ms = resume.now_ms - round(job.misfire_grace_s * 1000)
-    missed = [run for run in fired if resume.paused_ms < run.first_release_ms(job) < missed_before_ms]
+    missed = [run for run in fired if resume.paused_ms < run.first_release_ms < missed_before_ms]
     latest_ms = max((run.due_ms for run in missed), default=None)
     for run in missed:
         has_newer = run.due_ms != latest_ms or is_unfired_tick_missed(job, run, unfired_ms, resume.now_ms)
-        gives_way = job.misfire_policy == "run_once" and has_newer
-        if gives_way or would_skip(job, resume.now_ms - run.first_release_ms(job)):
+        if reason_to_skip(job, late_ms=resume.now_ms - run.first_release_ms, is_latest=not has_newer):
             yield run.due_ms
 
 
-def _skips(view: ReadView, job: Job, first_ms: int, resume: Resume) -> list[FireSkip]:
+def _skips(view: ReadView, plan: Plan, first_ms: int, resume: Resume) -> list[FireSkip]:
     """Return the ranges to skip among the ticks that have no record (node/scheduling/ticker.py)."""
-    plan = make_plan(job)
+    job = plan.job
     now_ms = resume.now_ms
     if resume.skip_missed:
-        return [skip_range(plan.due_ticks, first_ms, now_ms, SkipReason.PAUSED)]
+        return [skip_range(plan.timeline.ticks, first_ms, now_ms, SkipReason.PAUSED)]
     pause = Interruption(kind="cluster_paused", since_ms=resume.paused_ms)
     if is_only_backlogged(
         job,
-        release_ms=first_ms + plan.jitter_ms,
+        release_ms=plan.timeline.due_ms(first_ms),
         now_ms=now_ms,
         interruptions=[*view.cluster_pauses(), *view.outages(), pause],
         previous=view.last_tick_run(job.job_id, first_ms - 1),
     ):
         return []
-    account = account_unfired(view, plan, first_ms, now_ms, runs_max=1)
+    account = account_ticks(plan, expected_ms=first_ms, now_ms=now_ms, until_ms=now_ms, runs_max=1)
     return [skip for skip in account.skips if reason_code(skip.reason) == SkipReason.MISFIRE]
-
-
-def account_unfired(view: ReadView, plan: Plan, first_ms: int, now_ms: int, *, runs_max: int) -> Account:
-    """Return the runs and skips that the ticker would make of a job's unfired ticks at `now_ms`."""
-    return account_ticks(
-        plan.due_ticks,
-        plan.job,
-        expected_ms=first_ms,
-        now_ms=now_ms,
-        until_ms=now_ms,
-        jitter_ms=plan.jitter_ms,
-        runs_max=runs_max,
-        excluded=excluded_days_of(view, plan.job),
-    )

@@ -15,10 +15,11 @@ from heapq import heappush, heappushpop, merge
 from itertools import count, islice, repeat
 from typing import NamedTuple
 
-from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule, stable_jitter_ms
+from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule
 from node.interface.jobs import FORECAST_STEP_MS, Forecast
 from node.policy.excluded_days import ExcludedDays
-from node.policy.plans import excluded_days_of, spec_of
+from node.policy.plans import excluded_days_of
+from node.policy.timeline import due_ms_of, spec_of
 from node.service.core.paging import in_turns
 from statemachine.model.records import BUCKETS
 from statemachine.queries.read_view import DueTick, ReadView
@@ -158,7 +159,9 @@ def _group_of(view: ReadView, job_id: str) -> _Group | None:
         schedule = compile_schedule(spec_of(job), job_id)
     except InvalidSchedule:
         return None  # written by another version, so it cannot be evaluated
-    return _Group(schedule, excluded_days_of(view, job), stable_jitter_ms(job_id, job.jitter_s) // FORECAST_STEP_MS)
+    tick_ms = view.next_run_ms(job_id) if job.jitter_s else None
+    jitter_ms = 0 if tick_ms is None else due_ms_of(job, tick_ms) - tick_ms
+    return _Group(schedule, excluded_days_of(view, job), jitter_ms // FORECAST_STEP_MS)
 
 
 def _starts(group: _Group, start_ms: int, minutes: int) -> Iterator[tuple[int, int]]:

@@ -6,16 +6,13 @@ import heapq
 from collections.abc import AsyncIterator, Iterator
 from itertools import islice
 
-from msgspec.structs import replace
-
 from node.cron.schedule import InvalidSchedule
 from node.interface.errors import Invalid
 from node.interface.jobs import Upcoming
-from node.policy.misfire import next_allowed
-from node.policy.plans import Plan, excluded_days_of, make_plan
+from node.policy.excluded_days import next_allowed
+from node.policy.plans import Plan, make_plan
 from node.service.core.paging import in_turns, invalid_cursor
 from statemachine.model.records import Job, RunState
-from statemachine.model.targets import NoopTarget
 from statemachine.queries.read_view import ReadView
 
 UPCOMING = "upcoming"
@@ -100,7 +97,7 @@ async def _ticks(view: ReadView, since_ms: int, until_ms: int, team: str | None)
             raise _too_many(JOBS_MAX)
         plan = _plan(view, job)
         if plan is not None:
-            _push(heap, plan, max(due_ms, since_ms - plan.jitter_ms) - 1, until_ms)
+            _push(heap, plan, max(due_ms - 1, plan.timeline.due_until_ms(since_ms - 1)), until_ms)
     async for tick in in_turns(_pop_before(heap, until_ms + 1, until_ms)):
         yield tick
 
@@ -134,18 +131,15 @@ def _too_many(limit: int) -> Invalid:
 
 def _plan(view: ReadView, job: Job) -> Plan | None:
     try:
-        plan = make_plan(job)
+        return make_plan(view, job)
     except InvalidSchedule:
         return None  # written by another version, so it cannot be evaluated
-    # Up to JOBS_MAX plans are held at once, so drop the fields that can be large.
-    slim = replace(job, target=NoopTarget(), args=b"", labels={}, notify=None)
-    return Plan(job=slim, ticks=plan.ticks, jitter_ms=plan.jitter_ms, excluded=excluded_days_of(view, job))
 
 
 def _push(heap: list[tuple[int, str, int, Plan]], plan: Plan, after_ms: int, until_ms: int) -> None:
-    tick_ms = next_allowed(plan.ticks, plan.excluded, after_ms)
-    if tick_ms is not None and tick_ms + plan.jitter_ms <= until_ms:
-        heapq.heappush(heap, (tick_ms + plan.jitter_ms, plan.job.job_id, tick_ms, plan))
+    tick_ms = next_allowed(plan.timeline.ticks, plan.excluded, after_ms)
+    if tick_ms is not None and (at_ms := plan.timeline.due_ms(tick_ms)) <= until_ms:
+        heapq.heappush(heap, (at_ms, plan.job.job_id, tick_ms, plan))
 
 
 def _pop_before(heap: list[tuple[int, str, int, Plan]], before_ms: int, until_ms: int) -> Iterator[Upcoming]:

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from statemachine.runs.cutoffs import next_cutoffs
 
 from chaos.fuzz.runner import run_scenario
 from chaos.fuzz.scenario import parse_scenario
 from node.policy.plans import make_plan
-from node.policy.resume_point import skipped_range
+from node.policy.skipped_ranges import skipped_range
 from statemachine.model.records import Job, SkipReason
-from statemachine.runs.cutoffs import next_cutoffs
 
 pytestmark = pytest.mark.slow
 

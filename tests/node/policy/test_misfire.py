@@ -14,9 +14,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule
+from node.policy.accounts import CATCH_UP_SLICE_MAX, Account, account_ticks
+from node.policy.backlogged import is_only_backlogged
 from node.policy.excluded_days import ExcludedDays, excluded_days
-from node.policy.misfire import CATCH_UP_SLICE_MAX, Account, account_ticks, is_only_backlogged
-from node.policy.plans import make_plan
+from node.policy.plans import Plan
+from node.policy.timeline import timeline_of
 from statemachine.model.job_spec import MisfirePolicy
 from statemachine.model.records import Calendar, Interruption, Job, SkipReason
 from statemachine.model.targets import NoopTarget
@@ -64,17 +66,8 @@ def account(
     runs_max: int = FIRE_RUNS_MAX,
     excluded: ExcludedDays | None = None,
 ) -> Account:
-    plan = make_plan(job)
-    return account_ticks(
-        plan.ticks,
-        job,
-        expected_ms=expected_ms,
-        now_ms=now_ms,
-        until_ms=until_ms,
-        jitter_ms=plan.jitter_ms,
-        runs_max=runs_max,
-        excluded=excluded,
-    )
+    plan = Plan(job=job, timeline=timeline_of(job), excluded=excluded)
+    return account_ticks(plan, expected_ms=expected_ms, now_ms=now_ms, until_ms=until_ms, runs_max=runs_max)
 
 
 def seconds(*instants: int) -> tuple[FireRun, ...]:
@@ -178,7 +171,7 @@ def test_run_once_skips_ticks_outside_the_misfire_window() -> None:
     late = account(once, expected_ms=BEGIN_MS, now_ms=BEGIN_MS + 7200_000, until_ms=BEGIN_MS + 7200_000)
     assert (late.runs, late.skips) == (seconds(0), ())
     later = account(once, expected_ms=BEGIN_MS, now_ms=BEGIN_MS + 7200_001, until_ms=BEGIN_MS + 7200_001)
-    assert (later.runs, later.skips[0].reason) == ((), SkipReason.MISFIRE)
+    assert (later.runs, later.skips[0].reason) == ((), "misfire: older than misfire_window_s")
 
 
 def test_year_of_missed_ticks_takes_bounded_work() -> None:
@@ -233,8 +226,8 @@ def test_run_once_picks_the_latest_tick_that_is_not_excluded(
 ) -> None:
     job = job_of("@every 24h", misfire="run_once")
     first_ms = BEGIN_MS - 2 * HOUR_MS
-    now_ms = first_ms + 10 * DAY_MS + HOUR_MS
-    result = account(job, expected_ms=first_ms, now_ms=now_ms - DAY_MS, until_ms=first_ms, excluded=excluding(*spans))
+    now_ms = first_ms + 9 * DAY_MS + HOUR_MS
+    result = account(job, expected_ms=first_ms, now_ms=now_ms, until_ms=now_ms, excluded=excluding(*spans))
     ran = None if ran_days_ago is None else first_ms + (10 - ran_days_ago) * DAY_MS
     assert [run.due_ms for run in result.runs] == ([] if ran is None else [ran])
     assert [skip.reason.partition(":")[0] for skip in result.skips] == reasons
@@ -254,7 +247,7 @@ def test_partly_excluded_missed_ticks_are_one_misfire_record() -> None:
 
 def test_jitter_shifts_the_release_time_and_the_grace() -> None:
     job = job_of("@every 1h", grace_s=0, jitter_s=600)
-    jitter_ms = make_plan(job).jitter_ms
+    jitter_ms = timeline_of(job).current.offset_ms
     assert jitter_ms > 0
     result = account(job, expected_ms=BEGIN_MS, now_ms=BEGIN_MS + jitter_ms, until_ms=BEGIN_MS + jitter_ms)
     assert result.runs == (FireRun(due_ms=BEGIN_MS, release_ms=BEGIN_MS + jitter_ms),)

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from node.interface.errors import Invalid
-from node.policy.plans import make_plan
-from node.policy.validation import Before, admit, parse_args
+from node.policy.timeline import schedule_of
+from node.policy.validation import admit, parse_args
 from statemachine.jobs.validation import job_error
 from statemachine.model.job_spec import TIMEOUT_S_MAX, JobRequest, Notify
 from statemachine.model.limits import ARGS_BYTES_MAX
@@ -44,7 +44,7 @@ def test_request_becomes_a_job_that_the_state_machine_accepts() -> None:
 def test_first_tick_matches_the_ticker() -> None:
     """See dkron#1031."""
     job = admit(request(schedule="H * * * *"), job_id=JOB_ID, now_ms=NOW_MS)
-    assert job.first_due_ms == make_plan(job).ticks.next(NOW_MS)
+    assert job.first_due_ms == schedule_of(job).next(NOW_MS)
 
 
 def test_schedule_list_is_stored_in_order() -> None:
@@ -195,10 +195,10 @@ def test_stored_job_keeps_its_schedule_bounds() -> None:
     fields = {"starts_at": "2027-01-01T00:00:00Z", "ends_at": "2027-01-03T12:00:00Z", "dst_gap": "skip"}
     job = admit(request(**fields), job_id=JOB_ID, now_ms=NOW_MS)
     stored = msgspec.msgpack.decode(msgspec.msgpack.encode(job), type=type(job))
-    plan = make_plan(stored)
+    schedule = schedule_of(stored)
     ticks = []
     at_ms: int | None = NOW_MS
-    while (at_ms := plan.ticks.next(at_ms)) is not None:
+    while (at_ms := schedule.next(at_ms)) is not None:
         ticks.append(at_ms)
     assert ticks[0] == job.first_due_ms
     assert len(ticks) == 3
@@ -254,7 +254,7 @@ def test_run_values_are_checked() -> None:
 @pytest.mark.parametrize("text", ["${run:id}", "${run:offset}", "$${run:id}"])
 def test_text_from_before_run_values_stays_literal_until_it_is_edited(text: str) -> None:
     old = admit(request(), job_id=JOB_ID, now_ms=NOW_MS)
-    before = Before(job=msgspec.structs.replace(old, target=HttpTarget(url="http://a/", body=text)), unrecorded_ms=None)
+    before = msgspec.structs.replace(old, target=HttpTarget(url="http://a/", body=text))
     for body, expected in ((text, False), ("id=${run:id}", True)):
         update = request(target=HttpTarget(url="http://b/", body=body))
         assert admit(update, job_id=JOB_ID, now_ms=NOW_MS, before=before).has_run_values is expected

@@ -8,7 +8,6 @@ from collections.abc import Iterable
 import pytest
 from msgspec.structs import replace
 
-from node.policy.plans import PlanCache
 from node.scheduling.backfill_steps import BACKLOG_MS, ERROR_DELAY_MS, POLL_EVERY_MS, BackfillSteps
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX
 from statemachine.model.records import Backfill, Calendar, Job
@@ -46,7 +45,7 @@ OWNED = {bucket_of("A"): 7}
 
 
 def steps() -> BackfillSteps:
-    return BackfillSteps(node="n1", plans=PlanCache())
+    return BackfillSteps(node="n1")
 
 
 def test_step_creates_runs_up_to_the_outstanding_limit() -> None:

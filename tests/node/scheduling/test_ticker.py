@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from node.base.config import COVER_MS
 from node.cron.schedule import ScheduleSpec, compile_schedule
-from node.policy.plans import Plan, PlanCache, make_plan
+from node.policy.plans import Plan, make_plan
 from node.scheduling.backfill_steps import STEPS_IN_FLIGHT_MAX, BackfillSteps
 from node.scheduling.due_queue import RETRY_MS, SETTLE_MS, TURN_COST
 from node.scheduling.releases import ReleaseResult
@@ -436,9 +436,9 @@ def test_expensive_schedules_end_the_turn_and_the_step(monkeypatch: pytest.Monke
         state.add(job_of(f"j{number}", "@every 1h"), BEGIN_MS)
         state.add(replace(job_of(f"other{number}", "@every 1h"), team="blue"), BEGIN_MS)
 
-    def plan(job: Job) -> Plan:
+    def plan(view: State, job: Job) -> Plan:
         compiled.append(job.team)
-        return make_plan(job)
+        return make_plan(view, job)
 
     monkeypatch.setattr("node.policy.plans.make_plan", plan)
     one = ticker(monotonic=lambda: 0.008 * compiled.count("default"))
@@ -477,7 +477,7 @@ def test_backfill_steps_are_bounded_and_alternate_between_teams() -> None:
 
     state = Backfilling()
     state.add(job_of("a", "@every 1s"), BEGIN_MS)
-    steps = BackfillSteps(node="n1", plans=PlanCache()).step(BEGIN_MS, state, {bucket_of("a"): 1})
+    steps = BackfillSteps(node="n1").step(BEGIN_MS, state, {bucket_of("a"): 1})
     assert (len(steps), steps[1].backfill_id) == (STEPS_IN_FLIGHT_MAX, "blue100")
 
 

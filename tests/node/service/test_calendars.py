@@ -11,8 +11,7 @@ from hypothesis import strategies as st
 
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.interface.errors import Conflict, Invalid, NotFound, PreconditionFailed
-from node.policy.excluded_days import ExcludedDays
-from node.policy.misfire import last_allowed, next_allowed
+from node.policy.excluded_days import ExcludedDays, last_allowed, next_allowed
 from node.policy.plans import PlanCache
 from node.policy.resources import CalendarRequest, calendar_of
 from statemachine.model.records import Calendar, Job, RunState, SkipReason
@@ -205,5 +204,5 @@ def test_plan_is_cached_until_a_calendar_changes() -> None:
     assert first is not None and plans.plan(source, "A", 1) is first
     source.calendars = {"x": Calendar(name="x", version=2, spans=((1, 2),))}
     second = plans.plan(source, "A", 1)
-    assert second is not None and second.excluded is not first.excluded and second.ticks is first.ticks
+    assert second is not None and second.excluded is not first.excluded and second.timeline is first.timeline
     assert source.lookups == 1

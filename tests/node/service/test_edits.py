@@ -291,14 +291,16 @@ def test_a_change_keeps_the_ticks_behind_runs_that_give_back_max_runs(
     play(tmp_path, scenario)
 
 
-def test_a_job_keeps_few_earlier_limits(tmp_path: Path) -> None:
+def test_a_timeline_has_at_most_100_replaced_schedules_with_unfired_ticks(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
-        await site.send("POST", "/v1/cluster:pause")
         job = await site.create("a", **CATCH_UP)
-        await sleep(3)
-        for limit in range(9, 1, -1):
+        await site.send("POST", f"{job}:pause")
+        for limit in range(1000, 900, -1):
+            await sleep(1)
             await site.send("PATCH", job, {"max_runs": limit})
-        assert "max_runs" in str(await site.send("PATCH", job, {"max_runs": 1}, status=409))
+        await sleep(1)
+        assert "too many earlier schedules" in str(await site.send("PATCH", job, {"max_runs": 899}, status=409))
+        await site.send("PATCH", job, {"priority": 9})
 
     play(tmp_path, scenario)
 

@@ -39,7 +39,7 @@ async def sleep_until(site: Site, at_ms: int) -> None:
 @pytest.mark.parametrize("change", ["schedule", "faster", "run_at", "ends_at", "calendar", "max_runs"])
 def test_due_ticks_run_after_an_edit_and_no_earlier_tick_is_added(tmp_path: Path, change: str, is_paused: bool) -> None:
     async def scenario(site: Site) -> None:
-        job, first_ms = await create(site, 4, 12)
+        job, first_ms = await create(site, 4, 3)
         await site.send("PUT", "/v1/calendars/c", {"days": [rfc3339(first_ms)[:10]], "tz": "UTC"})
         await sleep_until(site, first_ms + 5500)
         changes = {
@@ -87,24 +87,26 @@ def test_a_shorter_jitter_does_not_use_up_the_misfire_grace(
         if obstacle == "destination":
             site.outage = Outcome(kind=OutcomeKind.FAILED, is_unsent=True, detail="connection refused")
         run_on = {"host": "n1" if obstacle == "destination" else "none"}
-        job, first_ms = await create(site, 2, 14, misfire_grace_s=12, run_on=run_on, **fields)
-        await site.send("PATCH", job, {"ends_at": rfc3339(first_ms + 2000)})
+        job, first_ms = await create(site, 20, 14, misfire_grace_s=12, run_on=run_on, **fields)
+        await site.send("PATCH", job, {"ends_at": rfc3339(first_ms + 20_000)})
         await sleep_until(site, first_ms + edit_s * 1000)
         await site.send("PATCH", job, {"jitter_s": 0})
-        await sleep_until(site, first_ms + 19_000)
+        await sleep_until(site, first_ms + 23_000)
         site.outage = None
         await site.send("PATCH", job, {"run_on": {"host": "n1"}})
         await sleep(15)
-        assert sorted(call.due_ms - first_ms for call in site.calls(job)) == [0, 2000]
+        assert sorted(call.due_ms - first_ms for call in site.calls(job)) == [0, 20_000]
 
     play(tmp_path, scenario)
 
 
-@pytest.mark.parametrize("offset_ms", [-1000, 1000, 4000])
+@pytest.mark.parametrize("offset_ms", [-1000, 1000, 0])
 @pytest.mark.parametrize("then", ["nothing", "edit", "move", "pause", "schedule"])
-def test_due_ticks_run_after_the_job_becomes_a_one_off_in_the_past(tmp_path: Path, offset_ms: int, then: str) -> None:
+def test_a_waiting_tick_runs_after_the_job_becomes_a_one_off_in_the_past(
+    tmp_path: Path, offset_ms: int, then: str
+) -> None:
     async def scenario(site: Site) -> None:
-        job, first_ms = await create(site, 4, 12)
+        job, first_ms = await create(site, 20, 12)
         await sleep_until(site, first_ms + 5500)
         await site.send("PATCH", job, {"schedule": None, "starts_at": None, "run_at": rfc3339(first_ms + offset_ms)})
         await sleep(0.5)
@@ -121,10 +123,50 @@ def test_due_ticks_run_after_the_job_becomes_a_one_off_in_the_past(tmp_path: Pat
         elif then != "nothing":
             await site.send("PATCH", job, changes[then])
         await sleep(15)
-        expected = {0, 4000, -2000} if then == "move" else {0, 4000, offset_ms}
-        if then == "move" and offset_ms == 4000:
-            expected.remove(4000)  # That tick had become the one-off work, which has moved.
+        expected = {0, -2000 if then == "move" else offset_ms}
         assert sorted(call.due_ms - first_ms for call in site.calls(job)) == sorted(expected)
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(("period_s", "offset_s", "delay_s"), [(10, 7, 7), (10, 13, 3), (4, 3601, 1)])
+def test_jitter_wraps_at_the_next_tick(tmp_path: Path, period_s: int, offset_s: int, delay_s: int) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, period_s, offset_s)
+        await sleep_until(site, first_ms + delay_s * 1000 - 100)
+        assert site.calls(job) == []
+        assert (await site.send("GET", job))["next_run_at"][:19] == rfc3339(first_ms + delay_s * 1000)[:19]
+        await sleep(period_s + 1.2)
+        assert [call.due_ms - first_ms for call in site.calls(job)] == [0, period_s * 1000]
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("change", [{"jitter_s": 0, "schedule": "@every 5s"}, {"schedule": "@every 5s"}])
+def test_a_waiting_tick_is_not_overtaken_by_a_new_schedule(tmp_path: Path, change: Any) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 60, 41, overlap_policy="queue_all")
+        await sleep_until(site, first_ms + 2000)
+        await site.send("PATCH", job, change)
+        await sleep(11)
+        assert [call.due_ms - first_ms for call in site.calls(job)] == [0, 5000, 10_000]
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("edits", [1, 2])
+def test_a_tick_that_an_edit_withdraws_in_a_cluster_pause_is_reported_as_missed(tmp_path: Path, edits: int) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 60, 12, misfire_grace_s=5)
+        await sleep_until(site, first_ms + 2000)
+        await site.send("POST", "/v1/cluster:pause")
+        for offset_s in range(edits):
+            await site.send("PATCH", job, jitter(job, 20 + offset_s))
+        await sleep(30)
+        await site.send("POST", "/v1/cluster:resume")
+        await sleep(10)
+        assert [run["reason"] for run in (await site.send("GET", f"{job}/runs"))["items"]] == ["misfire"]
+        assert (await site.send("GET", job))["last_error"]["missed"]["count"] == 1
 
     play(tmp_path, scenario)
 

@@ -250,9 +250,6 @@ async def test_one_off_can_be_moved_to_an_unused_past_time(idle: LiveNode, is_pa
         await jobs.pause(job_id)
     advance_clock(idle, 21)
     await jobs.update(job_id, job_request())
-    with pytest.raises(Invalid) as rejected:  # The edit has kept that tick, even in a pause.
-        await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms)))
-    assert "may already have run" in rejected.value.errors[0].message
     changed = await jobs.update(job_id, job_request(schedule=None, run_at=rfc3339(due_ms + 1)))
     assert changed.view.job.run_at_ms == due_ms + 1 >= changed.view.job.first_due_ms  # A due tick goes first.
 

@@ -438,7 +438,9 @@ def test_a_skipped_range_must_count_its_ticks(cluster: Cluster, small_pages: Non
 
 
 def test_a_ticker_that_passes_over_ticks_is_caught(cluster: Cluster) -> None:
-    mutant = Mutant("node.policy.misfire:account_ticks", "next_ms=due_ms", "next_ms=due_ms and ticks.next(due_ms)")
+    mutant = Mutant(
+        "node.policy.accounts:account_ticks", "next_ms=tick_ms", "next_ms=tick_ms and timeline.ticks.next(tick_ms)"
+    )
     with mutant.planted():
         cluster.create(schedule="@every 1s")
         cluster.until(30.5)

@@ -280,21 +280,20 @@ def test_a_manual_run_moves_to_the_new_version(driver: Driver) -> None:
     assert (run.job_version, run.priority, run.attempts_max) == (2, 7, 1)
 
 
-def test_an_update_must_record_overdue_ticks(owned: Driver) -> None:
+def test_an_update_cannot_pass_an_unfired_tick(owned: Driver) -> None:
     owned.put("A", first_due_ms=NOW_MS - 10 * SECOND)
-    later = {"version": 2, "first_due_ms": NOW_MS + SECOND}
-    assert owned.put("A", **later).code == "not_due"
-    for bad in (
-        skipped(NOW_MS - 9 * SECOND, NOW_MS, 10, "superseded"),
-        skipped(NOW_MS - 10 * SECOND, NOW_MS + SECOND, 12, "superseded"),
-        skipped(NOW_MS - 10 * SECOND, NOW_MS, 0, "superseded"),
-    ):
-        assert owned.put("A", skip=bad, **later).code == "not_due"
-    reply = owned.put("A", skip=skipped(NOW_MS - 10 * SECOND, NOW_MS, 11, "superseded"), **later)
-    assert (reply.code, reply.next_ms) == ("ok", NOW_MS + SECOND)
-    run = owned.run(run_id_of("A", NOW_MS - 10 * SECOND))
-    assert (run.state, run.reason, run.until_ms, run.count) == (RunState.SKIPPED, "superseded", NOW_MS, 11)
-    assert owned.apply(fire(tick(NOW_MS + SECOND, version=2))).reply.codes == ("ok",)
+    assert owned.put("A", version=2, first_due_ms=NOW_MS + SECOND).code == "not_due"
+
+
+@pytest.mark.parametrize(("old_ms", "reasons"), [(NOW_MS - SECOND, ["superseded"]), (NOW_MS + SECOND, [])])
+def test_a_moved_one_off_records_its_old_time_only_if_that_has_passed(
+    owned: Driver, old_ms: int, reasons: list[str]
+) -> None:
+    owned.put("A", expressions=(), run_at_ms=old_ms, first_due_ms=old_ms)
+    new_ms = NOW_MS + 5 * SECOND
+    assert owned.put("A", version=2, expressions=(), run_at_ms=new_ms, first_due_ms=new_ms).next_ms == new_ms
+    with owned.read_view() as view:
+        assert [run.reason for run in view.stored_runs_of_job("A")] == reasons
 
 
 def test_an_update_may_take_over_a_tick_within_its_jitter(owned: Driver) -> None:

@@ -132,7 +132,7 @@ def test_a_pause_and_a_resume_drop_a_backlog(owned: Driver) -> None:
     runs = tuple(run for due_ms in due for run in tick(due_ms).runs)
     owned.apply(fire(tick(due[0], due[-1] + SECOND, runs=runs)))
     pause(owned)
-    resume = ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=due[-1] + SECOND)
+    resume = ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=due[0])
     assert owned.apply(resume).reply.code == "ok"
     owned.open("n1", 3, slots=1, ahead=1)
     assert {owned.run(run_id_of("A", due_ms)).reason for due_ms in due} == {"paused"}

@@ -6,11 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from statemachine.jobs.skips import is_skip_from
-from statemachine.protocol.commands import FireRun, PauseJob, RenewSession, ResumeJob
-from statemachine.runs.supersede import is_rearmed_by
+from statemachine.protocol.commands import FireRun, PauseJob, RenewSession, Reschedule, RescheduleItem, ResumeJob
 from statemachine.store.keys import run_id_of
 from statemachine.store.schedule_cursor import skipped_until
-from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, skipped, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, skipped, tick
 
 SECOND = 1000
 
@@ -93,7 +92,12 @@ def test_a_range_is_never_rearmed(owned: Driver) -> None:
     owned.put("A")
     closed = skipped(NOW_MS + SECOND, NOW_MS + 3 * SECOND, 3, "paused")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=(), skips=(closed,))))
-    assert not is_rearmed_by(owned.run(run_id_of("A", NOW_MS + SECOND)), a_job(version=2))
+    rewind = RescheduleItem(
+        job_id="A", version=1, action="rewind", stored_ms=NOW_MS + 4 * SECOND, next_ms=NOW_MS + SECOND
+    )
+    owned.apply(Reschedule(now_ms=NOW_MS, items=(rewind,)))
+    assert owned.apply(fire(tick(NOW_MS + SECOND, version=2))).reply.codes == ("ok",)
+    assert owned.run(run_id_of("A", NOW_MS + SECOND)).count == 3
 
 
 @pytest.mark.parametrize(

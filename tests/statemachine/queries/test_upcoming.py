@@ -20,7 +20,7 @@ def job_of(driver: Driver) -> Job:
 def shown(driver: Driver) -> int | None:
     job = job_of(driver)
     with driver.read_view() as view:
-        return view.upcoming_ms(job)
+        return view.upcoming_ms(job, view.clock_ms() or 0)
 
 
 def second(number: int) -> int:
@@ -63,10 +63,10 @@ def test_the_last_tick_is_shown_until_it_is_past(owned: Driver) -> None:
     assert shown(owned) is None
 
 
-def test_runs_of_an_older_version_are_not_shown(owned: Driver) -> None:
+def test_withdrawn_runs_are_not_shown(owned: Driver) -> None:
     owned.put(first_due_ms=second(1))
     fired(owned, range(1, 4))
-    owned.apply(put_job(version=2, first_due_ms=second(60)))
+    owned.apply(put_job(version=2, expressions=("@every 1m",), first_due_ms=second(60)))
     assert shown(owned) == second(60)
 
 

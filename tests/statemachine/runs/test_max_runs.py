@@ -42,9 +42,16 @@ def test_an_overdue_tick_is_skipped_and_refunded_by_its_fire(owned: Driver) -> N
     assert (owned.run(run_id_of("A", SECOND)).state, position(owned)) == ("skipped", THIRD)
 
 
-def test_a_refund_during_a_pause_only_restores_the_position(owned: Driver) -> None:
+def test_a_pause_returns_the_reserved_ticks_that_are_not_due(owned: Driver) -> None:
     reserve_two(owned)
     owned.apply(c.PauseJob(now_ms=NOW_MS, job_id="A"))
+    cancel(owned, FIRST)
+    assert (position(owned), owned.table("due")) == (FIRST, {})
+
+
+def test_a_refund_during_a_pause_only_restores_the_position(owned: Driver) -> None:
+    reserve_two(owned)
+    owned.apply(c.PauseJob(now_ms=SECOND, job_id="A"))
     cancel(owned, FIRST)
     assert (position(owned), owned.table("due")) == (THIRD, {})
     stale = c.ResumeJob(now_ms=THIRD + 1, job_id="A", expected_version=2, first_due_ms=THIRD + 1000)

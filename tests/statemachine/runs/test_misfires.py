@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
+from statemachine.model.misfire_policy import NOT_LATEST, TOO_OLD
 from statemachine.model.records import AttemptOutcome, Calendar, RunState
 from statemachine.protocol import commands as c
-from statemachine.runs.misfires import INTERRUPTED, NOT_LATEST, TOO_OLD
+from statemachine.runs.misfires import INTERRUPTED
 from tests.support.statemachine.driver import NOW_MS, Driver
 from tests.support.statemachine.runs import SECOND
 from tests.support.statemachine.tasks import task

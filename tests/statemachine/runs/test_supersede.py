@@ -55,7 +55,7 @@ class Backlog:
     def edit(self, *, withdraws: bool = True, **fields: Any) -> None:
         with self.driver.read_view() as view:
             old = view.job("A")
-        job = replace(old, version=old.version + 1, first_due_ms=None, cutoffs=None, **fields)
+        job = replace(old, version=old.version + 1, first_due_ms=None, **fields)
         job = replace(job, paused_ms=None, change=None)
         self.change(c.PutJob(now_ms=NOW_MS, job=job, expected_version=old.version), withdraws=withdraws)
 
@@ -272,7 +272,7 @@ def test_a_new_limit_keeps_the_jitter_out_of_the_misfire_grace(backlog: Backlog)
         fire(tick(due_ms, release_ms=now_ms)), c.Release(now_ms=now_ms, run_id=run_id_of("A", due_ms), token=0)
     )
     with driver.read_view() as view:
-        job = replace(view.job("A"), version=2, first_due_ms=None, cutoffs=None, max_concurrent=3)
+        job = replace(view.job("A"), version=2, first_due_ms=None, max_concurrent=3)
     driver.apply(c.PutJob(now_ms=now_ms + 2000, job=job, expected_version=1))
     assert [run.job_version for run in backlog.runs("queued")] == [2]
 

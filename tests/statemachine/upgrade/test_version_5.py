@@ -19,18 +19,14 @@ histories = pytest.mark.parametrize("versions", [(5,), (5, 6)])
 
 
 @histories
-@pytest.mark.parametrize(
-    ("change", "reason"),
-    [(put_job("A", version=2, priority=1), "superseded"), (c.PauseJob(now_ms=NOW_MS, job_id="A"), "paused")],
-)
+@pytest.mark.parametrize(("paused_ms", "reason"), [(None, "superseded"), (NOW_MS, "paused")])
 def test_a_withdrawn_tick_stays_withdrawn(
-    owned: Driver, versions: tuple[int, ...], change: c.Command, reason: str
+    owned: Driver, versions: tuple[int, ...], paused_ms: int | None, reason: str
 ) -> None:
     """At version 5, even an edit that keeps the schedule withdrew the future ticks, and fired them again."""
     owned.put("A", misfire_policy="catch_up", overlap_policy="queue_all")
     owned.apply(run_now("A", "x"), fire(tick(DUE_MS)))
-    owned.apply(change)
-    set_fields(owned, "jobs", decode_job, cutoffs=None)
+    set_fields(owned, "jobs", decode_job, version=2, paused_ms=paused_ms)
     convert_from(owned, *versions)
     owned.apply(c.Release(now_ms=DUE_MS, run_id=run_id_of("A", DUE_MS), token=0))
     assert owned.run(run_id_of("A", DUE_MS)).reason == reason
@@ -40,7 +36,6 @@ def test_other_jobs_are_not_rewritten(owned: Driver) -> None:
     """A has no unfinished run, B was never changed, C was changed at version 6, and D was deleted."""
     owned.put("A")
     owned.put("A", version=2, priority=1)
-    set_fields(owned, "jobs", decode_job, cutoffs=None)
     for job_id in "BCD":
         owned.apply(put_job(job_id), run_now(job_id, "x"))
     owned.apply(put_job("C", version=2, priority=1), c.DeleteJob(now_ms=NOW_MS, job_id="D"))

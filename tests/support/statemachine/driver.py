@@ -199,9 +199,7 @@ def a_job(job_id: str = "A", **fields: Any) -> Job:
     return Job(job_id=job_id, **(usual | fields))
 
 
-def put_job(
-    job_id: str = "A", *, now_ms: int = NOW_MS, key: str | None = None, skip: FireSkip | None = None, **fields: Any
-) -> PutJob:
+def put_job(job_id: str = "A", *, now_ms: int = NOW_MS, key: str | None = None, **fields: Any) -> PutJob:
     """Return a command that creates the job or, with `version`, replaces the previous version."""
     job = a_job(job_id, **fields)
     return PutJob(
@@ -210,7 +208,6 @@ def put_job(
         expected_version=job.version - 1,
         idempotency_key=key,
         body_digest=b"digest" if key else b"",
-        skip=skip,
     )
 
 

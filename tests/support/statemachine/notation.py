@@ -106,9 +106,7 @@ def _set_clock(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
 
 
 def _put_job(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
-    if "skip" in fields:
-        fields["skip"] = _fire_skip(fields["skip"])
-    own_names = ("now_ms", "idempotency_key", "expected_version", "skip", "runs_used")
+    own_names = ("now_ms", "idempotency_key", "expected_version", "runs_used")
     own = {name: fields.pop(name) for name in own_names if name in fields}
     digest = str(fields.pop("body", "")).encode()
     if "notify" in fields:
@@ -209,12 +207,17 @@ def _fire_run(step: str) -> c.FireRun:
 
 
 def _fire_skip(step: str) -> c.FireSkip:
-    """FROM-UNTIL*COUNT[/RECORDED]!REASON"""
-    match = re.fullmatch(r"(\d+)-(\d+)\*(\d+)(?:/(\d+))?!(.+)", step)
+    """FROM-UNTIL*COUNT[/RECORDED][+OFFSET]!REASON"""
+    match = re.fullmatch(r"(\d+)-(\d+)\*(\d+)(?:/(\d+))?(?:\+(\d+))?!(.+)", step)
     assert match, step
-    from_ms, until_ms, count, recorded, reason = match.groups("0")
+    from_ms, until_ms, count, recorded, offset_ms, reason = match.groups("0")
     return c.FireSkip(
-        from_ms=int(from_ms), until_ms=int(until_ms), count=int(count), recorded=int(recorded), reason=reason
+        from_ms=int(from_ms),
+        until_ms=int(until_ms),
+        count=int(count),
+        recorded=int(recorded),
+        offset_ms=int(offset_ms),
+        reason=reason,
     )
 
 

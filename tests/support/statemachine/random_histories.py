@@ -93,8 +93,8 @@ def put_job(state: State, numbers: Numbers, now_ms: int) -> c.Command:
     version = state.jobs[job_id].version if job_id in state.jobs else 0
     expected = version if numbers.below(4) else numbers.below(3)
     first_due_ms = (now_ms // SECOND + 1 + numbers.below(3)) * SECOND
-    if job_id in state.due and numbers.rarely():
-        first_due_ms = state.due[job_id]
+    if job_id in state.jobs and not numbers.rarely():  # An edit keeps the job's unfired ticks.
+        first_due_ms = min(first_due_ms, _cursor_ms(state, job_id) or first_due_ms)
     job = Job(
         job_id=job_id,
         name=numbers.pick((job_id, job_id, "a", "b")),
@@ -125,10 +125,14 @@ def put_job(state: State, numbers: Numbers, now_ms: int) -> c.Command:
         now_ms=now_ms,
         job=job,
         expected_version=expected,
-        skip=_overdue_skip(state, numbers, job_id, now_ms),
         runs_used=2 if job.priority == 9 and job.max_runs == 3 else 0,
         **_key(numbers),
     )
+
+
+def _cursor_ms(state: State, job_id: str) -> int | None:
+    job = state.jobs[job_id]
+    return state.due.get(job_id) if job.paused_ms is None else job.first_due_ms
 
 
 def _key(numbers: Numbers) -> dict[str, Any]:
@@ -136,19 +140,6 @@ def _key(numbers: Numbers) -> dict[str, Any]:
         "idempotency_key": numbers.pick((None, None, "k", "l")),
         "body_digest": numbers.pick((b"one", b"two")),
     }
-
-
-def _overdue_skip(state: State, numbers: Numbers, job_id: str, now_ms: int) -> c.FireSkip | None:
-    """Return a skip of the job's overdue ticks, assuming one per second."""
-    job = state.jobs.get(job_id)
-    if job is None or numbers.rarely():
-        return None
-    from_ms = state.due.get(job_id) if job.paused_ms is None else job.first_due_ms
-    until_ms = job.paused_ms or now_ms
-    if from_ms is None or from_ms >= until_ms:
-        return None
-    count = 1 + (until_ms - from_ms) // SECOND
-    return c.FireSkip(from_ms=from_ms, until_ms=from_ms + (count - 1) * SECOND, count=count, reason="superseded")
 
 
 def delete_job(state: State, numbers: Numbers, now_ms: int) -> c.Command:

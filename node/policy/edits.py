@@ -1,0 +1,165 @@
+"""Append an edit to a job's timeline. An edit applies to future ticks, and takes away none whose time has come."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import islice, zip_longest
+
+from msgspec import json
+from msgspec.structs import replace
+
+from node.cron.schedule import InvalidSchedule, ScheduleSpec, instant_text
+from node.interface.errors import Conflict, Invalid
+from node.policy.timeline import period_of, spec_of, timeline_of
+from statemachine.model.limits import (
+    ARCHIVE_AFTER_MS,
+    BURST_AHEAD_MAX_MS,
+    CLOCK_SKEW_MAX_MS,
+    EARLIER_SCHEDULES_MAX,
+    TIME_MS_MAX,
+)
+from statemachine.model.records import FINAL_STATES, EarlierSchedule, Job, Run, RunState
+from statemachine.queries.read_view import ReadView
+
+RUNS_READ_MAX = 1_000
+TOO_MANY_SCHEDULES = "too many earlier schedules still have due ticks; let them run, or pause and resume to drop them"
+
+
+def with_timeline(view: ReadView, job: Job, old: Job) -> Job:
+    """Return the admitted `job`, which replaces `old`, with its timeline and cursor. Raise Invalid or Conflict."""
+    edit_ms = _edit_ms(view, old, job.updated_ms)
+    stored_ms = _cursor_ms(view, old)
+    cursor_ms = min(stored_ms, _first_undue_ms(view, old, edit_ms))
+    earlier = [_relaxed(one, job) for one in _unfired_parts(old, cursor_ms, edit_ms)]
+    after_ms = edit_ms
+    if job.run_at_ms is not None and job.run_at_ms != old.run_at_ms:
+        _check_new_run_at(view, old, job.run_at_ms, cursor_ms, job.updated_ms)
+        after_ms = min(edit_ms, job.run_at_ms - 1)
+        earlier = [one for one in earlier if not _is_run_at_of(old, one)]  # The work has moved.
+    *earlier, current = _merged([*earlier, _as_schedule(job, after_ms, TIME_MS_MAX)])
+    if len(earlier) > EARLIER_SCHEDULES_MAX:
+        raise Conflict.of_field("schedule", TOO_MANY_SCHEDULES)
+    job = replace(job, earlier_schedules=tuple(earlier) or None, ticks_after_ms=current.after_ms)
+    if after_ms < edit_ms:  # A `run_at` in the past.
+        cursor_ms = min(cursor_ms, after_ms + 1)
+    start_ms = min(one.after_ms for one in (*earlier, current))
+    first_ms = timeline_of(job).ticks.next(max(cursor_ms - 1, start_ms))
+    if stored_ms <= edit_ms and stored_ms != old.run_at_ms:
+        first_ms = min(first_ms or stored_ms, stored_ms)  # It stays a tick, even if the zone's rules have changed.
+    return replace(job, first_due_ms=first_ms)
+
+
+def _edit_ms(view: ReadView, old: Job, now_ms: int) -> int:
+    """Return the time from which the edit applies. A node whose clock is ahead may have settled later ticks already."""
+    skipped_until_ms = view.skipped_until_ms(old.job_id, now_ms)
+    return max(now_ms, old.ticks_after_ms, skipped_until_ms or 0)
+
+
+def _first_undue_ms(view: ReadView, old: Job, edit_ms: int) -> int:
+    """Return the time from which ticks count as unfired at the edit, even if they have a run."""
+    try:
+        undue_ms = timeline_of(old).due_until_ms(edit_ms) + 1
+    except InvalidSchedule:  # An edit is the way to repair such a job.
+        return edit_ms + 1
+    is_settled = undue_ms <= old.ticks_after_ms and not old.earlier_schedules
+    if undue_ms > edit_ms or is_settled or view.skipped_until_ms(old.job_id, undue_ms) is not None:
+        return edit_ms + 1
+    return undue_ms
+
+
+def _cursor_ms(view: ReadView, job: Job) -> int:
+    """Return the job's first unrecorded tick, or TIME_MS_MAX if it has none.
+
+    The ticks since a stop by `max_runs` count while one of the counted runs still waits. If that run never executes,
+    they are due after all.
+    """
+    cursor_ms = view.first_unrecorded_ms(job.job_id)
+    if cursor_ms is not None:
+        return cursor_ms
+    if job.stopped_ms is not None and any(map(_may_refund, islice(view.stored_runs_of_job(job.job_id), RUNS_READ_MAX))):
+        return job.stopped_ms
+    return TIME_MS_MAX
+
+
+def _may_refund(run: Run) -> bool:
+    """Return whether a run counts against `max_runs`, but may still end without executing."""
+    if run.budget_id is None or run.retries or run.state in (*FINAL_STATES, RunState.RETRYING):
+        return False
+    return run.state is not RunState.RUNNING or run.destination_wait is not None or run.fan_out is not None
+
+
+def _unfired_parts(old: Job, cursor_ms: int, edit_ms: int) -> Iterator[EarlierSchedule]:
+    """Yield the parts of the old timeline that have a tick from the cursor up to the edit."""
+    current = _as_schedule(old, old.ticks_after_ms if old.earlier_schedules else cursor_ms - 1, edit_ms)
+    for one in (*(old.earlier_schedules or ()), current):
+        after_ms = max(one.after_ms, cursor_ms - 1)
+        with suppress(InvalidSchedule):
+            if period_of(old.job_id, one).schedule.between(after_ms, one.until_ms, 1):
+                yield one._replace(after_ms=after_ms)
+
+
+def _as_schedule(job: Job, after_ms: int, until_ms: int) -> EarlierSchedule:
+    spec = json.encode(spec_of(job))
+    return EarlierSchedule(after_ms, until_ms, spec, job.jitter_s, job.exclude_calendars, job.max_runs)
+
+
+def _relaxed(earlier: EarlierSchedule, job: Job) -> EarlierSchedule:
+    """Apply a removed calendar and a higher `max_runs` to unfired ticks too.
+
+    The limits thus never rise along the timeline, so a tick that `max_runs` stops is followed by none that it allows.
+    """
+    calendars = tuple([name for name in earlier.exclude_calendars if name in job.exclude_calendars])
+    max_runs = None if earlier.max_runs is None or job.max_runs is None else max(earlier.max_runs, job.max_runs)
+    return earlier._replace(exclude_calendars=calendars, max_runs=max_runs)
+
+
+def _merged(schedules: Sequence[EarlierSchedule]) -> list[EarlierSchedule]:
+    """Join equal neighbours, so that an edit of other fields does not lengthen the timeline."""
+    merged: list[EarlierSchedule] = []
+    for one in schedules:
+        is_continued = bool(merged) and merged[-1]._replace(after_ms=one.after_ms, until_ms=one.until_ms) == one
+        if is_continued and merged[-1].until_ms == one.after_ms:
+            merged[-1] = merged[-1]._replace(until_ms=one.until_ms)
+        else:
+            merged.append(one)
+    return merged
+
+
+def _is_run_at_of(job: Job, earlier: EarlierSchedule) -> bool:
+    return job.run_at_ms is not None and json.decode(earlier.spec, type=ScheduleSpec).run_at_ms == job.run_at_ms
+
+
+# A new `run_at`
+
+
+def _check_new_run_at(view: ReadView, old: Job, run_at_ms: int, cursor_ms: int, now_ms: int) -> None:
+    """Raise Invalid if the time has been a tick of the job.
+
+    The tick's run may have been archived or pruned. Fire would then create it again, with the same ID.
+    """
+    if view.skipped_until_ms(old.job_id, run_at_ms) is not None and run_at_ms != cursor_ms:
+        raise Invalid.of_field("run_at", f"the run at {instant_text(run_at_ms)} was already skipped; use a later time")
+    if run_at_ms <= now_ms and _may_have_fired(view, old, run_at_ms, cursor_ms, now_ms):
+        message = f"the job may already have run at {instant_text(run_at_ms)}; use a future time, or `horae job run`"
+        raise Invalid.of_field("run_at", message)
+
+
+def _may_have_fired(view: ReadView, old: Job, at_ms: int, cursor_ms: int, now_ms: int) -> bool:
+    history = view.job_history(old.job_id)
+    assert history is not None
+    # A version also fires ticks that are due after it is replaced. Fire reuses their runs, unless they are archived.
+    may_be_archived = at_ms < now_ms + CLOCK_SKEW_MAX_MS - ARCHIVE_AFTER_MS
+    ahead_ms = BURST_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS if may_be_archived else 0
+    if history.versions[0].version > 1 and at_ms <= history.from_ms + ahead_ms:
+        return True  # The definitions of that time are no longer stored.
+    try:
+        if any(period_of(old.job_id, one).has_tick(at_ms) for one in _unfired_parts(old, cursor_ms, now_ms)):
+            return False
+        for job, successor in zip_longest(history.versions, history.versions[1:]):
+            until_ms = now_ms if successor is None else successor.updated_ms + ahead_ms
+            if job.ticks_after_ms < at_ms <= until_ms and timeline_of(job).current.has_tick(at_ms):
+                return True
+    except InvalidSchedule:  # This node may not know the time zone.
+        return True
+    return False

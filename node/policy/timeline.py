@@ -1,0 +1,150 @@
+"""A job's timeline: which ticks it has, and when each is due. See "Ticks" in docs/concepts/policies.md.
+
+The timeline is a pure function of the stored job. It consists of the job's earlier schedules, each for its own period,
+and then the current one. Most jobs have no earlier schedule, because an edit keeps only those with unfired ticks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import chain
+from typing import NamedTuple
+
+from msgspec import json
+
+from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule, stable_jitter_ms
+from statemachine.model.limits import TIME_MS_MAX
+from statemachine.model.records import EarlierSchedule, Job
+
+GAP_MIN_MS = 1_000
+"""The ticks of a schedule are whole seconds, so a smaller offset never wraps."""
+
+
+class Period(NamedTuple):
+    """The ticks t of a schedule with `after_ms` < t <= `until_ms`, and the job's offset under its `jitter_s`."""
+
+    schedule: Schedule
+    offset_ms: int
+    after_ms: int = -1
+    until_ms: int = TIME_MS_MAX
+
+    def has_tick(self, at_ms: int) -> bool:
+        return self.after_ms < at_ms <= self.until_ms and self.schedule.next(at_ms - 1) == at_ms
+
+    def due_ms(self, tick_ms: int) -> int:
+        """Return when a tick is due. That is before the schedule's next tick, so its ticks fall due in order."""
+        following_ms = None if self.offset_ms < GAP_MIN_MS else self.schedule.next(tick_ms)
+        if following_ms is None:
+            return tick_ms + self.offset_ms
+        return tick_ms + self.offset_ms % (following_ms - tick_ms)
+
+    def latest_tick(self, at_ms: int) -> int | None:
+        """Return the last tick up to `at_ms`, if it is recent enough to be waiting for its jitter."""
+        if not self.offset_ms:
+            return None
+        return self.schedule.last_between(max(self.after_ms, at_ms - self.offset_ms), min(self.until_ms, at_ms))
+
+
+class Timeline(NamedTuple):
+    """The periods of a job, oldest first. The last one has the job's current schedule."""
+
+    periods: tuple[Period, ...]
+    ticks: Schedule
+    """The ticks of all periods."""
+
+    @property
+    def current(self) -> Period:
+        return self.periods[-1]
+
+    def due_ms(self, tick_ms: int) -> int:
+        """Return when a tick is due: after the jitter of its own period, but not after a later period's first tick.
+
+        Ticks thus fall due in order. If 02:00 has an offset of 40 minutes, and the job runs every minute from 02:10 on,
+        02:00 is due at 02:11.
+        """
+        for period in self.periods[:-1]:
+            if period.has_tick(tick_ms):
+                return min(period.due_ms(tick_ms), self.ticks.next(period.until_ms) or TIME_MS_MAX)
+        return self.current.due_ms(tick_ms)
+
+    def due_until_ms(self, at_ms: int) -> int:
+        """Return the latest time up to which every tick is due at `at_ms`."""
+        latest = filter(None, (period.latest_tick(at_ms) for period in self.periods))
+        return min((tick_ms - 1 for tick_ms in latest if self.due_ms(tick_ms) > at_ms), default=at_ms)
+
+
+class _Joined(Schedule):
+    """The ticks of several periods. Everything else, such as the time zone, is that of the last one."""
+
+    def __init__(self, periods: Sequence[Period]) -> None:
+        vars(self).update(vars(periods[-1].schedule))
+        self._periods = periods
+
+    def next(self, after_ms: int) -> int | None:
+        return min(self.between(after_ms, TIME_MS_MAX, 1), default=None)
+
+    def between(self, after_ms: int, until_ms: int, limit: int) -> Sequence[int]:
+        parts = (ticks.between(low, high, limit) for ticks, low, high in self._within(after_ms, until_ms))
+        return sorted(chain.from_iterable(parts))[:limit]
+
+    def count_between(self, after_ms: int, until_ms: int) -> int:
+        return sum(ticks.count_between(low, high) for ticks, low, high in self._within(after_ms, until_ms))
+
+    def _within(self, after_ms: int, until_ms: int) -> Iterator[tuple[Schedule, int, int]]:
+        for period in self._periods:
+            low_ms = max(after_ms, period.after_ms)
+            high_ms = min(until_ms, period.until_ms)
+            if low_ms < high_ms:
+                yield period.schedule, low_ms, high_ms
+
+
+def timeline_of(job: Job) -> Timeline:
+    """Return a stored job's timeline. Raise InvalidSchedule if this build cannot evaluate it.
+
+    A timeline says nothing about the time before the job's cursor, so a single schedule needs no start.
+    """
+    schedule = schedule_of(job)
+    offset_ms = stable_jitter_ms(job.job_id, job.jitter_s)
+    if not job.earlier_schedules:
+        return Timeline((Period(schedule, offset_ms),), schedule)
+    earlier = [period_of(job.job_id, one) for one in job.earlier_schedules]
+    after_ms = job.ticks_after_ms
+    if job.run_at_ms is not None and any(period.has_tick(job.run_at_ms) for period in earlier):
+        after_ms = job.run_at_ms  # A `run_at` in the past can be a tick already, and must not count twice.
+    periods = (*earlier, Period(schedule, offset_ms, after_ms))
+    return Timeline(periods, _Joined(periods))
+
+
+def period_of(job_id: str, earlier: EarlierSchedule) -> Period:
+    """Compile one of a job's earlier schedules."""
+    schedule = compile_schedule(json.decode(earlier.spec, type=ScheduleSpec), job_id)
+    return Period(schedule, stable_jitter_ms(job_id, earlier.jitter_s), earlier.after_ms, earlier.until_ms)
+
+
+def schedule_of(job: Job) -> Schedule:
+    """Compile a job's current schedule, without regard to the time at which it was set."""
+    return compile_schedule(spec_of(job), job.job_id)
+
+
+def spec_of(job: Job) -> ScheduleSpec:
+    """Return the schedule fields of a stored job."""
+    return ScheduleSpec(
+        expressions=job.expressions,
+        run_at_ms=job.run_at_ms,
+        tz=job.tz,
+        dst_gap=job.dst_gap,
+        dst_fold=job.dst_fold,
+        starts_at_ms=job.starts_at_ms,
+        ends_at_ms=job.ends_at_ms,
+        interval_mode=job.interval_mode,
+    )
+
+
+def has_jitter(job: Job) -> bool:
+    """Return whether any tick of the job may be due after its time. If not, no schedule need be compiled to tell."""
+    return bool(job.jitter_s or job.earlier_schedules)
+
+
+def due_ms_of(job: Job, tick_ms: int) -> int:
+    """Return when one tick of a job is due."""
+    return timeline_of(job).due_ms(tick_ms) if has_jitter(job) else tick_ms
