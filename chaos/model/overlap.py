@@ -152,10 +152,11 @@ def _was_in_a_call(life: Lifetime, from_s: float, until_s: float) -> bool:
 
 def _was_working(job: Job, life: Lifetime, at_s: float) -> bool:
     """Return whether a run that had started certainly counted against the limit. A held run blocks nothing."""
-    if life.end_s - job.uncertainty.error_s(at_s) <= at_s:
+    seen_s = at_s + job.uncertainty.error_s(at_s)
+    if life.end_s <= seen_s:
         return False
     is_retrying = any(one.is_retried and one.freed_s < at_s for one in life.attempts)
-    is_in_attempt = any(one.call and one.call.at_s <= at_s < one.freed_s for one in life.attempts)
+    is_in_attempt = any(one.call and one.call.at_s <= at_s and seen_s < one.freed_s for one in life.attempts)
     return is_retrying or is_in_attempt or not during(life.start_s, at_s) & job.timeline.may_be_inactive
 
 

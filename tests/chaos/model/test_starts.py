@@ -9,7 +9,7 @@ import pytest
 from chaos.history.events import ClusterPaused, History, Redriven
 from chaos.model import missed, overdue, overlap
 from chaos.model.judge import Rule
-from statemachine.model.records import OVERDUE
+from statemachine.model.records import OVERDUE, RunKind
 from tests.support.chaos.cases import at_ms
 from tests.support.chaos.timelines import Timeline
 from tests.support.chaos.verdicts import at_most, breaches
@@ -107,6 +107,13 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     "one-off job after a plain resume": (MISSED, after_pause("now", run_at_ms=at_ms(10), misfire_policy="run_once")),
     "missed ticks in order": (IN_ORDER, catching_up(40, 41).due(41).runs(42)),
     "retry in a pause": (PAUSED, answered(500, "retrying").request("pause", 12).runs(20)),
+    "refused run is held in the same millisecond": (
+        LIMIT,
+        answered(429, "queued", max_concurrent=1)
+        .request("pause", 10.5)
+        .due(10.6, 10.6, kind=RunKind.MANUAL)
+        .runs(10.9995),
+    ),
     "within max_concurrent": (LIMIT, waiting(max_concurrent=2).runs(10, 5).due(12).runs(12)),
     "limit set by an edit": (LIMIT, waiting().runs(10, 5).due(11).edit(12, overlap_policy="skip").runs(13)),
 }
