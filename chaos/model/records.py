@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from math import inf
 
 from chaos.history.lifetimes import Lifetime
 from chaos.history.periods import during
@@ -20,17 +19,17 @@ def every_tick_has_one_record(job: Job) -> Iterator[str]:
         name = f"the tick at {job.history.seconds(at_ms):.3f} s"
         if recorded[at_ms] > 1:
             yield f"{name} has {recorded[at_ms]} records"
-        if not recorded[at_ms] and not _may_be_in_a_range(job, tick) and fired_by_s(job, tick) < inf:
+        if not recorded[at_ms] and not _may_be_in_a_range(job, tick) and had_to_fire(job, tick):
             yield f"{name} has neither a run nor a skip"
 
 
-def fired_by_s(job: Job, tick: Tick) -> float:
-    """Return when the cluster had had time to fire a tick with nothing in its way, or infinity if it never had."""
+def had_to_fire(job: Job, tick: Tick) -> bool:
+    """Return whether the cluster had time to fire a tick, with nothing in its way."""
     if not tick.is_certain or _was_created_finished(job, tick):
-        return inf
+        return False
     could_fire = during(tick.due.latest_s, min(tick.moved_s, job.history.end_s)) - may_be_unfired(job, tick)
     needed_s = 2 * job.step_s + job.uncertainty.error_s(could_fire.first_s)
-    return could_fire.earliest(needed_s).last_s if could_fire.seconds > needed_s else inf
+    return could_fire.seconds > needed_s
 
 
 def every_record_has_its_ticks(job: Job) -> Iterator[str]:

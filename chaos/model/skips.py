@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from math import inf
 
 from chaos.history.lifetimes import Lifetime
 from chaos.model import missed, overdue, overlap
 from chaos.model.job import Job
 from chaos.model.limits import may_be_excluded
-from chaos.model.records import fired_by_s, ticks_of
+from chaos.model.records import had_to_fire, ticks_of
 from chaos.model.ticks import Tick
-from chaos.model.uncertainty import Span
 
 
 def dropped_runs_have_a_cause(job: Job) -> Iterator[str]:
@@ -111,14 +109,10 @@ def _is_known_to_have_run(life: Lifetime) -> bool:
 
 
 def _may_stay_withdrawn(job: Job, tick: Tick, life: Lifetime) -> bool:
-    """A run that was created ahead and withdrawn must fire again. It keeps its reason only if it would be skipped."""
+    """A run that was created ahead and withdrawn by a change is like no record: its tick must fire once it can."""
     changes = (one.start for one in job.timeline.versions[1:] if life.created_s <= one.start.latest_s)
-    if life.is_called or not any(missed.may_be_unfired_at(job, tick, life, change) for change in changes):
-        return False
-    decided = Span(min(life.end_s, tick.time.earliest_s), fired_by_s(job, tick))
-    if decided.latest_s == inf:
-        return True
-    return may_be_excluded(job, tick.at_ms, tick.time, decided) or missed.may_be_skipped_as_missed(job, tick, decided)
+    was_unfired = any(missed.may_be_unfired_at(job, tick, life, change) for change in changes)
+    return was_unfired and not life.is_called and not had_to_fire(job, tick)
 
 
 def _may_have_lost_its_node(job: Job, life: Lifetime) -> bool:

@@ -13,6 +13,7 @@ from unittest.mock import AsyncMock
 import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
+from node.policy.misfire import without_recorded
 
 from chaos.fuzz.checks.reads import check_settings
 from chaos.fuzz.generate import generate
@@ -22,7 +23,6 @@ from chaos.fuzz.scenario import EPOCH_MS, parse_scenario
 from executor.noop import NoopExecutor
 from horae.cli.tools.chaos_fuzz import fuzz
 from node.cron.schedule import Schedule
-from node.policy.misfire import without_recorded
 from statemachine.model.records import FanOut, Run, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FireSkip

@@ -83,6 +83,7 @@ WITHOUT_CAUSE = {
     "due run dropped by a resume": skipped("paused").request("pause", 79).request("resume", 80, value="now"),
     "not fired again after a short pause": withdrawn("now", 9),
     "not fired again from paused_at": withdrawn("paused_at"),
+    "missed, but recorded as paused": withdrawn("paused_at", 80),
     "tick after a timed pause": skipped("paused", 8)
     .request("pause", 8, until_s=10)
     .request("resume", 12, result="fail"),
@@ -122,7 +123,6 @@ WITHOUT_CAUSE = {
 WITH_CAUSE = {
     "calendar": on_calendar(DAY),
     "paused before it was due": withdrawn("now"),
-    "withdrawn, and then missed": withdrawn("paused_at", 80),
     "unfired at a resume from now": Timeline()
     .due(10, created_s=80)
     .becomes("skipped", 80, "paused")
