@@ -180,7 +180,8 @@ def lifetimes_of(history: History) -> list[Lifetime]:
         was_dead = life is not None and life.end is not None and life.end.state is RunState.DEAD
         follows_parent = run.run_id in parent_ids or run.run_id in parents  # A redrive names only one of the two.
         is_redrive = isinstance(entry, Redriven) or (was_dead and follows_parent and not is_end)
-        if life is None or is_redrive or (life.end and not is_end):
+        was_skipped = life is not None and life.end is not None and life.end.state is RunState.SKIPPED
+        if life is None or is_redrive or was_skipped or (life.end and not is_end):
             if life is not None and life.end is None:  # The same entry ended and redrove it.
                 life.end = RunChanged(index=entry.index, at_s=entry.at_s, run_id=run.run_id, state=RunState.DEAD)
             parent_id = parent_ids.get(run.run_id, run.run_id)
