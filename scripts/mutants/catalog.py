@@ -279,9 +279,11 @@ MUTANTS: dict[str, Mutant] = {
     "rollback-undoes-every-edit": Mutant("node.interface.edits:find_pair", "edits[-1]", "edits[0]", FUZZ),
     "pause-never-ends": Mutant("node.leader.pause_ends:PauseEnds.is_due", "first[0] <= now_ms", "False", FUZZ),
     "late-resume-skips-ticks": Mutant(
-        "node.policy.resume_point:resume_point", "min(now_ms, until_ms - 1)", "now_ms", FUZZ
+        "node.policy.resume_point:resume_point", "min(now_ms, job.paused_until_ms - 1)", "now_ms", FUZZ
     ),
-    "late-resume-misfires": Mutant("node.policy.misfire:is_only_backlogged", 'one.kind != "job_paused"', "True", FUZZ),
+    "late-resume-misfires": Mutant(
+        "node.policy.backlogged:is_only_backlogged", 'one.kind != "job_paused"', "True", FUZZ
+    ),
     # Changes and cancellation
     "redelivery-ignores-pause": Mutant(
         "statemachine.runs.losses:record_loss", "redelivered=True", "retries=run.retries + 1"
@@ -460,7 +462,10 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.runs.overlap:_replace", "len(remaining) + 1 - (", "len(remaining) - (", FUZZ
     ),
     "run-once-ignores-misfire-window": Mutant(
-        "node.policy.misfire:_missed_run", "run_ms is None or run_ms < oldest_ms", "run_ms is None", FUZZ
+        "statemachine.model.misfire_policy:reason_to_skip",
+        "window_ms is not None",
+        'window_ms is not None and job.misfire_policy != "run_once"',
+        FUZZ,
     ),
     "run-timeout-restarts-with-each-retry": Mutant(
         "statemachine.runs.deadlines:end_by_ms", "run.end_by_ms is not None or job is None", "job is None", FUZZ

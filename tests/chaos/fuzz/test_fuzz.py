@@ -13,7 +13,6 @@ from unittest.mock import AsyncMock
 import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
-from node.policy.misfire import without_recorded
 
 from chaos.fuzz.checks.reads import check_settings
 from chaos.fuzz.generate import generate
@@ -23,7 +22,8 @@ from chaos.fuzz.scenario import EPOCH_MS, parse_scenario
 from executor.noop import NoopExecutor
 from horae.cli.tools.chaos_fuzz import fuzz
 from node.cron.schedule import Schedule
-from statemachine.model.records import FanOut, Run, SkipReason
+from node.policy.skipped_ranges import without_recorded
+from statemachine.model.records import FanOut, Run
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import change
@@ -66,9 +66,7 @@ def test_regression_scenario(path: Path) -> None:
     assert run_scenario(parse_scenario(path.read_text())) == []
 
 
-@pytest.mark.parametrize(
-    "name", ["one_off_moved_inside_a_skipped_range", "unreleased_ticks_of_a_job_that_becomes_one_off"]
-)
+@pytest.mark.parametrize("name", ["one_off_moved_inside_a_skipped_range", "schedule_changed_while_paused"])
 def test_a_range_that_counts_too_few_ticks_of_earlier_schedules_is_found(name: str) -> None:
     model = Model()
     assert run_scenario(parse_scenario((SCENARIOS / f"{name}.txt").read_text()), model) == []
@@ -103,7 +101,7 @@ def end_as_succeeded(ctx: ApplyContext, parent: Run, _counts: FanOut) -> None:
     [
         ("statemachine.jobs.skips.create", lambda *_: None, "tables"),
         ("statemachine.jobs.pause.record_skip", lambda *_: 1 / 0, "error-log"),
-        ("statemachine.jobs.fire.is_rearmed_by", lambda *_: False, "dropped_runs_have_a_cause"),
+        ("statemachine.runs.withdrawals._is_provisional", lambda *_: False, "dropped_runs_have_a_cause"),
         ("statemachine.runs.overlap.decide", lambda *_: Verdict.SKIP, "dropped_runs_have_a_cause"),
         ("chaos.fuzz.target._NoopTarget.run", NoopExecutor.run, "unjustified-succeeded"),
     ],
@@ -153,7 +151,7 @@ def test_a_dry_run_that_misses_a_rejection_is_found(monkeypatch: pytest.MonkeyPa
 
 
 def test_a_redelivery_that_an_edit_drops_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("statemachine.runs.supersede.cutoff_reason", lambda *_: SkipReason.PAUSED)
+    monkeypatch.setattr("statemachine.runs.supersede.has_moved", lambda *_: True)
     create, update, _pause, kill = parse_scenario((SCENARIOS / "node_lost_while_paused.txt").read_text())
     findings = run_scenario([create, update, kill])
     assert any(check == "dropped_runs_have_a_cause" and "(5.000 s)" in detail for check, detail in findings)
@@ -173,13 +171,13 @@ def test_a_wrong_count_is_found_although_one_tick_races_with_an_edit(
     def miscount(ticks: Schedule, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
         return replace(without_recorded(ticks, skip, recorded_ms), count=skip.count + error)
 
-    monkeypatch.setattr("node.policy.resume_point.without_recorded", miscount)
+    monkeypatch.setattr("node.policy.skipped_ranges.without_recorded", miscount)
     steps = parse_scenario((SCENARIOS / "schedule_changes_at_a_tick_in_a_pause.txt").read_text())
     assert "every_record_has_its_ticks" in {finding.check for finding in run_scenario(steps)}
 
 
 def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.policy.resume_point.without_recorded", subtract_every_record)
+    monkeypatch.setattr("node.policy.skipped_ranges.without_recorded", subtract_every_record)
     for module in ("chaos.fuzz.runner", "horae.cli.tools.chaos_fuzz"):
         monkeypatch.setattr(f"{module}.generate", lambda seed: PAUSED_UPDATE)
     found = CliRunner().invoke(fuzz, ["--seeds", "1"])

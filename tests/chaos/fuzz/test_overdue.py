@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from statemachine.runs.cutoffs import next_cutoffs
 
 from chaos.fuzz.runner import run_scenario
 from chaos.fuzz.scenario import parse_scenario
-from node.policy.plans import make_plan
+from node.policy.resume_point import ResumePoint
 from node.policy.skipped_ranges import skipped_range
+from node.policy.timeline import timeline_of
 from statemachine.model.records import Job, SkipReason
 
 pytestmark = pytest.mark.slow
@@ -42,15 +42,9 @@ ONE_OFF = f"""
 """
 
 
-def withdraw_due_runs(before: Job, job: Job) -> Any:
-    """Let a pause withdraw the ticks that were already due (the planted bug)."""
-    return tuple(one._replace(released_after_ms=0, due_after_ms=0) for one in next_cutoffs(before, job))
-
-
-def skip_the_single_time(before: Any, _since: str, now_ms: int) -> Any:
+def skip_the_single_time(_view: Any, job: Job, _since: str, now_ms: int) -> ResumePoint:
     """Resume a one-off job like a schedule (the planted bug)."""
-    ticks = make_plan(before.job).due_ticks
-    return None, skipped_range(ticks, before.job.first_due_ms, now_ms, SkipReason.PAUSED, before.recorded_ms)
+    return ResumePoint(None, skipped_range(timeline_of(job).ticks, job.first_due_ms, now_ms, SkipReason.PAUSED, set()))
 
 
 BUGS = {
@@ -70,7 +64,7 @@ BUGS = {
     ),
     "queue_all drops runs": (KEPT, "runs.overdue._keeps_overdue_runs", lambda *_: False, "dropped_runs_have_a_cause"),
     "the place is lost": (QUOTA, "runs.overdue._pass_on_place", lambda *_: None, "dispatch-order"),
-    "a held run is dropped": (HELD, "jobs.pause.next_cutoffs", withdraw_due_runs, "dropped_runs_have_a_cause"),
+    "a held run is dropped": (HELD, "runs.withdrawals._is_settled", lambda *_: False, "dropped_runs_have_a_cause"),
 }
 
 
