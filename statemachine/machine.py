@@ -44,10 +44,11 @@ from statemachine.history.retention import prune_runs
 from statemachine.history.rollup import roll_up_excess
 from statemachine.jobs.backfills import cancel_backfill, start_backfill, step_backfill
 from statemachine.jobs.calendars import delete_calendar, put_calendar
-from statemachine.jobs.crud import create_jobs, delete_job, put_job
+from statemachine.jobs.delete import delete_job
 from statemachine.jobs.fire import fire
 from statemachine.jobs.groups import delete_group, put_group
 from statemachine.jobs.pause import pause_job, resume_job
+from statemachine.jobs.put import create_jobs, put_job
 from statemachine.jobs.reschedule import reschedule
 from statemachine.model import cluster_version
 from statemachine.model.limits import JOB_ID_LENGTH_MAX

@@ -133,7 +133,7 @@ MUTANTS: dict[str, Mutant] = {
         BACKLOGS,
     ),
     "edit-keeps-old-run-on": Mutant(
-        "statemachine.runs.supersede:_with_definition",
+        "statemachine.runs.adoption:_with_definition",
         "replace(run, **waiting_fields(ctx, run))",
         "run if before.run_on != job.run_on else replace(run, **waiting_fields(ctx, run))",
         BACKLOGS,
@@ -164,7 +164,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.runs.overlap_policy:has_room", "< run.limit", "< max(run.limit - 1, 1)", BACKLOGS
     ),
     "edit-keeps-old-priority": Mutant(
-        "statemachine.runs.supersede:_with_definition", "priority=job.priority, ", "", BACKLOGS
+        "statemachine.runs.adoption:_with_definition", "priority=job.priority, ", "", BACKLOGS
     ),
     "queue-all-holds-three": Mutant("statemachine.runs.overlap_policy:decide", "PARKED_MAX", "3", BACKLOGS),
     "failure-keeps-lock": Mutant(
@@ -275,7 +275,7 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "unchanged-put-is-written": Mutant("node.service.jobs:Jobs.plan", "is_same_definition(job, stored)", "False", FUZZ),
     # Job history
-    "history-loses-author": Mutant("statemachine.jobs.crud:_replace", "ctx.caller", "None", FUZZ),
+    "history-loses-author": Mutant("statemachine.jobs.update:_next_version", "ctx.caller", "None", FUZZ),
     "rollback-undoes-every-edit": Mutant("node.interface.edits:find_pair", "edits[-1]", "edits[0]", FUZZ),
     "pause-never-ends": Mutant("node.leader.pause_ends:PauseEnds.is_due", "first[0] <= now_ms", "False", FUZZ),
     "late-resume-skips-ticks": Mutant(

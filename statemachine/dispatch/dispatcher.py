@@ -24,17 +24,16 @@ from statemachine.dispatch.unavailable import end_if_unmatched
 from statemachine.dispatch.worker_ring import available_pools
 from statemachine.model.aging import aged_class
 from statemachine.model.limits import DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
-from statemachine.model.records import Run, RunKind, RunState, Session, SkipReason
+from statemachine.model.records import Run, RunKind, RunState, Session
 from statemachine.model.transitions import Transition
 from statemachine.model.workers import WorkerPool
 from statemachine.protocol.events import RunClaimed
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
-from statemachine.runs.deadlines import end_by_ms, is_past_run_timeout, missed_start_deadline
+from statemachine.runs.deadlines import end_by_ms, is_past_run_timeout
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, next_token, skip
-from statemachine.runs.misfires import is_skipped_by_resume
-from statemachine.runs.overlap import end_if_stale
+from statemachine.runs.overlap import end_if_stale, reason_not_to_start
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
@@ -372,10 +371,8 @@ def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:
     """End or update a queued run that must not start as it is. Return whether it has changed."""
     if is_superseded(ctx, run):
         supersede(ctx, run)
-    elif run.due_ms <= ctx.scheduling.skip_until_ms and is_skipped_by_resume(ctx, run):
-        skip(ctx, run, SkipReason.PAUSED.value)
-    elif missed_start_deadline(ctx, run):
-        skip(ctx, run, SkipReason.DEADLINE.value)
+    elif reason := reason_not_to_start(ctx, run):
+        skip(ctx, run, reason)
     elif is_past_run_timeout(run, ctx.now_ms) and not ctx.is_clock_skewed(ctx.now_ms):
         stop(ctx, run, RUN_TIMEOUT)  # After an outage, dispatch can come before the Deadline command.
     elif run.due_ms < ctx.now_ms and run.fan_out is None:

@@ -55,6 +55,9 @@ _TURN = b"fan_outs"
 _PARENT_COST = 4
 """The work of one step of a parent, in visited nodes."""
 
+_INHERITED = ("overlap_policy", "start_by_ms", "previous_success_ms", "jitter_until_ms")
+"""The optional fields that a node run takes from its parent."""
+
 
 def fan_out(ctx: ApplyContext) -> None:
     """Continue the pending work of parent runs."""
@@ -182,11 +185,8 @@ def _create(ctx: ApplyContext, job: Job, parent: Run, node: str) -> None:
         state=RunState.SCHEDULED,
         node=node,
         **attempt_policy(job),
-        overlap_policy=parent.overlap_policy,
+        **{name: getattr(parent, name) for name in _INHERITED},
         catch_up=parent.catch_up or (job.misfire_policy == "catch_up" and is_missed(ctx, job, parent)),
-        start_by_ms=parent.start_by_ms,
-        previous_success_ms=parent.previous_success_ms,
-        jitter_until_ms=parent.jitter_until_ms,
         created_ms=ctx.now_ms,
         run_on=job.run_on,
     )

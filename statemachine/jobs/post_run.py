@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from statemachine.dead.index import groups_prefix
 from statemachine.dead.redrives import redriven_run_ids
 from statemachine.jobs.completed import record_completion
-from statemachine.jobs.crud import remove_idle_job, remove_job
+from statemachine.jobs.delete import remove_idle_job, remove_job
 from statemachine.jobs.pause import pause
 from statemachine.model.health import AUTOMATIC_PAUSE
 from statemachine.model.limits import COMPLETED_SCAN_MAX, FEW_RUNS

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
-from statemachine.jobs.crud import restore_job
+from statemachine.jobs.delete import restore_job
 from statemachine.jobs.pause import put_next_version
 from statemachine.jobs.skips import collides, is_skip_from, record_skip
 from statemachine.model.health import WRONG_NEXT_TICK

@@ -140,18 +140,23 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
         new = list_run(ctx, new)
     elif run.death is not None:
         new = msgspec.structs.replace(new, death=None)
+    _store_change(ctx, run, new)
+    return new
+
+
+def _store_change(ctx: ApplyContext, run: Run, new: Run) -> None:
+    """Replace a run with its next state in every index and count."""
     keeps_claim = run.waits_for is _FOR_HOLDER and new.waits_for is _FOR_HOLDER
     if not keeps_claim:
         _leave(ctx, run)
         _enter(ctx, new)
     if (run.start_by_ms, run.end_by_ms, new.start_by_ms, new.end_by_ms) != _NO_DEADLINES:
         _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
-    if state is not _CLAIMED:
+    if new.state is not _CLAIMED:
         record_change(ctx, run, new)
         if run.kind is _NODE:
             count_node_run(ctx, run, new)
     ctx.put_changed_run(new)
-    return new
 
 
 def requeue(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> None:

@@ -49,16 +49,23 @@ def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
     if job is None or is_superseded(ctx, run):
         if supersede(ctx, run):
             apply_overlap_policy(ctx, ctx.listed_run(run.run_id))
-    elif is_skipped_by_resume(ctx, run):
-        skip(ctx, run, SkipReason.PAUSED.value)
-    elif missed_start_deadline(ctx, run):
-        skip(ctx, run, SkipReason.DEADLINE.value)
+    elif reason := reason_not_to_start(ctx, run):
+        skip(ctx, run, reason)
     elif job.all_nodes and run.kind is not RunKind.NODE:
         change(ctx, run, Transition.RELEASE, waits_for=WaitsFor.NODE_RUNS, fan_out=FanOut())
     elif may_misfire(run):
         _admit_tick(ctx, job, run)
     else:
         _admit(ctx, job, run)
+
+
+def reason_not_to_start(ctx: ApplyContext, run: Run) -> str | None:
+    """Return the reason to skip an unstarted run, whatever the job's other runs do, or None."""
+    if run.due_ms <= ctx.scheduling.skip_until_ms and is_skipped_by_resume(ctx, run):
+        return SkipReason.PAUSED.value
+    if run.start_by_ms is not None and missed_start_deadline(ctx, run):
+        return SkipReason.DEADLINE.value
+    return None
 
 
 # Ticks

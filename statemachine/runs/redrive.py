@@ -6,6 +6,8 @@ fencing token. Redriving a parent redrives its dead node runs, and redriving a n
 
 from __future__ import annotations
 
+from typing import Any
+
 from msgspec.structs import replace
 
 from statemachine.access.grants import missing_grant
@@ -25,6 +27,14 @@ PARENT_ENDED = "parent_ended"
 """The detail of the reply for a node run whose parent was cancelled or is no longer stored."""
 MOVED = "moved"
 """The detail of the reply for the run of a one-off job that has since been given another time."""
+
+_AFRESH: dict[str, Any] = {
+    **dict.fromkeys(("reason", "finished_ms", "retry_at_ms", "log_bytes", "fan_out", "inherited_ms")),
+    **dict.fromkeys(("start_by_ms", "end_by_ms")),
+    **dict.fromkeys(("losses", "backoffs", "outage_retries"), 0),
+    **dict.fromkeys(("exclusive", "catch_up"), False),
+}
+"""Field values that clear a dead run's result, its time limits, what it has used up, and its place in line."""
 
 
 def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
@@ -72,26 +82,14 @@ def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
         run,
         Transition.REDRIVE,
         **UNCLAIMED,
+        **_AFRESH,
         job_version=job.version,
         priority=job.priority,
-        reason=None,
         attempt=attempt,
         **attempt_policy(job, attempt),
         retries=run.retries + 1,
-        losses=0,
-        backoffs=0,
-        outage_retries=0,
         release_ms=max(ready_ms(ctx, run), ctx.now_ms),
-        finished_ms=None,
-        retry_at_ms=None,
-        log_bytes=None,
-        exclusive=False,
-        catch_up=False,
-        inherited_ms=None,
         overlap_policy=None if job.overlap_policy == "allow" else "queue_all",
-        start_by_ms=None,
-        end_by_ms=None,
-        fan_out=None,
     )
     apply_overlap_policy(ctx, scheduled)
 

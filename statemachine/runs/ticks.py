@@ -36,9 +36,7 @@ def scheduled_run(
     ctx: ApplyContext, job: Job, run_id: str, due_ms: int, release_ms: int, *, catch_up: bool = False
 ) -> Run:
     """Return a new run for a tick."""
-    must_wait = catch_up or job.all_nodes or has_concurrency_limit(job)
-    if release_ms != due_ms and has_long_jitter(ctx, due_ms, release_ms):
-        must_wait = True
+    must_wait = catch_up or _needs_release(ctx, job, due_ms, release_ms)
     policy = attempt_policy(job)
     run = Run(  # Python passes at most 15 keywords without building a dict, which takes three times as long.
         run_id=run_id,
@@ -62,6 +60,13 @@ def scheduled_run(
     if catch_up or job.start_deadline_s is not None:
         return msgspec.structs.replace(run, catch_up=catch_up, start_by_ms=start_by_ms(job, release_ms))
     return run
+
+
+def _needs_release(ctx: ApplyContext, job: Job, due_ms: int, release_ms: int) -> bool:
+    """Return whether a tick waits on a timer until it is due, instead of being dispatched ahead of time."""
+    if job.all_nodes or has_concurrency_limit(job):
+        return True
+    return release_ms != due_ms and has_long_jitter(ctx, due_ms, release_ms)
 
 
 def has_long_jitter(ctx: ApplyContext, due_ms: int, release_ms: int) -> bool:

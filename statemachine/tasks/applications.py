@@ -6,7 +6,8 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from statemachine.jobs.crud import delete_job, delete_rejection, put_job, put_rejection
+from statemachine.jobs.delete import delete_job, delete_rejection
+from statemachine.jobs.put import put_job, put_rejection
 from statemachine.model.limits import (
     APPLICATION_WORKERS_MAX,
     JOB_ID_LENGTH_MAX,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from statemachine.jobs.crud import SCANNED_AHEAD_MAX_MS
+from statemachine.jobs.put import SCANNED_AHEAD_MAX_MS
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
 from statemachine.model.records import Team
 from statemachine.model.targets import HttpTarget

@@ -210,7 +210,7 @@ async def test_line_that_fails_in_the_state_machine_does_not_fail_its_group(
     def fail_for_b(job: Any) -> None:
         assert job.name != "b"
 
-    monkeypatch.setattr("statemachine.jobs.crud.job_error", fail_for_b)
+    monkeypatch.setattr("statemachine.jobs.put.job_error", fail_for_b)
     assert [item["status"] for item in await send(api, "\n".join(map(line, "abc")))] == [201, 500, 201]
 
 

@@ -1,0 +1,168 @@
+"""Replace a job with its next version. See "Job changes" in DESIGN.md."""
+
+from __future__ import annotations
+
+import msgspec
+
+from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs
+from statemachine.jobs.groups import count_attempts_in_group
+from statemachine.jobs.indexes import index_jobs, job_id_by_name, unindex_job
+from statemachine.jobs.skips import record_moved_tick, revisits_skipped_range
+from statemachine.jobs.versions import archive, store_idempotency_key
+from statemachine.model.records import (
+    PAUSE_FIELDS,
+    Job,
+    RunState,
+    has_concurrency_limit,
+    has_same_timeline,
+    is_same_definition,
+    is_same_for_runs,
+)
+from statemachine.protocol.commands import JobReply, PutJob
+from statemachine.protocol.events import JobUpdated
+from statemachine.runs.finished_queue import maybe_request_completion_check
+from statemachine.runs.max_runs import delete_budget
+from statemachine.runs.overlap import mark_active_runs
+from statemachine.runs.release import retry_at_once
+from statemachine.runs.scopes import has_active_runs
+from statemachine.runs.supersede import has_moved, supersede
+from statemachine.runs.withdrawals import withdraw_for_edit
+from statemachine.store.apply_context import EVERY_NODE, ApplyContext
+from statemachine.store.checksums import Transaction
+from statemachine.store.job_health import read_stats
+from statemachine.store.keys import run_id_of
+from statemachine.store.schedule_cursor import (
+    clear_next_due,
+    first_unrecorded,
+    notify_bucket_owner,
+    set_next_due,
+)
+from statemachine.store.tables import Tables
+from statemachine.successes import forget_successes
+
+
+def update_rejection(ctx: ApplyContext, command: PutJob) -> JobReply | None:
+    """Return why the command cannot replace the job as it is now, or None."""
+    job = command.job
+    before = ctx.job(job.job_id)
+    if before is None:
+        return JobReply(code="unknown_job")
+    if before.version != command.expected_version:
+        return JobReply(code="version_conflict", job_id=job.job_id, version=before.version)
+    if before.team != job.team:
+        return JobReply(code="malformed", detail="the team of a job cannot be changed")
+    if before.name != job.name and job_id_by_name(ctx.transaction, ctx.tables, job.team, job.name) is not None:
+        return JobReply(code="name_taken")
+    if _hides_active_runs(ctx.transaction, ctx.tables, before, job):
+        return JobReply(code="runs_active")
+    if command.unless_started and _may_have_started(ctx, before):
+        return JobReply(code="already_started")
+    if not _is_accounted_for(ctx, before, command) or revisits_skipped_range(ctx, before, job.first_due_ms):
+        return JobReply(code="not_due", job_id=job.job_id, version=before.version)
+    return None
+
+
+def _hides_active_runs(transaction: Transaction, tables: Tables, before: Job, job: Job) -> bool:
+    """Return whether new runs would not see the active ones, because overlap is checked per job or per node."""
+    is_rescoped = before.all_nodes != job.all_nodes and has_concurrency_limit(job)
+    return is_rescoped and has_active_runs(transaction, tables, job.job_id)
+
+
+def _may_have_started(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether it is too late to move a one-off job. A claim counts, because only its holder knows."""
+    run = ctx.run(run_id := run_id_of(job.job_id, job.run_at_ms or 0))
+    if run is None:  # It was archived, or never fired.
+        return read_stats(ctx.transaction, ctx.tables, job.job_id).last_success_run_id == run_id
+    return run.state in (RunState.CLAIMED, RunState.RUNNING, RunState.SUCCEEDED)
+
+
+def _is_accounted_for(ctx: ApplyContext, before: Job, command: PutJob) -> bool:
+    """Return whether the update keeps the job's first unfired tick, if its time has come.
+
+    The proposer read the cursor earlier, and a refund of `max_runs` may have moved it back since.
+    """
+    tick_ms = first_unrecorded(ctx.transaction, ctx.tables, before)
+    if tick_ms is None or tick_ms >= command.now_ms or _moves_tick(before, command.job, tick_ms):
+        return True
+    return command.job.first_due_ms is not None and command.job.first_due_ms <= tick_ms
+
+
+def _moves_tick(before: Job, job: Job, tick_ms: int) -> bool:
+    """Return whether the tick is a one-off job's time, and the edit gives it another."""
+    return tick_ms == before.run_at_ms and job.run_at_ms not in (None, tick_ms)
+
+
+def update_job(ctx: ApplyContext, command: PutJob) -> JobReply:
+    """Replace a job. The caller has checked `update_rejection`."""
+    before = _stop_firing(ctx, command.job)
+    job = _next_version(ctx, command.job, before)
+    _forget_unused_state(ctx, job, before)
+    _store(ctx, job, before)
+    next_ms = _start_firing(ctx, job)
+    _adapt_runs(ctx, job, before)
+    store_idempotency_key(ctx, job, command)
+    ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=job.version))
+    return JobReply(job_id=job.job_id, version=job.version, next_ms=next_ms)
+
+
+def _stop_firing(ctx: ApplyContext, job: Job) -> Job:
+    """Stop firing the version that `job` replaces, take back what it has fired ahead, and return it."""
+    if not has_same_timeline(job, ctx.listed_job(job.job_id)):
+        withdraw_for_edit(ctx, job)
+    before = ctx.listed_job(job.job_id)  # A refund of `max_runs` may have changed it.
+    tick_ms = first_unrecorded(ctx.transaction, ctx.tables, before)
+    clear_next_due(ctx, before)
+    if tick_ms is not None and tick_ms <= job.updated_ms and _moves_tick(before, job, tick_ms):
+        record_moved_tick(ctx, before, tick_ms)
+    return before
+
+
+def _next_version(ctx: ApplyContext, job: Job, before: Job) -> Job:
+    """Return the proposed job with the fields that only the state machine sets."""
+    is_described = is_same_for_runs(job, before) and not is_same_definition(job, before)
+    kept = {name: getattr(before, name) for name in PAUSE_FIELDS}
+    return msgspec.structs.replace(job, change="describe" if is_described else "edit", updated_by=ctx.caller, **kept)
+
+
+def _forget_unused_state(ctx: ApplyContext, job: Job, before: Job) -> None:
+    if job.max_runs is None:
+        delete_budget(ctx, before)
+    if before.uses_previous_success and not job.uses_previous_success:
+        forget_successes(ctx, job.job_id)
+
+
+def _store(ctx: ApplyContext, job: Job, before: Job) -> None:
+    remove_calendar_refs(ctx, before)
+    unindex_job(ctx, before)
+    archive(ctx, before)
+    ctx.put_job(job)
+    index_jobs(ctx, [job])
+    add_calendar_refs(ctx, job)
+
+
+def _start_firing(ctx: ApplyContext, job: Job) -> int | None:
+    """Schedule the job's next tick and return it, unless the job has none or is paused."""
+    maybe_request_completion_check(ctx, job)
+    if job.first_due_ms is None or job.paused_ms is not None:
+        return None
+    set_next_due(ctx, job, job.first_due_ms)
+    notify_bucket_owner(ctx, job.job_id, job.first_due_ms)
+    return job.first_due_ms
+
+
+def _adapt_runs(ctx: ApplyContext, job: Job, before: Job) -> None:
+    """Do what cannot wait until each unfinished run is next visited."""
+    _skip_moved_run(ctx, before, job)
+    if has_concurrency_limit(job) and not has_concurrency_limit(before):
+        mark_active_runs(ctx, job)
+    if job.group not in (None, before.group):
+        count_attempts_in_group(ctx, job)
+    if (job.target, job.run_on) != (before.target, before.run_on):  # A backoff or Retry-After was for the old ones.
+        retry_at_once(ctx, job)
+
+
+def _skip_moved_run(ctx: ApplyContext, before: Job, job: Job) -> None:
+    """End the waiting run of a one-off job that has a new time, so that it cannot block the new run."""
+    run = None if before.run_at_ms is None else ctx.run(run_id_of(job.job_id, before.run_at_ms))
+    if run and run.state in (RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING) and has_moved(ctx, job, run):
+        supersede(ctx, run)
