@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from node.base.durations import parse_duration, terms_of
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule
@@ -56,15 +58,26 @@ def resume_point(view: ReadView, job: Job, since: ResumeFrom, now_ms: int) -> Re
     cursor_ms = job.stopped_ms if job.first_due_ms is None else job.first_due_ms
     if cursor_ms is None:
         return ResumePoint(None)
-    timeline = timeline_of(job)
-    # A pause that has run out skips no tick from its end on, however late the resume is.
-    ended_ms = now_ms if job.paused_until_ms is None else min(now_ms, job.paused_until_ms - 1)
-    until_ms = timeline.due_until_ms(ended_ms)
-    if job.run_at_ms is not None and cursor_ms <= job.run_at_ms:
-        until_ms = min(until_ms, job.run_at_ms - 1)  # No resume skips a `run_at`.
+    until_ms = _skips_until_ms(job, now_ms)
     if until_ms < cursor_ms:
         return ResumePoint(job.first_due_ms)
-    recorded_ms = view.recorded_ticks(job.job_id, cursor_ms)
+    ticks = timeline_of(job).ticks
+    next_ms = ticks.next(until_ms)
+    spared_ms = view.recorded_ticks(job.job_id, cursor_ms)
+    if job.run_at_ms is not None and cursor_ms <= job.run_at_ms <= until_ms:
+        # No resume skips a `run_at`, not even among the ticks of the schedule that it has replaced.
+        next_ms = job.run_at_ms
+        spared_ms |= {job.run_at_ms}
     # The ticks behind a stop by `max_runs` have not become due, so they get no record.
-    skip = skipped_range(timeline.ticks, job.first_due_ms, until_ms, SkipReason.PAUSED, recorded_ms)
-    return ResumePoint(timeline.ticks.next(until_ms), skip)
+    return ResumePoint(next_ms, skipped_range(ticks, job.first_due_ms, until_ms, SkipReason.PAUSED, spared_ms))
+
+
+def _skips_until_ms(job: Job, now_ms: int) -> int:
+    """Return the time up to which a plain resume skips the ticks of the job's schedules."""
+    # A pause that has run out skips no tick from its end on, however late the resume is.
+    ended_ms = now_ms if job.paused_until_ms is None else min(now_ms, job.paused_until_ms - 1)
+    if job.run_at_ms is None:
+        return timeline_of(job).due_until_ms(ended_ms)
+    if not job.earlier_schedules:
+        return -1
+    return timeline_of(replace(job, jitter_s=0)).due_until_ms(ended_ms)  # The `run_at` may wait, but hides no tick.

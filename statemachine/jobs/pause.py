@@ -13,7 +13,7 @@ from statemachine.access.grants import missing_grant
 from statemachine.jobs.indexes import index_pause, unindex_pause
 from statemachine.jobs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
-from statemachine.model.records import PAUSE_FIELDS, Job, JobChange, SkipReason
+from statemachine.model.records import PAUSE_FIELDS, EarlierSchedule, Job, JobChange, SkipReason
 from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
 from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_request_completion_check
@@ -112,14 +112,23 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
         reason=job.pause_reason,
     )
     fields = dict.fromkeys(PAUSE_FIELDS) | {"interruptions": past, "first_due_ms": due_ms, "updated_ms": at_ms}
+    if command.skip is not None:
+        fields["earlier_schedules"] = _schedules_after(job, command.skip.until_ms)
     resumed = put_next_version(ctx, job, "resume", ctx.caller, **fields)
     if command.skip is not None:
-        record_skip(ctx, resumed, command.skip, pack_row(resumed.version, due_ms))
+        # The row names the paused version, so that it does not count as the cursor of the new one.
+        record_skip(ctx, resumed, command.skip, pack_row(job.version, None))
     if due_ms is not None:
         set_next_due(ctx, resumed, due_ms)
         notify_bucket_owner(ctx, job.job_id, due_ms)
     maybe_request_completion_check(ctx, resumed)
     return resumed
+
+
+def _schedules_after(job: Job, at_ms: int) -> tuple[EarlierSchedule, ...] | None:
+    """Drop the skipped ticks from the timeline, because the cursor may go back to a `run_at` among them."""
+    left = [one for one in job.earlier_schedules or () if one.until_ms > at_ms]
+    return tuple([one._replace(after_ms=max(one.after_ms, at_ms)) for one in left]) or None
 
 
 def put_next_version(ctx: ApplyContext, job: Job, change: JobChange, by: str | None, **fields: Any) -> Job:
@@ -141,8 +150,8 @@ def put_next_version(ctx: ApplyContext, job: Job, change: JobChange, by: str | N
 def _is_accounted_for(job: Job, command: ResumeJob) -> bool:
     """Return whether the resume skips or schedules every tick since the pause."""
     if command.skip is not None:
-        until_ms = command.now_ms if command.first_due_ms is None else command.first_due_ms - 1
-        return is_skip_from(command.skip, job.first_due_ms, until_ms)
+        next_ms = None if command.first_due_ms == job.run_at_ms else command.first_due_ms
+        return is_skip_from(command.skip, job.first_due_ms, command.now_ms if next_ms is None else next_ms - 1)
     if job.first_due_ms is None:
         return True
     return command.first_due_ms is not None and command.first_due_ms <= job.first_due_ms

@@ -129,6 +129,27 @@ def test_a_waiting_tick_runs_after_the_job_becomes_a_one_off_in_the_past(
     play(tmp_path, scenario)
 
 
+@pytest.mark.parametrize("offset_s", [0, 30])
+@pytest.mark.parametrize("run_at_ms", [-500, 0, 2000, 2500, 5500])
+def test_a_resume_runs_only_the_run_at_that_lies_among_paused_ticks(
+    tmp_path: Path, run_at_ms: int, offset_s: int
+) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 2, 0)
+        await site.send("POST", f"{job}:pause")
+        await sleep_until(site, first_ms + 5000)
+        one_off = {"schedule": None, "starts_at": None, "run_at": rfc3339(first_ms + run_at_ms)}
+        await site.send("PATCH", job, one_off | jitter(job, offset_s))
+        await sleep(1)
+        await site.send("POST", f"{job}:resume")
+        await sleep(35)
+        assert [call.due_ms - first_ms for call in site.calls(job)] == [run_at_ms]
+        runs = (await site.send("GET", f"{job}/runs"))["items"]
+        assert sum(run.get("count", 1) for run in runs) == len({0, 2000, 4000, run_at_ms})
+
+    play(tmp_path, scenario)
+
+
 @pytest.mark.parametrize(("period_s", "offset_s", "delay_s"), [(10, 7, 7), (10, 13, 3), (4, 3601, 1)])
 def test_jitter_wraps_at_the_next_tick(tmp_path: Path, period_s: int, offset_s: int, delay_s: int) -> None:
     async def scenario(site: Site) -> None:
