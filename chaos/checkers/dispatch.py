@@ -151,7 +151,7 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
     attempted = {
         entry.run_id: entry.index
         for entry in reversed(history.truth)
-        if isinstance(entry, Finished | Detached) and entry.code == "ok"
+        if isinstance(entry, Finished | Detached | Completed) and entry.code == "ok"
     }
     for position, entry in enumerate(history.truth):
         match entry:

@@ -178,6 +178,19 @@ INVALID: list[InvalidCase] = [
         "8-job1 was active",
     ),
     (
+        "overlap with a task's backoff",
+        exclusive_runs_do_not_overlap,
+        exclusive(
+            claimed(2),
+            completed(outcome="failed"),
+            Released(index=5, run_id=f"2-{JOB}"),
+            claimed(4),
+            finished(4),
+            claimed(2, 2),
+        ),
+        "was dispatched while",
+    ),
+    (
         "overlap with an asynchronous attempt",
         exclusive_runs_do_not_overlap,
         exclusive(claimed(2), detached(), claimed(4), completed()),
