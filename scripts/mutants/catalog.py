@@ -279,7 +279,7 @@ MUTANTS: dict[str, Mutant] = {
     "rollback-undoes-every-edit": Mutant("node.interface.edits:find_pair", "edits[-1]", "edits[0]", FUZZ),
     "pause-never-ends": Mutant("node.leader.pause_ends:PauseEnds.is_due", "first[0] <= now_ms", "False", FUZZ),
     "late-resume-skips-ticks": Mutant(
-        "node.policy.resume_point:resume_point", "min(now_ms, job.paused_until_ms - 1)", "now_ms", FUZZ
+        "node.policy.resume_point:_skips_until_ms", "min(now_ms, job.paused_until_ms - 1)", "now_ms", FUZZ
     ),
     "late-resume-misfires": Mutant(
         "node.policy.backlogged:is_only_backlogged", 'one.kind != "job_paused"', "True", FUZZ
