@@ -64,6 +64,11 @@ class Job:
     def tick_of(self, life: Lifetime) -> Tick | None:
         return self.ticks.by_time.get(life.run.due_ms) if life.is_tick else None
 
+    def belongs_to_a_tick(self, life: Lifetime) -> bool:
+        """Return whether this is a tick's run or one of its node runs, even after a redrive."""
+        record = self.records.get(life.run.due_ms)
+        return record is not None and record.run.run_id == life.parent_id
+
     def due(self, life: Lifetime) -> Span:
         """Return when a run fell due. A run without a tick is due when it is requested."""
         tick = self.tick_of(life)

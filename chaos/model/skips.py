@@ -96,10 +96,8 @@ def _superseded(job: Job, life: Lifetime) -> bool:
 
 def _was_moved(job: Job, life: Lifetime) -> bool:
     """Rule: "A new `run_at` moves a one-off job's work: the old run is not retried or redriven"."""
-    tick, record = job.ticks.by_time.get(life.run.due_ms), job.records.get(life.run.due_ms)
-    if tick is None or record is None:
-        return False
-    return life.parent_id == record.run.run_id and tick.moved_s <= life.end_s
+    tick = job.ticks.by_time.get(life.run.due_ms)
+    return tick is not None and job.belongs_to_a_tick(life) and tick.moved_s <= life.end_s
 
 
 def _is_known_to_have_run(life: Lifetime) -> bool:

@@ -31,7 +31,9 @@ def may_be_held(job: Job, life: Lifetime) -> Periods:
     """Return when a run may have been unable to compete with the runs of other jobs."""
     held = job.disturbed | may_be_queued(job, life)
     if life.is_tick:
-        held |= during(0.0, job.due(life).latest_s) | job.timeline.may_be_inactive
+        held |= during(0.0, job.due(life).latest_s)
+    if job.belongs_to_a_tick(life):  # "A pause holds a job's ticks and their unstarted runs", redriven or not.
+        held |= job.timeline.may_be_inactive
     if tick := job.tick_of(life):
         held |= may_be_unfired(job, tick) & during(0.0, life.created_s)
     return held
