@@ -33,9 +33,12 @@ def may_be_queued(job: Job, life: Lifetime) -> Periods:
     """
     rivals = (one for one in job.rivals(life) if one.end_s > life.due_s and one.created_s <= life.end_s)
     active = {one: one.unfinished if _went_first(one, life) else one.claimed for one in rivals}
+    # A run that was requested keeps its policy through an edit, and so keeps the queue behind it.
+    requested = (one for one in (life, *active) if not one.is_tick and one.created_s <= max(life.due_s, life.created_s))
+    outlasting = union(during(one.created_s, one.start_s + job.step_s) for one in requested)
     queued = NEVER
     for version in job.timeline.during(job.due(life).earliest_s, life.end_s):
-        in_force = during(version.start.earliest_s, version.end.latest_s)
+        in_force = during(version.start.earliest_s) & (during(0.0, version.end.latest_s) | outlasting)
         if (limit := limit_of(life, version.definition)) < inf:
             queued |= in_force & at_least(limit, active.values())
         if version.definition.misfire_policy == "catch_up":  # Missed ticks run "one at a time and in order".
