@@ -86,9 +86,18 @@ class Job:
         return self.timeline.definitions(since_s - self.uncertainty.error_s(since_s), until_s)
 
     def rivals(self, life: Lifetime) -> list[Lifetime]:
-        """Return the other runs that may share a run's overlap policy: all but those of other nodes."""
-        others = (one for one in self.runs if one.run is not life.run)
-        return [one for one in others if None in (one.node, life.node) or one.node == life.node]
+        """Return the other runs that may share a run's overlap policy: all but those of other nodes.
+
+        A parent may have been an ordinary run until an edit set `all_nodes`, so it is a rival of ordinary runs.
+        """
+        others = (one for one in self.lives if one.run is not life.run and one.run.until_ms is None)
+        if life.node is None:
+            return list(others)
+        return [one for one in others if one.node in (None, life.node) and not one.is_parent]
+
+    def peers(self, life: Lifetime) -> list[Lifetime]:
+        """Return the other runs that certainly share a run's overlap policy."""
+        return [one for one in self.runs if one.run is not life.run and one.node == life.node]
 
     def parts(self, record: Lifetime) -> list[Lifetime]:
         """Return a tick's run and its node runs."""

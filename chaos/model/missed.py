@@ -82,7 +82,7 @@ def missed_ticks_catch_up_in_order(job: Job) -> Iterator[str]:
         is_missed = all(fired_s > tick.due.latest_s + one.misfire_grace_s for one in definitions)
         if not is_missed or any(one.misfire_policy != "catch_up" for one in definitions):
             continue
-        ticks = (one for one in job.rivals(life) if one.is_tick and one.node == life.node)
+        ticks = (one for one in job.peers(life) if one.is_tick)
         for other in filter(lambda one: one.is_called, ticks):
             first, second = sorted((life, other), key=job.due)
             was_paused = during(first.created_s, second.start_s) & job.timeline.may_be_inactive

@@ -54,7 +54,7 @@ def was_queued(job: Job, life: Lifetime) -> Periods:
     arrival = during(job.due(life).earliest_s, _judged_by_s(job, life))
     if limit == inf or arrival & (job.disturbed | job.timeline.may_be_inactive):
         return NEVER
-    earlier = (one for one in job.rivals(life) if one.node == life.node and one.is_tick and one.due_s < life.due_s)
+    earlier = (one for one in job.peers(life) if one.is_tick and one.due_s < life.due_s)
     return at_least(limit, (_blocked(job, one) for one in earlier))
 
 
@@ -85,7 +85,7 @@ def may_be_replaced(job: Job, life: Lifetime) -> bool:
 def runs_stay_within_the_limit(job: Job) -> Iterator[str]:
     """Rule: "A run is unfinished until the cluster has its result, even while it waits", as for a retry."""
     for life in filter(lambda one: one.is_called, job.runs):
-        rivals = (one for one in job.rivals(life) if one.node == life.node and one.override != "allow")
+        rivals = (one for one in job.peers(life) if one.override != "allow")
         ahead = [one for one in rivals if one.start_s <= life.start_s and _was_working(job, one, life.start_s)]
         if not ahead:
             continue
@@ -127,7 +127,7 @@ def _calls_in_the_way(job: Job, life: Lifetime, policy: str) -> list[Lifetime]:
     has_policy = all(one.overlap_policy == policy and one.misfire_policy != "catch_up" for one in definitions)
     if not has_policy or during(due_s, judged_s) & (job.disturbed | job.timeline.may_be_inactive):
         return []
-    rivals = (one for one in job.rivals(life) if one.node == life.node and one.is_tick)
+    rivals = (one for one in job.peers(life) if one.is_tick)
     calling = [one for one in rivals if _was_in_a_call(one, due_s, judged_s)]
     return calling if all(len(calling) >= limit_of(life, one) for one in definitions) else []
 
