@@ -20,7 +20,6 @@ from statemachine.model.records import (
     EarlierSchedule,
     Job,
     Run,
-    RunKind,
     RunState,
     SkipReason,
     Withdrawal,
@@ -30,7 +29,7 @@ from statemachine.queries.run_index import RunIndex
 from statemachine.queries.tick_index import TickIndex
 from statemachine.store.apply_context import read_clock_ms
 from statemachine.store.checksums import Transaction
-from statemachine.store.keys import is_tick, job_id_of, split_due_key, tick_row_key, unpack_row
+from statemachine.store.keys import archive_key, is_tick, job_id_of, split_due_key, tick_row_key, unpack_row
 from statemachine.upgrade.batches import batches
 
 _OLD_BUDGET = Struct(">QQQQ")
@@ -95,23 +94,40 @@ def _convert_run(state: Transaction, run_id: str) -> None:
         return
     job = decode_job(stored_job)
     run = old
-    if job.jitter_s and old.jitter_until_ms is None:
-        run = replace(run, jitter_until_ms=min(old.ready_ms, old.due_ms + round(job.jitter_s * 1000)))
-    cutoffs = _decode_old_fields(stored_job).cutoffs
-    if cutoffs is None:
-        cutoffs = _implied_cutoffs(job)
-    if old.withdrawal is None and (reason := _cutoff_reason(cutoffs, old, old.job_version)):
-        row = state.get(tick_row_key(old.job_id, old.due_ms), db=tables.job_runs)
-        fired_by = old.job_version if row is None else max(old.job_version, unpack_row(row)[0])
-        is_refired = _cutoff_reason(cutoffs, old, fired_by) is None
-        refired_ms = (old.rearm_release_ms or old.ready_ms) if is_refired else None
-        run = replace(run, withdrawal=Withdrawal(reason, refired_ms))
+    if old.jitter_until_ms is None and (jitter_ms := _jitter_ms(state, job, old.job_version)):
+        run = replace(run, jitter_until_ms=min(old.ready_ms, old.due_ms + jitter_ms))
+    if old.withdrawal is None:
+        run = replace(run, withdrawal=_withdrawal(state, _cutoffs(job, _decode_old_fields(stored_job)), old))
     if run != old:
         state.put(run_id.encode(), encode(run), db=tables.runs)
 
 
-def _implied_cutoffs(job: Job) -> tuple[_Cutoff, ...]:
-    """Return the cutoff of a job from before version 6, when every change withdrew the future ticks."""
+def _jitter_ms(state: Transaction, job: Job, version: int) -> int:
+    """Return the longest jitter of a version's ticks. An edit may have removed it since."""
+    definition = state.read(archive_key(job.job_id, version), state.tables.job_archive, decode_job) or job
+    return round(definition.jitter_s * 1000)
+
+
+def _withdrawal(state: Transaction, cutoffs: tuple[_Cutoff, ...], run: Run) -> Withdrawal | None:
+    """Return the mark of a withdrawn run. Its tick may have been fired again, and then withdrawn again."""
+    first_reason = _cutoff_reason(cutoffs, run, run.job_version)
+    if first_reason is None:
+        return None
+    if reason := _cutoff_reason(cutoffs, run, _fired_by(state, run)):
+        return Withdrawal(reason)
+    return Withdrawal(first_reason, run.rearm_release_ms or run.ready_ms)
+
+
+def _fired_by(state: Transaction, run: Run) -> int:
+    """Return the last job version that has fired the run's tick."""
+    row = state.get(tick_row_key(run.job_id, run.due_ms), db=state.tables.job_runs)
+    return run.job_version if row is None else max(run.job_version, unpack_row(row)[0])
+
+
+def _cutoffs(job: Job, old: _OldFields) -> tuple[_Cutoff, ...]:
+    """Return a job's cutoffs. Before version 6 it had none, because every change withdrew the future ticks."""
+    if old.cutoffs is not None:
+        return old.cutoffs
     reason = SkipReason.SUPERSEDED if job.paused_ms is None else SkipReason.PAUSED
     return (_Cutoff(job.version, reason, job.paused_ms or job.updated_ms),)
 
@@ -135,9 +151,12 @@ def _convert_job(state: Transaction, job_id: bytes) -> None:
     job = decode_job(stored)
     if job.version == 1:
         return
-    job = _with_timeline(job, _decode_old_fields(stored))
-    if job.change == "pause" or job.paused_ms == job.updated_ms:
-        job = _with_cursor_of_pause(state, job)
+    old = _decode_old_fields(stored)
+    job = _with_timeline(job, old)
+    cutoffs = _cutoffs(job, old)
+    # An edit of a paused job's timeline has moved the cursor back already.
+    if job.paused_ms is not None and cutoffs and cutoffs[-1].reason is SkipReason.PAUSED:
+        job = _with_cursor_of_pause(state, job, cutoffs[-1])
     state.put(job_id, encode(job), db=state.tables.jobs)
 
 
@@ -148,7 +167,9 @@ def _with_timeline(job: Job, old: _OldFields) -> Job:
     splits_ms = sorted({at_ms - 1 for at_ms in added_ms.values()} | {until_ms for until_ms, _ in limits})
     schedules = list(job.earlier_schedules or ())
     after_ms = schedules[-1].until_ms if schedules and job.run_at_ms is None else job.ticks_after_ms
-    if splits_ms and after_ms < splits_ms[-1]:
+    # A `run_at` among the earlier ticks follows their settings. In a part of its own, it could count twice.
+    is_among_earlier = job.run_at_ms is not None and bool(schedules) and job.run_at_ms <= schedules[-1].until_ms
+    if splits_ms and after_ms < splits_ms[-1] and not is_among_earlier:
         spec = msgspec.json.encode({name: getattr(job, name) for name in _SPEC_FIELDS})
         schedules.append(EarlierSchedule(after_ms, splits_ms[-1], spec))
         after_ms = splits_ms[-1]
@@ -173,22 +194,25 @@ def _split(schedule: EarlierSchedule, times_ms: list[int]) -> Iterator[EarlierSc
     yield schedule._replace(after_ms=after_ms)
 
 
-def _with_cursor_of_pause(state: Transaction, job: Job) -> Job:
+def _with_cursor_of_pause(state: Transaction, job: Job, pause: _Cutoff) -> Job:
     """Move the cursor of a paused job back to the first tick that the pause has withdrawn."""
-    paused_ms = job.paused_ms or 0
-    after_ms = max(paused_ms - round(job.jitter_s * 1000), job.ticks_after_ms)
-    for record in TickIndex(state, state.tables).records_after(job.job_id, after_ms):
-        if record.run is not None and _was_withdrawn_by_pause(record.run, paused_ms):
+    after_ms = pause.released_after_ms - round(job.jitter_s * 1000)
+    for record in TickIndex(state, state.tables).records_after(job.job_id, max(after_ms, 0)):
+        if record.run is not None and _was_withdrawn_by(state, pause, record.run):
             return replace(job, first_due_ms=min(record.due_ms, job.first_due_ms or record.due_ms), stopped_ms=None)
     return job
 
 
-def _was_withdrawn_by_pause(run: Run, paused_ms: int) -> bool:
-    if run.kind is not RunKind.SCHEDULED or run.until_ms is not None:
+def _was_withdrawn_by(state: Transaction, pause: _Cutoff, run: Run) -> bool:
+    """Return whether the pause took back a tick that was going to run.
+
+    A tick that the version before the pause did not fire was dropped earlier, or lies beyond the cursor.
+    """
+    version = pause.version - 1
+    if _fired_by(state, run) != version or _cutoff_reason((pause,), run, version) is None:
         return False
-    if run.state is RunState.SKIPPED:
-        return run.reason == SkipReason.PAUSED and (run.finished_ms or 0) >= paused_ms
-    return run.withdrawal == Withdrawal(SkipReason.PAUSED)
+    is_skipped = run.state is RunState.SKIPPED and run.reason == SkipReason.PAUSED and run.until_ms is None
+    return is_skipped or run.is_withdrawn
 
 
 def _convert_budget(state: Transaction, job_id: bytes, budget: bytes) -> None:
