@@ -30,6 +30,7 @@ from statemachine.model.records import (
 )
 from statemachine.protocol.codec import decode_job, decoder_of
 from statemachine.protocol.commands import RepairTable
+from statemachine.repair.lost_waits import has_lost_wait
 from statemachine.runs.lifecycle import RUN_ID_AT, deadline_ms, rows_of, timer_ms
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.errors import is_local_error
@@ -103,6 +104,8 @@ def find_defect(ctx: ApplyContext, table: str, key: bytes) -> Defect | None:
 
 def _check_run_index(ctx: ApplyContext, table: str, key: bytes) -> Defect | None:
     run = ctx.run(RUN_ID_AT[table](key))
+    if run is not None and has_lost_wait(run):
+        return Defect.MISSING
     if run is None or not any((table, key) == (other, row_key) for other, row_key, _ in rows_of(run)):
         return Defect.STRAY
     return _OVERDUE[table](ctx, run) if table in _OVERDUE else None
@@ -208,6 +211,8 @@ def _check_job(ctx: ApplyContext, key: bytes) -> Defect | None:
 
 def _check_run(ctx: ApplyContext, key: bytes) -> Defect | None:
     run = ctx.run(key.decode())
+    if run is not None and has_lost_wait(run):
+        return Defect.MISSING
     rows = () if run is None else rows_of(run)
     return None if all(has_row(ctx, table, row_key) for table, row_key, _ in rows) else Defect.MISSING
 

@@ -13,6 +13,7 @@ from statemachine.model.records import BucketOwner, Run
 from statemachine.protocol.commands import HEALTHY, Repair, RepairItem, RepairReply
 from statemachine.protocol.events import BucketsMoved, StopRequested
 from statemachine.repair.defects import Defect, find_defect, has_row, subject_of
+from statemachine.repair.lost_waits import has_lost_wait, with_inferred_wait
 from statemachine.runs.attempts import expire_lease
 from statemachine.runs.deadlines import enforce
 from statemachine.runs.lifecycle import count_detached, hold, is_held, rows_of
@@ -106,6 +107,8 @@ def _reindex_job(ctx: ApplyContext, job_id: str) -> None:
 
 
 def _reindex_run(ctx: ApplyContext, run: Run) -> None:
+    if has_lost_wait(run):
+        ctx.put_run(run := with_inferred_wait(ctx, run))
     for table, key, value in rows_of(run):
         if table == "waiting":
             if not ctx.waiting.holds(key):
