@@ -5,7 +5,7 @@ from __future__ import annotations
 from statemachine.history.retention import needed_from_ms
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import FIRE_AHEAD_MAX_MS, TIME_DOUBTED_MS
-from statemachine.model.records import TickCheck
+from statemachine.model.records import EarlierSchedule, TickCheck
 from statemachine.protocol.commands import Reschedule
 from statemachine.recovery.quarantine import quarantine_job
 from statemachine.store.apply_context import ApplyContext
@@ -124,3 +124,12 @@ def test_job_is_deleted_although_its_redriven_run_is_archived(owned: Driver) -> 
         owned, NOW_MS + 9000, f"fire n1 A@{NOW_MS + 1000}:{NOW_MS + 1000}-{NOW_MS + 1000}*1!misfire>none", "set_clock"
     )
     assert not owned.table("jobs")
+
+
+def test_rewind_ends_the_earlier_schedules_of_an_edit_that_was_made_at_the_wrong_time(owned: Driver) -> None:
+    earlier = (EarlierSchedule(0, WRONG_MS - 1000, b"{}"), EarlierSchedule(WRONG_MS - 1000, WRONG_MS, b"{}"))
+    owned.put(first_due_ms=WRONG_MS, ticks_after_ms=WRONG_MS, earlier_schedules=earlier)
+    apply(owned, NOW_MS, f"reschedule A rewind stored_ms={WRONG_MS} next_ms={NOW_MS}")
+    with owned.read_view() as view:
+        job = view.job("A")
+    assert (job.ticks_after_ms, job.earlier_schedules) == (NOW_MS, (EarlierSchedule(0, NOW_MS, b"{}"),))
