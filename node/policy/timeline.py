@@ -108,11 +108,19 @@ def timeline_of(job: Job) -> Timeline:
     if not job.earlier_schedules:
         return Timeline((Period(schedule, offset_ms),), schedule)
     earlier = [period_of(job.job_id, one) for one in job.earlier_schedules]
-    after_ms = job.ticks_after_ms
-    if job.run_at_ms is not None and any(period.has_tick(job.run_at_ms) for period in earlier):
-        after_ms = job.run_at_ms  # A `run_at` in the past can be a tick already, and must not count twice.
-    periods = (*earlier, Period(schedule, offset_ms, after_ms))
-    return Timeline(periods, _Joined(periods))
+    periods: list[Period] = []
+    for period in (*earlier, Period(schedule, offset_ms, job.ticks_after_ms)):
+        periods.append(_without_shared_tick(period, periods))
+    return Timeline(tuple(periods), _Joined(periods))
+
+
+def _without_shared_tick(period: Period, earlier: Sequence[Period]) -> Period:
+    """Leave a tick to the first period that has it. Only a `run_at` that was set in the past can be in two."""
+    overlapping = [one for one in earlier if period.after_ms < one.until_ms]
+    tick_ms = period.schedule.next(period.after_ms) if overlapping else None
+    if tick_ms is not None and any(one.has_tick(tick_ms) for one in overlapping):
+        return period._replace(after_ms=tick_ms)
+    return period
 
 
 def period_of(job_id: str, earlier: EarlierSchedule) -> Period:

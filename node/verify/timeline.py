@@ -11,9 +11,11 @@ from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise, zip_longest
 from typing import Literal, NamedTuple
 
+from msgspec import structs
+
 from node.archive.scan import retention_class
 from node.archive.selection import TickEntry
-from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule, stable_jitter_ms
+from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule
 from node.policy.timeline import schedule_of, spec_of, timeline_of
 from node.policy.validation import has_same_ticks
 from statemachine.history.retention import RetentionRule, retention_of
@@ -89,8 +91,7 @@ class Timeline:
                 periods[-1].after_ms = min(periods[-1].after_ms, version.ticks_after_ms)
                 continue
             if before is not None:
-                keeps_ticks = version.earlier_schedules and None in (before.run_at_ms, version.run_at_ms)
-                self._end_period(before, None if keeps_ticks else version.paused_ms, at_ms)
+                self._end_period(before, at_ms, is_kept=_keeps_unfired_ticks(version, before))
             try:
                 periods.append(Period(version, schedule_of(version), version.ticks_after_ms))
             except InvalidSchedule:  # This node may not know its time zone.
@@ -98,13 +99,16 @@ class Timeline:
                 return
             yield None
         if self.job.deleted_ms is not None:
-            self._end_period(self.job, self.job.paused_ms, self.job.deleted_ms)
+            self._end_period(self.job, self.job.deleted_ms, is_kept=False)
         self._remove_shared_ticks()
 
-    def _end_period(self, last: Job, paused_ms: int | None, at_ms: int) -> None:
-        """End the last period at a change, or at `paused_ms` if the change discarded the ticks of that pause."""
+    def _end_period(self, last: Job, at_ms: int, *, is_kept: bool) -> None:
+        """End the last period at a change. Unless that has kept its unfired ticks, only the due ones count."""
         period = self.periods[-1]
-        period.until_ms = min(paused_ms or at_ms, at_ms) - stable_jitter_ms(last.job_id, last.jitter_s)
+        stopped_ms = min(last.paused_ms or at_ms, at_ms)
+        period.until_ms = (
+            at_ms if is_kept else timeline_of(structs.replace(last, earlier_schedules=None)).due_until_ms(stopped_ms)
+        )
         period.fired_until_ms = at_ms + AHEAD_MS
 
     def _remove_shared_ticks(self) -> None:
@@ -129,6 +133,11 @@ class Timeline:
         """Yield the number of ticks between two times, inclusive, for each period."""
         for period in self.periods:
             yield period.ticks.count_between(max(period.after_ms, first_ms - 1), min(period.until_ms, last_ms))
+
+
+def _keeps_unfired_ticks(version: Job, before: Job) -> bool:
+    is_moved = before.run_at_ms is not None and version.run_at_ms is not None
+    return bool(version.earlier_schedules) and not is_moved
 
 
 def is_idle(index: TickIndex, job: Job, first_ms: int, last_ms: int) -> bool:

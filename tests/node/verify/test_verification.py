@@ -347,7 +347,7 @@ def test_a_past_run_at_among_the_ticks_of_a_schedule_hides_no_lost_tick(cluster:
     cluster.until(22)
     cluster.send("POST", f"jobs/{job_id}:pause")
     cluster.send("PATCH", f"jobs/{job_id}", {"schedule": None, "run_at": at(7)})
-    cluster.send("POST", f"jobs/{job_id}:resume", {"from": "now"})
+    cluster.send("POST", f"jobs/{job_id}:resume", {"from": "paused_at"})
     cluster.send("POST", "cluster:resume")
     cluster.until(26)
     assert cluster.verify() == {"due": 4, "ran": 4}
