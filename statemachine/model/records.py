@@ -606,6 +606,7 @@ class Run(Record, frozen=True, kw_only=True):
     displaced_by: Annotated[str | None, OMIT_DEFAULT] = None
     """The run for which the overlap policy has skipped, stopped or cancelled this one. Older versions left it unset."""
     withdrawal: Annotated[Withdrawal | None, OMIT_DEFAULT] = None
+    is_redriven: Annotated[bool, OMIT_DEFAULT] = False
 
     @property
     def last_tick_ms(self) -> int:

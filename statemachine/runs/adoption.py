@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.records import Job, Run, RunKind, RunState, WaitsFor, has_concurrency_limit
 from statemachine.runs.deadlines import end_by_ms, start_by_ms
 from statemachine.runs.destinations import resume_backoff, suspend_wait
@@ -21,6 +22,7 @@ from statemachine.runs.lifecycle import (
     move_times,
     reschedule,
 )
+from statemachine.runs.scopes import count_active
 from statemachine.runs.ticks import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
@@ -41,12 +43,20 @@ def adopt(ctx: ApplyContext, job: Job, run: Run) -> bool:
     was_held = run.waits_for is WaitsFor.RESUME
     if _is_held_by_pause(job, run):
         _hold(ctx, run, new, WaitsFor.RESUME)
-    elif was_held or has_new_limits:
+    elif was_held or (has_new_limits and not _stays_active(ctx, job, run)):
         _admit_again(ctx, job, run, new)
     else:
         move_times(ctx, run, with_turn(ctx, new))
         return True
     return False
+
+
+def _stays_active(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether a run between two attempts fits the new limit, so that no parked run need overtake it."""
+    if not (run.exclusive and run.has_started):
+        return False
+    limit = concurrency_limit(job, job.overlap_policy)
+    return limit is None or count_active(ctx, overlap_scope(run)).active <= limit
 
 
 def _is_held_by_pause(job: Job, run: Run) -> bool:

@@ -31,7 +31,7 @@ def _is_waiting_tick(run: Run) -> bool:
     if run.state is not RunState.QUEUED or run.parked or not is_tick(run):
         return False
     if run.destination_wait is not None and run.outage_retries:
-        return True
+        return not run.is_redriven
     # A retry, a redrive and the redelivery of an attempt that may have begun are kept, even if they are refused.
     was_lost = run.losses > 0 or any(one.outcome is AttemptOutcome.LOST for one in run.attempts)
     return not (run.retries or was_lost)

@@ -88,6 +88,7 @@ def restart(ctx: ApplyContext, run: Run, job: Job) -> None:
         attempt=attempt,
         **attempt_policy(job, attempt),
         retries=run.retries + 1,
+        is_redriven=True,
         release_ms=max(ready_ms(ctx, run), ctx.now_ms),
         overlap_policy=None if job.overlap_policy == "allow" else "queue_all",
     )

@@ -507,6 +507,16 @@ def test_a_run_that_is_using_its_outage_retries_ends_dead(driver: Driver) -> Non
     assert (cluster.run(4).state, cluster.run(4).reason.partition(":")[0]) == (RunState.DEAD, "unavailable")
 
 
+def test_a_redrive_that_is_using_its_outage_retries_is_kept(driver: Driver) -> None:
+    cluster = Cluster(driver, every_s=4, max_retries=0, outage_retries=99, **HTTP)
+    cluster.status = 503
+    cluster.wait(10)
+    assert cluster.run(4).state is RunState.DEAD
+    cluster.send(c.Redrive, run_id=cluster.run(4).run_id)
+    cluster.wait(20)
+    assert (cluster.run(4).state, cluster.run(4).outage_retries > 0) == (RunState.QUEUED, True)
+
+
 # Catching up behind an overdue run
 
 

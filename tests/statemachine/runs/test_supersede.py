@@ -178,6 +178,28 @@ def test_a_resume_moves_a_bounded_number_of_runs(backlog: Backlog, monkeypatch: 
     assert backlog.drain() == [(due_ms, 3) for due_ms in ticks]
 
 
+@pytest.mark.parametrize("edit", [{"overlap_policy": "replace"}, {"max_concurrent": 1}, {"overlap_policy": "skip"}])
+def test_new_limits_let_no_run_in_between_two_attempts(backlog: Backlog, edit: Any) -> None:
+    """The manual run is younger than the parked tick, and has been let through first."""
+    backlog.driver.put("A", first_due_ms=FIRST_MS, overlap_policy="queue_all", max_retries=1)
+    backlog.driver.apply(c.RunNow(now_ms=NOW_MS, job_id="A", nonce="x"))
+    [manual] = backlog.runs("claimed")
+    release = c.Release(now_ms=NOW_MS, run_id=FIRST, token=0)
+    backlog.driver.apply(fire(tick(FIRST_MS, None)), release, finish(manual.run_id, FAILED))
+    backlog.driver.apply(c.Release(now_ms=NOW_MS, run_id=manual.run_id, token=manual.token))
+    backlog.edit(**edit)
+    assert backlog.drain() == [(NOW_MS, 2), (FIRST_MS, 2)]
+
+
+def test_retries_take_turns_under_a_new_lock(backlog: Backlog) -> None:
+    ticks = backlog.fill(3, max_retries=1)
+    while held := backlog.runs("claimed"):
+        backlog.driver.apply(*(finish(run.run_id, FAILED, token=run.token) for run in held))
+    backlog.edit(max_concurrent=1)
+    assert sorted(backlog.drain()) == [(due_ms, 2) for due_ms in ticks]
+    assert backlog.most_at_once == 1
+
+
 @pytest.mark.parametrize(("max_retries", "left"), [(0, 1), (2, 2), (4, 4)])
 def test_retries_use_the_new_definition(backlog: Backlog, max_retries: int, left: int) -> None:
     backlog.fill(1, max_retries=2)
