@@ -127,8 +127,17 @@ def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
 
 def _schedules_after(job: Job, at_ms: int) -> tuple[EarlierSchedule, ...] | None:
     """Drop the skipped ticks from the timeline, because the cursor may go back to a `run_at` among them."""
-    left = [one for one in job.earlier_schedules or () if one.until_ms > at_ms]
-    return tuple([one._replace(after_ms=max(one.after_ms, at_ms)) for one in left]) or None
+    left = []
+    for one in job.earlier_schedules or ():
+        if _has_run_at(job, one):  # A later edit has made it an earlier schedule, but no resume skips it.
+            left.append(one)
+        elif one.until_ms > at_ms:
+            left.append(one._replace(after_ms=max(one.after_ms, at_ms)))
+    return tuple(left) or None
+
+
+def _has_run_at(job: Job, earlier: EarlierSchedule) -> bool:
+    return job.run_at_ms is not None and msgspec.json.decode(earlier.spec).get("run_at_ms") == job.run_at_ms
 
 
 def put_next_version(ctx: ApplyContext, job: Job, change: JobChange, by: str | None, **fields: Any) -> Job:

@@ -209,3 +209,22 @@ def test_a_kept_tick_waits_for_its_jitter_after_a_pause(tmp_path: Path, policy: 
         assert [call.due_ms for call in site.calls(job)] == [first_ms]
 
     play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("change", [{"max_runs": 2}, {"jitter_s": 1}, {"exclude_calendars": ["c"]}])
+def test_a_plain_resume_runs_a_passed_run_at_after_an_edit(tmp_path: Path, change: dict[str, Any]) -> None:
+    async def scenario(site: Site) -> None:
+        run_at_ms = site.now_ms() // 1000 * 1000 + 20_000
+        await site.send("PUT", "/v1/calendars/c", {"days": [rfc3339(run_at_ms)[:10]], "tz": "UTC"})
+        job = await site.create("a", run_at=rfc3339(run_at_ms))
+        await site.send("POST", f"{job}:pause")
+        await sleep_until(site, run_at_ms + 3000)
+        await site.send("PATCH", job, change)
+        await site.send("POST", "/v1/cluster:pause", {})
+        await site.send("POST", f"{job}:resume")
+        await site.send("PATCH", job, {"description": "An edit finds the next tick in the timeline."})
+        await site.send("POST", "/v1/cluster:resume", {})
+        await sleep(3)
+        assert [call.due_ms for call in site.calls(job)] == [run_at_ms]
+
+    play(tmp_path, scenario)

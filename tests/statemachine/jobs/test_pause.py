@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from statemachine.history.retention import RetentionRule
 from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX, OLDER_EDITS_KEPT_MAX
-from statemachine.model.records import AttemptOutcome, RunKind, RunState
+from statemachine.model.records import AttemptOutcome, EarlierSchedule, RunKind, RunState
 from statemachine.protocol.commands import (
     CancelRun,
     DeleteJob,
@@ -137,3 +137,17 @@ def test_a_pause_and_a_resume_drop_a_backlog(owned: Driver) -> None:
     owned.open("n1", 3, slots=1, ahead=1)
     assert {owned.run(run_id_of("A", due_ms)).reason for due_ms in due} == {"paused"}
     assert owned.table("waiting") == {} and owned.table("claims") == {}
+
+
+def test_resume_cuts_the_skipped_ticks_from_the_timeline_but_not_the_run_at(owned: Driver) -> None:
+    run_at_ms, skipped_ms = NOW_MS - 5000, NOW_MS - 2000
+    ended = EarlierSchedule(NOW_MS - 9001, NOW_MS - 8000, b"{}")
+    cut = EarlierSchedule(NOW_MS - 8000, NOW_MS - 1000, b"{}")
+    one_off = EarlierSchedule(run_at_ms - 1, NOW_MS, b'{"run_at_ms":%d}' % run_at_ms)
+    owned.put(run_at_ms=run_at_ms, first_due_ms=NOW_MS - 9000, earlier_schedules=(ended, cut, one_off))
+    owned.apply(PauseJob(now_ms=NOW_MS, job_id="A"))
+    skip = skipped(NOW_MS - 9000, skipped_ms, 3, "paused")
+    resume = ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=run_at_ms, skip=skip)
+    assert owned.apply(resume).reply.code == "ok"
+    with owned.read_view() as view:
+        assert view.job("A").earlier_schedules == (cut._replace(after_ms=skipped_ms), one_off)
