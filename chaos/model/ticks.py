@@ -94,7 +94,7 @@ class Ticks:
             at_s = self._history.seconds(at_ms)
             set_at, replaced = stretch[0].start, min(stretch[-1].end, self._timeline.deleted)
             time = Span(max(at_s, set_at.earliest_s), max(at_s, set_at.latest_s))
-            if time.earliest_s <= replaced.latest_s:
+            if time.earliest_s <= min(replaced.latest_s, self._history.end_s + AHEAD_S):
                 definitions = (one.definition for one in self._timeline.during(*time) if one in stretch)
                 offsets_s = [stable_jitter_ms(self._job_id, one.jitter_s) / 1000 for one in definitions]
                 due = Span(at_s + min(offsets_s), at_s + max(offsets_s))

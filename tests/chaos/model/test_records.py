@@ -112,6 +112,7 @@ BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
 }
 KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     "every tick": (ONE, ticking(100, 200, 300, 400)),
+    "run_at in a century": (ONE, Timeline(run_at_ms=at_ms(3e9))),
     "paused for good": (ONE, ticking(100).request("pause", 150)),
     "deleted": (ONE, ticking(100).request("delete", 150)),
     "max_runs used up": (ONE, ticking(100, 200, max_runs=2)),
