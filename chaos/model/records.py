@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from math import inf
 
 from chaos.history.lifetimes import Lifetime
 from chaos.history.periods import during
 from chaos.model.job import Job
+from chaos.model.limits import may_be_beyond_max_runs
 from chaos.model.ticks import Tick
 from chaos.model.waiting import may_be_unfired
 
@@ -24,9 +26,11 @@ def every_tick_has_one_record(job: Job) -> Iterator[str]:
 
 
 def had_to_fire(job: Job, tick: Tick) -> bool:
-    """Return whether the cluster had time to fire a tick, with nothing in its way."""
+    """Return whether the cluster had time to fire a tick with nothing in its way, or has run a later one."""
     if not tick.is_certain or _was_created_finished(job, tick):
         return False
+    if _was_passed(job, tick):
+        return True
     could_fire = during(tick.due.latest_s, min(tick.moved_s, job.history.end_s)) - may_be_unfired(job, tick)
     needed_s = 2 * job.step_s + job.uncertainty.error_s(could_fire.first_s)
     return could_fire.seconds > needed_s
@@ -80,6 +84,14 @@ def ticks_of(job: Job, record: Lifetime) -> list[Tick]:
         tick for at_ms, tick in job.ticks.by_time.items() if first_ms < at_ms <= last_ms and at_ms not in job.records
     )
     return first + [tick for tick in later if tick.is_certain and tick.moved_s > decided_s and _was_known(tick, record)]
+
+
+def _was_passed(job: Job, tick: Tick) -> bool:
+    """A job fires its ticks in order, unless `max_runs` has ended its schedule or a new `run_at` has moved one."""
+    if tick.moved_s < inf or may_be_beyond_max_runs(job, tick):
+        return False
+    later = (job.tick_of(one) for one in job.runs if one.is_called)
+    return any(one and one.kinds == {"schedule"} and one.time.earliest_s > tick.time.latest_s for one in later)
 
 
 def _was_known(tick: Tick, record: Lifetime) -> bool:

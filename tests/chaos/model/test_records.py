@@ -64,6 +64,7 @@ def jittered(schedule: str, start_s: float) -> Timeline:
 
 BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
     "tick lost": (ONE, ticking(100, 300, 400)),
+    "tick lost in a fault": (ONE, ticking(100, 300).fault("kill", 5, 400).request("delete", 350)),
     "first tick lost": (ONE, ticking(200, 300, 400)),
     "last tick lost": (ONE, ticking(100, 200, 300)),
     "tick in two ranges": (ONE, skipping(skipping(ticking(), 100, 400, 3), 200, 400, 3)),
