@@ -46,7 +46,7 @@ class Job:
         self.history, self.conditions, self.calendars = model.history, model.conditions, model.calendars
         self.uncertainty, self.step_s = model.uncertainty, model.uncertainty.step_s
         self.timeline = Timeline(self.history, self.conditions, self.uncertainty, changes)
-        self.ticks = Ticks(self.history, self.job_id, self.timeline)
+        self.ticks = Ticks(self.history, self.job_id, self.timeline, self._known_ticks_s(lives))
         self.lives = lives
         self.runs = [life for life in lives if not life.is_parent and life.run.until_ms is None]
         """The lifetimes that can have attempts. "With `all_nodes`, the rules for runs apply to each node"."""
@@ -60,6 +60,14 @@ class Job:
         self.disturbed = self.uncertainty.disturbed | union(during(one.from_s, one.until_s) for one in quarantines)
         self.creation = next((op.definition for op in self.conditions.requests(self.job_id, "create")), None)
         """The request that created the job, if a client learned its ID."""
+
+    def _known_ticks_s(self, lives: list[Lifetime]) -> list[float]:
+        if any(one.definition.run_at_ms is not None for one in self.timeline.versions):
+            return []  # A `run_at` can lie before the job's creation.
+        creates = self.conditions.requests(self.job_id, "create")
+        promised_s = [self.history.seconds(op.next_ms) for op in creates if op.next_ms is not None]
+        ran_s = [life.due_s for life in lives if life.is_tick and life.is_called]
+        return [*promised_s, *ran_s] if ran_s else []
 
     def tick_of(self, life: Lifetime) -> Tick | None:
         return self.ticks.by_time.get(life.run.due_ms) if life.is_tick else None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 from math import inf
@@ -33,9 +33,15 @@ class Tick:
 
 
 class Ticks:
-    """The ticks of one job until shortly after the end of a test."""
+    """The ticks of one job until shortly after the end of a test.
 
-    def __init__(self, history: History, job_id: str, timeline: Timeline) -> None:
+    `known_s` holds the first tick that a client was promised and those that ran. The job existed from the first of them
+    to the last, whatever the error of the clocks.
+    """
+
+    def __init__(self, history: History, job_id: str, timeline: Timeline, known_s: Sequence[float]) -> None:
+        self._exists_from_s = min([timeline.created.latest_s, *known_s])
+        self._exists_until_s = max(known_s, default=-inf)
         self._history, self._job_id, self._timeline = history, job_id, timeline
         self._schedules = {version: self._schedule(version) for version in timeline.versions}
         self.by_time: dict[int, Tick] = {}
@@ -78,11 +84,14 @@ class Ticks:
         """Rule: "A job's ticks follow from its timeline: its schedules, each from the edit that set it"."""
         for at_ms in set[int]().union(*self._schedules.values()):
             at_s = self._history.seconds(at_ms)
-            schedules = [self._schedules[version] for version in self._timeline.during(at_s, at_s)]
+            versions = self._timeline.during(at_s, at_s)
+            schedules = [
+                self._schedules[one] for one in versions if one.state != "deleted" or self._exists_until_s < at_s
+            ]
             delays_s = [schedule[at_ms] for schedule in schedules if at_ms in schedule]
             if delays_s:
                 due = Span(at_s + min(delays_s), at_s + max(delays_s))
-                is_certain = len(delays_s) == len(schedules) and self._timeline.created.latest_s < at_s
+                is_certain = len(delays_s) == len(schedules) and self._exists_from_s <= at_s
                 yield Tick(at_ms, Span(at_s, at_s), due, is_certain, frozenset({"schedule"}))
 
     def _one_off_ticks(self) -> Iterator[Tick]:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from chaos.history.calendar_oracle import is_excluded
-from chaos.history.events import CalendarSet, History, JobAutoChanged
+from chaos.history.events import CalendarSet, History, JobAutoChanged, JobChanged
 from chaos.model import limits, records
 from chaos.model.judge import Rule
 from chaos.model.ticks import jitters_s
@@ -58,6 +58,14 @@ def completed(timeline: Timeline, at_s: float) -> Timeline:
     return timeline.request("delete", at_s, result="fail")
 
 
+def promised(first_s: float, *dues_s: float) -> History:
+    """Return a history in which a job's creation, whose response named its first tick, is committed after that."""
+    history = ticking(*dues_s).history()
+    truth = [replace(one, at_s=first_s + 1) if isinstance(one, JobChanged) else one for one in history.truth]
+    operations = [replace(op, ended_s=first_s + 1, next_ms=at_ms(first_s)) for op in history.operations]
+    return replace(history, truth=truth, operations=operations)
+
+
 def jittered(schedule: str, start_s: float) -> Timeline:
     return Timeline(schedule=schedule, jitter_s=90.0).due(100).runs(start_s)
 
@@ -65,6 +73,7 @@ def jittered(schedule: str, start_s: float) -> Timeline:
 BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
     "tick lost": (ONE, ticking(100, 300, 400)),
     "tick lost in a fault": (ONE, ticking(100, 300).fault("kill", 5, 400).request("delete", 350)),
+    "promised tick lost": (ONE, promised(100, 200, 300, 400)),
     "first tick lost": (ONE, ticking(200, 300, 400)),
     "last tick lost": (ONE, ticking(100, 200, 300)),
     "tick in two ranges": (ONE, skipping(skipping(ticking(), 100, 400, 3), 200, 400, 3)),
