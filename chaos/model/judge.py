@@ -13,6 +13,7 @@ Rule = Callable[[Job], Iterator[str]]
 RULES: dict[Rule, str] = {
     records.every_tick_has_one_record: "no-silent-skips",
     records.every_record_has_its_ticks: "no-silent-skips",
+    records.every_call_has_a_record: "no-silent-skips",
     records.no_tick_runs_twice: "one-run-per-tick",
     records.no_call_is_early: "start-delay",
     limits.excluded_ticks_do_not_run: "no-silent-skips",

@@ -50,6 +50,13 @@ def every_record_has_its_ticks(job: Job) -> Iterator[str]:
                 yield f"{record} has the wrong tick count: {record.run.count}, not {least} to {most}"
 
 
+def every_call_has_a_record(job: Job) -> Iterator[str]:
+    recorded = {life.run.run_id for life in job.lives}
+    for call in job.history.calls:
+        if call.job_id == job.job_id and call.at_s < job.history.end_s and call.run_id not in recorded:
+            yield f"run {call.run_id} reached its target at {call.at_s:.3f} s, but has no record"
+
+
 def no_tick_runs_twice(job: Job) -> Iterator[str]:
     """Only a skip that was made ahead of time can be undone, as by a resume before the tick."""
     last = {life.run.run_id: life for life in job.lives if life.is_tick}

@@ -101,6 +101,10 @@ BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
     ),
     "deleted itself before its last tick": (ONE, completed(ticking(100, 200, 300), 301)),
     "deleted itself before max_runs": (ONE, completed(ticking(100, max_runs=2), 101)),
+    "call without a record": (
+        records.every_call_has_a_record,
+        replace(ticking().history(), calls=ticking(100).history().calls),
+    ),
     "tick invented": (KNOWN, ticking(150)),
     "run before starts_at": (KNOWN, ticking(100, starts_at_ms=at_ms(101))),
     "run after ends_at": (KNOWN, ticking(100, ends_at_ms=at_ms(99))),
