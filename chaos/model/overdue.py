@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from chaos.history.allowances import MAINTENANCE_S
+from chaos.history.allowances import MAINTENANCE_S, ROUNDING_S
 from chaos.history.events import Definition
 from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import during
@@ -25,8 +25,10 @@ def may_have_given_way(job: Job, life: Lifetime) -> bool:
     if not life.is_tick or not graces_s:
         return False
     due_s, error_s = job.due(life).earliest_s, job.uncertainty.error_s(life.end_s)
-    left_queue_s = (during(due_s) - was_queued(job, life)).first_s
-    let_through_s = max(due_s, left_queue_s - job.step_s)
+    left_queue_s = (during(due_s) - was_queued(job, life)).first_s - ROUNDING_S
+    if left_queue_s in job.disturbed:
+        left_queue_s = job.uncertainty.decided(left_queue_s).earliest_s
+    let_through_s = max(due_s, left_queue_s - job.uncertainty.commit_s)
     versions = job.timeline.during(min(due_s, life.end_s), ended.latest_s)
     first_expiry_s = min(
         max(let_through_s, _grace_set(job, one).earliest_s) + one.definition.misfire_grace_s for one in versions

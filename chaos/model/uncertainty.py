@@ -38,7 +38,9 @@ class Uncertainty:
 
     def __init__(self, history: History, conditions: Conditions) -> None:
         self._history = history
-        self.step_s = PROMPT_S + STEP_COMMITS * history.commit_s + history.observation_lag_s
+        self.commit_s = STEP_COMMITS * history.commit_s + history.observation_lag_s
+        """The time that a healthy cluster needs to commit what it has decided."""
+        self.step_s = PROMPT_S + self.commit_s
         pauses = _cluster_pauses(history)
         self.disturbed = conditions.disturbed | union(
             during(from_s, until_s + RECOVERED_S) for from_s, until_s in pauses

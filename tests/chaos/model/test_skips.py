@@ -63,7 +63,7 @@ EDGES = [
     at_least(
         "grace after a turn",
         RULE,
-        73.495,
+        74.99,
         lambda s: skipped(OVERDUE, overlap_policy="queue_one").due(5).runs(5, 10).due(s),
     ),
     at_least("overlap", RULE, 8.495, lambda s: overlapped("skip", s)),
