@@ -149,5 +149,10 @@ def _last_and_next(evidence: Evidence, *, is_stopped: bool) -> Iterator[str]:
         yield f"It last succeeded at {instant(stats.last_success_ms)}."
     else:
         yield "It has never succeeded." if stats.last_run_id else "No run has finished yet."
-    if not is_stopped and (tick_ms := evidence.next_tick_ms) is not None and tick_ms > evidence.now_ms - LATE_MS:
+    tick_ms = None if is_stopped else evidence.next_tick_ms
+    if tick_ms is None or (due_ms := evidence.due_ms(tick_ms)) <= evidence.now_ms - LATE_MS:
+        return
+    if due_ms - tick_ms < 1000:
         yield f"The next tick is at {instant(tick_ms)}."
+    else:
+        yield f"The next run starts at {instant(due_ms)}: its tick at {instant(tick_ms)}, plus the job's jitter."

@@ -43,7 +43,7 @@ def adopt(ctx: ApplyContext, job: Job, run: Run) -> bool:
     was_held = run.waits_for is WaitsFor.RESUME
     if _is_held_by_pause(job, run):
         _hold(ctx, run, new, WaitsFor.RESUME)
-    elif was_held or (has_new_limits and not _stays_active(ctx, job, run)):
+    elif was_held or (has_new_limits and not _stays_active(ctx, job, run, before or job)):
         _admit_again(ctx, job, run, new)
     else:
         move_times(ctx, run, with_turn(ctx, new))
@@ -51,9 +51,10 @@ def adopt(ctx: ApplyContext, job: Job, run: Run) -> bool:
     return False
 
 
-def _stays_active(ctx: ApplyContext, job: Job, run: Run) -> bool:
+def _stays_active(ctx: ApplyContext, job: Job, run: Run, before: Job) -> bool:
     """Return whether a run between two attempts fits the new limit, so that no parked run need overtake it."""
-    if not (run.exclusive and run.has_started):
+    had_its_turn = run.exclusive and has_concurrency_limit(before)
+    if not (had_its_turn and run.has_started):
         return False
     limit = concurrency_limit(job, job.overlap_policy)
     return limit is None or count_active(ctx, overlap_scope(run)).active <= limit

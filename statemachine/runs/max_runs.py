@@ -40,18 +40,20 @@ def fire_within_limit(
     """Call `create_run` for each tick that fits the budget. Return the item, cut off where the budget ends."""
     used, budget_id = _read(ctx, job.job_id) or _Budget(0, job.version)
     next_ms = item.next_ms
-    for tick in sorted(item.runs, key=lambda tick: tick.due_ms):
-        run_id = run_id_of(job.job_id, tick.due_ms)
+    steps = {tick.due_ms: tick for tick in item.runs}
+    for due_ms in sorted([*steps, *(ticks.from_ms for ticks in item.skips)]):
+        run_id = run_id_of(job.job_id, due_ms)
         before = ctx.run(run_id)
         is_reserved = before is not None and before.budget_id == budget_id
-        if used - is_reserved >= (limit := _limit_at(job, tick.due_ms)):
-            next_ms = tick.due_ms
+        limit = _limit_at(job, due_ms)
+        if used - is_reserved >= limit:  # The schedule has ended, so not even a skip is recorded.
+            next_ms = due_ms
             break
-        create_run(ctx, job, tick)
-        run = ctx.run(run_id)
-        if run is not None and not is_reserved and run.state not in FINAL_STATES and limit < inf:
-            ctx.put_run(replace(run, budget_id=budget_id))
-            used += 1
+        if due_ms in steps:
+            create_run(ctx, job, steps[due_ms])
+            needs_unit = limit < inf and not is_reserved
+            if needs_unit and _reserve(ctx, run_id, budget_id):
+                used += 1
     _write(ctx, job.job_id, _Budget(used, budget_id))
     if next_ms is None or used < _limit_at(job, next_ms):
         return item
@@ -59,6 +61,15 @@ def fire_within_limit(
     runs = tuple([tick for tick in item.runs if tick.due_ms < next_ms])
     skips = tuple([ticks for ticks in item.skips if ticks.until_ms < next_ms])
     return replace(item, runs=runs, skips=skips, next_ms=None)
+
+
+def _reserve(ctx: ApplyContext, run_id: str, budget_id: int) -> bool:
+    """Count a tick's run against the budget, unless it has ended already. Return whether it counts."""
+    run = ctx.run(run_id)
+    if run is None or run.state in FINAL_STATES:
+        return False
+    ctx.put_run(replace(run, budget_id=budget_id))
+    return True
 
 
 def _limit_at(job: Job, due_ms: int) -> float:

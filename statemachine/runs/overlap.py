@@ -37,6 +37,7 @@ from statemachine.runs.overlap_policy import DueRun, Verdict, decide
 from statemachine.runs.promotion import due_run, promote
 from statemachine.runs.scopes import PARKED_SCAN_MAX, Blockers, active_ids, is_backlog_full, parked_ids, read_blockers
 from statemachine.runs.supersede import has_moved, is_superseded, supersede
+from statemachine.runs.tick_rows import pinned_node
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.keys import is_backfill_id, overlap_scope
@@ -80,8 +81,7 @@ def _admit_tick(ctx: ApplyContext, job: Job, tick: Run) -> None:
         _admit(ctx, job, replace(tick, catch_up=tick.catch_up or _must_catch_up(ctx, job, tick)))
         return
     _clear_stale_blockers(ctx, job, overlap_scope(tick))
-    if tick.kind is RunKind.NODE:  # Fire does this for the ticks of other jobs.
-        clear_overdue_ticks(ctx, job, tick.node)
+    clear_overdue_ticks(ctx, job, pinned_node(tick))
     _admit(ctx, job, ctx.listed_run(tick.run_id))  # It may have inherited a place in line.
 
 

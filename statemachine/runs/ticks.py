@@ -66,6 +66,8 @@ def _needs_release(ctx: ApplyContext, job: Job, due_ms: int, release_ms: int) ->
     """Return whether a tick waits on a timer until it is due, instead of being dispatched ahead of time."""
     if job.all_nodes or has_concurrency_limit(job):
         return True
+    if ctx.destinations.has_any and ctx.destinations.holds_runs_of(job.job_id):
+        return True  # No scan reads those runs, so it takes this tick's Release to displace an overdue one.
     return release_ms != due_ms and has_long_jitter(ctx, due_ms, release_ms)
 
 

@@ -25,8 +25,9 @@ from statemachine.store.schedule_cursor import is_range
 def withdraw_for_edit(ctx: ApplyContext, job: Job) -> None:
     """Withdraw the ticks that are not due at the edit that has made `job`. Its timeline decides on them again."""
     edit_ms = max(job.updated_ms, job.ticks_after_ms)
-    from_ms = min(edit_ms + 1, job.first_due_ms or TIME_MS_MAX)
-    for run in list(filter(None, _newest_runs(ctx, job.job_id, from_ms))):
+    # A tick that still waits for its jitter is in an earlier schedule, from which it is fired again.
+    after_ms = job.earlier_schedules[0].after_ms if job.earlier_schedules else edit_ms
+    for run in list(filter(None, _newest_runs(ctx, job.job_id, after_ms + 1))):
         if run.first_release_ms > edit_ms:
             withdraw(ctx, run, SkipReason.SUPERSEDED)
 

@@ -177,8 +177,12 @@ class Destinations:
 
     def note_job_change(self, job_id: str) -> None:
         """Have the dispatcher revisit the job's waiting runs."""
-        if self._transaction.has_prefix(parked_prefix(job_id), db=self._tables.destination_queue_by_job):
+        if self.holds_runs_of(job_id):
             self._transaction.put(CHANGED_JOBS + job_id.encode(), b"", db=self._tables.destination_timers)
+
+    def holds_runs_of(self, job_id: str) -> bool:
+        """Return whether any run of the job waits for a destination."""
+        return self._transaction.has_prefix(parked_prefix(job_id), db=self._tables.destination_queue_by_job)
 
     def has_run_before(self, key: bytes, group: str, run: Run) -> bool:
         """Return whether a run of the group that dispatch would take before `run` waits, and was not answered."""

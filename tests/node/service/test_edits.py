@@ -291,6 +291,19 @@ def test_a_change_keeps_the_ticks_behind_runs_that_give_back_max_runs(
     play(tmp_path, scenario)
 
 
+@pytest.mark.parametrize("fields", [{}, {"misfire_policy": "run_once"}, {"misfire_policy": "catch_up"}], ids=str)
+def test_the_ticks_after_the_last_of_max_runs_get_no_record(tmp_path: Path, fields: Any) -> None:
+    async def scenario(site: Site) -> None:
+        waiting = {"max_runs": 1, "misfire_grace_s": 2, "run_on": {"host": "none"}}
+        job = await site.create("a", schedule="@every 4s", **waiting, **fields)
+        await sleep(18)
+        await site.send("PATCH", job, {"run_on": None})
+        await sleep(10)
+        assert [run["state"] for run in (await site.send("GET", f"{job}/runs"))["items"]] == ["succeeded"]
+
+    play(tmp_path, scenario)
+
+
 def test_a_timeline_has_at_most_100_replaced_schedules_with_unfired_ticks(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         job = await site.create("a", **CATCH_UP)

@@ -163,6 +163,16 @@ def test_jitter_wraps_at_the_next_tick(tmp_path: Path, period_s: int, offset_s: 
     play(tmp_path, scenario)
 
 
+def test_explain_says_when_a_tick_that_waits_for_its_jitter_starts(tmp_path: Path) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 120, 100)
+        await sleep_until(site, first_ms + 30_000)
+        summary = (await site.send("GET", f"{job}/explain"))["summary"]
+        assert f"The next run starts at {rfc3339(first_ms + 100_000)[:19]}" in summary
+
+    play(tmp_path, scenario)
+
+
 @pytest.mark.parametrize("change", [{"jitter_s": 0, "schedule": "@every 5s"}, {"schedule": "@every 5s"}])
 def test_a_waiting_tick_is_not_overtaken_by_a_new_schedule(tmp_path: Path, change: Any) -> None:
     async def scenario(site: Site) -> None:

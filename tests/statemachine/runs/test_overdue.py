@@ -499,6 +499,16 @@ def test_a_refused_retry_is_kept(driver: Driver, status: int) -> None:
     assert sorted(second for together in clear(cluster, "429") for second in together) == [4, 12]
 
 
+@pytest.mark.parametrize(("status", "state"), [(429, RunState.SKIPPED), (503, RunState.DEAD)])
+def test_a_run_in_a_long_backoff_gives_way_when_the_last_tick_is_due(driver: Driver, status: int, state: Any) -> None:
+    cluster = Cluster(driver, every_s=20, max_retries=0, outage_retries=9, backoff_base_s=300, **HTTP)
+    cluster.status = status
+    cluster.wait(30)
+    cluster.fire_last(1)
+    cluster.wait(11, fires=False)
+    assert cluster.run(20).state is state
+
+
 def test_a_run_that_is_using_its_outage_retries_ends_dead(driver: Driver) -> None:
     cluster = Cluster(driver, every_s=4, max_retries=0, outage_retries=99, **HTTP)
     cluster.status = 503
