@@ -47,7 +47,7 @@ def _one_of(*values: Any) -> Callable[[Draw], Any]:
 
 
 def _args(draw: Draw) -> Json:
-    """Return args that script the target (see target.py). `n` lets the oracle tell definitions apart."""
+    """Return args that script the target (see target.py). `n` lets the checks tell definitions apart."""
     outcome = draw.pick("succeeded", "succeeded", "succeeded", "failed", "failed", "busy", "busy", "flaky", "accepted")
     outcome = draw.pick(outcome, "never", "gone") if outcome == "failed" else outcome
     outcome = draw.pick("limited", *REFUSALS) if outcome == "busy" else outcome

@@ -1,7 +1,7 @@
 """Generate a scenario from a seed.
 
 Each seed uses a random subset of the job fields and operations (swarm testing). With fewer features per scenario, they
-interact more often, and the oracle has to accept fewer reasons for a skipped tick. Every second scenario requires
+interact more often, and the model has to accept fewer reasons for a skipped tick. Every second scenario requires
 tokens.
 """
 

@@ -72,7 +72,7 @@ def test_lease_workload_catches_mutant(name: str, checker: str) -> None:
 def test_absent_tagged_node_catches_displaced_runs_that_start() -> None:
     mutant = MUTANTS["overdue-run-never-gives-way"]
     mutant = replace(mutant, campaign=replace(ORDINARY, steps=4, faults=("absent-tagged",)))
-    assert "displaced_runs_never_start" in hunt(mutant, seeds=3).checkers
+    assert "ticks_follow_the_policies" in hunt(mutant, seeds=3).checkers
 
 
 @pytest.mark.long
