@@ -46,7 +46,7 @@ def displaced_runs_do_not_start(job: Job) -> Iterator[str]:
     """Rule: "The first tick from then on skips it as `misfire`." Nothing may take it then, and it ends soon."""
     for life in filter(lambda one: one.is_tick, job.runs):
         for attempt in life.attempts:
-            taken_s = job.uncertainty.decided(attempt.claim.at_s).earliest_s
+            taken_s = job.uncertainty.known_s(attempt.claim.at_s)
             if attempt.call and (newer := _displaced_by(job, life, taken_s, attempt.claim.at_s)):
                 yield f"{life} was taken at {attempt.claim.at_s:.3f} s, although {newer} had displaced it"
         end_s = min(life.end_s, job.history.end_s)
@@ -66,7 +66,7 @@ def was_overdue(job: Job, life: Lifetime, at_s: float, until_s: float) -> bool:
     held = may_be_queued(job, life) | job.timeline.may_be_inactive | during(0.0, life.created_s)
     held_s = (held & during(0.0, until_s)).last_s
     edited_s = _grace_set(job, job.timeline.during(until_s, until_s)[-1]).latest_s
-    let_through_s = max(job.due(life).latest_s, held_s + job.uncertainty.error_s(held_s), edited_s)
+    let_through_s = max(job.due(life).latest_s, held_s + job.uncertainty.lead_s(held_s), edited_s)
     return let_through_s + max(one.misfire_grace_s for one in definitions) <= at_s
 
 

@@ -11,10 +11,10 @@ from math import inf
 from typing import NamedTuple
 
 from chaos.history.allowances import JITTER_S, PROMPT_S, ROUNDING_S, STEP_COMMITS, Allowance
-from chaos.history.conditions import RECOVERED_S, Conditions
+from chaos.history.conditions import LINGERING_FAULTS, RECOVERED_S, Conditions
 from chaos.history.events import ClusterPaused, History
 from chaos.history.periods import NEVER, Periods, during, union
-from chaos.history.windows import CLOCK_ERROR_MAX_S, clock_lead_s, clock_spread_s
+from chaos.history.windows import CLOCK_ERROR_MAX_S, clock_lag_s, clock_lead_s, clock_spread_s
 
 OUTAGE_EDGES_S = Allowance(6.0, "concepts/policies.md#missed-ticks", "first and last seconds of an outage")
 PENDING_S = Allowance(20.0, "concepts/chaos.md#allowances", "a command by up to 20 s")
@@ -70,6 +70,16 @@ class Uncertainty:
         error_s = self.error_s(committed_s)
         pending_s = PENDING_S if committed_s in self.disturbed else self.step_s
         return Span(committed_s - pending_s - error_s, committed_s + error_s)
+
+    def known_s(self, committed_s: float) -> float:
+        """Return a time that the cluster's clock had certainly reached at a commit, however old the command was."""
+        history = self._history
+        behind_s = clock_lag_s(history, committed_s)
+        has_slow_commits = any(one.kind in LINGERING_FAULTS and one.at_s <= committed_s for one in history.faults)
+        has_wrong_clock = clock_spread_s(history, committed_s, committed_s) > JITTER_S
+        if not (has_slow_commits or has_wrong_clock):
+            behind_s = min(behind_s, CLOCK_ERROR_MAX_S)
+        return max(self.decided(committed_s).earliest_s, committed_s - behind_s)
 
 
 def _cluster_pauses(history: History) -> list[tuple[float, float]]:

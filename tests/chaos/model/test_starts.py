@@ -119,6 +119,8 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
 }
 EDGES = [
     at_most("start after the grace", DISPLACED, 70, lambda s: taken(waiting(), newer_s=s)),
+    at_most("start in a fault", DISPLACED, 81, lambda s: taken(waiting(), s).fault("kill", 5, 90)),
+    at_most("start on slow disks", DISPLACED, 87, lambda s: taken(waiting(), s).fault("slow-disks", 5, 90)),
     at_most("start after a newer tick", DISPLACED, 76.505, lambda s: taken(waiting(), s)),
     at_most(
         "start after a turn",
