@@ -11,7 +11,7 @@ from node.cron.schedule import Schedule
 from node.interface.explanations import Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.make_up import MakeUp, job_command
-from node.policy.plans import excluded_days_of, next_tick_to_run
+from node.policy.plans import excluded_days_of, make_plan, next_tick_to_run
 from node.policy.timeline import due_ms_of, schedule_of
 from statemachine.model.limits import LAST_TICKS_MAX
 from statemachine.model.records import FINAL_STATES, Job, Run
@@ -62,6 +62,11 @@ class Evidence:
 
     def due_ms(self, tick_ms: int) -> int:
         return due_ms_of(self.job, tick_ms)
+
+    def is_to_be_excluded(self, tick_ms: int) -> bool:
+        """Return whether a calendar excludes an unfired tick. One that the job got after the tick does not."""
+        excluded = make_plan(self.view, self.job).excluded
+        return excluded is not None and excluded.excluded_until(tick_ms) is not None
 
     def calendars_excluding(self, tick_ms: int) -> list[str]:
         """Return the names of the job's calendars that now exclude a tick."""

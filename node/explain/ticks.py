@@ -62,7 +62,7 @@ def _without_record(evidence: Evidence, tick_ms: int, before: Run | None, keep: 
         predicate = (
             "has not run" if is_past else "will not run unless something changes" if findings else "is scheduled"
         )
-        if evidence.calendars_excluding(tick_ms):
+        if evidence.is_to_be_excluded(tick_ms):
             predicate, findings = "is skipped", [calendar_finding(evidence, tick_ms)]
         elif not findings:
             findings = list(jitter(evidence, evidence.due_ms(tick_ms) - tick_ms))

@@ -68,6 +68,8 @@ def resume_point(view: ReadView, job: Job, since: ResumeFrom, now_ms: int) -> Re
         # No resume skips a `run_at`, not even among the ticks of the schedule that it has replaced.
         next_ms = job.run_at_ms
         spared_ms |= {job.run_at_ms}
+        if not ticks.count_between(job.run_at_ms, until_ms):
+            until_ms = job.run_at_ms - 1
     # The ticks behind a stop by `max_runs` have not become due, so they get no record.
     return ResumePoint(next_ms, skipped_range(ticks, job.first_due_ms, until_ms, SkipReason.PAUSED, spared_ms))
 

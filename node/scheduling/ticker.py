@@ -401,7 +401,7 @@ class Ticker:
             # A newer version may have the same next tick.
             self._pending.remove((tick.job_id, tick.version, tick.due_ms))
             return None
-        if max(tick.due_ms, plan.job.updated_ms) <= self.scheduling.skip_until_ms:
+        if _is_skipped_by_resume(plan, tick.due_ms, self.scheduling.skip_until_ms):
             account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
         elif self._must_defer(view, plan):
             delay_ms = min(BACKLOG_MS + self._recheck_ms(len(self._postponed)), WAITED_MS)
@@ -491,9 +491,14 @@ def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, runs_max: int,
     return account
 
 
-def _skip_missed(plan: Plan, due_ms: int, until_ms: int) -> Account:
-    """Skip a job's ticks up to `until_ms`, as requested when the cluster was resumed."""
-    skip = skip_range(plan.timeline.ticks, due_ms, until_ms, SkipReason.PAUSED)
+def _is_skipped_by_resume(plan: Plan, tick_ms: int, resumed_ms: int) -> bool:
+    """Return whether the tick was due when the cluster was resumed with `skip_missed`."""
+    return max(tick_ms, plan.job.updated_ms) <= resumed_ms and plan.timeline.due_ms(tick_ms) <= resumed_ms
+
+
+def _skip_missed(plan: Plan, tick_ms: int, resumed_ms: int) -> Account:
+    """Skip the job's ticks from `tick_ms` on that were due when the cluster was resumed."""
+    skip = skip_range(plan.timeline.ticks, tick_ms, plan.timeline.due_until_ms(resumed_ms), SkipReason.PAUSED)
     return Account(runs=(), skips=(skip,), next_ms=plan.timeline.ticks.next(skip.until_ms))
 
 

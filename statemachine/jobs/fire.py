@@ -73,7 +73,8 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
     if not ctx.transaction.delete(due_key(item.expected_ms, bucket, item.job_id), db=ctx.tables.due):
         return "not_due"
     assert job is not None, "only live jobs are in the due index"
-    _advance(ctx, job, item)
+    if not _advance(ctx, job, item):
+        return "not_due"  # Its proposer must look again, because a refund of `max_runs` may bring the tick back.
     is_first_tick = job.version == 1 and item.expected_ms == job.first_due_ms
     if not is_first_tick and (job := ctx.job(item.job_id)) is not None:
         clear_overdue_ticks(ctx, job)
@@ -119,7 +120,8 @@ def _is_backlogged(ctx: ApplyContext, job: Job) -> bool:
     return False
 
 
-def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> None:
+def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> bool:
+    """Record the item's ticks, and move the job's cursor. Return False if `max_runs` has stopped even the first."""
     if job.max_runs is not None:
         item = fire_within_limit(ctx, job, item, partial(_create_run, first_ms=item.expected_ms))
     else:
@@ -139,6 +141,7 @@ def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> None:
         _end(ctx, job.job_id, item)
     if job.max_runs is not None:
         _release_overdue(ctx, item)
+    return bool(item.runs or item.skips)
 
 
 def _release_overdue(ctx: ApplyContext, item: FireItem) -> None:

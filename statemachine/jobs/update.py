@@ -112,8 +112,10 @@ def _stop_firing(ctx: ApplyContext, job: Job) -> Job:
     before = ctx.listed_job(job.job_id)  # A refund of `max_runs` may have changed it.
     tick_ms = first_unrecorded(ctx.transaction, ctx.tables, before)
     clear_next_due(ctx, before)
-    if tick_ms is not None and tick_ms <= job.updated_ms and _moves_tick(before, job, tick_ms):
-        record_moved_tick(ctx, before, tick_ms)
+    old_ms = before.run_at_ms or 0
+    was_unfired = tick_ms is not None and tick_ms <= old_ms <= job.updated_ms
+    if was_unfired and _moves_tick(before, job, old_ms):
+        record_moved_tick(ctx, before, old_ms)
     return before
 
 

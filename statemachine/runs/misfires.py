@@ -27,8 +27,8 @@ def may_misfire(run: Run) -> bool:
 
 
 def is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
-    """Return whether the run is an unstarted tick that existed at the last resume with `skip_missed`."""
-    return may_misfire(run) and run.created_ms <= ctx.scheduling.skip_until_ms
+    """Return whether the run is an unstarted tick that was due at the last resume with `skip_missed`."""
+    return may_misfire(run) and max(run.first_release_ms, run.created_ms) <= ctx.scheduling.skip_until_ms
 
 
 def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:

@@ -28,7 +28,9 @@ def withdraw_for_edit(ctx: ApplyContext, job: Job) -> None:
     # A tick that still waits for its jitter is in an earlier schedule, from which it is fired again.
     after_ms = job.earlier_schedules[0].after_ms if job.earlier_schedules else edit_ms
     for run in list(filter(None, _newest_runs(ctx, job.job_id, after_ms + 1))):
-        if run.first_release_ms > edit_ms:
+        if run.due_ms > edit_ms and run.reason != SkipReason.SUPERSEDED and _is_provisional(run, job):
+            _skip_again(ctx, ctx.listed_job(job.job_id), run, SkipReason.SUPERSEDED.value)  # It may be no tick now.
+        elif run.first_release_ms > edit_ms:
             withdraw(ctx, run, SkipReason.SUPERSEDED)
 
 
@@ -66,7 +68,12 @@ def skip_withdrawn_tick(ctx: ApplyContext, job: Job, due_ms: int, reason: str) -
     if run.is_withdrawn:
         ctx.put_run(replace(run, withdrawal=Withdrawal(SkipReason(reason_code(reason)))))
     elif run.reason not in (reason, SkipReason.CALENDAR) and _is_provisional(run, job):
-        skip(ctx, rearm(ctx, run, scheduled_run(ctx, job, run.run_id, due_ms, run.first_release_ms)), reason)
+        _skip_again(ctx, job, run, reason)
+
+
+def _skip_again(ctx: ApplyContext, job: Job, run: Run, reason: str) -> None:
+    """Change the reason of a provisional record, through the transitions that keep its job's statistics right."""
+    skip(ctx, rearm(ctx, run, scheduled_run(ctx, job, run.run_id, run.due_ms, run.first_release_ms)), reason)
 
 
 def _newest_runs(ctx: ApplyContext, job_id: str, from_ms: int) -> Iterator[Run | None]:

@@ -143,7 +143,7 @@ async def _preview(view: ReadView, now_ms: int, limit: int) -> ResumePreview:
                     waiting_runs=waiting[job_id],
                 )
             )
-    ticks = [run for run in backlog.runs if may_misfire(run) and run.due_ms <= now_ms]
+    ticks = [run for run in backlog.runs if may_misfire(run) and run.first_release_ms <= now_ms]
     jobs.sort(key=lambda job: (-job.missed_to_run - job.waiting_runs, job.team, job.name))
     return ResumePreview(
         pause=view.scheduling().pause,
@@ -168,5 +168,8 @@ def _count_missed(view: ReadView, job: Job, first_ms: int, now_ms: int) -> tuple
         plan = make_plan(view, job)
     except InvalidSchedule:
         return 0, 0  # written by another version, so it cannot be evaluated
-    account = account_ticks(plan, expected_ms=first_ms, now_ms=now_ms, until_ms=now_ms, runs_max=FIRE_RUNS_MAX)
-    return 1 + plan.timeline.ticks.count_between(first_ms, now_ms), sum(skip.count for skip in account.skips)
+    until_ms = plan.timeline.due_until_ms(now_ms)
+    if until_ms < first_ms:
+        return 0, 0
+    account = account_ticks(plan, expected_ms=first_ms, now_ms=now_ms, until_ms=until_ms, runs_max=FIRE_RUNS_MAX)
+    return 1 + plan.timeline.ticks.count_between(first_ms, until_ms), sum(skip.count for skip in account.skips)

@@ -90,7 +90,7 @@ def _missed(view: ReadView, job: Job, fired: list[Run], unfired_ms: int | None, 
 def _skipped_runs(job: Job, fired: list[Run], unfired_ms: int | None, resume: Resume) -> Iterator[int]:
     """Yield the ticks to skip among those that were fired before the pause (statemachine/runs/misfires.py)."""
     if resume.skip_missed:
-        yield from (run.due_ms for run in fired if run.due_ms <= resume.now_ms)
+        yield from (run.due_ms for run in fired if run.first_release_ms <= resume.now_ms)
         return
     missed_before_ms = resume.now_ms - round(job.misfire_grace_s * 1000)
     missed = [run for run in fired if resume.paused_ms < run.first_release_ms < missed_before_ms]
@@ -106,7 +106,8 @@ def _skips(view: ReadView, plan: Plan, first_ms: int, resume: Resume) -> list[Fi
     job = plan.job
     now_ms = resume.now_ms
     if resume.skip_missed:
-        return [skip_range(plan.timeline.ticks, first_ms, now_ms, SkipReason.PAUSED)]
+        until_ms = plan.timeline.due_until_ms(now_ms)
+        return [] if until_ms < first_ms else [skip_range(plan.timeline.ticks, first_ms, until_ms, SkipReason.PAUSED)]
     pause = Interruption(kind="cluster_paused", since_ms=resume.paused_ms)
     if is_only_backlogged(
         job,

@@ -163,6 +163,76 @@ def test_jitter_wraps_at_the_next_tick(tmp_path: Path, period_s: int, offset_s: 
     play(tmp_path, scenario)
 
 
+@pytest.mark.parametrize("is_fired", [False, True])
+def test_skipping_missed_ticks_spares_one_that_waits_for_its_jitter(tmp_path: Path, is_fired: bool) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 60, 40)
+        await sleep_until(site, first_ms + (2000 if is_fired else -20_000))
+        await site.send("POST", "/v1/cluster:pause")
+        await sleep_until(site, first_ms + 10_000)
+        assert (await site.send("POST", "/v1/cluster:resume", {"skip_missed": True}))["skipped_ticks"] == 0
+        await sleep(32)
+        assert [call.due_ms for call in site.calls(job)] == [first_ms]
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("first", ["pause", "calendar"])
+def test_a_time_that_an_edit_takes_away_is_not_left_as_a_skipped_tick(tmp_path: Path, first: str) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 20, 0)
+        if first == "calendar":
+            await site.send("PUT", "/v1/calendars/c", {"days": [rfc3339(first_ms)[:10]], "tz": "UTC"})
+            await site.send("PATCH", job, {"exclude_calendars": ["c"]})
+        await sleep_until(site, first_ms - 2000)
+        if first == "pause":
+            await site.send("POST", f"{job}:pause")
+        await site.send("PATCH", job, YEARLY)
+        await sleep(5)
+        assert "dropped_runs" not in await site.send("POST", f"{job}:resume")
+        assert [run["reason"] for run in (await site.send("GET", f"{job}/runs"))["items"]] == ["superseded"]
+
+    play(tmp_path, scenario)
+
+
+def test_a_calendar_spares_a_one_off_whose_time_has_passed_in_a_cluster_pause(tmp_path: Path) -> None:
+    async def scenario(site: Site) -> None:
+        at_ms = site.now_ms() + 20_000
+        job = await site.create("a", schedule=None, run_at=rfc3339(at_ms))
+        await site.send("PUT", "/v1/calendars/c", {"days": [rfc3339(at_ms)[:10]], "tz": "UTC"})
+        await site.send("POST", "/v1/cluster:pause")
+        await sleep(25)
+        await site.send("POST", f"{job}:pause")
+        await site.send("PATCH", job, {"exclude_calendars": ["c"]})
+        assert (await site.send("POST", f"{job}:resume"))["next_run_at"] == rfc3339(at_ms)
+        assert "is skipped" not in (await site.send("GET", f"{job}/explain?at={rfc3339(at_ms)}"))["summary"]
+        await sleep(90)
+        await site.send("POST", "/v1/cluster:resume")
+        await sleep(5)
+        assert [call.due_ms for call in site.calls(job)] == [at_ms]
+
+    play(tmp_path, scenario)
+
+
+def test_a_run_at_that_is_moved_behind_unfired_ticks_gets_a_record(tmp_path: Path) -> None:
+    async def scenario(site: Site) -> None:
+        await site.send("POST", "/v1/cluster:pause")
+        job, first_ms = await create(site, 20, 0)
+        await sleep_until(site, first_ms + 1000)
+        await site.send("PATCH", job, {"schedule": None, "starts_at": None, "run_at": rfc3339(first_ms + 2000)})
+        await sleep(3)
+        await site.send("PATCH", job, {"run_at": rfc3339(first_ms + 600_000)})
+        await site.send("POST", "/v1/cluster:resume")
+        await sleep(5)
+        runs = (await site.send("GET", f"{job}/runs"))["items"]
+        assert [(run["due_at"], run["state"]) for run in runs] == [
+            (rfc3339(first_ms + 2000), "skipped"),
+            (rfc3339(first_ms), "succeeded"),
+        ]
+
+    play(tmp_path, scenario)
+
+
 def test_explain_says_when_a_tick_that_waits_for_its_jitter_starts(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         job, first_ms = await create(site, 120, 100)
