@@ -53,10 +53,10 @@ def _deadline(job: Job, life: Lifetime) -> bool:
 
 def _misfire(job: Job, life: Lifetime) -> bool:
     """A run that has failed "ends `dead` instead", and a redelivery "is never overdue"."""
-    if not life.is_tick or life.has_ended_executed:
+    if not life.is_tick or _is_known_to_have_run(life):
         return False
     if life.has_given_way:
-        return overdue.may_have_given_way(job, life)
+        return not life.has_ended_executed and overdue.may_have_given_way(job, life)
     return all(missed.may_be_skipped_as_missed(job, tick, job.ended(life)) for tick in ticks_of(job, life))
 
 

@@ -133,6 +133,7 @@ WITH_CAUSE = {
     "missed in a cluster pause": skipped("misfire")
     .log(ClusterPaused, 5, is_paused=True)
     .log(ClusterPaused, 79, is_paused=False),
+    "call lost in an outage": answered(0, "lost").becomes("skipped", 80, "misfire").fault("kill-all", 5, 79),
     "beyond the misfire window": skipped("misfire", misfire_policy="catch_up", misfire_window_s=65.0).fault(
         "kill-all", 5, 79
     ),
