@@ -61,7 +61,7 @@ from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_ta
 from statemachine.recovery.snapshot import StateCopy, clear_tables, is_complete, write_chunk
 from statemachine.repair.handler import repair
 from statemachine.runs.abort import QUARANTINED
-from statemachine.runs.attempts import (
+from statemachine.runs.attempts.reports import (
     OK,
     abandon,
     complete,
@@ -73,7 +73,7 @@ from statemachine.runs.attempts import (
     withdraw,
 )
 from statemachine.runs.cancel import cancel_run
-from statemachine.runs.promotion import promote_freed
+from statemachine.runs.overlap.promotion import promote_freed
 from statemachine.runs.redrive import redrive
 from statemachine.runs.release import deadline, release, run_now
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step

@@ -42,7 +42,7 @@ from statemachine.model.records import (
 )
 from statemachine.protocol import commands
 from statemachine.protocol.commands import AnyReply, CancelRun, Complete, LeaseReply, PlainReply, Redrive, RestoreRun
-from statemachine.runs.attempts import is_repeated_completion
+from statemachine.runs.attempts.reports import is_repeated_completion
 from statemachine.runs.redrive import MOVED, PARENT_ENDED
 from statemachine.store.keys import parent_id_of
 

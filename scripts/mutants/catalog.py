@@ -127,7 +127,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.dispatch.dispatcher:_Dispatcher._head", "(stage, class_,", "(stage, 0,", BACKLOGS
     ),
     "new-ticks-overtake-catch-up": Mutant(
-        "statemachine.runs.overlap_policy:decide",
+        "statemachine.runs.overlap.policy:decide",
         "if is_next and has_room(run, others):",
         "if (run.limit is None and not run.is_catching_up) or (is_next and has_room(run, others)):",
         BACKLOGS,
@@ -161,27 +161,31 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.model.groups:Group.interval_us", "1_000_000", "1_333_000", BACKLOGS
     ),
     "job-limit-one-too-low": Mutant(
-        "statemachine.runs.overlap_policy:has_room", "< run.limit", "< max(run.limit - 1, 1)", BACKLOGS
+        "statemachine.runs.overlap.policy:has_room", "< run.limit", "< max(run.limit - 1, 1)", BACKLOGS
     ),
     "edit-keeps-old-priority": Mutant(
         "statemachine.runs.adoption:_with_definition", "priority=job.priority, ", "", BACKLOGS
     ),
-    "queue-all-holds-three": Mutant("statemachine.runs.overlap_policy:decide", "PARKED_MAX", "3", BACKLOGS),
+    "queue-all-holds-three": Mutant("statemachine.runs.overlap.policy:decide", "PARKED_MAX", "3", BACKLOGS),
     "failure-keeps-lock": Mutant(
-        "statemachine.runs.attempts:finish",
+        "statemachine.runs.attempts.reports:finish",
         "if not is_confirmed and",
         "if command.outcome is not AttemptOutcome.SUCCEEDED and",
         BACKLOGS,
     ),
     "newest-parked-run-goes-first": Mutant(
-        "statemachine.runs.promotion:promote",
+        "statemachine.runs.overlap.promotion:promote",
         "next(parked_ids(ctx, scope), None)",
         "max(parked_ids(ctx, scope), default=None)",
         BACKLOGS,
     ),
     # Fencing and leases
-    "fencing-check-removed": Mutant("statemachine.runs.attempts:held_run", "run.token != command.token or ", ""),
-    "completion-not-fenced": Mutant("statemachine.runs.attempts:_attempted_run", "run.token != command.token or ", ""),
+    "fencing-check-removed": Mutant(
+        "statemachine.runs.attempts.reports:held_run", "run.token != command.token or ", ""
+    ),
+    "completion-not-fenced": Mutant(
+        "statemachine.runs.attempts.reports:_attempted_run", "run.token != command.token or ", ""
+    ),
     "token-reused": Mutant("statemachine.runs.lifecycle:next_token", "last + 1", "max(last, 1)"),
     "lease-never-lapses": Mutant(
         "node.runner.leases:AttemptLeases.is_granted", "key in self._granted_s", "True", LEASES
@@ -216,12 +220,14 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.dispatch.worker_ring:available_pools", " and is_worker_token(ctx, pool.token_id)", "", WORKERS
     ),
     # Delivery
-    "loss-consumes-retry": Mutant("statemachine.runs.losses:record_loss", "run.attempts_max + 1", "run.attempts_max"),
+    "loss-consumes-retry": Mutant(
+        "statemachine.runs.attempts.losses:record_loss", "run.attempts_max + 1", "run.attempts_max"
+    ),
     "lost-last-attempt-is-dead": Mutant(
-        "statemachine.runs.losses:record_loss", "losses >= LOSSES_MAX", "run.attempt >= run.attempts_max"
+        "statemachine.runs.attempts.losses:record_loss", "losses >= LOSSES_MAX", "run.attempt >= run.attempts_max"
     ),
     "at-most-once-redelivered": Mutant(
-        "statemachine.runs.losses:record_loss", 'run.delivery == "at_most_once" or ', ""
+        "statemachine.runs.attempts.losses:record_loss", 'run.delivery == "at_most_once" or ', ""
     ),
     "at-most-once-start-not-committed": Mutant(
         "statemachine.runs.lifecycle:attempt_policy", 'job.delivery == "at_most_once" or ', ""
@@ -233,37 +239,45 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.runs.lifecycle:attempt_policy", "job.max_retries", "max(job.max_retries - 1, 0)"
     ),
     "one-outage-retry-too-many": Mutant(
-        "statemachine.runs.refusals:takes_outage_retry", "< outage_retries(job)", "<= outage_retries(job)", FUZZ
+        "statemachine.runs.attempts.refusals:takes_outage_retry",
+        "< outage_retries(job)",
+        "<= outage_retries(job)",
+        FUZZ,
     ),
     "one-outage-retry-too-few": Mutant(
-        "statemachine.runs.refusals:takes_outage_retry", "< outage_retries(job)", "< outage_retries(job) - 1", FUZZ
+        "statemachine.runs.attempts.refusals:takes_outage_retry",
+        "< outage_retries(job)",
+        "< outage_retries(job) - 1",
+        FUZZ,
     ),
     "outage-retries-without-retries": Mutant(
         "statemachine.model.job_spec:outage_retries", "job.max_retries and ", "", TARGET_OUTAGES
     ),
-    "rate-limit-uses-retry": Mutant("statemachine.runs.refusals:is_rate_limited", '"at_least_once"', '"never"', FUZZ),
+    "rate-limit-uses-retry": Mutant(
+        "statemachine.runs.attempts.refusals:is_rate_limited", '"at_least_once"', '"never"', FUZZ
+    ),
     "rate-limit-repeats-at-most-once": Mutant(
-        "statemachine.runs.refusals:is_rate_limited", ' and run.delivery == "at_least_once"', "", FUZZ
+        "statemachine.runs.attempts.refusals:is_rate_limited", ' and run.delivery == "at_least_once"', "", FUZZ
     ),
     "rate-limit-holds-back-others": Mutant(
         "statemachine.store.destinations:Destinations.note_refusal", "failed_ms=now_ms", "down_ms=now_ms", FUZZ
     ),
     "refusal-does-not-grow-backoff": Mutant(
-        "statemachine.runs.refusals:wait_after_answer", "run.backoffs + 1", "run.backoffs", FUZZ
+        "statemachine.runs.attempts.refusals:wait_after_answer", "run.backoffs + 1", "run.backoffs", FUZZ
     ),
     "failed-tick-counts-as-missed": Mutant(
-        "statemachine.runs.overdue:give_way", "run.retries", "False", TARGET_OUTAGES
+        "statemachine.runs.ticks.overdue:give_way", "run.retries", "False", TARGET_OUTAGES
     ),
     "unsent-attempt-not-rerouted": Mutant(
         "statemachine.dispatch.reroute:may_reroute", "< REROUTES_MAX", "< 0", TARGET_OUTAGES
     ),
     "timeout-counts-as-success": Mutant(
-        "statemachine.runs.attempts:end_attempt",
+        "statemachine.runs.attempts.reports:end_attempt",
         "is AttemptOutcome.SUCCEEDED",
         "in (AttemptOutcome.SUCCEEDED, AttemptOutcome.TIMED_OUT)",
     ),
     "async-attempt-never-times-out": Mutant(
-        "statemachine.runs.attempts:expire_lease", "clock_ms < lease.until_ms", "True"
+        "statemachine.runs.attempts.reports:expire_lease", "clock_ms < lease.until_ms", "True"
     ),
     # Jobs by name
     "delete-by-name-ignores-rename": Mutant(
@@ -286,7 +300,7 @@ MUTANTS: dict[str, Mutant] = {
     ),
     # Changes and cancellation
     "redelivery-ignores-pause": Mutant(
-        "statemachine.runs.losses:record_loss", "redelivered=True", "retries=run.retries + 1"
+        "statemachine.runs.attempts.losses:record_loss", "redelivered=True", "retries=run.retries + 1"
     ),
     "change-effective-too-early": Mutant(
         "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
@@ -303,13 +317,13 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
-    "overlap-off-by-one": Mutant("statemachine.runs.overlap_policy:has_room", "< run.limit", "<= run.limit"),
+    "overlap-off-by-one": Mutant("statemachine.runs.overlap.policy:has_room", "< run.limit", "<= run.limit"),
     "busy-job-released-early": Mutant(
-        "statemachine.runs.early_release:_is_eligible",
+        "statemachine.runs.overlap.early_release:_is_eligible",
         "ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)",
         "False",
     ),
-    "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap_policy:has_room", "others.active == 0", "True"),
+    "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap.policy:has_room", "others.active == 0", "True"),
     "pause-on-failure-ignored": Mutant(
         "statemachine.jobs.post_run:run_post_run_actions", "job.pause_on_failure is None", "True"
     ),
@@ -319,23 +333,23 @@ MUTANTS: dict[str, Mutant] = {
     ),
     # Overdue runs
     "overdue-run-never-gives-way": Mutant(
-        "statemachine.runs.overdue:give_way", "if not successors:", "if True:", BACKLOGS
+        "statemachine.runs.ticks.overdue:give_way", "if not successors:", "if True:", BACKLOGS
     ),
-    "newest-tick-gives-way": Mutant("statemachine.runs.overdue:give_way", "if not successors:", "if False:"),
+    "newest-tick-gives-way": Mutant("statemachine.runs.ticks.overdue:give_way", "if not successors:", "if False:"),
     "overdue-at-half-the-grace": Mutant(
-        "statemachine.runs.overdue:_overdue_ms", "ctx.grace_ms(job, since_ms)", "ctx.grace_ms(job, since_ms) // 2"
+        "statemachine.runs.ticks.overdue:_overdue_ms", "ctx.grace_ms(job, since_ms)", "ctx.grace_ms(job, since_ms) // 2"
     ),
     "grace-counts-while-parked": Mutant(
-        "statemachine.runs.overdue:_overdue_ms", "run.ready_ms, run.created_ms", "run.due_ms", BACKLOGS
+        "statemachine.runs.ticks.overdue:_overdue_ms", "run.ready_ms, run.created_ms", "run.due_ms", BACKLOGS
     ),
     "queue-all-gives-way": Mutant(
-        "statemachine.runs.overdue:_keeps_overdue_runs", ' or job.overlap_policy == "queue_all"', "", BACKLOGS
+        "statemachine.runs.ticks.overdue:_keeps_overdue_runs", ' or job.overlap_policy == "queue_all"', "", BACKLOGS
     ),
     "overdue-place-is-lost": Mutant(
-        "statemachine.runs.overdue:give_way", "_pass_on_place(ctx, run, successors)", "pass", BACKLOGS
+        "statemachine.runs.ticks.overdue:give_way", "_pass_on_place(ctx, run, successors)", "pass", BACKLOGS
     ),
     "overdue-run-blocks-next-tick": Mutant(
-        "statemachine.runs.overlap:_admit_tick",
+        "statemachine.runs.overlap.admission:_admit_tick",
         "_clear_stale_blockers(ctx, job, overlap_scope(tick))",
         "pass",
         BACKLOGS,
@@ -426,7 +440,7 @@ MUTANTS: dict[str, Mutant] = {
         "executor.http.request:build_call", 'target.get("success_codes", "2xx")', '"2xx"', FUZZ
     ),
     "refused-retry-ignored": Mutant(
-        "statemachine.runs.attempts:end_attempt", "ending.no_retry_reason is not None", "False"
+        "statemachine.runs.attempts.reports:end_attempt", "ending.no_retry_reason is not None", "False"
     ),
     "backoff-one-step-ahead": Mutant("node.policy.retry:backoff_s", "attempt - 1, 0", "attempt, 0", FUZZ),
     "retry-after-ignored": Mutant("node.policy.retry:retry_at_ms", "retry_after_s is not None", "False", FUZZ),
@@ -447,7 +461,7 @@ MUTANTS: dict[str, Mutant] = {
         "node.cron.schedule:Schedule.next", "tick_ms > self._ends_ms", "tick_ms >= self._ends_ms", FUZZ
     ),
     "max-runs-counts-skipped-ticks": Mutant(
-        "statemachine.runs.max_runs:refund",
+        "statemachine.runs.ticks.max_runs:refund",
         "budget.budget_id != run.budget_id",
         "budget.budget_id == run.budget_id",
         FUZZ,
@@ -459,7 +473,7 @@ MUTANTS: dict[str, Mutant] = {
         FUZZ,
     ),
     "replace-stops-one-run-too-few": Mutant(
-        "statemachine.runs.overlap:_replace", "len(remaining) + 1 - (", "len(remaining) - (", FUZZ
+        "statemachine.runs.overlap.admission:_replace", "len(remaining) + 1 - (", "len(remaining) - (", FUZZ
     ),
     "run-once-ignores-misfire-window": Mutant(
         "statemachine.model.misfire_policy:reason_to_skip",
@@ -471,7 +485,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.runs.deadlines:end_by_ms", "run.end_by_ms is not None or job is None", "job is None", FUZZ
     ),
     "heartbeats-extend-past-timeout": Mutant(
-        "statemachine.runs.attempts:heartbeat",
+        "statemachine.runs.attempts.reports:heartbeat",
         "min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms)",
         "ctx.now_ms + lease.heartbeat_ms",
         FUZZ,
@@ -545,11 +559,13 @@ MUTANTS: dict[str, Mutant] = {
         GROUPS,
     ),
     "lock-freed-unconfirmed": Mutant(
-        "statemachine.runs.locks:holds_lock", "if run.turn is not None and", "return False\n    if", GROUPS
+        "statemachine.runs.attempts.locks:holds_lock", "if run.turn is not None and", "return False\n    if", GROUPS
     ),
-    "lock-ends-before-timeout": Mutant("statemachine.runs.locks:_lock_lease", "in CALL_TYPES", "in ()", GROUPS),
+    "lock-ends-before-timeout": Mutant(
+        "statemachine.runs.attempts.locks:_lock_lease", "in CALL_TYPES", "in ()", GROUPS
+    ),
     "throttle-keeps-its-place": Mutant(
-        "statemachine.runs.locks:holds_lock", "group)].max_concurrent == 1", "group)].max_concurrent", GROUPS
+        "statemachine.runs.attempts.locks:holds_lock", "group)].max_concurrent == 1", "group)].max_concurrent", GROUPS
     ),
     "group-rate-too-high": Mutant("statemachine.model.groups:Group.interval_us", "1_000_000", "750_000", GROUPS),
     "group-starts-late-claims": Mutant(

@@ -37,8 +37,8 @@ from statemachine.protocol.commands import (
     SuspectSession,
 )
 from statemachine.protocol.events import SessionEnded, SessionRenewed
-from statemachine.runs.losses import revoke_claim
-from statemachine.runs.promotion import resume_postponed
+from statemachine.runs.attempts.losses import revoke_claim
+from statemachine.runs.overlap.promotion import resume_postponed
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import U64, session_prefix
 from statemachine.store.sessions import NodeState, put_timeout_scale

@@ -36,7 +36,7 @@ from statemachine.model.targets import KubernetesTarget, target_types_at
 from statemachine.model.workers import WorkerPool, WorkerSession, may_hold, name_of, worker_id
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import Undecodable, command_version, decode_command
-from statemachine.runs.ticks import definition_at
+from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR
 from statemachine.store.sessions import NodeState, WorkerState, pool_id_of, put_timeout_scale

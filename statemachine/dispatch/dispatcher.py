@@ -33,7 +33,7 @@ from statemachine.runs.cancel import RUN_TIMEOUT, stop
 from statemachine.runs.deadlines import end_by_ms, is_past_run_timeout
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, next_token, skip
-from statemachine.runs.overlap import end_if_stale, reason_not_to_start
+from statemachine.runs.overlap.admission import end_if_stale, reason_not_to_start
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (

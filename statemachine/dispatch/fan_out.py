@@ -25,7 +25,6 @@ from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
 from statemachine.runs.lifecycle import attempt_policy, change, create, reason_code, skip
-from statemachine.runs.misfires import is_missed, misfire_reason
 from statemachine.runs.node_runs import (
     node_matches,
     pending_key,
@@ -34,10 +33,11 @@ from statemachine.runs.node_runs import (
     update_parent,
     write_use,
 )
-from statemachine.runs.overdue import give_way
-from statemachine.runs.overlap import apply_overlap_policy
-from statemachine.runs.promotion import promote_freed
+from statemachine.runs.overlap.admission import apply_overlap_policy
+from statemachine.runs.overlap.promotion import promote_freed
 from statemachine.runs.redrive import restart
+from statemachine.runs.ticks.misfires import is_missed, misfire_reason
+from statemachine.runs.ticks.overdue import give_way
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     AFTER_SEPARATOR,

@@ -32,8 +32,8 @@ from statemachine.runs.abort import abort_run
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lanes import taker_of, waiting_fields
 from statemachine.runs.lifecycle import RUN_ID_AT, move_times, with_wait
-from statemachine.runs.overdue import give_way
 from statemachine.runs.supersede import is_superseded, supersede
+from statemachine.runs.ticks.overdue import give_way
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.groups import CHANGED_JOBS, QueueHead
 from statemachine.store.keys import LANE_END, U64, archive_key, group_key, parked_prefix

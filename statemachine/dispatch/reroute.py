@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from statemachine.model.limits import REROUTE_WAIT_MS, REROUTES_MAX
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind
 from statemachine.model.transitions import Transition
-from statemachine.runs.attempts import current_job
+from statemachine.runs.attempts.reports import current_job
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.lifecycle import requeue, with_attempt
 from statemachine.runs.node_runs import pool_matches

@@ -6,10 +6,10 @@ from statemachine.dispatch.reroute import may_reroute, reroute
 from statemachine.model.records import AttemptOutcome, Job, Run
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FinishUnsent, PlainReply, Reply
-from statemachine.runs.attempts import OK, attempt_of, finish, held_run
+from statemachine.runs.attempts.refusals import definition_of, wait_after_unsent
+from statemachine.runs.attempts.reports import OK, attempt_of, finish, held_run
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
 from statemachine.runs.deadlines import has_whole_timeout, is_past_run_timeout
-from statemachine.runs.refusals import definition_of, wait_after_unsent
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_of
 

@@ -22,7 +22,7 @@ from statemachine.model.records import Job, JobError, Run, RunKind, Wait
 from statemachine.runs.abort import abort_run
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lifecycle import with_wait
-from statemachine.runs.overlap import end_if_stale
+from statemachine.runs.overlap.admission import end_if_stale
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import last_resume_ms

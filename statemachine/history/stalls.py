@@ -18,11 +18,11 @@ from statemachine.model.health import LOST_TICK_DETAILS, UNFIRED, UNREPORTED, WA
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, LATE_ROWS_MAX, STALL_MIN_MS, STALL_ROWS_MAX
 from statemachine.model.records import Job, JobError, RunState
 from statemachine.protocol.codec import decode_job
-from statemachine.runs.blocked import note_parked
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lifecycle import RUN_ID_AT
-from statemachine.runs.overdue import give_way
-from statemachine.runs.scopes import parked_keys_of_job
+from statemachine.runs.overlap.blocked import note_parked
+from statemachine.runs.overlap.scopes import parked_keys_of_job
+from statemachine.runs.ticks.overdue import give_way
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import last_resume_ms, read_outages
 from statemachine.store.job_health import HealthChange, index_health, late_after_ms, mark_late, read_error, store_late

@@ -23,7 +23,7 @@ from statemachine.protocol.commands import BackfillReply, CancelBackfill, StartB
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.cancel import CANCELLED, stop
 from statemachine.runs.lifecycle import attempt_policy, create
-from statemachine.runs.overlap import apply_overlap_policy
+from statemachine.runs.overlap.admission import apply_overlap_policy
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import NONCE_PATTERN, SEPARATOR, RunKey, job_backfill_key, row_key, run_id_of
 

@@ -17,7 +17,7 @@ from statemachine.model.records import PAUSE_FIELDS, EarlierSchedule, Job, JobCh
 from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
 from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_request_completion_check
-from statemachine.runs.withdrawals import withdraw_undue_ticks
+from statemachine.runs.ticks.withdrawals import withdraw_undue_ticks
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health

@@ -18,7 +18,7 @@ from statemachine.jobs.pause import pause
 from statemachine.model.health import AUTOMATIC_PAUSE
 from statemachine.model.limits import COMPLETED_SCAN_MAX, FEW_RUNS
 from statemachine.model.records import FINAL_STATES, Job, JobStats
-from statemachine.runs.ticks import definition_at
+from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR, job_backfill_key, row_run_id
 from statemachine.store.schedule_cursor import (

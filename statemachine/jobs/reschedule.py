@@ -20,7 +20,7 @@ from statemachine.protocol.commands import Reschedule, RescheduleItem, Reschedul
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.misdated import is_future, is_misdated, is_unused_tick, redate
-from statemachine.runs.withdrawals import withdraw, withdraw_undue_ticks
+from statemachine.runs.ticks.withdrawals import withdraw, withdraw_undue_ticks
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import clear_late, mark_late, read_error
 from statemachine.store.keys import job_id_of, pack_row, run_id_of, tick_row_key

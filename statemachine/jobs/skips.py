@@ -8,7 +8,7 @@ from statemachine.model.limits import DETAIL_LENGTH_MAX, INT_MAX, TICKS_AHEAD_MA
 from statemachine.model.records import SKIP_REASONS, Job, Run, RunKind, RunState, SkipReason
 from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import create, reason_code
-from statemachine.runs.withdrawals import skip_withdrawn_tick
+from statemachine.runs.ticks.withdrawals import skip_withdrawn_tick
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import pack_row, run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import first_unrecorded, is_archived_tick, skipped_until

@@ -220,7 +220,7 @@ UNREACHABLE_MAX = 256
 """Pairs of a node and a target that it cannot reach, per team. The oldest are forgotten."""
 UNREACHABLE_TEXT_MAX = 160
 REFUSED_MS_MAX = 86_400_000
-"""A run that is still refused this long after the first time is dead (runs/refusals.py)."""
+"""A run that is still refused this long after the first time is dead (runs/attempts/refusals.py)."""
 OUTAGE_RETRIES_DEFAULT = 7
 """With the default retries and backoff, a run outlasts 2.4 hours of outage answers."""
 DESTINATION_ROUND_RUNS = 10

@@ -59,7 +59,7 @@ class WaitsFor(StrEnum):
     TIME = "time"  # scheduled, `timers`: its release time.
     BACKOFF = "backoff"  # retrying, `timers`: the time of its retry.
     RESUME = "resume"  # queued, `parked`: the end of its job's pause.
-    EARLIER_RUN = "earlier_run"  # queued, `parked`: the end of other runs of its job (runs/overlap.py).
+    EARLIER_RUN = "earlier_run"  # queued, `parked`: the end of other runs of its job (runs/overlap/admission.py).
     GROUP = "group"  # queued, `group_queue`: room in its concurrency group.
     DESTINATION = "destination"  # queued, `destination_queue`: its destination, or its backoff after a refusal.
     TASK_WORKER = "task_worker"  # queued, `task_queue`: a worker that asks for its task.
@@ -92,7 +92,7 @@ class SkipReason(StrEnum):
 
 SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
 OVERDUE = "misfire: it was overdue when a newer tick was due"
-"""The reason of a tick that has given way (runs/overdue.py)."""
+"""The reason of a tick that has given way (runs/ticks/overdue.py)."""
 UNAVAILABLE = "unavailable"
 """The reason of a job's failure while a run waits for its destination, and of a run that died waiting."""
 NOT_RETRYABLE = "not_retryable"
@@ -311,7 +311,7 @@ Answer = Literal["rate_limit", "outage", "no_retry_code", "no_retry_header"]
 
 
 class Ending(Record, frozen=True, kw_only=True):
-    """The end of an attempt. It is stored if the attempt holds a lock until it is confirmed (runs/locks.py)."""
+    """The end of an attempt, stored while it holds a lock until it is confirmed (runs/attempts/locks.py)."""
 
     attempt: Attempt
     retry_at_ms: int = 0
@@ -371,7 +371,7 @@ class GroupTurn(Record, frozen=True, kw_only=True):
 
 
 class DestinationWait(Record, frozen=True, kw_only=True):
-    """A run's wait for its destination (runs/refusals.py)."""
+    """A run's wait for its destination (runs/attempts/refusals.py)."""
 
     name: str
     since_ms: int
@@ -390,7 +390,7 @@ class DestinationWait(Record, frozen=True, kw_only=True):
 
 
 class Withdrawal(NamedTuple):
-    """Marks a run whose tick a job change has taken back while a node held it (runs/withdrawals.py)."""
+    """Marks a run whose tick a job change has taken back while a node held it (runs/ticks/withdrawals.py)."""
 
     reason: SkipReason
     refired_ms: int | None = None
@@ -560,7 +560,7 @@ class Run(Record, frozen=True, kw_only=True):
     end_by_ms: int | None = None
     """Run deadline, set by the first claim. A run that has not finished by then is dead."""
     rearm_release_ms: int | None = None
-    """The release time of a run that was released early (runs/early_release.py)."""
+    """The release time of a run that was released early (runs/overlap/early_release.py)."""
     late_noted: bool = False
     """True if the run was already reported as late before it started."""
     delivery: DeliveryMode = "at_least_once"
@@ -573,7 +573,7 @@ class Run(Record, frozen=True, kw_only=True):
     redelivered: bool = False
     """True if a claim on the run, started or not, was revoked from a lost node, or if the run was rerouted."""
     budget_id: int | None = None
-    """Id of the `max_runs` budget that this run counts against (runs/max_runs.py)."""
+    """Id of the `max_runs` budget that this run counts against (runs/ticks/max_runs.py)."""
     attempt_lease: AttemptLease | None = None
     """Set by Start, until the claim ends. Without it, the claim is revoked when its session ends."""
     fan_out: Annotated[FanOut | None, OMIT_DEFAULT] = None

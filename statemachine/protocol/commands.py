@@ -159,7 +159,7 @@ class FireRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     due_ms: int
     release_ms: int
     catch_up: bool = False
-    """True for a missed tick that must run in order (runs/overlap.py)."""
+    """True for a missed tick that must run in order (runs/overlap/admission.py)."""
 
 
 class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True):

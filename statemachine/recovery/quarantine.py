@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from statemachine.model.records import Job, Quarantine
 from statemachine.protocol.commands import JobReply, PlainReply, ReleaseQuarantine, ReportStall
-from statemachine.runs.promotion import abort_parked
+from statemachine.runs.overlap.promotion import abort_parked
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.interruptions import with_interruption

@@ -16,7 +16,7 @@ from statemachine.model.limits import RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
 from statemachine.protocol.codec import decode_session
 from statemachine.recovery.quarantine import quarantine_job, unschedule
 from statemachine.runs.abort import abort_run
-from statemachine.runs.promotion import abort_parked
+from statemachine.runs.overlap.promotion import abort_parked
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step, read_counters
 from statemachine.store.checksums import Transaction
 from statemachine.store.errors import is_local_error

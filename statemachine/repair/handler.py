@@ -14,11 +14,11 @@ from statemachine.protocol.commands import HEALTHY, Repair, RepairItem, RepairRe
 from statemachine.protocol.events import BucketsMoved, StopRequested
 from statemachine.repair.defects import Defect, find_defect, has_row, subject_of
 from statemachine.repair.lost_waits import has_lost_wait, with_inferred_wait
-from statemachine.runs.attempts import expire_lease
+from statemachine.runs.attempts.losses import revoke_claim
+from statemachine.runs.attempts.reports import expire_lease
 from statemachine.runs.deadlines import enforce
 from statemachine.runs.lifecycle import count_detached, hold, is_held, rows_of
-from statemachine.runs.losses import revoke_claim
-from statemachine.runs.promotion import promote_freed
+from statemachine.runs.overlap.promotion import promote_freed
 from statemachine.runs.release import release_run
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import overlap_scope, session_prefix, split_due_key, split_session_key

@@ -31,8 +31,8 @@ from statemachine.protocol.codec import encode
 from statemachine.runs.finished_queue import record_change, record_creation
 from statemachine.runs.groups import index_turn, queue_rows, with_turn
 from statemachine.runs.lanes import taker_of, waiting_fields
-from statemachine.runs.max_runs import has_executed, refund
 from statemachine.runs.node_runs import count_node_run, index_parent, pending_key
+from statemachine.runs.ticks.max_runs import has_executed, refund
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_rows
 from statemachine.store.keys import (
@@ -169,7 +169,7 @@ def requeue(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Non
 
 
 def is_released_early(ctx: ApplyContext, run: Run) -> bool:
-    """Return whether the run was released early (early_release.py), is not due yet and has not started.
+    """Return whether the run was released early (overlap/early_release.py), and is neither due nor started.
 
     A future release time alone does not show this: a node with a faster clock may have released or promoted the run.
     """

@@ -10,12 +10,12 @@ from statemachine.model.limits import CLOCK_SKEW_MAX_MS, OVERLAP_SCAN_MAX, OVERL
 from statemachine.model.records import IdempotencyEntry, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import Deadline, PlainReply, Release, Reply, RunNow, RunReply
-from statemachine.runs.attempts import expire_lease
+from statemachine.runs.attempts.reports import expire_lease
 from statemachine.runs.deadlines import enforce, start_by_ms
-from statemachine.runs.early_release import is_out_of_order
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, create, deadline_ms, timer_ms
 from statemachine.runs.misdated import ready_ms
-from statemachine.runs.overlap import apply_overlap_policy
+from statemachine.runs.overlap.admission import apply_overlap_policy
+from statemachine.runs.overlap.early_release import is_out_of_order
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import watch_overdue

@@ -11,7 +11,7 @@ from statemachine.runs.lifecycle import (
     skip,
 )
 from statemachine.runs.node_runs import node_matches
-from statemachine.runs.ticks import definition_at, rearm, scheduled_run
+from statemachine.runs.ticks.creation import definition_at, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     is_tick,

@@ -114,7 +114,7 @@ class ApplyContext:
         self.workers = Workers(transaction, tables)
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
-        """The scopes (`keys.overlap_scope`) whose parked runs may have become unblocked (runs/promotion.py)."""
+        """The scopes (`keys.overlap_scope`) whose parked runs may have become unblocked (runs/overlap/promotion.py)."""
         self.redefined: set[str] = set()
         """Jobs that were changed or deleted; their waiting runs may be superseded."""
         self.returned_by: dict[str, str | None] = {}

@@ -59,7 +59,7 @@ TASKS_SCANNED_KEY = b"tasks_scanned"
 VERSIONS_KEY = b"cluster_versions"
 QUEUE_SAMPLED_KEY = b"queue_sampled"
 POSTPONED_KEY = b"postponed/"
-"""Followed by a time and a scope whose parked runs exceeded the budget of an apply (runs/promotion.py)."""
+"""Followed by a time and a scope whose parked runs exceeded the budget of an apply (runs/overlap/promotion.py)."""
 STALLS_KEY = b"stalls/"
 """Followed by the name of a table: the key at which history/stalls.py continues."""
 _READ_DAMAGE: tuple[type[Exception], ...] = (
@@ -124,7 +124,7 @@ class Tables:
     waiting: Any  # need, team \0 class release_ms run_id → nothing
     claims: Any  # node \0 incarnation run_id → token
     stops: Any  # like claims: the claims that must be stopped
-    run_counts: Any  # job_id → max_runs budget (runs/max_runs.py)
+    run_counts: Any  # job_id → max_runs budget (runs/ticks/max_runs.py)
     success_marks: Any  # scope → due time up to which runs have succeeded, node of a node run (successes.py)
     ended: Any  # sequence number → RollupEntry, or a list of them (rollup_queue.py)
     activity: Any  # step_ms, start_ms, team or nothing for the total → Activity (history/activity.py)

@@ -35,13 +35,13 @@ from statemachine.protocol.commands import (
 )
 from statemachine.protocol.events import PollLogged
 from statemachine.runs.abort import abort_run
-from statemachine.runs.attempts import OK, heartbeat, record_completion
+from statemachine.runs.attempts.locks import holds_lock
+from statemachine.runs.attempts.losses import LossCause
+from statemachine.runs.attempts.reports import OK, heartbeat, record_completion
 from statemachine.runs.deadlines import end_by_ms
 from statemachine.runs.finished_queue import record_change
 from statemachine.runs.lifecycle import change, next_token
-from statemachine.runs.locks import holds_lock
-from statemachine.runs.losses import LossCause
-from statemachine.runs.ticks import definition_at
+from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import POLLS, ApplyContext
 from statemachine.store.keys import parse_run_id
 from statemachine.store.tasks import QueueRow, application_key, is_task_run, queue_heads, task_key, task_key_of

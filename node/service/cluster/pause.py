@@ -25,7 +25,7 @@ from statemachine.model.clock import is_clock_skewed
 from statemachine.model.records import DISCONNECTED, ClusterPause, Job, Run, RunState, WaitsFor
 from statemachine.protocol.commands import FIRE_RUNS_MAX, PauseCluster, ResumeCluster
 from statemachine.queries.read_view import ReadView
-from statemachine.runs.misfires import may_misfire
+from statemachine.runs.ticks.misfires import may_misfire
 
 CLOCK_WAIT_S = 8.0
 

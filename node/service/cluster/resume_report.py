@@ -23,7 +23,7 @@ from statemachine.model.records import Interruption, Job, MissedTicks, Run, RunK
 from statemachine.protocol.commands import FireSkip
 from statemachine.queries.read_view import ReadView
 from statemachine.runs.lifecycle import reason_code
-from statemachine.runs.misfires import is_unfired_tick_missed, may_misfire
+from statemachine.runs.ticks.misfires import is_unfired_tick_missed, may_misfire
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -88,7 +88,7 @@ def _missed(view: ReadView, job: Job, fired: list[Run], unfired_ms: int | None, 
 
 
 def _skipped_runs(job: Job, fired: list[Run], unfired_ms: int | None, resume: Resume) -> Iterator[int]:
-    """Yield the ticks to skip among those that were fired before the pause (statemachine/runs/misfires.py)."""
+    """Yield the ticks to skip among those that were fired before the pause (statemachine/runs/ticks/misfires.py)."""
     if resume.skip_missed:
         yield from (run.due_ms for run in fired if run.first_release_ms <= resume.now_ms)
         return

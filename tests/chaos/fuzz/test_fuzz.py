@@ -27,7 +27,7 @@ from statemachine.model.records import FanOut, Run
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import change
-from statemachine.runs.overlap_policy import Verdict
+from statemachine.runs.overlap.policy import Verdict
 from statemachine.store.apply_context import ApplyContext
 from tests.support.paths import ROOT
 
@@ -101,8 +101,8 @@ def end_as_succeeded(ctx: ApplyContext, parent: Run, _counts: FanOut) -> None:
     [
         ("statemachine.jobs.skips.create", lambda *_: None, "tables"),
         ("statemachine.jobs.pause.record_skip", lambda *_: 1 / 0, "error-log"),
-        ("statemachine.runs.withdrawals._is_provisional", lambda *_: False, "dropped_runs_have_a_cause"),
-        ("statemachine.runs.overlap.decide", lambda *_: Verdict.SKIP, "dropped_runs_have_a_cause"),
+        ("statemachine.runs.ticks.withdrawals._is_provisional", lambda *_: False, "dropped_runs_have_a_cause"),
+        ("statemachine.runs.overlap.admission.decide", lambda *_: Verdict.SKIP, "dropped_runs_have_a_cause"),
         ("chaos.fuzz.target._NoopTarget.run", NoopExecutor.run, "unjustified-succeeded"),
     ],
 )
@@ -118,7 +118,7 @@ def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: A
     [
         ("statemachine.dispatch.fan_out._nodes", lambda *_: iter(["n1", "n3"]), "node-runs"),
         ("statemachine.dispatch.fan_out._end", end_as_succeeded, "parent-result"),
-        ("statemachine.runs.overlap.decide", lambda *_: Verdict.START, "runs_stay_within_the_limit"),
+        ("statemachine.runs.overlap.admission.decide", lambda *_: Verdict.START, "runs_stay_within_the_limit"),
         ("statemachine.model.records.Run.has_executed", False, "max_runs_is_not_exceeded"),
     ],
 )
@@ -132,7 +132,9 @@ def test_planted_all_nodes_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: s
     assert check in {finding.check for finding in run_scenario(steps)}
 
 
-@pytest.mark.parametrize("name", ["statemachine.runs.overlap.stop_for", "node.runner.attempts.Attempts._stop_now"])
+@pytest.mark.parametrize(
+    "name", ["statemachine.runs.overlap.admission.stop_for", "node.runner.attempts.Attempts._stop_now"]
+)
 def test_a_call_that_is_not_replaced_is_found(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     """Its run is never stopped, or the call outlasts its grace."""
     monkeypatch.setattr(name, lambda *_: None)

@@ -48,23 +48,33 @@ def skip_the_single_time(_view: Any, job: Job, _since: str, now_ms: int) -> Resu
 
 
 BUGS = {
-    "no run gives way": (NO_NODE, "runs.overdue._successors", lambda *_: [], "displaced_runs_do_not_start"),
+    "no run gives way": (NO_NODE, "runs.ticks.overdue._successors", lambda *_: [], "displaced_runs_do_not_start"),
     "a refused run is called again": (
         REFUSED,
-        "runs.overdue._successors",
+        "runs.ticks.overdue._successors",
         lambda *_: [],
         "displaced_runs_do_not_start",
     ),
-    "the grace is ignored": (NO_NODE, "runs.overdue._overdue_ms", lambda *_: 0, "dropped_runs_have_a_cause"),
+    "the grace is ignored": (NO_NODE, "runs.ticks.overdue._overdue_ms", lambda *_: 0, "dropped_runs_have_a_cause"),
     "no newer tick is needed": (
         NO_NODE.replace("@every 2s", "@every 10s"),
-        "runs.overdue._successors",
+        "runs.ticks.overdue._successors",
         lambda _ctx, _job, run: [replace(run, lane=b"other")],
         "dropped_runs_have_a_cause",
     ),
-    "queue_all drops runs": (KEPT, "runs.overdue._keeps_overdue_runs", lambda *_: False, "dropped_runs_have_a_cause"),
-    "the place is lost": (QUOTA, "runs.overdue._pass_on_place", lambda *_: None, "dispatch-order"),
-    "a held run is dropped": (HELD, "runs.withdrawals._is_settled", lambda *_: False, "dropped_runs_have_a_cause"),
+    "queue_all drops runs": (
+        KEPT,
+        "runs.ticks.overdue._keeps_overdue_runs",
+        lambda *_: False,
+        "dropped_runs_have_a_cause",
+    ),
+    "the place is lost": (QUOTA, "runs.ticks.overdue._pass_on_place", lambda *_: None, "dispatch-order"),
+    "a held run is dropped": (
+        HELD,
+        "runs.ticks.withdrawals._is_settled",
+        lambda *_: False,
+        "dropped_runs_have_a_cause",
+    ),
 }
 
 

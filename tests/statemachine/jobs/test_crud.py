@@ -251,7 +251,7 @@ def test_a_new_overlap_policy_counts_existing_runs(owned: Driver) -> None:
 
 
 def test_the_scan_for_existing_runs_is_bounded(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("statemachine.runs.overlap.OVERLAP_SCAN_MAX", 1)
+    monkeypatch.setattr("statemachine.runs.overlap.admission.OVERLAP_SCAN_MAX", 1)
     owned.put("A")
     owned.apply(*(RunNow(now_ms=NOW_MS, job_id="A", nonce=nonce) for nonce in "xyz"))
     owned.put("A", version=2, overlap_policy="skip")

@@ -49,7 +49,7 @@ def test_promotion_reads_the_active_runs_once_per_command(large: Driver, monkeyp
     large.put("A", overlap_policy="queue_all", max_concurrent=RUNS)
     running = start(large, "A")
     start(large, "A", now_ms=NOW_MS + 1)
-    reads = spy(monkeypatch, "statemachine.runs.promotion.count_active")
+    reads = spy(monkeypatch, "statemachine.runs.overlap.promotion.count_active")
     large.apply(*map(finish, running))
     assert large.table("parked") == {}
     assert reads.call_count <= RUNS

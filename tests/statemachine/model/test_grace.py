@@ -8,7 +8,7 @@ from statemachine.cluster.pause import begin_downtime
 from statemachine.model.grace import DOWNTIME_MARGIN_MS, DOWNTIME_MS_MAX, grace_ms
 from statemachine.model.records import Downtime
 from statemachine.protocol.commands import PauseCluster, SetClock
-from statemachine.runs.misfires import is_missed
+from statemachine.runs.ticks.misfires import is_missed
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, fire, put_job, tick

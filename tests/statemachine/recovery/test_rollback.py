@@ -97,7 +97,7 @@ def test_replicas_agree_after_a_failure(tmp_path: Path, plant: Plant) -> None:
 
 def test_a_result_that_cannot_be_recorded_frees_its_slot(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
-    plant("runs.attempts.end_attempt")
+    plant("runs.attempts.reports.end_attempt")
     assert [reply.code for reply in machine.apply(*map(finish, JOBS)).replies] == ["ok", "internal_error", "ok"]
     assert states(machine) == ["succeeded", "dead", "succeeded"]
     with machine.read_view() as view:
@@ -128,7 +128,7 @@ def test_a_retry_that_cannot_be_released_loses_its_timer(machine: Driver, plant:
 
 def test_session_expiry_requeues_the_other_claims(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
-    plant("runs.losses.revoke_claim")
+    plant("runs.attempts.losses.revoke_claim")
     assert machine.apply(c.ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0)).reply.code == "ok"
     assert states(machine) == ["queued", "dead", "queued"]
     release_and_check(machine)
@@ -183,7 +183,7 @@ def test_a_quarantined_job_rejects_changes_and_can_be_deleted(owned: Driver, pla
 def test_runs_of_a_deleted_job_are_contained(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
     machine.apply(c.DeleteJob(now_ms=NOW_MS, job_id="BAD"))
-    plant("runs.attempts.end_attempt")
+    plant("runs.attempts.reports.end_attempt")
     machine.apply(finish("BAD"))
     assert (machine.run(BAD_RUN).reason, quarantined(machine)) == ("quarantined", [])
 
@@ -241,7 +241,7 @@ def test_a_local_error_propagates_and_changes_nothing(machine: Driver, plant: Pl
 
 def test_a_local_error_propagates_for_a_quarantined_job(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
-    plant("runs.attempts.end_attempt", error=lmdb.BadValsizeError)  # a bad key is a bug, not a local error
+    plant("runs.attempts.reports.end_attempt", error=lmdb.BadValsizeError)  # a bad key is a bug, not a local error
     machine.apply(finish("BAD"))
     plant("history.rollup.with_rollup_entry", error=MemoryError)
     with pytest.raises(MemoryError):

@@ -55,15 +55,15 @@ from statemachine.protocol.commands import (
     Start,
     Withdraw,
 )
+from statemachine.runs.attempts.locks import holds_lock, keep_lock, outage_grace_until_ms
+from statemachine.runs.attempts.losses import LossCause, lose_attempt, record_loss
+from statemachine.runs.attempts.refusals import definition_of, is_rate_limited, takes_outage_retry, wait_after_answer
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, ended_before_stop, stop_detached
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
-from statemachine.runs.early_release import release_next_tick
 from statemachine.runs.finished_queue import record_refused_start
 from statemachine.runs.groups import return_start_time
 from statemachine.runs.lifecycle import allows, change, move_claim, next_token, reason_code, requeue, skip, with_attempt
-from statemachine.runs.locks import holds_lock, keep_lock, outage_grace_until_ms
-from statemachine.runs.losses import LossCause, lose_attempt, record_loss
-from statemachine.runs.refusals import definition_of, is_rate_limited, takes_outage_retry, wait_after_answer
+from statemachine.runs.overlap.early_release import release_next_tick
 from statemachine.runs.supersede import has_moved, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_key, destination_of
@@ -225,7 +225,7 @@ def end_attempt(ctx: ApplyContext, run: Run, ending: Ending, *, has_result: bool
             return
     fields["attempts"] = with_attempt(run, attempt)
     fields["finished_ms"] = attempt.finished_ms if run.lease is None or run.lease.ending is None else ctx.now_ms
-    if not has_result:  # Like the attempts of a waiting run, it does not count against `max_runs` (max_runs.py).
+    if not has_result:  # Like the attempts of a waiting run, it does not count against `max_runs`.
         record_refused_start(ctx, run, attempt.started_ms)
         run = replace(run, attempts=fields["attempts"])
     if run.stop is not None and not ended_before_stop(run, attempt):

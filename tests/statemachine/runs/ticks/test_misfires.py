@@ -10,7 +10,7 @@ import pytest
 from statemachine.model.misfire_policy import NOT_LATEST, TOO_OLD
 from statemachine.model.records import AttemptOutcome, Calendar, RunState
 from statemachine.protocol import commands as c
-from statemachine.runs.misfires import INTERRUPTED
+from statemachine.runs.ticks.misfires import INTERRUPTED
 from tests.support.statemachine.driver import NOW_MS, Driver
 from tests.support.statemachine.runs import SECOND
 from tests.support.statemachine.tasks import task

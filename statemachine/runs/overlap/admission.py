@@ -1,4 +1,4 @@
-"""Let a due run through, park it, or skip it, as overlap_policy.py decides.
+"""Let a due run through, park it, or skip it, as policy.py decides.
 
 A run of any kind is *active* from when it is let through until it finishes, including retry delays and lost sessions.
 Blocked runs are *parked* in release order, until promotion.py lets them through. See early_release.py for the ticks of
@@ -26,18 +26,25 @@ from statemachine.model.records import (
     has_concurrency_limit,
 )
 from statemachine.model.transitions import Transition
-from statemachine.runs.blocked import note_blocked
 from statemachine.runs.cancel import stop_for
 from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_deadline
-from statemachine.runs.early_release import take_back
 from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, deactivate, skip, with_wait
-from statemachine.runs.misfires import can_catch_up, is_missed, is_skipped_by_resume, may_misfire, misfire_reason
-from statemachine.runs.overdue import clear_overdue_ticks, give_way, is_overdue
-from statemachine.runs.overlap_policy import DueRun, Verdict, decide
-from statemachine.runs.promotion import due_run, promote
-from statemachine.runs.scopes import PARKED_SCAN_MAX, Blockers, active_ids, is_backlog_full, parked_ids, read_blockers
+from statemachine.runs.overlap.blocked import note_blocked
+from statemachine.runs.overlap.early_release import take_back
+from statemachine.runs.overlap.policy import DueRun, Verdict, decide
+from statemachine.runs.overlap.promotion import due_run, promote
+from statemachine.runs.overlap.scopes import (
+    PARKED_SCAN_MAX,
+    Blockers,
+    active_ids,
+    is_backlog_full,
+    parked_ids,
+    read_blockers,
+)
 from statemachine.runs.supersede import has_moved, is_superseded, supersede
-from statemachine.runs.tick_rows import pinned_node
+from statemachine.runs.ticks.misfires import can_catch_up, is_missed, is_skipped_by_resume, may_misfire, misfire_reason
+from statemachine.runs.ticks.overdue import clear_overdue_ticks, give_way, is_overdue
+from statemachine.runs.ticks.rows import pinned_node
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.keys import is_backfill_id, overlap_scope

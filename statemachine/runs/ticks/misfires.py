@@ -12,7 +12,7 @@ from itertools import islice
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, NEARBY_TICKS_MAX
 from statemachine.model.misfire_policy import MISSED, misfire_window_ms, reason_to_skip
 from statemachine.model.records import Job, Run, RunState, SkipReason
-from statemachine.runs.tick_rows import runs_after
+from statemachine.runs.ticks.rows import runs_after
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
 from statemachine.store.keys import is_tick

@@ -15,8 +15,8 @@ from statemachine.model.limits import TICKS_AHEAD_MAX, TIME_MS_MAX
 from statemachine.model.records import Job, Run, RunState, SkipReason, Withdrawal
 from statemachine.model.transitions import Transition
 from statemachine.runs.lifecycle import change, is_held, reason_code, skip
-from statemachine.runs.tick_rows import runs_between
-from statemachine.runs.ticks import rearm, scheduled_run
+from statemachine.runs.ticks.creation import rearm, scheduled_run
+from statemachine.runs.ticks.rows import runs_between
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
 from statemachine.store.schedule_cursor import is_range

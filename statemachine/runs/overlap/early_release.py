@@ -15,7 +15,7 @@ from statemachine.model.records import Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.events import WithdrawRequested
 from statemachine.runs.lifecycle import activate, change, is_released_early, reschedule
-from statemachine.runs.ticks import has_long_jitter
+from statemachine.runs.ticks.creation import has_long_jitter
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import parked_prefix, row_prefix, row_run_id, tick_row_key
 from statemachine.store.schedule_cursor import rows_before

@@ -1,0 +1,1 @@
+"""The results of attempts: reports, losses, refusals and locks."""

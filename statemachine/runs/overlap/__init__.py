@@ -1,0 +1,1 @@
+"""The overlap policy, and the runs that it holds back."""
