@@ -7,7 +7,7 @@ idle jobs.
 
 from __future__ import annotations
 
-from itertools import islice
+from itertools import islice, takewhile
 
 from msgspec.structs import replace
 
@@ -47,7 +47,7 @@ from statemachine.runs.ticks.overdue import clear_overdue_ticks, give_way, is_ov
 from statemachine.runs.ticks.rows import pinned_node
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_cluster_pauses
-from statemachine.store.keys import is_backfill_id, overlap_scope
+from statemachine.store.keys import is_backfill_id, is_tick, overlap_scope
 from statemachine.store.schedule_cursor import is_over_budget, newest_runs
 
 
@@ -181,26 +181,27 @@ def _decide(ctx: ApplyContext, job: Job, run: Run, due: DueRun) -> tuple[Verdict
     """Return the verdict on a due run, and the runs that it rests on."""
     scope = overlap_scope(run)
     blockers = read_blockers(ctx, scope)
-    early_key = _take_back_early_release(ctx, run, blockers)
-    if early_key is not None:
-        blockers = blockers.without(early_key)
+    early_keys = _take_back_early_releases(ctx, run, blockers)
+    for key in early_keys:
+        blockers = blockers.without(key)
     if due.policy == "skip" and _is_behind_moved_run(ctx, job, run, blockers):
         due = due._replace(policy="queue_all")
     verdict = decide(due, blockers.counts)
-    if verdict is Verdict.START and early_key is not None:
-        # A node may hold the early run. It blocks this one until the node has withdrawn it.
+    if verdict is Verdict.START and early_keys:
+        # A node may hold an early run. It blocks this one until the node has withdrawn it.
         is_free = decide(due, read_blockers(ctx, scope).counts) is Verdict.START
         verdict = Verdict.START if is_free else Verdict.WAIT
     return verdict, blockers
 
 
-def _take_back_early_release(ctx: ApplyContext, run: Run, blockers: Blockers) -> bytes | None:
-    """Take back the latest active tick if it was released early and is due after `run`. Return its key."""
-    key = next((key for key in reversed(blockers.active_keys) if key.count(b"-") == 1), None)
-    if key is None:
-        return None
-    latest = ctx.listed_run(RUN_ID_AT["active_by_job"](key))
-    return key if take_back(ctx, latest, other=run) else None
+def _take_back_early_releases(ctx: ApplyContext, run: Run, blockers: Blockers) -> list[bytes]:
+    """Take back the active ticks that were released early and are due after `run`. Return their keys."""
+
+    def is_taken_back(key: bytes) -> bool:
+        return take_back(ctx, ctx.listed_run(RUN_ID_AT["active_by_job"](key)), other=run)
+
+    tick_keys = (key for key in reversed(blockers.active_keys) if key.count(b"-") == 1)
+    return list(takewhile(is_taken_back, tick_keys))
 
 
 def _is_behind_moved_run(ctx: ApplyContext, job: Job, run: Run, blockers: Blockers) -> bool:
@@ -263,9 +264,12 @@ def mark_active_runs(ctx: ApplyContext, job: Job, *, due_only: bool = False) -> 
     """Index the job's released runs as active, when it gains a concurrency limit."""
     limit = OVERLAP_SCAN_MIN if is_over_budget(ctx, job.team) else OVERLAP_SCAN_MAX
     for run in newest_runs(ctx, job, limit):
-        is_left_out = due_only and run.release_ms > ctx.now_ms
-        if _is_active(run) and not (run.exclusive or is_left_out):
+        if run.exclusive or not _is_active(run):
+            continue
+        if run.release_ms <= ctx.now_ms:
             activate(ctx, run)
+        elif not due_only:  # It was dispatched ahead, so it must not block or be replaced by a run that is due first.
+            activate(ctx, replace(run, rearm_release_ms=run.release_ms) if is_tick(run) else run)
 
 
 def _is_active(run: Run) -> bool:

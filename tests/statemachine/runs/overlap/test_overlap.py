@@ -220,6 +220,19 @@ def test_a_replaced_run_that_had_timed_out_is_dead_once_its_lock_is_free(owned: 
     assert ending(owned) == ("dead", "timed_out")
 
 
+@pytest.mark.parametrize("policy", ["replace", "skip", "queue_one"])
+def test_ticks_that_were_claimed_ahead_of_a_new_limit_wait_for_their_time(owned: Driver, policy: str) -> None:
+    ticks = [NOW_MS + 2000, NOW_MS + 3000]
+    owned.put("A", first_due_ms=ticks[0])
+    owned.apply(fire(tick(ticks[0], ticks[1]), tick(ticks[1], None)))
+    owned.put("A", version=2, overlap_policy=policy, first_due_ms=None)
+    owned.apply(run_now("a"))
+    run_ids = [run_id_of("A", due_ms) for due_ms in ticks]
+    owned.apply(*(c.Withdraw(now_ms=NOW_MS, run_id=run_id, token=1, reason="superseded") for run_id in run_ids))
+    assert [owned.run(run_id).state for run_id in (manual("a"), *run_ids)] == ["claimed", "scheduled", "scheduled"]
+    invariants.check(owned)
+
+
 @pytest.mark.parametrize("waits_after", ["redrive", "edit"])
 def test_a_waiting_run_that_has_run_before_is_replaced_and_not_skipped(owned: Driver, waits_after: str) -> None:
     owned.put("A", overlap_policy="replace" if waits_after == "redrive" else "allow", max_retries=0)
