@@ -73,7 +73,8 @@ def may_have_overlapped(job: Job, life: Lifetime, unfinished: list[Lifetime]) ->
 
 def may_be_replaced(job: Job, life: Lifetime) -> bool:
     """Rule: "Each stops the run before it." A tick never replaces a backfill's run."""
-    since_s, until_s = job.due(life).earliest_s, job.ended(life).latest_s
+    until_s = job.ended(life).latest_s
+    since_s = job.due(life).earliest_s - job.uncertainty.error_s(life.end_s)  # It is due by the cluster's clock.
     return any(
         policy_of(one, definition) == "replace" and not (one.is_tick and life.backfill_id)
         for one in job.rivals(life)
