@@ -13,13 +13,13 @@ from chaos.model.uncertainty import Span
 
 
 def may_be_excluded(job: Job, at_ms: int, time: Span, decided: Span) -> bool:
-    """Return whether a calendar may have excluded a tick. "A new calendar applies to future ticks"."""
+    """Return whether a calendar may have excluded a tick. A new one "applies to future ticks"."""
     definitions = job.timeline.definitions(min(time.earliest_s, decided.earliest_s), time.latest_s)
     return any(job.calendars.may_be_excluded(one, at_ms, *decided) for one in definitions)
 
 
 def excluded_ticks_do_not_run(job: Job) -> Iterator[str]:
-    """Rule: "A removed calendar also applies to unfired ones", so any definition until the call may allow the tick."""
+    """Rule: a removal "also applies to unfired ones", so any definition until the call may allow the tick."""
     for life in job.runs:
         if (tick := job.tick_of(life)) and life.is_called:
             fired_s = job.uncertainty.decided(job.records[tick.at_ms].created_s).earliest_s

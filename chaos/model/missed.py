@@ -36,7 +36,7 @@ def may_be_skipped_as_missed(job: Job, tick: Tick, decided: Span) -> bool:
 
 
 def may_be_skipped_as_paused(job: Job, tick: Tick, record: Lifetime) -> bool:
-    """Rule: "A schedule's unfired ticks are skipped as `paused`". A resume "drops no run and no `run_at`"."""
+    """Rule: "A schedule's unfired ticks are skipped as `paused`". "Held runs wait their turn"."""
     return "schedule" in tick.kinds and any(
         "now" in pause.resumed_from
         and pause.start.earliest_s <= record.end_s

@@ -92,7 +92,7 @@ def place(job: Job, life: Lifetime) -> Span:
 
 
 def _has_left_its_place(life: Lifetime) -> bool:
-    """With `replace`, too, a run "takes any place in line"."""
+    """With `replace`, too, a run "inherits its place in line"."""
     return life.has_given_way or life.reason in ("overlap", "replaced")
 
 

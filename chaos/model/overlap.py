@@ -84,7 +84,7 @@ def may_be_replaced(job: Job, life: Lifetime) -> bool:
 
 
 def runs_stay_within_the_limit(job: Job) -> Iterator[str]:
-    """Rule: "A run is unfinished until the cluster has its result, even while it waits", as for a retry."""
+    """Rule: a run is unfinished "until the cluster has its result, even while it waits", as for a retry."""
     for life in filter(lambda one: one.is_called, job.runs):
         rivals = (one for one in job.peers(life) if one.override != "allow")
         ahead = [one for one in rivals if one.start_s <= life.start_s and _was_working(job, one, life.start_s)]

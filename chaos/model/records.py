@@ -15,7 +15,7 @@ from chaos.model.waiting import may_be_unfired
 
 
 def every_tick_has_one_record(job: Job) -> Iterator[str]:
-    """Rule: "Each tick gets one record: a run, or a skip with its reason"."""
+    """Rule: a tick "is recorded: as a run, or as skipped with a reason"."""
     recorded = Counter(tick.at_ms for record in job.records.values() for tick in ticks_of(job, record))
     for at_ms, tick in sorted(job.ticks.by_time.items()):
         name = f"the tick at {job.history.seconds(at_ms):.3f} s"

@@ -38,7 +38,7 @@ def _calendar(job: Job, life: Lifetime) -> bool:
 
 
 def _deadline(job: Job, life: Lifetime) -> bool:
-    """Waiting ends "at `start_deadline_s` if the run never started". A new limit "counts from the edit"."""
+    """`start_deadline_s` "ends a run that is not known to have started". A new limit "counts from the edit"."""
     ended = job.ended(life)
     for version in job.timeline.during(*ended):
         if (deadline_s := version.definition.start_deadline_s) is not None:
@@ -86,7 +86,7 @@ def _paused(job: Job, life: Lifetime) -> bool:
 
 
 def _superseded(job: Job, life: Lifetime) -> bool:
-    """Rule: "An edit changes how waiting work runs, never whether it runs", with the exceptions of "Update a job"."""
+    """Rule: "An edit drops no waiting work", with the exceptions of "Update a job"."""
     if job.timeline.deleted.earliest_s <= life.end_s or _may_have_lost_its_node(job, life) or _was_moved(job, life):
         return True
     return life.is_tick and all(
@@ -114,7 +114,7 @@ def _may_stay_withdrawn(job: Job, tick: Tick, life: Lifetime) -> bool:
 
 
 def _may_have_lost_its_node(job: Job, life: Lifetime) -> bool:
-    """Rule: "With `all_nodes`, a node that no longer matches skips its runs." A worker's token can require tags."""
+    """Rule: "With `all_nodes`, a node that the edit excludes skips its runs." A worker's token can require tags."""
     if life.node is None:
         return False
     first, *later = (one.run_on for one in job.timeline.definitions(job.due(life).earliest_s, life.end_s))

@@ -95,7 +95,7 @@ class Timeline:
         until_s = inf if until_ms is None else self._history.seconds(until_ms)
         if resume.start.latest_s < until_s:
             return Pause(start, resume.start, requested or {"now", "paused_at"})
-        # "A pause with --until ends like a plain resume, unless the job was far behind in catching up."
+        # "`--until` ends a pause like a plain resume, or from `paused_at` if `catch_up` was behind."
         timed = {"now", "paused_at"} if resume.definition.misfire_policy == "catch_up" else {"now"}
         end = (
             Span(min(until_s, resume.start.earliest_s), resume.start.latest_s) if requested else Span(until_s, until_s)

@@ -1,0 +1,24 @@
+"""The model quotes the policies page, so that a reworded rule cannot leave its check behind unnoticed."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+
+
+def plain(text):
+    without_links = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", text)
+    return " ".join(re.sub(r"[*`]", "", without_links).lower().split())
+
+
+@pytest.mark.parametrize("module", sorted(ROOT.glob("chaos/model/*.py")), ids=lambda path: path.name)
+def test_every_quotation_is_on_the_page(module):
+    page = plain((ROOT / "docs/concepts/policies.md").read_text())
+    source = module.read_text()
+    prose = re.findall(r'"""(.*?)"""', source, re.DOTALL) + re.findall(r"# (.*)", source)
+    quotations = [one for text in prose for one in re.findall(r'"([^"]*)"', text) if " " in one]
+    assert [one for one in quotations if plain(one).rstrip(".") not in page] == []
