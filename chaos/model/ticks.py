@@ -63,12 +63,15 @@ class Ticks:
         return set(self.by_time).union(*self._schedules.values())
 
     def _keep_in_order(self) -> None:
-        """Rule: "After an edit, it is due by the new schedule's first tick at the latest"."""
+        """Rule: "After an edit, it is due by the first future tick at the latest"."""
         following = NOT_YET
         for tick in sorted(self.by_time.values(), key=lambda one: one.time, reverse=True):
             due = Span(min(tick.due.earliest_s, following.earliest_s), min(tick.due.latest_s, following.latest_s))
             self.by_time[tick.at_ms] = replace(tick, due=due)
-            is_certain = tick.is_certain and tick.moved_s == inf
+            at_s = self._history.seconds(tick.at_ms)
+            if tick.time.earliest_s > at_s:  # A `run_at` that was set in the past.
+                continue
+            is_certain = tick.is_certain and tick.moved_s == inf and tick.time.latest_s == at_s
             following = Span(tick.time.earliest_s, tick.time.latest_s if is_certain else following.latest_s)
 
     def _schedule(self, version: Version) -> dict[int, float]:
