@@ -182,6 +182,7 @@ class Definition:
     start_deadline_s: float | None
     kill_grace_s: float
     run_on: Mapping[str, str]
+    target_type: str
     all_nodes: bool
 
     @classmethod

@@ -117,10 +117,12 @@ def _may_have_lost_its_node(job: Job, life: Lifetime) -> bool:
     """Rule: "With `all_nodes`, a node that the edit excludes skips its runs." A worker's token can require tags."""
     if life.node is None:
         return False
-    first, *later = (one.run_on for one in job.timeline.definitions(job.due(life).earliest_s, life.end_s))
+    first, *later = job.timeline.definitions(job.due(life).earliest_s, life.end_s)
+    if any(one.target_type != first.target_type for one in later):  # The node may not offer the new type.
+        return True
     tags = job.history.tags.get(life.node, {})
     is_worker = life.node in job.history.workers
-    return any(not run_on.items() <= tags.items() or (is_worker and run_on != first) for run_on in later)
+    return any(not one.run_on.items() <= tags.items() or (is_worker and one.run_on != first.run_on) for one in later)
 
 
 SKIP_RULES: dict[str, Callable[[Job, Lifetime], bool]] = {
