@@ -13,7 +13,7 @@ from chaos.model.limits import may_be_beyond_max_runs, may_be_excluded
 from chaos.model.ticks import Tick
 from chaos.model.timeline import Pause
 from chaos.model.uncertainty import Span
-from chaos.model.waiting import may_be_delayed
+from chaos.model.waiting import may_be_delayed, may_be_unfired
 
 
 def may_be_skipped_as_missed(job: Job, tick: Tick, decided: Span) -> bool:
@@ -39,11 +39,22 @@ def may_be_skipped_as_paused(job: Job, tick: Tick, record: Lifetime) -> bool:
     """Rule: "A schedule's unfired ticks are skipped as `paused`". "Held runs wait their turn"."""
     return "schedule" in tick.kinds and any(
         "now" in pause.resumed_from
-        and pause.start.earliest_s <= record.end_s
         and tick.due.earliest_s < pause.end.latest_s
-        and may_be_unfired_at(job, tick, record, pause.start)
+        and (_was_taken_back(job, tick, record, pause) or _stayed_withdrawn_until(job, tick, record, pause))
         for pause in job.timeline.pauses
     )
+
+
+def _was_taken_back(job: Job, tick: Tick, record: Lifetime, pause: Pause) -> bool:
+    return pause.start.earliest_s <= record.end_s and may_be_unfired_at(job, tick, record, pause.start)
+
+
+def _stayed_withdrawn_until(job: Job, tick: Tick, record: Lifetime, pause: Pause) -> bool:
+    """Return whether an earlier pause withdrew the tick, and it may not have fired again before this one."""
+    if record.is_called or tick.due.latest_s < record.end_s:
+        return False
+    could_fire = during(tick.due.latest_s, pause.start.earliest_s) - may_be_unfired(job, tick)
+    return could_fire.seconds <= job.step_s
 
 
 def may_be_unfired_at(job: Job, tick: Tick, record: Lifetime, at: Span) -> bool:
