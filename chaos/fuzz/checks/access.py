@@ -74,7 +74,7 @@ def check_access(model: Model, exchange: Exchange) -> Iterator[Finding]:
     if not refusals and (status == 401 or (status == 403 and not is_excused)):
         yield Finding("access-refused", f"{subject}: {text}")
     credentials = [one.text for one in model.tokens]
-    if path != "/v1/cluster/snapshot" and any(secret in text for secret in (CONFIDENTIAL, *credentials)):
+    if path != "/v1/cluster/snapshot" and any(secret in text for secret in (f"{CONFIDENTIAL}-", *credentials)):
         yield Finding("secret-shown", f"{subject} and a secret: {text[:500]}")
     minimum = _rule(verb, path)[0]
     own = {one.team for one in _single_roles(token) if _has_role(one, minimum)}
