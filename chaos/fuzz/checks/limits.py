@@ -52,12 +52,21 @@ def _check_groups(model: Model) -> Iterator[Finding]:
                 before = calls[:position][::-1]
                 if settings.get("paused"):
                     yield Finding("group-pause", detail)
-                if sum(bool(one.outcome) and call.at_ms < one.at_ms + one.duration_ms - 1 for one in before) >= limit:
+                if sum(_is_working(model, one, call.at_ms) for one in before) >= limit:
                     yield Finding("group-concurrency", detail)
                 if any(
                     1000 * n / rate > call.at_ms - one.at_ms + 1000 * LATE_START_S for n, one in enumerate(before, 1)
                 ):
                     yield Finding("group-rate", detail)
+
+
+def _is_working(model: Model, call: Call, at_ms: float) -> bool:
+    """Return whether a call is in progress. A target that reports its result through the API has finished its work."""
+    if not call.outcome or call.at_ms + call.duration_ms - 1 <= at_ms:
+        return False
+    path = f"/v1/runs/{call.assignment.run_id}:complete"
+    reports = (one for one in model.exchanges if one.path == path and one.status == 200)
+    return not any(call.at_ms <= one.when.last_ms and one.when.first_ms <= at_ms for one in reports)
 
 
 class _Failures:
