@@ -90,6 +90,8 @@ def ticks_of(job: Job, record: Lifetime) -> list[Tick]:
     later = (
         tick for at_ms, tick in job.ticks.by_time.items() if first_ms < at_ms <= last_ms and at_ms not in job.records
     )
+    if record.reason == "paused":  # A resume skips only "a schedule's unfired ticks".
+        later = (tick for tick in later if "run_at" not in tick.kinds)
     return first + [tick for tick in later if tick.is_certain and tick.moved_s > decided_s and _was_known(tick, record)]
 
 
