@@ -180,6 +180,7 @@ def lifetimes_of(history: History) -> list[Lifetime]:
         was_dead = life is not None and life.end is not None and life.end.state is RunState.DEAD
         follows_parent = run.run_id in parent_ids or run.run_id in parents  # A redrive names only one of the two.
         is_redrive = isinstance(entry, Redriven) or (was_dead and follows_parent and not is_end)
+        is_redrive |= run.run_id in parent_ids and was_dead and _dies_again(life, entry)
         was_skipped = life is not None and life.end is not None and life.end.state is RunState.SKIPPED
         if life is None or is_redrive or was_skipped or (life.end and not is_end):
             if life is not None and life.end is None:  # The same entry ended and redrove it.
@@ -213,6 +214,13 @@ def lifetimes_of(history: History) -> list[Lifetime]:
         end = RunChanged(index=state.applied_index, at_s=at_s, run_id=run.run_id, state=run.state, reason=run.reason)
         life.end = end if run.state in FINAL_STATES else None
     return lifetimes
+
+
+def _dies_again(life: Lifetime | None, entry: RunChanged | Claimed | Redriven) -> bool:
+    """Return whether a dead run has a new cause. A redrive ends a node run at once if its node is gone."""
+    if life is None or life.end is None or not isinstance(entry, RunChanged):
+        return False
+    return entry.state is RunState.DEAD and entry.reason != life.end.reason
 
 
 def _seconds(history: History, at_ms: int) -> float:
