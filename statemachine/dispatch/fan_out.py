@@ -55,7 +55,7 @@ _TURN = b"fan_outs"
 _PARENT_COST = 4
 """The work of one step of a parent, in visited nodes."""
 
-_INHERITED = ("overlap_policy", "start_by_ms", "previous_success_ms", "jitter_until_ms")
+_INHERITED = ("overlap_policy", "start_by_ms", "previous_success_ms", "jitter_until_ms", "is_redriven")
 """The optional fields that a node run takes from its parent."""
 
 

@@ -30,9 +30,11 @@ def _is_waiting_tick(run: Run) -> bool:
     """Return whether the run is a tick that its overlap policy has let through, and that has yet to be executed."""
     if run.state is not RunState.QUEUED or run.parked or not is_tick(run):
         return False
+    if run.is_redriven:
+        return False
     if run.destination_wait is not None and run.outage_retries:
-        return not run.is_redriven
-    # A retry, a redrive and the redelivery of an attempt that may have begun are kept, even if they are refused.
+        return True
+    # A retry and the redelivery of an attempt that may have begun are kept, even if they are refused.
     was_lost = run.losses > 0 or any(one.outcome is AttemptOutcome.LOST for one in run.attempts)
     return not (run.retries or was_lost)
 

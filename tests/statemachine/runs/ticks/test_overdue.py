@@ -517,6 +517,17 @@ def test_a_run_that_is_using_its_outage_retries_ends_dead(driver: Driver) -> Non
     assert (cluster.run(4).state, cluster.run(4).reason.partition(":")[0]) == (RunState.DEAD, "unavailable")
 
 
+def test_the_node_runs_of_a_redriven_tick_are_kept(driver: Driver) -> None:
+    cluster = Cluster(driver, every_s=4, all_nodes=True, run_on={"role": "none"})
+    cluster.wait(4)
+    assert cluster.run(4).state is RunState.DEAD
+    cluster.edit(run_on={}, first_due_ms=ms(8))
+    set_quota(cluster, 0)
+    cluster.send(c.Redrive, run_id=cluster.run(4).run_id)
+    cluster.wait(20)
+    assert cluster.run(4).state is RunState.RUNNING
+
+
 def test_a_redrive_that_is_using_its_outage_retries_is_kept(driver: Driver) -> None:
     cluster = Cluster(driver, every_s=4, max_retries=0, outage_retries=99, **HTTP)
     cluster.status = 503
