@@ -1,7 +1,7 @@
-"""Track each job's position in its schedule, and read its newest runs.
+"""Track each job's cursor, which is its first unrecorded tick, and read its newest runs.
 
-The next tick is stored in the last `job_runs` row that Fire wrote, so firing does not rewrite the job. The `due` index
-has one row per job, at that tick.
+The cursor is stored in the last `job_runs` row that Fire wrote, so firing does not rewrite the job. Before its first
+Fire, a version has it in `first_due_ms`. The `due` index has one row for each job that fires, at that tick.
 """
 
 from __future__ import annotations
