@@ -127,7 +127,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.dispatch.dispatcher:_Dispatcher._head", "(stage, class_,", "(stage, 0,", BACKLOGS
     ),
     "new-ticks-overtake-catch-up": Mutant(
-        "statemachine.runs.overlap.policy:decide",
+        "statemachine.runs.overlap_policy:decide",
         "if is_next and has_room(run, others):",
         "if (run.limit is None and not run.is_catching_up) or (is_next and has_room(run, others)):",
         BACKLOGS,
@@ -161,12 +161,12 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.model.groups:Group.interval_us", "1_000_000", "1_333_000", BACKLOGS
     ),
     "job-limit-one-too-low": Mutant(
-        "statemachine.runs.overlap.policy:has_room", "< run.limit", "< max(run.limit - 1, 1)", BACKLOGS
+        "statemachine.runs.overlap_policy:has_room", "< run.limit", "< max(run.limit - 1, 1)", BACKLOGS
     ),
     "edit-keeps-old-priority": Mutant(
         "statemachine.runs.adoption:_with_definition", "priority=job.priority, ", "", BACKLOGS
     ),
-    "queue-all-holds-three": Mutant("statemachine.runs.overlap.policy:decide", "PARKED_MAX", "3", BACKLOGS),
+    "queue-all-holds-three": Mutant("statemachine.runs.overlap_policy:decide", "PARKED_MAX", "3", BACKLOGS),
     "failure-keeps-lock": Mutant(
         "statemachine.runs.attempts.reports:finish",
         "if not is_confirmed and",
@@ -317,13 +317,13 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
-    "overlap-off-by-one": Mutant("statemachine.runs.overlap.policy:has_room", "< run.limit", "<= run.limit"),
+    "overlap-off-by-one": Mutant("statemachine.runs.overlap_policy:has_room", "< run.limit", "<= run.limit"),
     "busy-job-released-early": Mutant(
         "statemachine.runs.overlap.early_release:_is_eligible",
         "ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)",
         "False",
     ),
-    "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap.policy:has_room", "others.active == 0", "True"),
+    "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap_policy:has_room", "others.active == 0", "True"),
     "pause-on-failure-ignored": Mutant(
         "statemachine.jobs.post_run:run_post_run_actions", "job.pause_on_failure is None", "True"
     ),
@@ -461,7 +461,7 @@ MUTANTS: dict[str, Mutant] = {
         "node.cron.schedule:Schedule.next", "tick_ms > self._ends_ms", "tick_ms >= self._ends_ms", FUZZ
     ),
     "max-runs-counts-skipped-ticks": Mutant(
-        "statemachine.runs.ticks.max_runs:refund",
+        "statemachine.runs.max_runs:refund",
         "budget.budget_id != run.budget_id",
         "budget.budget_id == run.budget_id",
         FUZZ,
@@ -559,13 +559,11 @@ MUTANTS: dict[str, Mutant] = {
         GROUPS,
     ),
     "lock-freed-unconfirmed": Mutant(
-        "statemachine.runs.attempts.locks:holds_lock", "if run.turn is not None and", "return False\n    if", GROUPS
+        "statemachine.runs.locks:holds_lock", "if run.turn is not None and", "return False\n    if", GROUPS
     ),
-    "lock-ends-before-timeout": Mutant(
-        "statemachine.runs.attempts.locks:_lock_lease", "in CALL_TYPES", "in ()", GROUPS
-    ),
+    "lock-ends-before-timeout": Mutant("statemachine.runs.locks:_lock_lease", "in CALL_TYPES", "in ()", GROUPS),
     "throttle-keeps-its-place": Mutant(
-        "statemachine.runs.attempts.locks:holds_lock", "group)].max_concurrent == 1", "group)].max_concurrent", GROUPS
+        "statemachine.runs.locks:holds_lock", "group)].max_concurrent == 1", "group)].max_concurrent", GROUPS
     ),
     "group-rate-too-high": Mutant("statemachine.model.groups:Group.interval_us", "1_000_000", "750_000", GROUPS),
     "group-starts-late-claims": Mutant(

@@ -18,9 +18,9 @@ from statemachine.model.records import DISCONNECTED, Run
 from statemachine.model.targets import KubernetesTarget
 from statemachine.protocol.commands import REAP_SLICE_MAX, ExpireLeases, PlainReply, Reply
 from statemachine.runs.abort import abort_run
-from statemachine.runs.attempts.locks import holds_lock
 from statemachine.runs.attempts.losses import lose_in_quarantine, may_have_started, revoke_claim
 from statemachine.runs.lifecycle import is_held, move_claim, next_token
+from statemachine.runs.locks import holds_lock
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.keys import session_prefix

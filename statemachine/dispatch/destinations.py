@@ -26,9 +26,9 @@ from statemachine.model.limits import (
 )
 from statemachine.model.records import Destination, Job, Run, RunKind, WaitsFor
 from statemachine.runs.abort import abort_run
-from statemachine.runs.attempts.destinations import release_waiting, wait_for, with_evidence
 from statemachine.runs.attempts.refusals import goes_on_waiting
 from statemachine.runs.deadlines import end_by_ms
+from statemachine.runs.destinations import release_waiting, wait_for, with_evidence
 from statemachine.runs.finished_queue import record_unavailable
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lifecycle import RUN_ID_AT, move_times, reschedule

@@ -21,7 +21,7 @@ from statemachine.protocol.codec import decode_job
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lifecycle import RUN_ID_AT
 from statemachine.runs.overlap.blocked import note_parked
-from statemachine.runs.overlap.scopes import parked_keys_of_job
+from statemachine.runs.scopes import parked_keys_of_job
 from statemachine.runs.ticks.overdue import give_way
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import last_resume_ms, read_outages

@@ -17,7 +17,7 @@ from statemachine.model.limits import COMPLETED_JOBS_MAX
 from statemachine.model.records import CompletedJob, IdempotencyEntry, Job
 from statemachine.model.targets import TaskTarget
 from statemachine.protocol.codec import decoder_of, encode
-from statemachine.runs.ticks.max_runs import runs_used
+from statemachine.runs.max_runs import runs_used
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64, name_key, team_prefix

@@ -15,8 +15,8 @@ from statemachine.model.records import (
 from statemachine.protocol.commands import DeleteJob, JobReply
 from statemachine.protocol.events import JobDeleted
 from statemachine.recovery.quarantine import clear_quarantine
+from statemachine.runs.max_runs import delete_budget, start_budget
 from statemachine.runs.release import skip_timed_runs
-from statemachine.runs.ticks.max_runs import delete_budget, start_budget
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.job_health import forget_health, index_health, read_health

@@ -26,12 +26,12 @@ from statemachine.protocol.commands import FIRE_RUNS_MAX, Fire, FireItem, FireRe
 from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import activate, create, reason_code
+from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.misdated import is_unused_tick
 from statemachine.runs.overlap.admission import apply_overlap_policy, is_behind
 from statemachine.runs.overlap.early_release import is_out_of_order, may_release_early
-from statemachine.runs.overlap.scopes import parked_keys_of_job
+from statemachine.runs.scopes import parked_keys_of_job
 from statemachine.runs.ticks.creation import scheduled_run
-from statemachine.runs.ticks.max_runs import fire_within_limit
 from statemachine.runs.ticks.overdue import clear_overdue_ticks
 from statemachine.runs.ticks.withdrawals import refire
 from statemachine.store.apply_context import ApplyContext

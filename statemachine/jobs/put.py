@@ -24,7 +24,7 @@ from statemachine.model.records import (
 from statemachine.protocol.codec import encode_all
 from statemachine.protocol.commands import CreateJobs, CreateJobsReply, JobReply, PutJob
 from statemachine.runs.finished_queue import maybe_request_completion_check
-from statemachine.runs.ticks.max_runs import start_budget
+from statemachine.runs.max_runs import start_budget
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import prefixes_in
 from statemachine.store.schedule_cursor import (

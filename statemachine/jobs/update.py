@@ -21,11 +21,11 @@ from statemachine.model.records import (
 from statemachine.protocol.commands import JobReply, PutJob
 from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_request_completion_check
+from statemachine.runs.max_runs import delete_budget
 from statemachine.runs.overlap.admission import mark_active_runs
-from statemachine.runs.overlap.scopes import has_active_runs
 from statemachine.runs.release import retry_at_once
+from statemachine.runs.scopes import has_active_runs
 from statemachine.runs.supersede import has_moved, supersede
-from statemachine.runs.ticks.max_runs import delete_budget
 from statemachine.runs.ticks.withdrawals import withdraw_for_edit
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.checksums import Transaction

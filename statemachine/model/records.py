@@ -311,7 +311,7 @@ Answer = Literal["rate_limit", "outage", "no_retry_code", "no_retry_header"]
 
 
 class Ending(Record, frozen=True, kw_only=True):
-    """The end of an attempt, stored while it holds a lock until it is confirmed (runs/attempts/locks.py)."""
+    """The end of an attempt, stored while it holds a lock until it is confirmed (runs/locks.py)."""
 
     attempt: Attempt
     retry_at_ms: int = 0
@@ -573,7 +573,7 @@ class Run(Record, frozen=True, kw_only=True):
     redelivered: bool = False
     """True if a claim on the run, started or not, was revoked from a lost node, or if the run was rerouted."""
     budget_id: int | None = None
-    """Id of the `max_runs` budget that this run counts against (runs/ticks/max_runs.py)."""
+    """Id of the `max_runs` budget that this run counts against (runs/max_runs.py)."""
     attempt_lease: AttemptLease | None = None
     """Set by Start, until the claim ends. Without it, the claim is revoked when its session ends."""
     fan_out: Annotated[FanOut | None, OMIT_DEFAULT] = None

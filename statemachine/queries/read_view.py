@@ -104,7 +104,7 @@ from statemachine.queries.tick_index import TickIndex
 from statemachine.recovery.snapshot import digest_of
 from statemachine.repair.defects import RepairScan, find_stuck
 from statemachine.runs.lifecycle import RUN_ID_AT
-from statemachine.runs.ticks.max_runs import runs_used
+from statemachine.runs.max_runs import runs_used
 from statemachine.store.apply_context import (
     NO_OWNER,
     ApplyContext,

@@ -13,7 +13,7 @@ from statemachine.model.records import Job, JobError, Run, RunKind, RunState, Ti
 from statemachine.protocol.codec import decode_run, decoder_of
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.run_index import RUN_ID_IN
-from statemachine.runs.ticks.max_runs import runs_used
+from statemachine.runs.max_runs import runs_used
 from statemachine.store.expired_ticks import Span, read_expired
 from statemachine.store.job_health import read_error
 from statemachine.store.keys import (

@@ -12,8 +12,8 @@ from statemachine.model.records import FINAL_STATES, RollupEntry, RollupKind, Ru
 from statemachine.protocol.events import RunsChanged, StopRequested, change_of
 from statemachine.runs.groups import index_turn
 from statemachine.runs.lifecycle import count_detached, count_result, hold, rows_of
+from statemachine.runs.max_runs import refund
 from statemachine.runs.node_runs import count_node_run
-from statemachine.runs.ticks.max_runs import refund
 from statemachine.store.apply_context import WATCHERS, ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.keys import dead_key

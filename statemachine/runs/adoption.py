@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from statemachine.model.job_spec import concurrency_limit
 from statemachine.model.records import Job, Run, RunKind, RunState, WaitsFor, has_concurrency_limit
-from statemachine.runs.attempts.destinations import resume_backoff, suspend_wait
 from statemachine.runs.deadlines import end_by_ms, start_by_ms
+from statemachine.runs.destinations import resume_backoff, suspend_wait
 from statemachine.runs.groups import with_turn
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import (
@@ -22,7 +22,7 @@ from statemachine.runs.lifecycle import (
     move_times,
     reschedule,
 )
-from statemachine.runs.overlap.scopes import count_active
+from statemachine.runs.scopes import count_active
 from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (

@@ -1,6 +1,6 @@
 """Stop an unfinished run because it was cancelled, replaced or timed out.
 
-A run that no session holds ends immediately, unless it has to keep a lock (attempts/locks.py).
+A run that no session holds ends immediately, unless it has to keep a lock (locks.py).
 A held run is marked (`Run.stop`) and its holder is asked to kill the
 attempt. The next result, withdrawal or session expiry then ends the run with that reason, without a retry. The mark is
 also indexed in `stops`, in case the holder misses the event. A running parent ends once its node runs have stopped.
@@ -19,8 +19,8 @@ from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, En
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import CancelRun, PlainReply, Reply
 from statemachine.protocol.events import StopRequested
-from statemachine.runs.attempts.locks import holds_lock, keep_lock
 from statemachine.runs.lifecycle import change, claim_key, is_held, reason_code, with_attempt
+from statemachine.runs.locks import holds_lock, keep_lock
 from statemachine.runs.node_runs import update_parent
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, parse_run_id

@@ -12,10 +12,10 @@ from typing import Any
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, Run, RunKind, SkipReason, WaitsFor
 from statemachine.model.transitions import Transition
-from statemachine.runs.attempts.destinations import give_up
-from statemachine.runs.attempts.locks import outage_grace_until_ms
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
+from statemachine.runs.destinations import give_up
 from statemachine.runs.lifecycle import change, is_unstarted, skip
+from statemachine.runs.locks import outage_grace_until_ms
 from statemachine.store.apply_context import ApplyContext
 
 

@@ -31,8 +31,8 @@ from statemachine.protocol.codec import encode
 from statemachine.runs.finished_queue import record_change, record_creation
 from statemachine.runs.groups import index_turn, queue_rows, with_turn
 from statemachine.runs.lanes import taker_of, waiting_fields
+from statemachine.runs.max_runs import has_executed, refund
 from statemachine.runs.node_runs import count_node_run, index_parent, pending_key
-from statemachine.runs.ticks.max_runs import has_executed, refund
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_rows
 from statemachine.store.keys import (

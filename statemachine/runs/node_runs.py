@@ -17,7 +17,7 @@ from statemachine.model.limits import NODE_FAILURE_LENGTH_MAX, NODE_FAILURES_KEP
 from statemachine.model.records import FINAL_STATES, FanOut, Run, RunState
 from statemachine.model.targets import REMOTE_TYPES
 from statemachine.model.workers import WorkerPool
-from statemachine.runs.ticks.max_runs import has_executed
+from statemachine.runs.max_runs import has_executed
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import fan_out_key, parent_id_of

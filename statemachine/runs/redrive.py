@@ -18,7 +18,7 @@ from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change
 from statemachine.runs.misdated import ready_ms
 from statemachine.runs.overlap.admission import apply_overlap_policy
-from statemachine.runs.overlap.scopes import is_backlog_full
+from statemachine.runs.scopes import is_backlog_full
 from statemachine.runs.supersede import has_moved
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import overlap_scope, parent_id_of

@@ -124,7 +124,7 @@ class Tables:
     waiting: Any  # need, team \0 class release_ms run_id → nothing
     claims: Any  # node \0 incarnation run_id → token
     stops: Any  # like claims: the claims that must be stopped
-    run_counts: Any  # job_id → max_runs budget (runs/ticks/max_runs.py)
+    run_counts: Any  # job_id → max_runs budget (runs/max_runs.py)
     success_marks: Any  # scope → due time up to which runs have succeeded, node of a node run (successes.py)
     ended: Any  # sequence number → RollupEntry, or a list of them (rollup_queue.py)
     activity: Any  # step_ms, start_ms, team or nothing for the total → Activity (history/activity.py)

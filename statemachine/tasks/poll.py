@@ -35,12 +35,12 @@ from statemachine.protocol.commands import (
 )
 from statemachine.protocol.events import PollLogged
 from statemachine.runs.abort import abort_run
-from statemachine.runs.attempts.locks import holds_lock
 from statemachine.runs.attempts.losses import LossCause
 from statemachine.runs.attempts.reports import OK, heartbeat, record_completion
 from statemachine.runs.deadlines import end_by_ms
 from statemachine.runs.finished_queue import record_change
 from statemachine.runs.lifecycle import change, next_token
+from statemachine.runs.locks import holds_lock
 from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import POLLS, ApplyContext
 from statemachine.store.keys import parse_run_id

@@ -48,8 +48,8 @@ from statemachine.model.records import (
 from statemachine.protocol.codec import encode, encode_all
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import attempt_policy, count_detached, hold, is_held, rows_of
+from statemachine.runs.max_runs import start_budget
 from statemachine.runs.ticks.creation import definition_at
-from statemachine.runs.ticks.max_runs import start_budget
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.job_health import HealthChange, index_health, read_error, read_stats

@@ -1,1 +1,1 @@
-"""The results of attempts: reports, losses, refusals and locks."""
+"""The results of attempts: reports, losses and refusals."""

@@ -18,9 +18,9 @@ from statemachine.model.records import DISCONNECTED, Attempt, AttemptOutcome, En
 from statemachine.model.targets import CALL_TYPES
 from statemachine.model.transitions import Transition
 from statemachine.protocol.events import StopRequested
-from statemachine.runs.attempts.locks import holds_lock, keep_lock
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
 from statemachine.runs.lifecycle import change, reason_code, requeue, with_attempt
+from statemachine.runs.locks import holds_lock, keep_lock
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import kind_of_lane
 

@@ -8,7 +8,7 @@ from statemachine.model.job_spec import outage_retries
 from statemachine.model.limits import DESTINATION_PROBE_MS_MAX, DESTINATION_PROBE_MS_MIN, REFUSED_MS_MAX
 from statemachine.model.records import Attempt, AttemptOutcome, Ending, Job, Run, WaitsFor
 from statemachine.model.transitions import Transition
-from statemachine.runs.attempts.destinations import give_up, wait_for, with_evidence
+from statemachine.runs.destinations import give_up, wait_for, with_evidence
 from statemachine.runs.finished_queue import record_refused_start, record_unavailable
 from statemachine.runs.lifecycle import UNCLAIMED, change, deadline_ms, with_attempt
 from statemachine.runs.supersede import supersede

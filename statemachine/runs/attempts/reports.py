@@ -55,7 +55,6 @@ from statemachine.protocol.commands import (
     Start,
     Withdraw,
 )
-from statemachine.runs.attempts.locks import holds_lock, keep_lock, outage_grace_until_ms
 from statemachine.runs.attempts.losses import LossCause, lose_attempt, record_loss
 from statemachine.runs.attempts.refusals import definition_of, is_rate_limited, takes_outage_retry, wait_after_answer
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, ended_before_stop, stop_detached
@@ -63,6 +62,7 @@ from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadli
 from statemachine.runs.finished_queue import record_refused_start
 from statemachine.runs.groups import return_start_time
 from statemachine.runs.lifecycle import allows, change, move_claim, next_token, reason_code, requeue, skip, with_attempt
+from statemachine.runs.locks import holds_lock, keep_lock, outage_grace_until_ms
 from statemachine.runs.overlap.early_release import release_next_tick
 from statemachine.runs.supersede import has_moved, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext

@@ -1,1 +1,1 @@
-"""The overlap policy, and the runs that it holds back."""
+"""Admission under the overlap policy, and the runs that it holds back."""

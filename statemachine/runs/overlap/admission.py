@@ -1,4 +1,4 @@
-"""Let a due run through, park it, or skip it, as policy.py decides.
+"""Let a due run through, park it, or skip it, as runs/overlap_policy.py decides.
 
 A run of any kind is *active* from when it is let through until it finishes, including retry delays and lost sessions.
 Blocked runs are *parked* in release order, until promotion.py lets them through. See early_release.py for the ticks of
@@ -31,9 +31,9 @@ from statemachine.runs.deadlines import backfill_deadline_fields, missed_start_d
 from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, deactivate, skip, with_wait
 from statemachine.runs.overlap.blocked import note_blocked
 from statemachine.runs.overlap.early_release import take_back
-from statemachine.runs.overlap.policy import DueRun, Verdict, decide
 from statemachine.runs.overlap.promotion import due_run, promote
-from statemachine.runs.overlap.scopes import (
+from statemachine.runs.overlap_policy import DueRun, Verdict, decide
+from statemachine.runs.scopes import (
     PARKED_SCAN_MAX,
     Blockers,
     active_ids,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from statemachine.model.health import WAITING, WAITING_DETAIL
 from statemachine.model.records import Job, JobError, Run, RunKind, SkipReason
-from statemachine.runs.overlap.scopes import active_ids
+from statemachine.runs.scopes import active_ids
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import late_after_ms, mark_late, read_stats
 from statemachine.store.keys import is_backfill_id, is_tick, overlap_scope, parse_run_id

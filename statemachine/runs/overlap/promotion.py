@@ -15,11 +15,11 @@ from statemachine.model.misfire_policy import TOO_OLD
 from statemachine.model.records import Job, Run, WaitsFor
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
-from statemachine.runs.attempts.destinations import resume_backoff
 from statemachine.runs.deadlines import backfill_deadline_fields
+from statemachine.runs.destinations import resume_backoff
 from statemachine.runs.lifecycle import RUN_ID_AT, activate, change, skip
-from statemachine.runs.overlap.policy import DueRun, has_room
-from statemachine.runs.overlap.scopes import (
+from statemachine.runs.overlap_policy import DueRun, has_room
+from statemachine.runs.scopes import (
     PARKED_SCAN_MAX,
     count_active,
     job_id_of_scope,

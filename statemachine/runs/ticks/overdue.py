@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from statemachine.model.limits import NEARBY_TICKS_MAX, OVERDUE_TICKS_MAX
 from statemachine.model.records import OVERDUE, AttemptOutcome, Job, Run, RunKind, RunState
-from statemachine.runs.attempts.destinations import give_up
+from statemachine.runs.destinations import give_up
 from statemachine.runs.lifecycle import move_times, skip
-from statemachine.runs.overlap.scopes import parked_ids
+from statemachine.runs.scopes import parked_ids
 from statemachine.runs.ticks.misfires import is_missed, misfire_reason
 from statemachine.runs.ticks.rows import pinned_node, runs_between
 from statemachine.store.apply_context import ApplyContext

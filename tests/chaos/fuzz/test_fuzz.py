@@ -27,7 +27,7 @@ from statemachine.model.records import FanOut, Run
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import change
-from statemachine.runs.overlap.policy import Verdict
+from statemachine.runs.overlap_policy import Verdict
 from statemachine.store.apply_context import ApplyContext
 from tests.support.paths import ROOT
 

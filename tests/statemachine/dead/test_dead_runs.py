@@ -58,7 +58,7 @@ def test_a_redrive_reuses_the_number_of_a_first_attempt_that_never_started(drive
 def test_a_redrive_is_rejected_if_too_many_runs_are_parked(
     owned: Driver, dead: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("statemachine.runs.overlap.scopes.PARKED_MAX", 1)
+    monkeypatch.setattr("statemachine.runs.scopes.PARKED_MAX", 1)
     owned.put("A", overlap_policy="queue_all", version=2)
     for nonce in "yz":
         owned.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce=nonce))

@@ -319,7 +319,7 @@ def test_cancelling_a_parked_catch_up_run_promotes_the_next_one(driver: Driver) 
 
 
 def test_parked_runs_per_job_are_limited(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("statemachine.runs.overlap.policy.PARKED_MAX", 2)
+    monkeypatch.setattr("statemachine.runs.overlap_policy.PARKED_MAX", 2)
     owned.put("A", overlap_policy="queue_all")
     for nonce in "abcd":
         owned.apply(run_now(nonce))

@@ -14,7 +14,7 @@ from statemachine.jobs import fire as fire_module
 from statemachine.model.records import OVERDUE, AttemptOutcome, RunState, Team
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
-from statemachine.runs.overlap import scopes
+from statemachine.runs import scopes
 from tests.support.statemachine.driver import Driver, fire, put_job, skipped, tick
 from tests.support.statemachine.tasks import task
 from tests.support.statemachine.ticking import GRACE_S, Cluster, ms, one_by_one, second_of
@@ -574,7 +574,7 @@ def test_an_absent_node_does_not_stop_catch_up_on_the_others(driver: Driver, mon
 
 def test_the_backlog_of_an_absent_node_is_bounded(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scopes, "PARKED_MAX", 2)
-    monkeypatch.setattr("statemachine.runs.overlap.policy.PARKED_MAX", 2)
+    monkeypatch.setattr("statemachine.runs.overlap_policy.PARKED_MAX", 2)
     cluster = obstructed(driver, "one of all_nodes down", every_s=4, misfire_policy="catch_up")
     cluster.wait(18)
     assert clear(cluster, "one of all_nodes down") == one_by_one(4, 8, 12)

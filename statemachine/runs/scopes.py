@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from statemachine.model.limits import PARKED_MAX
 from statemachine.runs.lifecycle import CATCHING_UP, RUN_ID_AT
-from statemachine.runs.overlap.policy import Unfinished
+from statemachine.runs.overlap_policy import Unfinished
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import AFTER_SEPARATOR, SEPARATOR, node_scopes_prefix, parked_prefix, scope_prefixes

@@ -8,7 +8,7 @@ import pytest
 
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import PARKED_MAX
-from statemachine.runs.overlap.policy import DueRun, Unfinished, Verdict, decide, has_room
+from statemachine.runs.overlap_policy import DueRun, Unfinished, Verdict, decide, has_room
 
 START, WAIT, SKIP, REPLACE = Verdict.START, Verdict.WAIT, Verdict.SKIP, Verdict.REPLACE
 POLICIES = ("allow", "skip", "queue_one", "queue_all", "replace")

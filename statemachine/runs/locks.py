@@ -2,7 +2,7 @@
 
 A *lock* is a group's, task's or job's concurrency limit of one, and a `running` run holds it. An attempt that ends
 without word from its target therefore leaves the run running and detached, with the result in `Lease.ending`.
-reports.py records that result when the target reports or the lease expires. See "Locks" in DESIGN.md.
+attempts/reports.py records that result when the target reports or the lease expires. See "Locks" in DESIGN.md.
 
 No lock is kept for a quarantined run that is damaged or follows a Kubernetes Job, or for a run that started after the
 backup from which the cluster was restored.
