@@ -49,7 +49,7 @@ from statemachine.machine import Machine
 from statemachine.model.records import Job, Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
-from statemachine.protocol.codec import decode_command, decode_event, decode_reply
+from statemachine.protocol.codec import Undecodable, decode_command, decode_event, decode_reply
 from statemachine.queries.read_view import ReadView
 from statemachine.recovery.rollback import ApplyFailure
 
@@ -153,7 +153,10 @@ class TruthLog:
         self._proposal_ids.add(name)
         commanded: set[str] = set()
         for content, reply in zip(proposal.commands, applied.replies, strict=True):
-            command, token_id = _unwrap(content)
+            try:
+                command, token_id = _unwrap(content)
+            except Undecodable:  # The state machine has rejected it, so it has changed nothing.
+                continue
             if isinstance(command, c.Finish):
                 self.reports.append(content)
             if isinstance(command, c.PollTasks) and isinstance(polled := decode_reply(reply), c.PollReply):
