@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from chaos.fuzz import invariants
-from statemachine.model.records import OVERDUE, Run, RunState
+from statemachine.model.records import OVERDUE, EarlierSchedule, Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, skipped, tick
@@ -134,3 +134,20 @@ def test_overdue_run_gives_way_only_to_a_tick_that_has_followed_the_edit(owned: 
     owned.apply(c.Release(now_ms=NOW_MS + 20_000, run_id=RUN, token=0))
     timeline.wait(20)
     assert owned.run(first).reason == OVERDUE
+
+
+def test_edit_replaces_the_calendar_record_of_a_future_time(owned: Driver) -> None:
+    owned.put(first_due_ms=TICK_MS)
+    owned.apply(fire(tick(TICK_MS, runs=(), skips=(skipped(TICK_MS, TICK_MS, 1, "calendar"),))))
+    assert owned.put(version=2, first_due_ms=LATER_MS, expressions=("@every 4s",)).code == "ok"
+    assert (owned.run(RUN).state, owned.run(RUN).reason) == (RunState.SKIPPED, "superseded")
+    invariants.check(owned)
+
+
+def test_edit_keeps_the_run_of_an_earlier_schedule_that_is_due(owned: Driver) -> None:
+    """The proposer had not seen the Fire, so its timeline still has the tick."""
+    fire_ahead(owned, **NOWHERE)
+    Timeline(owned).wait(4)
+    earlier = (EarlierSchedule(TICK_MS - 1, LATER_MS, b"{}"),)
+    edit_timeline(owned, now_ms=LATER_MS, updated_ms=LATER_MS, earlier_schedules=earlier, **NOWHERE)
+    assert owned.run(RUN).state is RunState.QUEUED
