@@ -174,7 +174,7 @@ def _stops(view: ReadView, versions: Sequence[Job], untracked_until_ms: int) -> 
 
 
 def _moved(versions: Sequence[Job]) -> Iterator[Cover]:
-    """Yield the old times of a one-off job that was moved behind older ticks. A skip cannot be recorded before them."""
+    """Yield the old times of a one-off job that was moved behind older ticks. Cluster version 6 left no record."""
     for before, version in pairwise(versions):
         if version.earlier_schedules and before.run_at_ms and version.run_at_ms not in (None, before.run_at_ms):
             yield Cover(before.run_at_ms, before.run_at_ms, "skipped", "superseded")

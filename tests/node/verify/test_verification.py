@@ -332,7 +332,7 @@ def test_one_off_times_behind_older_ticks_are_accounted_for(cluster: Cluster) ->
     cluster.send("POST", "cluster:resume")
     cluster.until(26)
     assert cluster.verify() == {"due": 9, "ran": 8, "skipped superseded": 1}
-    assert (cluster.record(moved, 17), cluster.record(recurring, 17).state) == (None, "succeeded")
+    assert (cluster.record(moved, 17).reason, cluster.record(recurring, 17).state) == ("superseded", "succeeded")
 
 
 # Planted faults
