@@ -1,4 +1,4 @@
-"""What becomes of the ticks that could not fire in time. See "Missed ticks" and "Pause and resume"."""
+"""The rules for ticks that could not fire in time. See "Missed ticks" and "Pause and resume"."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which runs give way to a newer tick. See "Overdue runs".
+"""The rules for runs that give way to a newer tick. See "Overdue runs".
 
 The history does not say when a run left its job's queue. The earliest possible time therefore justifies a skip, and
 only the latest forbids a start.

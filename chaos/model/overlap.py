@@ -1,4 +1,4 @@
-"""What happens to a due run while an earlier one is unfinished. See "Overlapping runs"."""
+"""The rules for a run that is due while an earlier one is unfinished. See "Overlapping runs"."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a history leaves open. Every rule gives Horae the benefit of these doubts, and of no others.
+"""The doubts that a history leaves open. Every rule gives Horae the benefit of these, and of no others.
 
 1. A moment is known only within a `Span`: a request took effect between its sending and its commit, by some clock.
 2. A healthy cluster needs up to `step_s` to act.

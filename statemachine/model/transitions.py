@@ -116,4 +116,4 @@ WAITS_AFTER: dict[Transition, WaitsFor | bool] = {
     Transition.CANCEL: False,
     Transition.SKIP: False,
 }
-"""What a run waits for after each transition. In place of a node, that may be its group or a task worker."""
+"""The value of `waits_for` after each transition. A group or a task worker may take the place of a node."""

@@ -14,7 +14,7 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, archive_key, group_key, is_backfill_id
 
 _READY = (WaitsFor.GROUP, WaitsFor.NODE, WaitsFor.TASK_WORKER)
-"""What a run waits for when neither its job nor its destination holds it back."""
+"""The values of `waits_for` for a run that neither its job nor its destination holds back."""
 
 
 def with_turn(ctx: ApplyContext, run: Run) -> Run:
