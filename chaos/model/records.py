@@ -58,12 +58,16 @@ def every_call_has_a_record(job: Job) -> Iterator[str]:
 
 
 def no_tick_runs_twice(job: Job) -> Iterator[str]:
-    """Only a skip that was made ahead of time can be undone, as by a resume before the tick."""
+    """Only a skip that was made ahead of time can be undone, as by a resume before the tick.
+
+    A node that was cut off may have called a tick that was taken back. Firing it again is then a redelivery.
+    """
     last = {life.run.run_id: life for life in job.lives if life.is_tick}
     for life in job.lives:
         if not life.is_tick or life is last[life.run.run_id] or life.end is None:
             continue
-        if life.end.state != "skipped" or life.has_ended_executed:
+        calls = (one for one in life.attempts if one.call and not job.may_be_lost(one))
+        if life.end.state != "skipped" or job.may_have_executed(calls):
             yield f"{life} was fired again after it was {life.end.state}"
 
 

@@ -117,6 +117,10 @@ BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
         records.no_tick_runs_twice,
         ticking().due(100).becomes("cancelled", 96).becomes("queued", 97),
     ),
+    "executed, skipped and fired again": (
+        records.no_tick_runs_twice,
+        ticking().due(100).claim(95).call(100, 101).becomes("skipped", 104, "paused").becomes("queued", 110),
+    ),
     "jitter of a later edit": (EARLY, jittered("@every 100s", 100).edit(100.1, schedule="@every 100s")),
     "excluded day": (EXCLUDED, on_calendar((1, DAY))),
     "excluded by the second calendar": (EXCLUDED, on_calendar((1, DAY), calendars=("other", "c"))),
@@ -142,6 +146,16 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     "withdrawn and fired again": (
         records.no_tick_runs_twice,
         ticking().due(100).becomes("skipped", 96, "paused").becomes("queued", 97),
+    ),
+    "withdrawn call lost and fired again": (
+        records.no_tick_runs_twice,
+        ticking()
+        .due(100)
+        .claim(95)
+        .call(100, 101, "lost")
+        .becomes("skipped", 104, "paused")
+        .becomes("queued", 110)
+        .fault("partition", 96, 105),
     ),
     "due by the new schedule's first tick": (EARLY, jittered("@every 100s", 101).edit(100.1)),
     "allowed day": (EXCLUDED, on_calendar((1, DAY + 1))),
