@@ -36,12 +36,15 @@ class Conditions:
             if op.result != "fail":
                 self._requests[op.subject].append(op)
         self.first_sessions: dict[str, SessionOpened] = {}
+        self.automatic_pauses: set[tuple[str, int]] = set()
+        """The job ID and the version of each pause that no client requested."""
         for entry in history.truth:
             if isinstance(entry, SessionOpened):
                 self.first_sessions.setdefault(entry.node, entry)
             elif isinstance(entry, JobAutoChanged) and entry.version is not None:  # See `failing_jobs_auto_pause`.
                 pause = Operation(kind="pause", node="", invoked_s=entry.at_s, ended_s=entry.at_s, result="ok")
                 self._requests[entry.job_id].append(pause)
+                self.automatic_pauses.add((entry.job_id, entry.version))
         self.faults_s = [self._span_s(fault) for fault in history.faults if fault.kind not in TARGET_FAULTS]
         """The start and end of each fault of the cluster."""
         self.faults_s += [

@@ -76,6 +76,8 @@ class Timeline:
 
     def _took_effect(self, change: JobChanged) -> Span:
         decided = self._uncertainty.decided(change.at_s)
+        if (change.job_id, change.version) in self._conditions.automatic_pauses:
+            return decided  # The report that caused it may have been sent long before its commit.
         sent_s = [op.invoked_s - self._uncertainty.error_s(change.at_s) for op in self._requests_pending_at(change)]
         return Span(min(sent_s, default=decided.earliest_s), decided.latest_s)
 

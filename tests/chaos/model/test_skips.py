@@ -37,6 +37,11 @@ def withdrawn(resumed_from: str, resume_s: float = 20, **fields: Any) -> Timelin
     return skipped("paused", 8, **fields).request("pause", 8).request("resume", resume_s, value=resumed_from)
 
 
+def paused_automatically(at_s: float) -> Timeline:
+    timeline = skipped("paused", at_s).request("pause", at_s, result="fail").request("resume", 20, value="now")
+    return timeline.log(JobAutoChanged, at_s, job_id="a", version=3)
+
+
 def answered(status: int, outcome: str = "failed") -> Timeline:
     return Timeline(max_retries=1).due(10).claim(10).call(10, 11, outcome, status=status).becomes("queued", 11)
 
@@ -82,6 +87,7 @@ WITHOUT_CAUSE = {
     "backlog discarded by a pause": skipped("paused").request("pause", 79).request("resume", 80, value="paused_at"),
     "due run dropped by a resume": skipped("paused").request("pause", 79).request("resume", 80, value="now"),
     "not fired again after a short pause": withdrawn("now", 9),
+    "due run dropped by an automatic pause": paused_automatically(14),
     "not fired again from paused_at": withdrawn("paused_at"),
     "missed, but recorded as paused": withdrawn("paused_at", 80),
     "tick after a timed pause": skipped("paused", 8)
@@ -122,6 +128,7 @@ WITHOUT_CAUSE = {
 }
 WITH_CAUSE = {
     "calendar": on_calendar(DAY),
+    "automatic pause that a fault has delayed": paused_automatically(14).fault("stop", 8, 14),
     "paused before it was due": withdrawn("now"),
     "unfired at a resume from now": Timeline()
     .due(10, created_s=80)
