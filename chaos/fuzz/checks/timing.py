@@ -128,7 +128,8 @@ def _lacking(model: Model, job: JobModel, revision: Revision, waited: Periods) -
     for settings in model.values(f"/v1/teams/{job.team}", first_ms - PROMPT_MS, last_ms):
         if quota := settings.get("max_concurrent"):  # Claims ahead of time may use half.
             lacking |= at_least(quota - quota // 2, _attempts(model, team))
-    attempts = list(_attempts(model, [other for other in team if revision["group"] in other.ever("group")]))
+    members = [other for other in team if revision["group"] in other.ever("group")]
+    attempts = list(_attempts(model, members))
     changes = model.groups().get((job.team, revision["group"]), [])
     for (since, settings), (until, _) in pairwise([*changes, (Span(inf, inf), {})]):
         closed = ALWAYS if settings.get("paused") else NEVER
@@ -136,8 +137,15 @@ def _lacking(model: Model, job: JobModel, revision: Revision, waited: Periods) -
             closed |= at_least(limit, attempts)
         if rate := settings.get("max_per_s"):
             closed |= union(during(one.first_s, one.first_s + 1 / rate) for one in attempts)
+            closed |= _without_node(model, members, revision["group"])  # Such a run "may leave its turn unused".
         lacking |= closed & _during(since.first_ms, until.last_ms)
     return lacking & in_force
+
+
+def _without_node(model: Model, jobs: list[JobModel], group: str) -> Periods:
+    """Return when one of these jobs was in the group, and no node matched it."""
+    revisions = (one for job in jobs for one in job.revisions if one["group"] == group)
+    return union(_during(one.started.first_ms, min(one.ended.last_ms, model.first_node_ms(one))) for one in revisions)
 
 
 def _attempts(model: Model, jobs: list[JobModel]) -> Iterator[Periods]:
