@@ -5,6 +5,7 @@ Runs can lose their order if more than DISPATCH_MAX / 2 in the ready queue chang
 
 from __future__ import annotations
 
+from itertools import islice
 from operator import attrgetter
 from typing import Any
 
@@ -22,7 +23,7 @@ from statemachine.runs.lifecycle import (
     move_times,
     reschedule,
 )
-from statemachine.runs.scopes import count_active
+from statemachine.runs.scopes import active_ids, count_active
 from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
@@ -52,12 +53,27 @@ def adopt(ctx: ApplyContext, job: Job, run: Run) -> bool:
 
 
 def _stays_active(ctx: ApplyContext, job: Job, run: Run, before: Job) -> bool:
-    """Return whether a run between two attempts fits the new limit, so that no parked run need overtake it."""
+    """Return whether a run between two attempts keeps its turn under the new limit.
+
+    If a limit of three becomes one, the earliest run keeps its turn, whichever of them adopts the edit first.
+    """
     had_its_turn = run.exclusive and has_concurrency_limit(before)
     if not (had_its_turn and run.has_started):
         return False
     limit = concurrency_limit(job, job.overlap_policy)
-    return limit is None or count_active(ctx, overlap_scope(run)).active <= limit
+    scope = overlap_scope(run)
+    if limit is None or count_active(ctx, scope).active <= limit:
+        return True
+    others = (ctx.listed_run(run_id) for run_id in active_ids(ctx, scope) if run_id != run.run_id)
+    ahead = (other for other in others if _is_ahead(job, other, run))
+    return len(list(islice(ahead, limit))) < limit
+
+
+def _is_ahead(job: Job, other: Run, run: Run) -> bool:
+    """Return whether another active run has the better right to a turn: it is earlier, or can no longer give it up."""
+    is_waiting = other.state in (RunState.QUEUED, RunState.RETRYING)
+    will_adopt = is_waiting and other.job_version != job.version
+    return other.run_id < run.run_id or not will_adopt
 
 
 def _is_held_by_pause(job: Job, run: Run) -> bool:

@@ -200,6 +200,16 @@ def test_retries_take_turns_under_a_new_lock(backlog: Backlog) -> None:
     assert backlog.most_at_once == 1
 
 
+@pytest.mark.parametrize("limit", [1, 2])
+def test_the_earliest_retries_keep_their_turn_under_a_lower_limit(backlog: Backlog, limit: int) -> None:
+    ticks = backlog.fill(3, max_retries=1, max_concurrent=3)
+    while held := backlog.runs("claimed"):
+        backlog.driver.apply(*(finish(run.run_id, FAILED, token=run.token) for run in held))
+    backlog.edit(max_concurrent=limit)
+    assert backlog.drain() == [(due_ms, 2) for due_ms in ticks]
+    assert backlog.most_at_once == limit
+
+
 @pytest.mark.parametrize(("max_retries", "left"), [(0, 1), (2, 2), (4, 4)])
 def test_retries_use_the_new_definition(backlog: Backlog, max_retries: int, left: int) -> None:
     backlog.fill(1, max_retries=2)
