@@ -7,6 +7,7 @@ only the latest forbids a start.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from operator import attrgetter
 
 from chaos.history.allowances import MAINTENANCE_S, ROUNDING_S
 from chaos.history.events import Definition
@@ -16,6 +17,8 @@ from chaos.model.job import Job
 from chaos.model.overlap import may_be_queued, was_queued
 from chaos.model.timeline import Version
 from chaos.model.uncertainty import Span
+
+_overlap_limits = attrgetter("overlap_policy", "max_concurrent", "all_nodes")
 
 
 def may_have_given_way(job: Job, life: Lifetime) -> bool:
@@ -65,7 +68,8 @@ def was_overdue(job: Job, life: Lifetime, at_s: float, until_s: float) -> bool:
         return False
     held = may_be_queued(job, life) | job.timeline.may_be_inactive | during(0.0, life.created_s)
     held_s = (held & during(0.0, until_s)).last_s
-    edited_s = _grace_set(job, job.timeline.during(until_s, until_s)[-1]).latest_s
+    version = job.timeline.during(until_s, until_s)[-1]
+    edited_s = max(_grace_set(job, version).latest_s, _requeued_s(job, version))
     let_through_s = max(job.due(life).latest_s, held_s + job.uncertainty.lead_s(held_s), edited_s)
     return let_through_s + max(one.misfire_grace_s for one in definitions) <= at_s
 
@@ -109,6 +113,12 @@ def _displaced_by(job: Job, life: Lifetime, due_by_s: float, at_s: float) -> Lif
 def _grace_set(job: Job, version: Version) -> Span:
     """Rule: "A new time limit counts from the edit at the earliest"."""
     return job.timeline.since(version, lambda one: one.definition.misfire_grace_s)
+
+
+def _requeued_s(job: Job, version: Version) -> float:
+    """Rule: "A new overlap limit may restart the grace"."""
+    set_at = job.timeline.since(version, lambda one: _overlap_limits(one.definition))
+    return 0.0 if set_at is job.timeline.created else set_at.latest_s + job.step_s
 
 
 def _keeps_overdue_runs(definition: Definition) -> bool:

@@ -60,6 +60,7 @@ def replaced(answer_s: float, state: str = "cancelled") -> Timeline:
 BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
     "unstarted": (DISPLACED, taken(waiting())),
     "run_once": (DISPLACED, taken(waiting(misfire_policy="run_once"))),
+    "restarted grace has passed": (DISPLACED, taken(waiting().edit(11, max_concurrent=2))),
     "rate limit": (DISPLACED, taken(answered(429, "queued"))),
     "outage retry": (DISPLACED, taken(answered(503, "queued"))),
     "newer tick gives way later": (DISPLACED, taken(waiting()).becomes("skipped", 200, OVERDUE)),
@@ -95,6 +96,7 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     "redelivery": (DISPLACED, taken(waiting().claim(10).becomes("queued", 20)).fault("kill", 10, 20)),
     "redrive": (DISPLACED, taken(answered(500, "dead").log(Redriven, 12, run_id="a0"))),
     "held by a pause": (DISPLACED, taken(waiting().request("pause", 11).request("resume", 50))),
+    "grace restarted by a new limit": (DISPLACED, taken(waiting().edit(20, max_concurrent=2))),
     "grace raised": (DISPLACED, taken(waiting().edit(20, misfire_grace_s=600.0))),
     "only one node was down": (MISSED, after_outage(4, nodes="n1")),
     "due before the outage": (MISSED, after_outage(1)),
