@@ -44,11 +44,23 @@ def supersede(ctx: ApplyContext, run: Run) -> bool:
 
 
 def has_moved(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """Return whether the run was the work of a one-off job that now has another time."""
+    """Return whether the run was the work of a one-off job, and an edit gave that job another time.
+
+    An edit to a schedule keeps the run. It stays even if the job becomes a one-off again before the run's retry.
+    """
     if job.run_at_ms in (None, run.due_ms) or not is_tick(run):
         return False
     before = definition_at(ctx, job.job_id, run.job_version)
-    return run.state is RunState.DEAD if before is None else before.run_at_ms == run.due_ms
+    if before is None:
+        return run.state is RunState.DEAD
+    return before.run_at_ms == run.due_ms and _next_run_at_ms(ctx, job, before) is not None
+
+
+def _next_run_at_ms(ctx: ApplyContext, job: Job, before: Job) -> int | None:
+    """Return the `run_at` that replaced the one of an earlier version, or None if a schedule did."""
+    later = (definition_at(ctx, job.job_id, version) for version in range(before.version + 1, job.version))
+    times_ms = (one.run_at_ms for one in later if one is not None)
+    return next((at_ms for at_ms in times_ms if at_ms != before.run_at_ms), job.run_at_ms)
 
 
 def _has_node(ctx: ApplyContext, job: Job, run: Run) -> bool:

@@ -250,6 +250,17 @@ def test_a_moved_one_off_does_not_start_again_at_its_old_time(backlog: Backlog, 
     assert backlog.drain() == []
 
 
+@pytest.mark.parametrize("state", ["started", "retrying"])
+def test_a_one_off_that_had_a_schedule_meanwhile_keeps_its_retry(backlog: Backlog, state: str) -> None:
+    backlog.fill(1, run_at_ms=FIRST_MS, max_retries=1)
+    if state == "retrying":
+        backlog.driver.apply(finish(FIRST, FAILED))
+    backlog.edit(withdraws=False, run_at_ms=None, expressions=("@daily",))
+    backlog.edit(withdraws=False, run_at_ms=NOW_MS + 9000, expressions=())
+    backlog.driver.apply(finish(FIRST, FAILED))
+    assert backlog.drain() == [(FIRST_MS, 3)]
+
+
 @pytest.mark.parametrize("state", ["unfired", "queued", "retrying", "claimed", "succeeded", "archived"])
 def test_a_conditional_move_changes_nothing_once_the_run_may_have_started(owned: Driver, state: str) -> None:
     if state == "unfired":
