@@ -11,7 +11,7 @@ from math import ceil, inf
 from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
-from chaos.checkers.obstacles import RETURNS_PER_S, THROTTLED_S
+from chaos.checkers.obstacles import CALLS_INITIAL, RETURNS_PER_S, THROTTLED_S
 from chaos.fuzz.cluster import NAMES
 from chaos.fuzz.scenario import Json
 from chaos.fuzz.target import Call, Notification
@@ -367,15 +367,20 @@ class Model:
         return min((self.joined_ms.get(node, 0) for node in revision.nodes), default=inf)
 
     def is_throttled(self, job: JobModel, revision: Revision, until_ms: float) -> bool:
-        """Return True if an HTTP target has lately refused the job's team, and one was still working for it."""
+        """Return True if a node may have limited the team's HTTP calls, and one was still in progress.
+
+        It does so after a refusal, and after so many calls at once that it may try whether fewer are faster.
+        """
         if revision["target"]["type"] != "http":
             return False
         team = {other.job_id for other in self.jobs.values() if other.team == job.team}
         calls = [call for call in self.calls if call.requests and call.assignment.job_id in team]
         ends = [(call, call.at_ms + call.duration_ms) for call in calls if call.at_ms < until_ms]
-        return any(end_ms > until_ms - PROMPT_MS for _, end_ms in ends) and any(
-            call.retry_after_s and 0 <= until_ms - end_ms <= 1000 * THROTTLED_S for call, end_ms in ends
-        )
+        if not any(end_ms > until_ms - PROMPT_MS for _, end_ms in ends):
+            return False
+        recent = [(call, end_ms) for call, end_ms in ends if until_ms - end_ms <= 1000 * THROTTLED_S]
+        was_refused = any(call.retry_after_s and end_ms <= until_ms for call, end_ms in recent)
+        return was_refused or _was_window_full(recent)
 
     def exclusions(self, revision: Revision, tick_ms: int, first_ms: float, last_ms: float) -> set[bool]:
         """Return whether the tick was excluded, for each version of the job's calendars during an interval."""
@@ -385,3 +390,11 @@ class Model:
             for name in revision["exclude_calendars"]
             for calendar in self.values(f"/v1/calendars/{name}", first_ms, last_ms)
         } or {False}
+
+
+def _was_window_full(ends: list[tuple[Call, float]]) -> bool:
+    """Return True if one node had its initial limit of these calls in progress at once."""
+    return any(
+        sum(other.node == call.node and other.at_ms <= call.at_ms < end_ms for other, end_ms in ends) >= CALLS_INITIAL
+        for call, _ in ends
+    )
