@@ -123,7 +123,7 @@ def _refusals(draw: Draw) -> Iterator[Step]:
     yield _job("outdated", **crashing, **_every(2, 8, 12), outage_retries=9, misfire_grace_s=1)
     yield _job("once", **backoff, args={"outcome": "limited"}, delivery="at_most_once")
     yield _job("locked", **backoff, args={"outcome": "stalled"}, outage_retries=1, **LOCK, timeout_s=draw.pick(13, 14))
-    yield Step(START_S, "PUT", "/v1/groups/customers?team=refused", {"max_concurrent": 1})
+    yield Step(START_S, "PUT", "/v1/groups/customers", {"team": "refused", "max_concurrent": 1})
     yield _job("customer_a", **backoff, group="customers", args={"outcome": "limited"})
     yield _job("customer_b", **backoff, **_every(2, 10, 16), group="customers", start_deadline_s=1)
 

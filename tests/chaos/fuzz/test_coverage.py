@@ -13,10 +13,12 @@ import msgspec
 import pytest
 from msgspec import inspect
 
+from chaos.fuzz.boundaries import boundary_scenario
 from chaos.fuzz.checks.access import ROUTES
 from chaos.fuzz.generate import generate
 from chaos.fuzz.model import Model, Token
 from chaos.fuzz.runner import run_scenario
+from chaos.fuzz.scenario import EPOCH_MS
 from node.service.tokens import TokenRequest
 from scripts.mutants.catalog import FUZZ
 from statemachine.model.job_spec import JobRequest
@@ -110,6 +112,16 @@ def test_the_first_seeds_pass_and_use_every_feature() -> None:
     missing = sorted(DECLARED - used - NOT_GENERATED.keys())
     assert not missing, f"generate these in chaos/fuzz/, or give the reason in NOT_GENERATED: {missing}"
     assert NOT_GENERATED.keys() <= DECLARED - used, "a reason in NOT_GENERATED is out of date"
+
+
+def test_the_cluster_accepts_every_step_of_the_boundary_scenario() -> None:
+    """A job that is refused tests nothing, and no checker would notice."""
+    steps = [step for step in boundary_scenario(0) if step.verb != "SWEEP"]
+    model = Model()
+    assert run_scenario(steps, model) == []
+    last_ms = EPOCH_MS + 1000 * steps[-1].at_s
+    writes = (one for one in model.exchanges if one.verb != "GET" and one.when.first_ms <= last_ms)
+    assert [(one.path, one.response) for one in writes if one.status >= 400] == []
 
 
 def test_a_new_nested_field_is_a_feature_until_it_is_set() -> None:
