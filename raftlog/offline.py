@@ -131,7 +131,7 @@ class StoppedStore:
         copy.mkdir(mode=0o700)
         try:
             self.environment.copy(str(copy), compact=True)
-            disk = LmdbDisk(copy)
+            disk = LmdbDisk(copy, reads_whole_file=True)
             try:
                 yield StoppedStore(self._data_dir, disk)
             finally:
@@ -175,7 +175,7 @@ def open_stopped(
                     f"the node has reported its data as damaged ({damage.reason}); use another node or a backup, or "
                     "as a last resort `horae cluster recover --ignore-alarm`"
                 )
-            disk = LmdbDisk(database)
+            disk = LmdbDisk(database, reads_whole_file=True)
             stack.callback(disk.close)
             yield StoppedStore(data_dir, disk)
     except (LogStartError, LogHalted) as error:

@@ -195,7 +195,7 @@ def _upgrade(settings: RaftProcessSettings, converter: Converter, monotonic: Cal
     _report_upgrade("converting the data directory")
     with ExitStack() as stack:
         selector = stack.enter_context(selectors.DefaultSelector())
-        disk = LmdbDisk(select_database(settings.data_dir), map_bytes=settings.map_bytes)
+        disk = LmdbDisk(select_database(settings.data_dir), map_bytes=settings.map_bytes, reads_whole_file=True)
         stack.callback(disk.close)
         member = UpgradingMember(identity=settings.identity, disk=disk, converter=converter)
         peers = _peers(settings, member, converter.versions, selector, monotonic)

@@ -98,9 +98,15 @@ class Disk(Protocol):
 
 
 class LmdbDisk:
-    """A `Disk` in an LMDB directory. `synchronous=False` skips fsync, for simulators that model a crash as an abort."""
+    """A `Disk` in an LMDB directory. `synchronous=False` skips fsync, for simulators that model a crash as an abort.
 
-    def __init__(self, path: Path, *, map_bytes: int | None = None, synchronous: bool = True) -> None:
+    `reads_whole_file` turns on the kernel's readahead. A running node must not use it: once its database exceeds the
+    page cache, each row that is not cached would read a hundred pages, and evict as many.
+    """
+
+    def __init__(
+        self, path: Path, *, map_bytes: int | None = None, synchronous: bool = True, reads_whole_file: bool = False
+    ) -> None:
         """Open the directory. Raises LogStartError, LogCorrupted, OSError or lmdb.Error if it is unusable."""
         path.mkdir(parents=True, exist_ok=True)
         check_files(path)
@@ -112,6 +118,7 @@ class LmdbDisk:
             sync=synchronous,
             metasync=synchronous,
             writemap=False,
+            readahead=reads_whole_file,
         )
         self._data = path / DATA_NAME
         try:

@@ -25,6 +25,7 @@ import msgspec
 
 from statemachine.store.errors import CorruptState
 from statemachine.store.overlay import Overlay
+from statemachine.store.read_ahead import ReadAhead
 
 T = TypeVar("T")
 
@@ -61,11 +62,12 @@ class Rows(NamedTuple):
 class Table:
     """A named LMDB database with checksummed rows. `damage` collects the errors of all tables of one state."""
 
-    __slots__ = ("_decoded_bytes", "cached", "damage", "handle", "name", "seed")
+    __slots__ = ("_decoded_bytes", "cached", "damage", "handle", "name", "read_ahead", "seed")
 
-    def __init__(self, name: str, handle: Any, damage: list[CorruptState]) -> None:
+    def __init__(self, name: str, handle: Any, damage: list[CorruptState], read_ahead: ReadAhead | None = None) -> None:
         self.name = name
         self.handle = handle
+        self.read_ahead = read_ahead
         self.seed = crc32(name.encode())
         self.damage = damage
         self.cached: dict[bytes, tuple[bytes, Any]] = {}
@@ -326,7 +328,10 @@ class Transaction:
         return int(self.raw.stat(db.handle)["entries"])
 
     def scan(self, db: Table, after: bytes, bytes_max: int, row_overhead_bytes: int = 0) -> Rows:
-        """Return the rows after the key `after`, until their size reaches `bytes_max` or the table ends."""
+        """Return the rows after the key `after`, until their size reaches `bytes_max` or the table ends.
+
+        If it does not end, the pages for the next call are read in the background.
+        """
         pairs: list[bytes] = []
         total = size = 0
         cursor = self.raw.cursor(db.handle)
@@ -342,6 +347,8 @@ class Transaction:
                 size += len(key) + len(stored) + row_overhead_bytes
                 if size >= bytes_max:
                     break
+        if size >= bytes_max and db.read_ahead is not None:
+            db.read_ahead.request(self.raw, after, bytes_max)
         return Rows(pairs, total, size)
 
     @contextmanager

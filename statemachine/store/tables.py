@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, fields
+from pathlib import Path
 from typing import Any
 
 import lmdb
@@ -19,6 +20,7 @@ from statemachine.model.records import FORMAT_VERSION
 from statemachine.store.checksums import Table, Transaction
 from statemachine.store.errors import CorruptState
 from statemachine.store.keys import U64
+from statemachine.store.read_ahead import ReadAhead
 
 MAP_SIZE_BYTES = 64 * 1024**3
 """The LMDB map size for tests and tools. A node passes its own, because a reader needs at least the writer's."""
@@ -180,7 +182,7 @@ TABLE_NAMES = ("meta", *sorted(field.name for field in fields(Tables) if field.n
 def open_environment(path: Any, *, readonly: bool = False, map_bytes: int = MAP_SIZE_BYTES) -> Any:
     """Open the LMDB directory as its only writer, or read-only. Raise `lmdb.Error` on failure.
 
-    A reader mostly looks up single rows. With readahead, each one that is not cached would read a hundred pages.
+    Scans ask for their own pages (read_ahead.py).
     """
     return lmdb.open(
         path,
@@ -190,7 +192,7 @@ def open_environment(path: Any, *, readonly: bool = False, map_bytes: int = MAP_
         readonly=readonly,
         create=not readonly,
         lock=True,
-        readahead=not readonly,
+        readahead=False,
     )
 
 
@@ -209,9 +211,12 @@ class State:
         """Open the tables, or create them in a write transaction. Raise `lmdb.NotFoundError` if there are none."""
         self.damage: list[CorruptState] = []
         create = transaction is not None
+        data_file = Path(environment.path()) / "data.mdb"
+        page_bytes = environment.stat()["psize"]
 
         def table(stored_name: bytes, name: str) -> Table:
-            return Table(name, environment.open_db(stored_name, txn=transaction, create=create), self.damage)
+            handle = environment.open_db(stored_name, txn=transaction, create=create)
+            return Table(name, handle, self.damage, ReadAhead(data_file, page_bytes, stored_name))
 
         def slot(prefix: str) -> tuple[Tables, Table]:
             tables = {name: table(f"{prefix}{name}".encode(), name) for name in sorted((*TABLE_NAMES, LEDGER_NAME))}

@@ -1,0 +1,92 @@
+"""The hints for a scan name the pages that it reads next, and no damage makes them fail."""
+
+import os
+import random
+from contextlib import closing
+
+import pytest
+
+from raftlog.storage.disk import LmdbDisk
+from statemachine.reader import StateReader
+from statemachine.store.read_ahead import ReadAhead
+from statemachine.store.tables import create_state, slot_prefix
+
+NAME = f"{slot_prefix(1)}jobs".encode()
+KEYS = [b"key-%040d" % number for number in range(20_000)]
+
+
+@pytest.fixture
+def disk(tmp_path):
+    """Rows in random order scatter the leaves of a tree of three levels over the file."""
+    with closing(LmdbDisk(tmp_path, synchronous=False)) as disk:
+        state = create_state(disk.environment, lambda _: None)
+        transaction = state.active(disk.transaction)
+        for key in random.Random(1).sample(KEYS, len(KEYS)):
+            transaction.put(key, b"v" * 50, db=transaction.tables.jobs)
+        transaction.save()
+        disk.commit()
+        yield disk
+
+
+@pytest.fixture
+def hints(monkeypatch):
+    """The (offset, length) of each request to the kernel."""
+    requested, advise = [], os.posix_fadvise
+
+    def record(descriptor, offset, length, advice):
+        requested.append((offset, length))
+        advise(descriptor, offset, length, advice)
+
+    monkeypatch.setattr(os, "posix_fadvise", record)
+    return requested
+
+
+def read_ahead_of(disk, path):
+    return ReadAhead(path / "data.mdb", disk.environment.stat()["psize"], NAME)
+
+
+def test_a_node_opens_its_database_without_readahead(disk):
+    assert not disk.environment.flags()["readahead"]
+
+
+def test_the_leaves_are_those_that_lmdb_counts(disk, tmp_path):
+    handle = disk.environment.open_db(NAME)
+    with disk.environment.begin() as raw, (tmp_path / "data.mdb").open("rb") as file:
+        leaves = list(read_ahead_of(disk, tmp_path).leaves(file, raw, b""))
+        stat = raw.stat(handle)
+    assert len(set(leaves)) == len(leaves) == stat["leaf_pages"]
+    assert stat["branch_pages"] > 1
+
+
+def test_each_chunk_of_a_snapshot_was_requested_by_the_one_before(disk, tmp_path, hints):
+    data = (tmp_path / "data.mdb").read_bytes()
+    size = 100_000
+    keys_per_chunk = size // (len(KEYS[0]) + 54) + 1
+    with closing(StateReader(disk.environment).open_snapshot()) as snapshot:
+        position = b""
+        for first in range(keys_per_chunk, len(KEYS), keys_per_chunk):
+            hints.clear()
+            position = snapshot.read(position, size).position
+            requested = b"".join(data[offset : offset + length] for offset, length in hints)
+            assert all(key in requested for key in KEYS[first : first + keys_per_chunk : 10])
+            assert len(requested) < 3 * size
+
+
+def test_an_empty_or_unknown_table_needs_no_hint(disk, tmp_path, hints):
+    with disk.environment.begin() as raw:
+        for name in (f"{slot_prefix(1)}runs".encode(), b"unknown"):
+            ReadAhead(tmp_path / "data.mdb", 4096, name).request(raw, b"", 100_000)
+    assert hints == []
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_damaged_or_missing_file_raises_nothing(disk, tmp_path, hints, seed):
+    rng, other = random.Random(seed), tmp_path / "other"
+    if seed:
+        data = bytearray((tmp_path / "data.mdb").read_bytes()[: 8 * 2**20])
+        for _ in range(50_000):
+            data[rng.randrange(len(data))] = rng.randrange(256)
+        other.write_bytes(data)
+    with disk.environment.begin() as raw:
+        ReadAhead(other, 4096, NAME).request(raw, rng.choice(KEYS), 40_960)
+    assert len(hints) <= 21
