@@ -9,6 +9,7 @@ from bench.harness.benchmark import Benchmark
 from bench.history.benchmarks import HistoryGrowth, HistoryPages
 from bench.large_table.benchmark import LargeTable
 from bench.many_workers import Workers
+from bench.mission.benchmark import Mission
 from bench.overload import Overload
 from bench.sustained import Sustained
 
@@ -26,6 +27,7 @@ MAIN: dict[str, Benchmark] = {
 """The benchmarks that take at most three minutes each."""
 BENCHMARKS: dict[str, Benchmark] = {
     **MAIN,
+    "mission": Mission(),
     "overload": Overload(),
     "large-table": LargeTable(),
     "history": HistoryGrowth(),

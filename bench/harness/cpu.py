@@ -1,4 +1,4 @@
-"""CPU time and memory of a cluster's processes, read from /proc."""
+"""CPU time, memory and disk traffic of a cluster's processes, read from /proc."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import os
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from bench.harness.api import Api
 from bench.harness.stats import Round
@@ -57,6 +58,22 @@ def memory_bytes(cluster: LocalCluster, name: str) -> int:
     """Return the resident memory of a node's processes, without mapped files such as the database."""
     sizes = (_read(one.pid, "statm").split() for one in running_processes() if one.group == cluster.pid(name))
     return sum(int(pages[1]) - int(pages[2]) for pages in sizes if pages) * os.sysconf("SC_PAGE_SIZE")
+
+
+class DiskBytes(NamedTuple):
+    read: int
+    written: int
+
+
+def disk_bytes(cluster: LocalCluster) -> DiskBytes:
+    """Return what the running nodes have read from the disk and written to it since their start."""
+    groups = {cluster.pid(name) for name in cluster.running}
+    totals = Counter[bytes]()
+    for process in running_processes():
+        if process.group in groups:
+            lines = (line.split() for line in _read(process.pid, "io").splitlines())
+            totals.update({name: int(value) for name, value in lines})
+    return DiskBytes(totals[b"read_bytes:"], totals[b"write_bytes:"])
 
 
 def _read(pid: int, name: str) -> bytes:

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 from dataclasses import dataclass
 from pathlib import Path
-from subprocess import PIPE
 
 from bench.burst import PROBE_JOBS_MAX, Burst
-from bench.harness.api import Api, Json, spread
+from bench.harness.api import Api, spread
 from bench.harness.benchmark import Environment
+from bench.harness.commands import run_command
 from bench.harness.cpu import CpuMeter, memory_bytes
 from bench.harness.errors import BenchFailed
 from bench.harness.receiver import DELIVERY_ERRORS
@@ -20,7 +19,6 @@ from bench.large_table.generate import generate_cluster, job_name, team_of
 from bench.sustained import start_load
 from node.base.clock import rfc3339
 from node.launcher.cluster import LocalCluster
-from node.launcher.process import HORAE, death_signal
 
 RESTART, MEMORY = "restart (s)", "peak memory of a node (MB)"
 SLOWEST_LIST, REJOIN = "slowest list (ms)", "wiped node rejoins (s)"
@@ -82,9 +80,9 @@ class LargeTable:
         """Time `horae status` and `horae verify` after the burst. Raises BenchFailed if either reports wrongly."""
         probes = min(self.burst_jobs, PROBE_JOBS_MAX)
         jobs = self.jobs + self.burst_jobs + probes
-        burst, burst_s = await _run_command(env, cluster, "verify", "--since", since, "--team", "default")
-        status, status_s = await _run_command(env, cluster, "status")
-        whole, whole_s = await _run_command(env, cluster, "verify", "--since", since)
+        burst, burst_s = await run_command(env, cluster, "verify", "--since", since, "--team", "default")
+        status, status_s = await run_command(env, cluster, "status")
+        whole, whole_s = await run_command(env, cluster, "verify", "--since", since)
         peak = status["forecast"] and status["forecast"]["peak_24h"]
         checks = {
             "status counts every job": status["jobs"]["total"] == jobs,
@@ -167,17 +165,6 @@ class _PeakMemory:
         while True:
             self.mb = max([self.mb, *(memory_bytes(self._cluster, name) / 1e6 for name in self._cluster.running)])
             await asyncio.sleep(MEMORY_EVERY_S)
-
-
-async def _run_command(env: Environment, cluster: LocalCluster, *arguments: str) -> tuple[Json, float]:
-    """Run a `horae` command, and return its JSON output and its duration in seconds. Raises BenchFailed."""
-    env.progress(f"running horae {' '.join(arguments)}")
-    started, command = env.clock.monotonic(), [*HORAE, *arguments, "--server", cluster.urls["n1"], "--output", "json"]
-    process = await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE, preexec_fn=death_signal())
-    output, errors = await process.communicate()
-    if process.returncode != 0:
-        raise BenchFailed(f"horae {arguments[0]} exited with {process.returncode}: {(errors or output).decode():.2000}")
-    return json.loads(output), env.clock.monotonic() - started
 
 
 async def _delete_active_jobs(api: Api) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from itertools import cycle, islice
 from pathlib import Path
@@ -32,6 +32,7 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import CREATED_JOBS_MAX, CreateJobs, PutJob
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.version_history import write_version
 
 MEMBERS = ("n1", "n2", "n3")
@@ -39,11 +40,20 @@ TEAMS = 100
 TARGET = {"type": "http", "url": "http://127.0.0.1:8000/callback"}
 DISK_BYTES_PER_JOB = 4_500
 """Disk space that the three nodes need together, with a margin for the snapshot transfer."""
-ENTRIES_PER_COMMIT = 100_000 // CREATED_JOBS_MAX
+ENTRIES_PER_COMMIT = 25_000 // CREATED_JOBS_MAX
+"""A job with a random name changes three pages, and LMDB becomes slow with over 130,000 in a transaction."""
 PROGRESS_JOBS = 250_000
+
+AddHistory = Callable[[ApplyContext, Sequence[Job]], None]
+"""A function that writes further rows for a batch of new jobs."""
 
 
 def generate_cluster(directory: Path, count: int, clock: Clock, progress: Callable[[str], None]) -> None:
+    """Create the cluster of the large-table benchmark. Raises BenchFailed."""
+    write_cluster(directory, count, _jobs(count, clock, progress))
+
+
+def write_cluster(directory: Path, count: int, jobs: Iterable[Job], add_history: AddHistory | None = None) -> None:
     """Create `directory` with a data directory per member. It appears only once it is complete. Raises BenchFailed."""
     partial = directory.with_name(f"{directory.name}.partial")
     shutil.rmtree(partial, ignore_errors=True)
@@ -51,7 +61,7 @@ def generate_cluster(directory: Path, count: int, clock: Clock, progress: Callab
     if (needed := count * DISK_BYTES_PER_JOB) > shutil.disk_usage(partial).free:
         raise BenchFailed(f"{count:,} jobs need {needed / 1e9:.0f} GB in {directory}; use --set jobs=FEWER")
     first, *others = (database_path(partial / name) for name in MEMBERS)
-    _write_state(first, _jobs(count, clock, progress))
+    _write_state(first, jobs, add_history)
     for database in others:
         database.mkdir(parents=True)
         shutil.copy(first / DATA_NAME, database)
@@ -81,7 +91,7 @@ def _jobs(count: int, clock: Clock, progress: Callable[[str], None]) -> Iterator
         yield msgspec.structs.replace(job, job_id=new_id(), name=job_name(number), team=team_of(number))
 
 
-def _write_state(database: Path, jobs: Iterable[Job]) -> None:
+def _write_state(database: Path, jobs: Iterable[Job], add_history: AddHistory | None) -> None:
     disk = LmdbDisk(database, synchronous=False)
     try:
         machine = Machine(disk.environment)
@@ -93,6 +103,10 @@ def _write_state(database: Path, jobs: Iterable[Job]) -> None:
             command = encode_command(CreateJobs(now_ms=batch[-1].now_ms, creates=batch))
             proposal = Proposal(node="prefill", incarnation=1, seq=index, acknowledged=index - 1, commands=(command,))
             machine.apply(disk.transaction, index=index, proposal=proposal)
+            if add_history is not None:
+                state = machine.wrap(disk.transaction)
+                add_history(ApplyContext(state, state.tables, "prefill"), [create.job for create in batch])
+                state.save()
             if index % ENTRIES_PER_COMMIT == 0:
                 disk.commit()
         disk.commit()

@@ -12,6 +12,8 @@ from bench.burst import Burst
 from bench.catalog import MAIN
 from bench.harness.receiver import DUPLICATED, MISSING
 from bench.large_table.benchmark import REJOIN, LargeTable
+from bench.mission.benchmark import Mission
+from bench.mission.operators import BACKUP, NO_FORECAST
 from bench.results import load_results
 from bench.run import run_benchmark
 from tests.support.programs import program
@@ -54,3 +56,12 @@ async def test_large_table_reuses_its_directory(tmp_path: Path) -> None:
         result = await run_benchmark(benchmark, print, directory=tmp_path, bare_requests=50)
         assert (result.error, result.median(MISSING), result.median(DUPLICATED)) == (None, 0, 0)
         assert REJOIN in result.figures
+
+
+@pytest.mark.long
+async def test_mission_misses_no_tick_through_a_backup_and_a_leader_kill(tmp_path: Path) -> None:
+    program("nginx")
+    benchmark = Mission(jobs=3_000, per_minute=200, minutes=2)
+    result = await run_benchmark(benchmark, print, directory=tmp_path, bare_requests=50)
+    assert (result.error, result.median(MISSING), result.median(DUPLICATED)) == (None, 0, 0)
+    assert (result.median(NO_FORECAST), BACKUP in result.figures) == (0, True)
