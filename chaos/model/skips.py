@@ -14,9 +14,10 @@ from chaos.model.ticks import Tick
 
 def dropped_runs_have_a_cause(job: Job) -> Iterator[str]:
     last = {life.run.run_id: life for life in job.lives if life.is_tick}
+    parent_ids = {life.parent_id for life in job.lives if life.node is not None}
     for life in job.lives:
         # A live test stops its nodes after the end. A parent's result follows from its node runs.
-        if life.end is None or life.end_s > job.history.end_s or life.run.run_id in job.node_runs:
+        if life.end is None or life.end_s > job.history.end_s or life.run.run_id in parent_ids:
             continue
         is_undone = life.is_tick and life is not last[life.run.run_id]
         if life.end.state not in ("skipped", "cancelled") or is_undone:
