@@ -180,7 +180,9 @@ def _may_be_missed(job: Job, life: Lifetime) -> bool:
 
 
 def _went_first(one: Lifetime, other: Lifetime) -> bool:
-    if not other.attempts and any(attempt.claim.at_s < other.end_s for attempt in one.attempts):
+    """A run that no node took shows nothing of its turn, so any run that was due or taken before may have had one."""
+    was_taken = any(attempt.claim.at_s < other.end_s for attempt in one.attempts)
+    if not other.attempts and (one.due_s < other.due_s or was_taken):
         return True
     if _ended_before_claim(one, other) or _ended_before_claim(other, one):
         return _ended_before_claim(one, other)

@@ -97,6 +97,15 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     "redrive": (DISPLACED, taken(answered(500, "dead").log(Redriven, 12, run_id="a0"))),
     "held by a pause": (DISPLACED, taken(waiting().request("pause", 11).request("resume", 50))),
     "grace restarted by a new limit": (DISPLACED, taken(waiting().edit(20, max_concurrent=2))),
+    "queued behind a manual run that outlasts it": (
+        DISPLACED,
+        Timeline(overlap_policy="queue_one")
+        .due(5, 5, kind=RunKind.MANUAL)
+        .runs(300)
+        .due(10)
+        .becomes("skipped", 200, "deadline")
+        .due(75),
+    ),
     "grace raised": (DISPLACED, taken(waiting().edit(20, misfire_grace_s=600.0))),
     "only one node was down": (MISSED, after_outage(4, nodes="n1")),
     "due before the outage": (MISSED, after_outage(1)),
