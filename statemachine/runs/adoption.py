@@ -115,7 +115,7 @@ def _with_place(ctx: ApplyContext, run: Run, new: Run, changed_ms: int) -> Run:
     """Return `new` with the times that keep the job's runs in order."""
     is_due = _is_due(ctx, run)
     was_promoted = run.exclusive and is_due  # That has moved its release time.
-    new = replace(new, release_ms=run.due_ms if was_promoted else run.ready_ms)
+    new = replace(new, release_ms=run.first_release_ms if was_promoted else run.ready_ms)
     was_limited = run.parked or run.exclusive
     is_let_through = was_limited and not new.parked
     if is_let_through and is_due and is_tick(run):

@@ -117,7 +117,8 @@ def end_if_stale(ctx: ApplyContext, job: Job, run: Run) -> bool:
         return False
     deactivate(ctx, run)
     # A promotion has moved the release time, by which parked runs are ordered.
-    apply_overlap_policy(ctx, change(ctx, run, Transition.REARM, catch_up=True, exclusive=False, release_ms=run.due_ms))
+    rearmed = change(ctx, run, Transition.REARM, catch_up=True, exclusive=False, release_ms=run.first_release_ms)
+    apply_overlap_policy(ctx, rearmed)
     return True
 
 

@@ -320,6 +320,16 @@ def test_a_new_limit_keeps_the_jitter_out_of_the_misfire_grace(backlog: Backlog)
     assert [run.job_version for run in backlog.runs("queued")] == [2]
 
 
+def test_a_tick_that_queues_again_is_released_after_its_jitter(backlog: Backlog) -> None:
+    due_ms, driver = NOW_MS + 1000, backlog.driver
+    driver.put("A", first_due_ms=due_ms, jitter_s=4, run_on={"zone": "none"})
+    driver.apply(fire(tick(due_ms, release_ms=due_ms + 3000)))
+    with driver.read_view() as view:
+        job = replace(view.job("A"), version=2, first_due_ms=None, max_concurrent=1, all_nodes=True)
+    driver.apply(c.PutJob(now_ms=due_ms + 5000, job=job, expected_version=1))
+    assert [run.release_ms for run in backlog.runs("scheduled")] == [due_ms + 3000]
+
+
 # Runs that wait for a timer
 
 DELETE = c.DeleteJob(now_ms=NOW_MS, job_id="A")
