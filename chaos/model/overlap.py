@@ -76,7 +76,7 @@ def may_be_replaced(job: Job, life: Lifetime) -> bool:
     until_s = job.ended(life).latest_s
     since_s = job.due(life).earliest_s - job.uncertainty.error_s(life.end_s)  # It is due by the cluster's clock.
     return any(
-        policy_of(one, definition) == "replace" and not (one.is_tick and life.backfill_id)
+        _policy_on_arrival(one, definition) == "replace" and not (one.is_tick and life.backfill_id)
         for one in job.rivals(life)
         if _may_be_unfinished(job, one, since_s, until_s)
         for definition in job.definitions(one, until_s)
@@ -116,6 +116,11 @@ def overlapped_calls_are_replaced(job: Job) -> Iterator[str]:
         is_stopped = any(_was_stopped(one, judged_s, killed_s) for one in calling)
         if not is_stopped and not during(judged_s, killed_s) & job.disturbed:
             yield f"{calling[0]} ran on, although {life} had to replace it"
+
+
+def _policy_on_arrival(life: Lifetime, definition: Definition) -> str:
+    """A tick arrives under its job's policy. An edit may later make it queue, since it "drops no waiting work"."""
+    return definition.overlap_policy if life.is_tick else policy_of(life, definition)
 
 
 def _calls_in_the_way(job: Job, life: Lifetime, policy: str) -> list[Lifetime]:
