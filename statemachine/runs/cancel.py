@@ -23,7 +23,7 @@ from statemachine.runs.lifecycle import change, claim_key, is_held, reason_code,
 from statemachine.runs.locks import holds_lock, keep_lock
 from statemachine.runs.node_runs import update_parent
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import U64, parse_run_id
+from statemachine.store.keys import U64, due_ms_of
 
 CANCELLED = "cancelled"
 RUN_TIMEOUT = "run_timeout"
@@ -82,16 +82,19 @@ def stop_detached(ctx: ApplyContext, run: Run, lease: Lease) -> None:
         end_stopped(ctx, run, attempts=with_attempt(run, ending.attempt), finished_ms=ctx.now_ms)
 
 
-def ended_before_stop(run: Run, attempt: Attempt) -> bool:
+def ended_before_stop(ctx: ApplyContext, run: Run, attempt: Attempt) -> bool:
     """Return whether the attempt had ended by itself before the run's replacement or timeout was due."""
-    return attempt.outcome is not AttemptOutcome.CANCELLED and (attempt.finished_ms or 0) < (_stop_due_ms(run) or 0)
+    if attempt.outcome is AttemptOutcome.CANCELLED:
+        return False
+    return (attempt.finished_ms or 0) < (_stop_due_ms(ctx, run) or 0)
 
 
-def _stop_due_ms(run: Run) -> int | None:
+def _stop_due_ms(ctx: ApplyContext, run: Run) -> int | None:
     """Return when the run's replacement or timeout was due, or None for a cancellation."""
-    if run.displaced_by is not None and (successor := parse_run_id(run.displaced_by)) is not None:
-        return successor.due_ms
-    return run.end_by_ms if run.stop == RUN_TIMEOUT else None
+    if run.displaced_by is None:
+        return run.end_by_ms if run.stop == RUN_TIMEOUT else None
+    successor = ctx.run(run.displaced_by)  # It may have ended and been archived meanwhile.
+    return due_ms_of(run.displaced_by) if successor is None else successor.first_release_ms
 
 
 def end_stopped(ctx: ApplyContext, run: Run, **fields: Any) -> Run:

@@ -228,7 +228,7 @@ def end_attempt(ctx: ApplyContext, run: Run, ending: Ending, *, has_result: bool
     if not has_result:  # Like the attempts of a waiting run, it does not count against `max_runs`.
         record_refused_start(ctx, run, attempt.started_ms)
         run = replace(run, attempts=fields["attempts"])
-    if run.stop is not None and not ended_before_stop(run, attempt):
+    if run.stop is not None and not ended_before_stop(ctx, run, attempt):
         end_stopped(ctx, run, **fields)
     elif run.stop is not None and (is_refused or not has_result):
         end_stopped(ctx, run, **fields | {"finished_ms": ctx.now_ms})

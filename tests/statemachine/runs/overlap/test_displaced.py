@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol import commands as c
-from tests.support.statemachine.driver import NOW_MS, Driver
+from statemachine.store.keys import run_id_of
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 from tests.support.statemachine.runs import finish, manual, run_now
 
 FIRST, SECOND, THIRD = (manual("A", nonce) for nonce in "xyz")
@@ -48,6 +49,16 @@ def test_result_from_before_the_replacement_stands_alone(owned: Driver, outcome:
     owned.apply(replace(finish(FIRST, outcome), now_ms=NOW_MS + 600, finished_ms=NOW_MS + 100))
     run = owned.run(FIRST)
     assert (run.state, run.displaced_by) == (state, successor_id if state == "cancelled" else None)
+
+
+def test_result_stands_while_the_replacing_tick_waits_for_its_jitter(owned: Driver) -> None:
+    due_ms = NOW_MS + 100
+    owned.put("A", overlap_policy="replace", first_due_ms=due_ms, jitter_s=1)
+    owned.apply(run_now("A", "x"), fire(tick(due_ms, release_ms=NOW_MS + 500)))
+    owned.apply(c.Release(now_ms=NOW_MS + 500, run_id=run_id_of("A", due_ms), token=0))
+    assert owned.run(FIRST).stop is not None
+    owned.apply(replace(finish(FIRST), now_ms=NOW_MS + 600, finished_ms=NOW_MS + 300))
+    assert owned.run(FIRST).state == "succeeded"
 
 
 def test_cancellation_overrides_the_replacement(owned: Driver) -> None:
