@@ -29,7 +29,7 @@ def limit_of(life: Lifetime, definition: Definition) -> float:
 def may_be_queued(job: Job, life: Lifetime) -> Periods:
     """Return when a run may have been in its job's queue.
 
-    A run that started later counts only while it was claimed, or two waiting runs could excuse each other.
+    A run that was due later and started later counts only while it was claimed, or two waiting runs could excuse each other.
     """
     rivals = (one for one in job.rivals(life) if one.end_s > life.due_s and one.created_s <= life.end_s)
     active = {one: one.unfinished if _went_first(one, life) else one.claimed for one in rivals}
@@ -185,9 +185,10 @@ def _may_be_missed(job: Job, life: Lifetime) -> bool:
 
 
 def _went_first(one: Lifetime, other: Lifetime) -> bool:
-    """A run that no node took shows nothing of its turn, so any run that was due or taken before may have had one."""
-    was_taken = any(attempt.claim.at_s < other.end_s for attempt in one.attempts)
-    if not other.attempts and (one.due_s < other.due_s or was_taken):
+    """Return whether one run may have had its turn before another: it was due first, or it was taken first."""
+    if one.due_s < other.due_s:
+        return True
+    if not other.attempts and any(attempt.claim.at_s < other.end_s for attempt in one.attempts):
         return True
     if _ended_before_claim(one, other) or _ended_before_claim(other, one):
         return _ended_before_claim(one, other)
