@@ -143,10 +143,13 @@ def _was_to_run(job: Job, tick: Lifetime, at_s: float) -> bool:
 
 
 def _may_displace(job: Job, tick: Lifetime, at_s: float) -> bool:
-    """A tick displaces a run "before its own overlap policy applies", and may give way itself in the same step."""
+    """A tick displaces a run "before its own overlap policy applies", and may give way itself in the same step.
+
+    A parent, too, may end in that step, because it is unfinished until its node runs have been counted.
+    """
     if tick.is_live_at(at_s):
         return True
     if tick.end is None or tick.created_s > at_s:
         return False
-    was_judged_next = tick.has_given_way or tick.reason in ("overlap", "replaced")
+    was_judged_next = tick.has_given_way or tick.is_parent or tick.reason in ("overlap", "replaced")
     return tick.end.state in ("succeeded", "dead") or (tick.end_s == at_s and was_judged_next)
