@@ -32,7 +32,8 @@ from statemachine.store.keys import (
     overlap_scope,
 )
 
-_limits = attrgetter("overlap_policy", "max_concurrent", "uses_previous_success", "all_nodes")
+_LIMITS = ("overlap_policy", "max_concurrent", "uses_previous_success", "all_nodes")
+_limits = attrgetter(*_LIMITS)
 _NOT_ADMITTED: dict[str, Any] = {"exclusive": False, "turn": None, "fan_out": None}
 
 
@@ -89,7 +90,7 @@ def _admit_again(ctx: ApplyContext, job: Job, run: Run, new: Run) -> None:
     policy = run.overlap_policy or job.overlap_policy
     is_limited = run.catch_up or policy != "allow"
     waits_for = WaitsFor.EARLIER_RUN if is_limited or has_concurrency_limit(job) else WaitsFor.NODE
-    new = _hold(ctx, run, new, waits_for, changed_ms=job.updated_ms)
+    new = _hold(ctx, run, new, waits_for, changed_ms=_changed_ms(ctx, job, run, *_LIMITS, "paused_ms"))
     is_parent = job.all_nodes and run.kind is not RunKind.NODE
     if not _is_due(ctx, run):
         reschedule(ctx, new)
@@ -126,7 +127,9 @@ def _with_place(ctx: ApplyContext, run: Run, new: Run, changed_ms: int) -> Run:
 
 def _with_definition(ctx: ApplyContext, run: Run, before: Job, job: Job) -> Run:
     """Return the run with the settings of `job`, which has replaced `before`."""
-    fields = _retry_fields(run, before, job) | _time_limits(run, before, job) | _refusal_fields(ctx, run, before, job)
+    fields = (
+        _retry_fields(run, before, job) | _time_limits(ctx, run, before, job) | _refusal_fields(ctx, run, before, job)
+    )
     run = replace(run, job_version=job.version, priority=job.priority, **fields)
     if run.destination_wait is not None:  # Its next claim, which would set the limit, may be hours away.
         run = replace(run, end_by_ms=end_by_ms(ctx, job, run))
@@ -141,18 +144,35 @@ def _retry_fields(run: Run, before: Job, job: Job) -> dict[str, Any]:
     return fields
 
 
-def _time_limits(run: Run, before: Job, job: Job) -> dict[str, Any]:
+def _time_limits(ctx: ApplyContext, run: Run, before: Job, job: Job) -> dict[str, Any]:
     """Return the fields for the limits that have changed. Each counts from the edit, so it ends no run at once."""
     fields: dict[str, Any] = {}
     has_start_limit = run.start_by_ms is not None or not is_backfill_id(run.run_id)
     if has_start_limit and before.start_deadline_s != job.start_deadline_s:
-        fields["start_by_ms"] = start_by_ms(job, max(run.ready_ms, job.updated_ms))
+        changed_ms = _changed_ms(ctx, job, run, "start_deadline_s")
+        fields["start_by_ms"] = start_by_ms(job, max(run.ready_ms, changed_ms))
     if before.run_timeout_s != job.run_timeout_s:
         fields["end_by_ms"] = None
-    was_due_tick = is_tick(run) and run.ready_ms < job.updated_ms
-    if was_due_tick and before.misfire_grace_s != job.misfire_grace_s:
-        fields["grace_from_ms"] = job.updated_ms
+    if is_tick(run) and before.misfire_grace_s != job.misfire_grace_s:
+        changed_ms = _changed_ms(ctx, job, run, "misfire_grace_s")
+        if run.ready_ms < changed_ms:
+            fields["grace_from_ms"] = changed_ms
     return fields
+
+
+def _changed_ms(ctx: ApplyContext, job: Job, run: Run, *fields: str) -> int:
+    """Return the time of the edit that gave these fields their values.
+
+    A run may adopt several edits at once. If the grace was changed at 09:00 and a label at 09:05, it counts from 09:00.
+    """
+    values = attrgetter(*fields)
+    changed = job
+    for version in range(job.version - 1, run.job_version, -1):
+        earlier = definition_at(ctx, job.job_id, version)
+        if earlier is None or values(earlier) != values(job):
+            break
+        changed = earlier
+    return changed.updated_ms
 
 
 def _refusal_fields(ctx: ApplyContext, run: Run, before: Job, job: Job) -> dict[str, Any]:

@@ -330,6 +330,20 @@ def test_a_tick_that_queues_again_is_released_after_its_jitter(backlog: Backlog)
     assert [run.release_ms for run in backlog.runs("scheduled")] == [due_ms + 3000]
 
 
+def test_new_time_limits_count_from_their_own_edit(backlog: Backlog) -> None:
+    """The holder returns the run only after a second edit, which changes no limit."""
+    backlog.fill(1)
+    [held] = backlog.runs("claimed")
+    for at_ms, fields in ((1000, {"misfire_grace_s": 30, "start_deadline_s": 50}), (4000, {"labels": {"a": "b"}})):
+        with backlog.driver.read_view() as view:
+            old = view.job("A")
+        job = replace(old, version=old.version + 1, first_due_ms=None, change=None, **fields)
+        backlog.change(c.PutJob(now_ms=NOW_MS + at_ms, job=job, expected_version=old.version), withdraws=False)
+    backlog.driver.apply(c.Withdraw(now_ms=NOW_MS + 4000, run_id=FIRST, token=held.token, reason="superseded"))
+    run = backlog.driver.run(FIRST)
+    assert (run.job_version, run.grace_from_ms, run.start_by_ms) == (3, NOW_MS + 1000, NOW_MS + 51_000)
+
+
 # Runs that wait for a timer
 
 DELETE = c.DeleteJob(now_ms=NOW_MS, job_id="A")
