@@ -116,9 +116,9 @@ def _grace_set(job: Job, version: Version) -> Span:
 
 
 def _requeued_s(job: Job, version: Version) -> float:
-    """Rule: "A new overlap limit may restart the grace"."""
+    """Rule: "A new overlap limit may restart the grace". A run that no node asks for queues again in a scan."""
     set_at = job.timeline.since(version, lambda one: _overlap_limits(one.definition))
-    return 0.0 if set_at is job.timeline.created else set_at.latest_s + job.step_s
+    return 0.0 if set_at is job.timeline.created else set_at.latest_s + MAINTENANCE_S
 
 
 def _keeps_overdue_runs(definition: Definition) -> bool:

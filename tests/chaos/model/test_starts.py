@@ -60,7 +60,7 @@ def replaced(answer_s: float, state: str = "cancelled") -> Timeline:
 BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
     "unstarted": (DISPLACED, taken(waiting())),
     "run_once": (DISPLACED, taken(waiting(misfire_policy="run_once"))),
-    "restarted grace has passed": (DISPLACED, taken(waiting().edit(11, max_concurrent=2))),
+    "restarted grace has passed": (DISPLACED, taken(waiting().edit(11, max_concurrent=2), newer_s=90)),
     "rate limit": (DISPLACED, taken(answered(429, "queued"))),
     "outage retry": (DISPLACED, taken(answered(503, "queued"))),
     "newer tick gives way later": (DISPLACED, taken(waiting()).becomes("skipped", 200, OVERDUE)),
