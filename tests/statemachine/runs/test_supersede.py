@@ -337,7 +337,7 @@ def test_new_time_limits_count_from_their_own_edit(backlog: Backlog) -> None:
     for at_ms, fields in ((1000, {"misfire_grace_s": 30, "start_deadline_s": 50}), (4000, {"labels": {"a": "b"}})):
         with backlog.driver.read_view() as view:
             old = view.job("A")
-        job = replace(old, version=old.version + 1, first_due_ms=None, change=None, **fields)
+        job = replace(old, version=old.version + 1, first_due_ms=None, updated_ms=NOW_MS + at_ms, change=None, **fields)
         backlog.change(c.PutJob(now_ms=NOW_MS + at_ms, job=job, expected_version=old.version), withdraws=False)
     backlog.driver.apply(c.Withdraw(now_ms=NOW_MS + 4000, run_id=FIRST, token=held.token, reason="superseded"))
     run = backlog.driver.run(FIRST)
