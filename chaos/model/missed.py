@@ -25,12 +25,13 @@ def may_be_skipped_as_missed(job: Job, tick: Tick, decided: Span) -> bool:
         return False
     newer = (one for one in job.ticks.by_time.values() if one.at_ms > tick.at_ms)
     has_newer = any(one.due.earliest_s <= decided.latest_s for one in newer)
+    is_excluded = may_be_excluded(job, tick.at_ms, tick.time, decided)  # No policy runs it then.
     firing_s = job.step_s + job.uncertainty.error_s(tick.due.latest_s)
     for definition in job.timeline.definitions(*decided):
         grace = during(tick.due.latest_s, tick.due.earliest_s + definition.misfire_grace_s)
         able_s = (grace - unable - job.timeline.may_be_inactive).seconds
         is_missed = age_s >= definition.misfire_grace_s and able_s <= firing_s
-        if is_missed and _skips(definition, age_s, has_newer=has_newer):
+        if is_missed and (is_excluded or _skips(definition, age_s, has_newer=has_newer)):
             return True
     return False
 
