@@ -128,6 +128,11 @@ def _drops(pause: Pause, tick: Tick) -> bool:
     return is_inside and pause.resumed_from == {"now"} and tick.kinds == {"schedule"}
 
 
+def _may_drop(pause: Pause, tick: Tick) -> bool:
+    is_inside = pause.start.earliest_s <= tick.due.latest_s and tick.due.earliest_s <= pause.end.latest_s
+    return is_inside and "now" in pause.resumed_from
+
+
 def _stopped_until_s(job: Job, tick: Tick) -> float:
     """Return the time until which an outage or a pause that began before a tick was due kept it from firing."""
     stops = job.uncertainty.stops + [(one.start.latest_s, one.end.earliest_s) for one in job.timeline.pauses]
@@ -135,6 +140,8 @@ def _stopped_until_s(job: Job, tick: Tick) -> float:
 
 
 def _was_to_run(job: Job, tick: Tick) -> bool:
-    """Return whether a newer tick certainly existed, and had a record that no calendar or limit explains."""
+    """Return whether a newer tick certainly existed, and had a record that no calendar, limit or pause explains."""
+    if any(_may_drop(pause, tick) for pause in job.timeline.pauses):
+        return False
     is_excluded = may_be_excluded(job, tick.at_ms, tick.time, Span(0.0, inf))
     return tick.is_certain and tick.at_ms in job.records and not (is_excluded or may_be_beyond_max_runs(job, tick))
