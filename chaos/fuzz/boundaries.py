@@ -106,8 +106,10 @@ def _failures(draw: Draw) -> Iterator[Step]:
     yield Step(19, "POST", "/v1/jobs/{pausing}:resume")
     notify = {"url": "http://receiver.test/", "on": ["dead", "failed"], "threshold": draw.pick(2, 3)}
     yield _job("notifying", **FAILING, **_every(4, 8, 20), max_retries=2, notify=notify)
-    yield _job("beating", target=HTTP | {"heartbeat_s": 5}, args={"outcome": "accepted"}, timeout_s=draw.pick(8, 9))
-    for at_s in (10, 12, 15, 18):
+    yield _job("uneven", all_nodes=True, args={"outcome": "uneven"}, run_at=_at(22))  # Every worker has joined.
+    beating = {"target": HTTP | {"heartbeat_s": 5}, "args": {"outcome": "accepted"}}
+    yield _job("beating", **beating, run_at=_at(20), timeout_s=draw.pick(8, 9))
+    for at_s in (22, 24, 27):  # Before that, the impostor holds up the client for five seconds.
         yield Step(at_s, "POST", "/v1/runs/{beating.running}:heartbeat", {"fence_token": 1})
 
 
