@@ -14,7 +14,6 @@ from statemachine.model.limits import REROUTE_WAIT_MS, REROUTES_MAX
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind
 from statemachine.model.transitions import Transition
 from statemachine.runs.attempts.reports import current_job
-from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.lifecycle import requeue, with_attempt
 from statemachine.runs.node_runs import pool_matches
 from statemachine.store.apply_context import ApplyContext
@@ -30,10 +29,8 @@ def reroute(ctx: ApplyContext, run: Run, attempt: Attempt) -> None:
 
 
 def may_reroute(ctx: ApplyContext, run: Run, failed: Collection[str]) -> bool:
-    """Return whether another node should try the run. The nodes `failed` could not connect for other runs."""
-    if run.kind is RunKind.NODE or is_past_run_timeout(run, ctx.now_ms):
-        return False
-    if missed_start_deadline_at(ctx, run, ctx.now_ms):  # A skip would hide the error.
+    """Return whether a node is left to try the run. The nodes `failed` could not connect for other runs."""
+    if run.kind is RunKind.NODE:
         return False
     tried = [attempt.node for attempt in run.unreachable_attempts]
     return max(len(tried), len(failed)) < REROUTES_MAX and _has_other_node(ctx, run, {str(run.node), *tried, *failed})

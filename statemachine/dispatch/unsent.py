@@ -9,7 +9,7 @@ from statemachine.protocol.commands import FinishUnsent, PlainReply, Reply
 from statemachine.runs.attempts.refusals import definition_of, wait_after_unsent
 from statemachine.runs.attempts.reports import OK, attempt_of, finish, held_run
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
-from statemachine.runs.deadlines import has_whole_timeout, is_past_run_timeout
+from statemachine.runs.deadlines import has_whole_timeout, is_past_run_timeout, missed_start_deadline_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.destinations import destination_of
 
@@ -34,12 +34,22 @@ def finish_unsent(ctx: ApplyContext, command: FinishUnsent) -> Reply:
         reroute(ctx, run, attempt)  # Dispatch skips it, like any unstarted run of a deleted job.
         return OK
     key = ctx.destinations.ensure(run.team, destination_of(job, run), ctx.now_ms)
-    if may_reroute(ctx, run, ctx.destinations.note_failed_node(key, attempt.node, ctx.now_ms)):
+    has_other_node = may_reroute(ctx, run, ctx.destinations.note_failed_node(key, attempt.node, ctx.now_ms))
+    if not has_other_node:
+        ctx.destinations.note_down(key, ctx.now_ms)
+    if has_other_node and not _is_past_a_limit(ctx, run):
         reroute(ctx, run, attempt)
     else:
-        ctx.destinations.note_down(key, ctx.now_ms)
         wait_after_unsent(ctx, job, run, attempt)
     return OK
+
+
+def _is_past_a_limit(ctx: ApplyContext, run: Run) -> bool:
+    """Return whether it is too late for another node. Such a run dies with its error, which a skip would hide.
+
+    One node's failure then still says nothing about the destination, so it must not hold back the team's other runs.
+    """
+    return is_past_run_timeout(run, ctx.now_ms) or missed_start_deadline_at(ctx, run, ctx.now_ms)
 
 
 def _ran_out_of_time(job: Job, run: Run, command: FinishUnsent) -> bool:

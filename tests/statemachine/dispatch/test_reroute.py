@@ -20,7 +20,8 @@ from statemachine.model.limits import (
 from statemachine.model.records import AttemptOutcome, Run, WaitsFor
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
-from tests.support.statemachine.driver import NOW_MS, Driver, open_session
+from statemachine.store.keys import run_id_of
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, tick
 from tests.support.statemachine.runs import claims, manual, run_now
 from tests.support.statemachine.workers import open_worker, worker_token
 
@@ -194,6 +195,17 @@ def test_cancelled_or_late_run_is_not_rerouted(cluster: Cluster) -> None:
     run_id = cluster.trigger("B")
     cluster.advance(3000)
     assert cluster.play(run_id, {"n1"}).reason == "unavailable: refused"
+
+
+@pytest.mark.parametrize("limit", ["start_deadline_s", "run_timeout_s"])
+def test_a_late_run_on_a_node_without_egress_holds_back_no_other_job(cluster: Cluster, limit: str) -> None:
+    cluster.put(first_due_ms=NOW_MS + 3000)
+    cluster.put("B", **{limit: 2})
+    run_id = cluster.trigger("B")
+    cluster.advance(3000)
+    assert cluster.play(run_id, {"n1"}).state == "dead"
+    cluster.driver.apply(replace(fire(tick(cluster.now_ms, None)), now_ms=cluster.now_ms))
+    assert cluster.play(run_id_of("A", cluster.now_ms), {"n1"}).state == "succeeded"
 
 
 @pytest.mark.slow
