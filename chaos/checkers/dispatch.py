@@ -18,6 +18,7 @@ from chaos.history.events import (
     Detached,
     Finished,
     History,
+    JobChanged,
     LeaseExpired,
     QuotaSet,
     Redriven,
@@ -40,7 +41,7 @@ from chaos.history.queries import (
     pulled_claims,
 )
 from chaos.history.windows import clock_lead_s, is_preempted_start, outlasts
-from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.records import Job, Run, RunKind, RunState
 
 HELD = (RunState.CLAIMED, RunState.RUNNING)
 _LEASED = -1
@@ -148,6 +149,8 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
     """Yield the spans of the runs of the given jobs."""
     spans: dict[str, Span] = {}
     completed: set[tuple[str, int]] = set()
+    job_states: dict[str, str] = {}
+    retried: set[str] = set()
     attempted = {
         entry.run_id: entry.index
         for entry in reversed(history.truth)
@@ -167,9 +170,21 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
                 yield spans.pop(run_id)
             case Released(run_id=run_id) if run_id in spans and entry.index < attempted.get(run_id, entry.index + 1):
                 yield spans.pop(run_id)
-            case RunChanged(run_id=run_id, state=RunState.QUEUED, reason=SkipReason.PAUSED) if run_id in spans:
-                yield spans.pop(run_id)
+            case JobChanged(job_id=job_id):
+                job_states[job_id] = entry.state
+            case RunChanged(run_id=run_id, state=RunState.RETRYING):
+                retried.add(run_id)
+            case RunChanged(run_id=run_id, state=RunState.QUEUED) if run_id in spans:
+                is_paused = job_states.get(spans[run_id].job_id) == "paused"
+                if is_paused and _is_tick(run_id) and run_id not in retried:  # It is held, and blocks nothing.
+                    yield spans.pop(run_id)
     yield from spans.values()
+
+
+def _is_tick(run_id: str) -> bool:
+    """The ID of a tick's run has no third part, and that of its node runs has one that starts with "n_"."""
+    _, _, *suffix = run_id.split("-", 2)
+    return not suffix or suffix[0].startswith("n_")
 
 
 def _allowed(history: History) -> set[tuple[str, int]]:

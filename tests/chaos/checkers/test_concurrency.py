@@ -19,6 +19,7 @@ from chaos.checkers.dispatch import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Claimed, History, QuotaSet, Released, RunChanged, SessionEnded, Withdrawn
+from chaos.recording.recorder import job_changed
 from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.cases import (
     FIRST_CLAIM,
@@ -132,20 +133,23 @@ def queued_before_an_allowed_run(tick_s: float, manual_s: float) -> History:
     return replace(history, truth=[replace(tick, at_s=tick_s), replace(manual, at_s=manual_s), *rest])
 
 
-def requeued(reason: str | None) -> RunChanged:
-    return RunChanged(index=6, at_s=7.0, run_id=TICK, state=RunState.QUEUED, reason=reason)
+def requeued(job_state: str, *states: RunState) -> list[Any]:
+    """Return the events in which a tick passes through some states, and is queued again while its job is in one."""
+    changes = [RunChanged(index=6, at_s=7.0, run_id=TICK, state=one) for one in (*states, RunState.QUEUED)]
+    return [replace(job_changed(6, 7.0, job()), state=job_state), *changes]
 
 
-def after_lost_attempt(reason: str | None) -> History:
+def after_lost_attempt(job_state: str, *states: RunState) -> History:
     """Return a history in which a manual run executes between a tick's lost attempt and its next one."""
-    between = [requeued(reason), *OVERLAPPING[1:3]]
+    between = [*requeued(job_state, *states), *OVERLAPPING[1:3]]
     return exclusive(claimed(6), replace(finished(6), outcome="lost"), *between, claimed(6, 2), finished(6, 2))
 
 
 TICK = run(6).run_id
 INVALID: list[InvalidCase] = [
-    ("between two attempts", exclusive_runs_do_not_overlap, after_lost_attempt(None), "while"),
-    ("before a pause", exclusive_runs_do_not_overlap, exclusive(*OVERLAPPING, requeued("paused")), "while"),
+    ("between two attempts", exclusive_runs_do_not_overlap, after_lost_attempt("active"), "while"),
+    ("retry in a pause", exclusive_runs_do_not_overlap, after_lost_attempt("paused", RunState.RETRYING), "while"),
+    ("before a pause", exclusive_runs_do_not_overlap, exclusive(*OVERLAPPING, *requeued("paused")), "while"),
     ("parked earlier", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, MANUAL_RUN_ID), "while"),
     ("queued early, not yet due", exclusive_runs_do_not_overlap, queued_before_an_allowed_run(1, 5), "while"),
     ("parked when due", exclusive_runs_do_not_overlap, queued_before_an_allowed_run(6, 7), "while"),
@@ -278,7 +282,7 @@ VALID: list[ValidCase] = [
     (
         "manual run between an unused claim and a pause",
         exclusive_runs_do_not_overlap,
-        exclusive(claimed(6), replace(TAKEN_BACK, run_id=TICK), *OVERLAPPING[1:3], requeued("paused")),
+        exclusive(claimed(6), replace(TAKEN_BACK, run_id=TICK), *OVERLAPPING[1:3], *requeued("paused")),
     ),
     ("manual run while a tick waits for a resume", exclusive_runs_do_not_overlap, after_lost_attempt("paused")),
     ("promoted before an allowed run", exclusive_runs_do_not_overlap, beside_an_allowed_run(TICK, TICK, MANUAL_RUN_ID)),
