@@ -8,7 +8,7 @@ from math import inf
 
 from chaos.history.calendar_oracle import CalendarOracle
 from chaos.history.conditions import Conditions
-from chaos.history.events import Definition, History, JobAutoChanged, JobChanged
+from chaos.history.events import Completed, Definition, History, JobAutoChanged, JobChanged
 from chaos.history.lifetimes import Attempt, Lifetime, lifetimes_of
 from chaos.history.periods import during, union
 from chaos.history.queries import latest_state
@@ -120,5 +120,7 @@ class Job:
         )
 
     def may_be_lost(self, attempt: Attempt) -> bool:
-        has_no_result = attempt.report is None or attempt.is_lost
+        """A completion can free the lock of an attempt that was lost before its call."""
+        is_uncalled = attempt.call is None and isinstance(attempt.report, Completed)
+        has_no_result = attempt.report is None or attempt.is_lost or is_uncalled
         return has_no_result and bool(during(attempt.claim.at_s, attempt.freed_s) & self.disturbed)
