@@ -11,7 +11,7 @@ from statemachine.runs.lifecycle import (
     skip,
 )
 from statemachine.runs.node_runs import node_matches
-from statemachine.runs.ticks.creation import definition_at, rearm, scheduled_run
+from statemachine.runs.ticks.creation import archived_after, definition_at, rearm, scheduled_run
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     is_tick,
@@ -58,8 +58,7 @@ def has_moved(ctx: ApplyContext, job: Job, run: Run) -> bool:
 
 def _next_run_at_ms(ctx: ApplyContext, job: Job, before: Job) -> int | None:
     """Return the `run_at` that replaced the one of an earlier version, or None if a schedule did."""
-    later = (definition_at(ctx, job.job_id, version) for version in range(before.version + 1, job.version))
-    times_ms = (one.run_at_ms for one in later if one is not None)
+    times_ms = (one.run_at_ms for one in archived_after(ctx, before))
     return next((at_ms for at_ms in times_ms if at_ms != before.run_at_ms), job.run_at_ms)
 
 

@@ -6,6 +6,8 @@ decrease.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import msgspec
 
 from statemachine.model.limits import JITTER_AHEAD_MAX_MS
@@ -16,7 +18,7 @@ from statemachine.runs.deadlines import start_by_ms
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import attempt_policy, change, deactivate
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import archive_key
+from statemachine.store.keys import SEPARATOR, archive_key
 
 _TICK, _QUEUED = RunKind.SCHEDULED, RunState.QUEUED  # see lifecycle.py
 _KEPT_ON_REARM = (
@@ -92,3 +94,10 @@ def definition_at(ctx: ApplyContext, job_id: str, version: int) -> Job | None:
     if job is None or version >= job.version:
         return job
     return ctx.transaction.read(archive_key(job_id, version), ctx.tables.job_archive, decode_job)
+
+
+def archived_after(ctx: ApplyContext, job: Job) -> Iterator[Job]:
+    """Yield the replaced versions that follow this one and are still kept, oldest first."""
+    prefix = job.job_id.encode() + SEPARATOR
+    rows = ctx.transaction.rows(prefix, archive_key(job.job_id, job.version + 1), db=ctx.tables.job_archive)
+    return (decode_job(value) for _, value in rows)

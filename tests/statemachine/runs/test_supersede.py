@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from node.policy.change_effects import dropped_runs
-from statemachine.model.limits import REDEFINED_ROWS_MAX
+from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX, OLDER_EDITS_KEPT_MAX, REDEFINED_ROWS_MAX
 from statemachine.model.records import AttemptOutcome, Run, WaitsFor
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
@@ -248,6 +248,14 @@ def test_a_moved_one_off_does_not_start_again_at_its_old_time(backlog: Backlog, 
     backlog.driver.apply(finish(FIRST, FAILED))
     assert backlog.driver.apply(c.Redrive(now_ms=NOW_MS, run_id=FIRST)).reply.code == "illegal_state"
     assert backlog.drain() == []
+
+
+def test_a_dead_run_stays_moved_once_its_version_is_no_longer_kept(backlog: Backlog) -> None:
+    backlog.fill(1, run_at_ms=FIRST_MS, max_retries=0)
+    backlog.driver.apply(finish(FIRST, FAILED))
+    for number in range(JOB_VERSIONS_KEPT_MAX + OLDER_EDITS_KEPT_MAX + 2):
+        backlog.edit(run_at_ms=NOW_MS + 9000 + number)
+    assert backlog.driver.apply(c.Redrive(now_ms=NOW_MS, run_id=FIRST)).reply.detail == "moved"
 
 
 @pytest.mark.parametrize("state", ["started", "retrying"])
