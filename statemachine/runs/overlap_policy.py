@@ -51,8 +51,12 @@ def decide(run: DueRun, others: Unfinished) -> Verdict:
     policy = "queue_all" if keeps_order else run.policy
     if policy == "replace":
         return Verdict.REPLACE
-    parked_max = {"skip": 0, "queue_one": 1}.get(policy, PARKED_MAX)
-    return Verdict.WAIT if others.parked < parked_max else Verdict.SKIP
+    if policy not in ("skip", "queue_one"):
+        return Verdict.WAIT if others.parked < PARKED_MAX else Verdict.SKIP
+    # A parked run for which there is room is about to start, as when a node has yet to hand back an early tick.
+    free = max((run.limit or 0) - others.active, 0)
+    queued_max = 1 if policy == "queue_one" else 0
+    return Verdict.WAIT if others.parked - free < queued_max else Verdict.SKIP
 
 
 def has_room(run: DueRun, others: Unfinished) -> bool:

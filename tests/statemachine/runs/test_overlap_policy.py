@@ -31,7 +31,10 @@ def test_the_tables_have_every_policy() -> None:
         (3, 2, 0, (START, START, START, START, START)),
         (3, 3, 0, (WAIT, SKIP, WAIT, WAIT, REPLACE)),
         (3, 4, 0, (WAIT, SKIP, WAIT, WAIT, REPLACE)),
-        pytest.param(3, 2, 1, (WAIT, SKIP, SKIP, WAIT, REPLACE), id="no run overtakes a parked one"),
+        pytest.param(3, 2, 1, (WAIT, SKIP, WAIT, WAIT, REPLACE), id="no run overtakes a parked one"),
+        pytest.param(1, 0, 1, (WAIT, SKIP, WAIT, WAIT, REPLACE), id="a run that is about to start is not queued"),
+        pytest.param(1, 0, 2, (WAIT, SKIP, SKIP, WAIT, REPLACE), id="the one behind it is"),
+        pytest.param(3, 1, 1, (WAIT, WAIT, WAIT, WAIT, REPLACE), id="there is room for both"),
     ],
 )
 def test_verdicts_under_a_limit(limit: int, active: int, parked: int, verdicts: tuple[Verdict, ...]) -> None:
