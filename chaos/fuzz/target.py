@@ -236,7 +236,8 @@ class _HttpTarget(_Target, HttpExecutor):
         slack_s = 0 if outcome.kind is OutcomeKind.TIMED_OUT else 2 * TIMEOUT_SLACK_S
         takes_s, scripted = _script(assignment, self._node, slack_s)
         if call.requests and MOVED.match(call.requests[-1].path):
-            scripted, call.duration_ms = "failed", 0
+            is_cut_short = outcome.kind is OutcomeKind.TIMED_OUT and assignment.timeout_s <= TIMEOUT_SLACK_S
+            scripted, call.duration_ms = "timed_out" if is_cut_short else "failed", 0
         elif abs(takes_s - assignment.timeout_s) < 0.001 and outcome.kind is OutcomeKind.TIMED_OUT:
             scripted = "timed_out"  # The response and the timeout coincided.
         elif scripted == "succeeded" and (assignment.target["success_text"] or "") not in call.output:

@@ -117,7 +117,8 @@ def _check_requests(call: Call, target: Json, has_secret_body: bool) -> Iterator
         if moved[2] == url.netloc or not (_has_credentials(target) or (body and has_secret_body)):
             hops.append((moved[2], method, "/final", body))
     seen = [(one.authority, one.method, one.path, one.body or None) for one in call.requests]
-    if seen != hops:
+    is_cut_short = call.outcome == "timed_out" and seen == hops[:1]
+    if seen != hops and not is_cut_short:
         yield f"sent {seen}, not {hops}"
         return
     for request in call.requests:
