@@ -212,9 +212,9 @@ class ApplyContext:
         self._clock_ms, self._clocks_changed = to_ms, True
 
     def _has_tick(self, from_ms: int, until_ms: int) -> bool:
-        """Return whether a tick that should have been fired is due in the period."""
-        cursor = self.transaction.cursor(db=self.tables.due)
-        is_due = cursor.set_range(U64.pack(from_ms)) and cursor.key() < U64.pack(until_ms)
+        """Return whether a tick that should have been fired is due in the period, or may be, as a timed pause ends."""
+        cursors = (self.transaction.cursor(db=table) for table in (self.tables.due, self.tables.pause_ends))
+        is_due = any(one.set_range(U64.pack(from_ms)) and one.key() < U64.pack(until_ms) for one in cursors)
         return is_due and self.scheduling.pause is None
 
     def grace_ms(self, job: Job, release_ms: int) -> int:

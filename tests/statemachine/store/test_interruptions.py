@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+import pytest
+
 from statemachine.model.limits import (
     INTERRUPTION_REASON_LENGTH_MAX,
     INTERRUPTIONS_KEPT_MAX,
@@ -73,3 +75,13 @@ def test_the_last_long_steps_of_the_clock_are_kept_as_outages() -> None:
         with driver.read_view() as view:
             kept = [(outage.since_ms, outage.until_ms) for outage in view.outages()]
     assert kept == list(pairwise(times_ms[1:]))
+
+
+@pytest.mark.parametrize(("pause_ms", "is_outage"), [(2000, True), (60_000, False)])
+def test_a_short_outage_is_recorded_if_a_timed_pause_ends_in_it(owned: Driver, pause_ms: int, is_outage: bool) -> None:
+    """The job's ticks from then on are missed, although it had none in the `due` index."""
+    owned.put("A")
+    owned.apply(c.SetClock(now_ms=NOW_MS), c.PauseJob(now_ms=NOW_MS, job_id="A", until_ms=NOW_MS + pause_ms))
+    owned.apply(c.SetClock(now_ms=NOW_MS + OUTAGE_MIN_MS))
+    with owned.read_view() as view:
+        assert bool(view.outages()) is is_outage
