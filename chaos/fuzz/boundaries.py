@@ -97,8 +97,9 @@ def _overlaps(draw: Draw) -> Iterator[Step]:
 
 
 def _failures(draw: Draw) -> Iterator[Step]:
-    yield _job("capped", **FAILING, max_retries=3, backoff_multiplier=draw.pick(3, 4), backoff_max_s=draw.pick(1, 2))
-    yield _job("growing", **FAILING, max_retries=3, backoff_multiplier=3)
+    timed = FAILING | {"max_retries": 3, "team": "timed"}  # The many calls of another team would excuse a late retry.
+    yield _job("capped", **timed, backoff_multiplier=draw.pick(3, 4), backoff_max_s=draw.pick(1, 2))
+    yield _job("growing", **timed, backoff_multiplier=3)
     yield _job("deadline", **FAILING, max_retries=14, backoff_multiplier=1, run_timeout_s=draw.pick(3, 4))
     yield _job("redriven", **FAILING, max_retries=draw.pick(1, 2))
     yield Step(15, "POST", "/v1/runs/{redriven.dead}:redrive")

@@ -350,9 +350,9 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "overdue-run-blocks-next-tick": Mutant(
         "statemachine.runs.overlap.admission:_admit_tick",
-        "_clear_stale_blockers(ctx, job, overlap_scope(tick))",
+        "_clear_stale_blockers(ctx, job, overlap_scope(tick))\n    clear_overdue_ticks(ctx, job, pinned_node(tick))",
         "pass",
-        BACKLOGS,
+        FUZZ,
     ),
     # Health and alerts
     "waiting-job-stays-healthy": Mutant("statemachine.history.lateness:note_late", "_mark_job(ctx, job, run)", "pass"),
