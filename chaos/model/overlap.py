@@ -29,7 +29,7 @@ def limit_of(life: Lifetime, definition: Definition) -> float:
 def may_be_queued(job: Job, life: Lifetime) -> Periods:
     """Return when a run may have been in its job's queue.
 
-    A run that was due later and started later counts only while it was claimed, or two waiting runs could excuse each other.
+    A run that was due and started later counts only while it was claimed, or two waiting runs could excuse each other.
     """
     rivals = (one for one in job.rivals(life) if one.end_s > life.due_s and one.created_s <= life.end_s)
     active = {one: one.unfinished if _went_first(one, life) else one.claimed for one in rivals}
