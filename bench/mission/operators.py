@@ -1,4 +1,4 @@
-"""What the operators of a busy cluster do: they watch the dashboard, run commands, take a backup and lose a node."""
+"""The activities beside the load: the dashboard's requests, commands, a backup and a kill of the leader."""
 
 from __future__ import annotations
 

@@ -97,7 +97,7 @@ def _overlaps(draw: Draw) -> Iterator[Step]:
 
 
 def _failures(draw: Draw) -> Iterator[Step]:
-    timed = FAILING | {"max_retries": 3, "team": "timed"}  # The many calls of another team would excuse a late retry.
+    timed = FAILING | {"max_retries": 3, "team": "timed"}  # In the default team, many calls excuse a late retry.
     yield _job("capped", **timed, backoff_multiplier=draw.pick(3, 4), backoff_max_s=draw.pick(1, 2))
     yield _job("growing", **timed, backoff_multiplier=3)
     yield _job("deadline", **FAILING, max_retries=14, backoff_multiplier=1, run_timeout_s=draw.pick(3, 4))

@@ -120,7 +120,7 @@ class Job:
         )
 
     def may_be_lost(self, attempt: Attempt) -> bool:
-        """A completion can free the lock of an attempt that was lost before its call."""
+        """Return whether a fault may have lost an attempt. A completion may later free the lock of an uncalled one."""
         is_uncalled = attempt.call is None and isinstance(attempt.report, Completed)
         has_no_result = attempt.report is None or attempt.is_lost or is_uncalled
         return has_no_result and bool(during(attempt.claim.at_s, attempt.freed_s) & self.disturbed)

@@ -64,7 +64,8 @@ class ReadAhead:
 def _branches(page: bytes) -> tuple[list[bytes], list[int]]:
     """Return the first key and the page number of each child of a branch page."""
     (offsets_end,) = _PAGE.unpack_from(page)
-    first_keys, children = [], []
+    first_keys = []
+    children = []
     for (offset,) in struct.iter_unpack("=H", page[_PAGE.size : offsets_end]):
         low, high, key_bytes = _BRANCH_NODE.unpack_from(page, offset)
         key_start = offset + _BRANCH_NODE.size
