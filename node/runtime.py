@@ -165,7 +165,7 @@ class Runtime(NodePart):
             backfills=BackfillSteps(node=config.node, monotonic=clock.monotonic),
             session=lambda: self.runner.session,
         )
-        self._leader = LeaderLoop(context, self.heartbeats.lagging)
+        self._leader = LeaderLoop(context, self.heartbeats.lagging, skews.awaits_leader)
         self._timekeeper = TimekeeperLoop(context, skews=skews, probe=self.probe)
         self._retention = RetentionLoop(context)
         self._tick_check = TickCheckLoop(context, tzdata=tzdata)

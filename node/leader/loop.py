@@ -54,9 +54,15 @@ logger = logging.getLogger(__name__)
 class LeaderLoop(NodePart):
     """Loop that steps the coordinator and the repair scan and proposes their commands. Idle on followers."""
 
-    def __init__(self, context: NodeContext, lagging: Callable[[], Collection[str]] = tuple) -> None:
+    def __init__(
+        self,
+        context: NodeContext,
+        lagging: Callable[[], Collection[str]] = tuple,
+        is_time_guessed: Callable[[], bool] = bool,
+    ) -> None:
         super().__init__(context)
         self._lagging = lagging
+        self._is_time_guessed = is_time_guessed
         self._coordinator = Coordinator(self._config.cluster)
         self._repairer = Repairer()
         self._repaired_index = 0
@@ -211,6 +217,10 @@ class LeaderLoop(NodePart):
 
     async def _commit(self, command: Command, purpose: str, lane: Lane = Lane.WORK) -> AnyReply | None:
         """Return the command's reply. If there is none, log "failed to `purpose`" and return None."""
+        if self._is_time_guessed():
+            # The command would move the cluster clock into the outage that has just ended, and so hide its start.
+            logger.debug("failed to %s: the cluster's time is not known yet", purpose)
+            return None
         try:
             return await commit(self._log, command, self._config.propose_timeout_s, lane=lane)
         except LogError as error:

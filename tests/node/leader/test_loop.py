@@ -7,6 +7,8 @@ from collections import Counter
 
 import pytest
 
+from node.base.context import NodeContext
+from node.leader.loop import LeaderLoop
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
 from statemachine.model import cluster_version
@@ -14,7 +16,7 @@ from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import REAP_SLICE_MAX, ExpireSession, PutJob, RenewSession, RunNow
-from tests.support.node.fixtures import LiveNode
+from tests.support.node.fixtures import CONFIG, LiveNode
 from tests.support.node.leader import loop_of, open_session, run_step
 from tests.support.statemachine import driver
 
@@ -136,3 +138,16 @@ async def test_leader_retires_only_members_that_were_removed(idle: LiveNode) -> 
     await run_step(loop_of(idle))
     with idle.read_view() as view:
         assert [session.node for session in view.sessions() if not session.slots] == ["removed"]
+
+
+async def test_leader_proposes_nothing_at_a_guessed_time(idle: LiveNode) -> None:
+    """After an outage the guess lies inside it, and the ticks before the guess would not count as missed."""
+    idle.log.apply([open_session("n1")])
+    index = idle.log.index
+    is_guessed = True
+    loop = LeaderLoop(NodeContext(CONFIG, idle.log, idle.reader, idle.clock), is_time_guessed=lambda: is_guessed)
+    await run_step(loop)
+    assert idle.log.index == index
+    is_guessed = False
+    await run_step(loop)
+    assert idle.log.index > index
