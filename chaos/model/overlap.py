@@ -32,7 +32,10 @@ def may_be_queued(job: Job, life: Lifetime) -> Periods:
     A run that was due and started later counts only while it was claimed, or two waiting runs could excuse each other.
     """
     rivals = (one for one in job.rivals(life) if one.end_s > life.due_s and one.created_s <= life.end_s)
-    active = {one: one.unfinished if _went_first(one, life) else one.claimed for one in rivals}
+    active = {
+        one: one.unfinished if _went_first(one, life) or _passed_in_a_pause(job, one, life) else one.claimed
+        for one in rivals
+    }
     # A run that was requested keeps its policy through an edit, and so keeps the queue behind it.
     requested = (one for one in (life, *active) if not one.is_tick and one.created_s <= max(life.due_s, life.created_s))
     outlasting = union(during(one.created_s, one.start_s + job.step_s) for one in requested)
@@ -193,6 +196,12 @@ def _went_first(one: Lifetime, other: Lifetime) -> bool:
     if _ended_before_claim(one, other) or _ended_before_claim(other, one):
         return _ended_before_claim(one, other)
     return (one.start_s, one.due_s, one.run.run_id) < (other.start_s, other.due_s, other.run.run_id)
+
+
+def _passed_in_a_pause(job: Job, one: Lifetime, tick: Lifetime) -> bool:
+    """Rule: held runs "block nothing meanwhile", and "wait their turn" after the resume, even if they were refused."""
+    may_pass = tick.is_tick and not one.is_tick and one.is_called
+    return may_pass and bool(during(one.created_s, one.start_s + job.step_s) & job.timeline.may_be_inactive)
 
 
 def _ended_before_claim(one: Lifetime, other: Lifetime) -> bool:

@@ -9,7 +9,7 @@ import pytest
 
 from chaos.history.events import CalendarSet, ClusterPaused, JobAutoChanged, Redriven
 from chaos.model import skips
-from statemachine.model.records import OVERDUE
+from statemachine.model.records import OVERDUE, RunKind
 from tests.support.chaos.cases import at_ms
 from tests.support.chaos.timelines import Timeline
 from tests.support.chaos.verdicts import at_least, breaches
@@ -48,6 +48,16 @@ def answered(status: int, outcome: str = "failed") -> Timeline:
 
 def overlapped(policy: str, until_s: float = 15, **fields: Any) -> Timeline:
     return skipped("overlap: a1", 10, overlap_policy=policy, **fields).due(5).runs(5, until_s - 5)
+
+
+def behind_a_manual_run(*, is_paused: bool) -> Timeline:
+    """A refused tick waits, and a manual run starts at 20 s. A newer tick is then skipped for the waiting one."""
+    timeline = Timeline(overlap_policy="queue_one", max_retries=1).due(10).claim(10).call(10, 11, "failed", status=429)
+    timeline.becomes("queued", 11)
+    if is_paused:
+        timeline.request("pause", 15).request("resume", 25, value="now")
+    timeline.due(20, created_s=20, kind=RunKind.MANUAL).claim(20).call(20, 21, "failed", status=500)
+    return timeline.becomes("retrying", 21).due(90).becomes("skipped", 90, "overlap: a0")
 
 
 ONE_OFF: dict[str, Any] = {"run_at_ms": at_ms(10), "misfire_policy": "run_once"}
@@ -123,6 +133,7 @@ WITHOUT_CAUSE = {
     "overlap with an empty queue_one": overlapped("queue_one"),
     "overlap below max_concurrent": overlapped("skip", max_concurrent=2),
     "overlap that names no run": skipped("overlap: x", 10, overlap_policy="skip").due(5),
+    "overlap with an overdue tick that was not held": behind_a_manual_run(is_paused=False),
     "cancel of another run": cancelled().request("cancel", 19, subject="a1"),
     "replaced without that policy": cancelled("replaced: a1").due(19),
 }
@@ -154,6 +165,7 @@ WITH_CAUSE = {
     .due(10)
     .due(69)
     .becomes("skipped", 69, "overlap: a0"),
+    "overlap with a held tick that a manual run has passed": behind_a_manual_run(is_paused=True),
     "full queue_one": overlapped("queue_one").due(6),
     "cancel": cancelled().request("cancel", 19, subject="a0"),
     "replaced": cancelled("replaced: a1", overlap_policy="replace").due(19),
