@@ -66,6 +66,8 @@ def was_overdue(job: Job, life: Lifetime, at_s: float, until_s: float) -> bool:
     attempts = (one for one in life.attempts if one.claim.at_s < until_s)
     if any(map(_keeps_overdue_runs, definitions)) or not all(_left_it_waiting(job, one, at_s) for one in attempts):
         return False
+    if _may_be_a_redelivery(job, life):
+        return False
     held = may_be_queued(job, life) | job.timeline.may_be_inactive | during(0.0, life.created_s)
     held_s = (held & during(0.0, until_s)).last_s
     version = job.timeline.during(until_s, until_s)[-1]
@@ -129,6 +131,12 @@ def _left_it_waiting(job: Job, attempt: Attempt, at_s: float) -> bool:
     """Return whether an attempt had ended by `at_s`, and left its run "unstarted or refused"."""
     was_given_back = not (attempt.call or attempt.report or job.may_be_lost(attempt))
     return attempt.freed_s < at_s and (attempt.is_refused or attempt.is_unsent or was_given_back)
+
+
+def _may_be_a_redelivery(job: Job, life: Lifetime) -> bool:
+    """A tick that is fired again "is never overdue" if a lost node may have called it before it was taken back."""
+    earlier = (one for one in job.lives if one.run is life.run and one.created_s < life.created_s)
+    return any(job.may_be_lost(attempt) for one in earlier for attempt in one.attempts)
 
 
 def _newer_ticks(job: Job, life: Lifetime) -> Iterator[Lifetime]:

@@ -48,7 +48,8 @@ def may_be_queued(job: Job, life: Lifetime) -> Periods:
             is_missed = _may_be_missed(job, life)
             blocking = (when for one, when in active.items() if is_missed or _may_be_missed(job, one))
             queued |= during(version.start.earliest_s) & union(blocking)
-    return queued - life.claimed
+    catching_up = (when for one, when in active.items() if _may_catch_up(job, one))
+    return (queued | union(catching_up)) - life.claimed
 
 
 def was_queued(job: Job, life: Lifetime) -> Periods:
@@ -185,6 +186,12 @@ def _may_be_unfinished(job: Job, life: Lifetime, from_s: float, until_s: float) 
 def _may_be_missed(job: Job, life: Lifetime) -> bool:
     grace_s = min(one.misfire_grace_s for one in job.definitions(life, life.start_s))
     return life.is_tick and life.start_s + job.uncertainty.error_s(life.due_s) >= job.due(life).earliest_s + grace_s
+
+
+def _may_catch_up(job: Job, life: Lifetime) -> bool:
+    """A missed tick that waits under `catch_up` stays ahead of newer ticks, since an edit "drops no waiting work"."""
+    had_policy = any(one.misfire_policy == "catch_up" for one in job.definitions(life, life.start_s))
+    return had_policy and _may_be_missed(job, life)
 
 
 def _went_first(one: Lifetime, other: Lifetime) -> bool:

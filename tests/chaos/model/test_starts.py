@@ -8,6 +8,7 @@ import pytest
 
 from chaos.history.events import ClusterPaused, History, Redriven
 from chaos.model import missed, overdue, overlap
+from chaos.model.job import Model
 from chaos.model.judge import Rule
 from statemachine.model.records import OVERDUE, RunKind
 from tests.support.chaos.cases import at_ms
@@ -52,6 +53,12 @@ def catching_up(first_s: float, second_s: float) -> Timeline:
     return after_outage(misfire_policy="catch_up").due(4, 30).runs(first_s, 1).due(6, 30).runs(second_s, 1)
 
 
+def fired_again() -> Timeline:
+    """Return a timeline in which a pause takes a tick back from its node, and a resume fires it again."""
+    timeline = waiting().claim(6).request("pause", 7).becomes("skipped", 11, "paused")
+    return timeline.request("resume", 12, value="paused_at").becomes("queued", 12)
+
+
 def replaced(answer_s: float, state: str = "cancelled") -> Timeline:
     timeline = waiting(overlap_policy="replace", kill_grace_s=3.0).claim(10).call(10, answer_s)
     return timeline.becomes(state, answer_s).due(15).runs(30)
@@ -61,6 +68,7 @@ BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
     "unstarted": (DISPLACED, taken(waiting())),
     "run_once": (DISPLACED, taken(waiting(misfire_policy="run_once"))),
     "restarted grace has passed": (DISPLACED, taken(waiting().edit(11, max_concurrent=2), newer_s=90)),
+    "tick that was fired again": (DISPLACED, taken(fired_again())),
     "rate limit": (DISPLACED, taken(answered(429, "queued"))),
     "outage retry": (DISPLACED, taken(answered(503, "queued"))),
     "newer tick gives way later": (DISPLACED, taken(waiting()).becomes("skipped", 200, OVERDUE)),
@@ -94,6 +102,7 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     "newer tick was not fired yet": (DISPLACED, waiting().runs(100).due(75, created_s=101)),
     "retry": (DISPLACED, taken(answered(500, "retrying"))),
     "redelivery": (DISPLACED, taken(waiting().claim(10).becomes("queued", 20)).fault("kill", 10, 20)),
+    "redelivery of a tick that was fired again": (DISPLACED, taken(fired_again().fault("kill", 5, 11))),
     "redrive": (DISPLACED, taken(answered(500, "dead").log(Redriven, 12, run_id="a0"))),
     "held by a pause": (DISPLACED, taken(waiting().request("pause", 11).request("resume", 50))),
     "grace restarted by a new limit": (DISPLACED, taken(waiting().edit(20, max_concurrent=2))),
@@ -155,3 +164,10 @@ def test_breach_is_found(rule: Rule, history: Timeline | History) -> None:
 @pytest.mark.parametrize(("rule", "history"), KEPT.values(), ids=KEPT)
 def test_history_that_keeps_the_rule_passes(rule: Rule, history: Timeline | History) -> None:
     assert breaches(rule, history) == []
+
+
+@pytest.mark.parametrize(("policy", "is_queued"), [("catch_up", True), ("skip", False)])
+def test_a_tick_waits_behind_a_missed_one_after_catch_up_is_switched_off(policy: str, is_queued: bool) -> None:
+    timeline = Timeline(misfire_policy=policy, misfire_grace_s=2.0).due(4).runs(30, 20).edit(20, misfire_policy="skip")
+    [job] = Model(timeline.due(40).runs(50).history()).jobs.values()
+    assert (45 in overlap.may_be_queued(job, job.lives[-1])) is is_queued
