@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -22,7 +21,9 @@ from statemachine.model.records import Job, JobStats, RollupEntry, RunState
 from statemachine.protocol.codec import encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import index_health
-from statemachine.store.keys import pack_row, run_id_of, tick_row_key
+from statemachine.store.job_rows import pack_row
+from statemachine.store.keys import run_id_of
+from statemachine.store.shelves import shelf_of
 
 DAY_MS = 86_400_000
 PROGRESS_JOBS = 250_000
@@ -42,7 +43,7 @@ class DailyJobs:
     def generate(self, count: int, clock: Clock, progress: Callable[[str], None]) -> Iterator[Job]:
         """Yield the jobs. The size of a team is inversely proportional to its rank."""
         rng = random.Random(1)
-        new_id = UlidSource(wall_ms=clock.wall_ms, random_bytes=os.urandom)
+        new_id = UlidSource(wall_ms=clock.wall_ms, random_bytes=rng.randbytes)
         teams = [f"team-{number}" for number in range(self.teams)]
         weights = list(accumulate(1 / rank for rank in range(1, self.teams + 1)))
         admitted = {tick_s: self._admit(tick_s, new_id(), clock.wall_ms()) for tick_s in self.ticks_s}
@@ -78,10 +79,11 @@ def add_earlier_tick(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
         ctx.put_job(
             replace(job, created_ms=created_ms, updated_ms=created_ms, ticks_after_ms=after_ms, first_due_ms=tick_ms)
         )
-        stub = pack_row(job.version, job.first_due_ms)
-        ctx.transaction.put(tick_row_key(job.job_id, tick_ms), stub, db=ctx.tables.job_runs)
+        rows = ctx.rows(job.job_id)
+        rows.move_to(shelf_of(tick_ms, job.first_due_ms))
+        rows.put_tick(tick_ms, pack_row(job.version, job.first_due_ms))
         run_id = run_id_of(job.job_id, tick_ms)
         success = RollupEntry(run_id=run_id, kind="ended", state=RunState.SUCCEEDED, at_ms=tick_ms)
         stats = with_rollup_entry(JobStats(), success)
-        ctx.transaction.put(job.job_id.encode(), encode(stats), db=ctx.tables.job_stats)
+        ctx.transaction.put(rows.shelved_id, encode(stats), db=ctx.tables.job_stats)
     index_health(ctx, [(job, "new", "healthy") for job in jobs])

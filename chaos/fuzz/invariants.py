@@ -36,6 +36,7 @@ from statemachine.protocol.codec import (
 from statemachine.queries.read_view import ReadView
 from statemachine.runs.groups import queue_rows
 from statemachine.store.destinations import decode_destination, destination_rows, waited_key
+from statemachine.store.due_keys import stripe_of
 from statemachine.store.keys import (
     LANE_SLOW,
     U64,
@@ -52,7 +53,6 @@ from statemachine.store.keys import (
     parent_id_of,
     parked_key,
     parse_run_id,
-    row_key,
     split_due_key,
     split_fan_out_key,
     split_session_key,
@@ -63,6 +63,7 @@ from statemachine.store.keys import (
 from statemachine.store.rollup_queue import entries_in
 from statemachine.store.run_filters import INDEXED_STATES, PERIOD_DIGITS
 from statemachine.store.sessions import free_keys, pool_key
+from statemachine.store.shelves import without_shelf
 from statemachine.store.tasks import (
     application_key,
     decode_application,
@@ -332,7 +333,7 @@ def check_due_index(driver: Driver) -> None:
     places = [split_due_key(key) for key in driver.table("due")]
     ticks = {job_id: due_ms for due_ms, _, job_id in places}
     assert len(ticks) == len(places)
-    assert all(bucket == bucket_of(job_id) for _, bucket, job_id in places)
+    assert all(stripe == stripe_of(job_id) for _, stripe, job_id in places)
     with driver.read_view() as view:
         jobs = view.jobs(limit=10_000)
         assert {job.job_id: view.next_run_ms(job.job_id) for job in jobs} == {
@@ -364,7 +365,8 @@ def check_dead_list(driver: Driver, runs: dict[str, Run]) -> None:
 
 def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that every index row has a record and every record has its index rows."""
-    rows = {run_id: row_key(key) for run_id in runs if (key := parse_run_id(run_id))}
+    with driver.read_view() as view:
+        rows = {run_id: view.job_rows(key.job_id).key_of(key) for run_id in runs if (key := parse_run_id(run_id))}
     assert set(rows) == set(runs)
     stubs = set(driver.table("job_runs")) ^ set(rows.values())
     with driver.read_view() as view:
@@ -407,7 +409,9 @@ def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
 
 def check_job_stats(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that each job's statistics, plus pending rollup entries, match a recount of its runs."""
-    stats = {key.decode(): decode_stats(value) for key, value in driver.table("job_stats").items()}
+    stats = {without_shelf(key).decode(): decode_stats(value) for key, value in driver.table("job_stats").items()}
+    with driver.read_view() as view:
+        assert set(driver.table("job_stats")) == {view.job_rows(job_id).shelved_id for job_id in stats}
     for ending in (entry for row in driver.table("ended").items() for entry in entries_in(*row)):
         key = parse_run_id(ending.run_id)
         assert key is not None

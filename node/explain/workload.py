@@ -21,7 +21,8 @@ from node.telemetry.metrics import OVERDUE_AFTER_MS
 from statemachine.dispatch.obstacles import Obstacles
 from statemachine.history.activity import LAST_HOUR, percentile_ms
 from statemachine.model.records import Run, RunState, WaitsFor
-from statemachine.queries.read_view import DueTick, ReadView
+from statemachine.queries.due_index import DueTick
+from statemachine.queries.read_view import ReadView
 
 TASK_WAIT_MAX_S = 300
 TEAM_CAUSES = ("team_quota", "no_matching_node", "target_type_disabled", "slow_target")

@@ -40,7 +40,7 @@ class RetentionScan:
         self._disk_low = disk_low
         self._keep_days = keep_days
         self._only_deleted = only_deleted
-        self._after_id = ""
+        self._place = ""
         self.is_finished = False
 
     def step(self, view: ReadView) -> list[PruneItem]:
@@ -50,7 +50,7 @@ class RetentionScan:
             return []
         items: list[PruneItem] = []
         capacity, cost = PRUNED_RUNS_MAX, 0
-        for job_id, job in view.jobs_to_check(self._after_id, only_deleted=self._only_deleted):
+        for place, job in view.jobs_to_check(self._place, only_deleted=self._only_deleted):
             if job is None:
                 cost += 1
             else:
@@ -61,7 +61,7 @@ class RetentionScan:
                     capacity -= len(found.item.run_ids)
                 if capacity == 0:
                     return items  # The job may have more expired runs, so stay on it.
-            self._after_id = job_id
+            self._place = place
             if cost >= STEP_COST_MAX:
                 return items
         self.is_finished = True

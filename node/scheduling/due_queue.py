@@ -10,7 +10,8 @@ from typing import Generic, TypeVar
 
 from executor.base.fair_queue import FairQueue
 from raftlog.base.load import Load
-from statemachine.queries.read_view import DueTick, TimerDue
+from statemachine.queries.due_index import DueTick
+from statemachine.queries.read_view import TimerDue
 
 SETTLE_MS = 2_000
 """Time, beyond its known lag, for which the local replica may still show a fired tick or a released timer."""
@@ -39,8 +40,7 @@ def settle_ms(load: Load) -> int:
 class DueQueue(Generic[Row]):
     """Per-team queues of due ticks or timers, so that one team's backlog does not delay another team.
 
-    Teams take turns, and the earliest tick comes first within a team. Ticks of one instant are in order of job id,
-    like most of the rows that a Fire writes. In the order of the index, each would dirty pages of its own.
+    Teams take turns, and the earliest tick comes first within a team. Ticks of one instant are in order of job id.
     """
 
     def __init__(self) -> None:
@@ -72,5 +72,39 @@ class DueQueue(Generic[Row]):
     def pop(self) -> Row:
         """Remove the next tick of the team whose turn it is. The caller must `charge` its cost."""
         tick = heapq.heappop(self._turns.pop(0))[2]
+        self._queued.remove(tick)
+        return tick
+
+
+class TickQueue(DueQueue[DueTick]):
+    """A queue whose teams take turns only when time is short.
+
+    Until then, ticks are in order of time and job id, like most of the rows that a Fire writes. In the order of 200
+    teams' turns, or of the index, each tick would rewrite pages of its own.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._in_order: list[tuple[int, str, DueTick]] = []
+        """A heap of all queued ticks, and of some that have left in their team's turn."""
+
+    def add(self, tick: DueTick) -> None:
+        if tick in self._queued:
+            return
+        super().add(tick)
+        heapq.heappush(self._in_order, (tick.due_ms, tick.job_id, tick))
+        if len(self._in_order) > 2 * len(self._queued) + SCAN_ROWS_MAX:
+            self._in_order = sorted((one.due_ms, one.job_id, one) for one in self._queued)
+
+    def take(self, urgent_until_ms: int) -> DueTick:
+        """Remove the earliest tick, unless it is due by `urgent_until_ms`. In that case, `pop` one."""
+        while (tick := self._in_order[0][2]) not in self._queued:
+            heapq.heappop(self._in_order)
+        if tick.due_ms <= urgent_until_ms:
+            return self.pop()
+        heapq.heappop(self._in_order)
+        heap = self._turns.flows[tick.team][0]
+        self._turns.discard(tick.team, heap)
+        heapq.heappop(heap)
         self._queued.remove(tick)
         return tick

@@ -61,6 +61,8 @@ class LookAhead:
         """
         self._reach_ms = round(settings.look_ahead_s * 1000)
         self._opens_ms: dict[int, int] = {}
+        self._begun: set[int] = set()
+        """The open bursts of which a tick has been fired."""
         self._is_busy = False
         self._probed_ms = self._next_probe_ms = 0
 
@@ -72,6 +74,11 @@ class LookAhead:
     def covers(self, due_ms: int) -> bool:
         """Return whether a tick at this time may be fired now."""
         return due_ms <= self.horizon_ms or due_ms - due_ms % 1000 in self.bursts
+
+    def begin(self, due_ms: int) -> None:
+        """Note that a tick is being fired."""
+        if due_ms > self.horizon_ms:
+            self._begun.add(due_ms - due_ms % 1000)
 
     def advance(self, now_ms: int, view: ReadView, owned: Collection[int], extra_delay_s: float = 0.0) -> None:
         """Update `horizon_ms` and `bursts` for the owner of these buckets.
@@ -93,8 +100,10 @@ class LookAhead:
         reach_max_ms = BURST_AHEAD_MAX_MS - LIMIT_MARGIN_MS
         counts, rows = view.due_counts(now_ms, now_ms + reach_max_ms, owned)
         self._probed_ms, self._next_probe_ms = now_ms, now_ms + max(PROBE_EVERY_MS, rows // PROBE_ROWS_PER_MS)
-        # An open burst stays open, because the sample can miss the ticks that are left.
-        opens_ms = {at_ms: self._opens_ms[at_ms] for at_ms in self.bursts if at_ms in self._opens_ms}
+        # A burst stays open once it has begun, because the sample can miss the ticks that are left. Any other may
+        # have been opened minutes too early, before the rate was measured.
+        self._begun &= self.bursts.keys() & self._opens_ms.keys()
+        opens_ms = {at_ms: self._opens_ms[at_ms] for at_ms in self._begun}
         ticks = 0
         for second_ms, count in counts.items():
             ticks += count

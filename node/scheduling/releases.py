@@ -21,7 +21,8 @@ from node.scheduling.due_queue import (
 )
 from raftlog.base.load import BATCHES_MAX, Load
 from statemachine.protocol.commands import Release
-from statemachine.queries.read_view import DuePlace, ReadView, TimerDue
+from statemachine.queries.due_index import DuePlace
+from statemachine.queries.read_view import ReadView, TimerDue
 from statemachine.store.keys import job_id_of
 
 TIMER_AHEAD_MS = 2 * BATCH_EVERY_MS

@@ -31,7 +31,7 @@ from node.scheduling.due_queue import (
     RETRY_MS,
     SCAN_ROWS_MAX,
     TEAM_TICKS_MAX,
-    DueQueue,
+    TickQueue,
     settle_ms,
 )
 from node.scheduling.look_ahead import LookAhead
@@ -42,12 +42,15 @@ from statemachine.model.grace import grace_ms
 from statemachine.model.limits import OUTAGE_MIN_MS
 from statemachine.model.records import BUCKETS, Interruption, Scheduling, SkipReason
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
-from statemachine.queries.read_view import DuePlace, DueTick, ReadView
+from statemachine.queries.due_index import DuePlace, DueTick, end_of
+from statemachine.queries.read_view import ReadView
 
 STEP_S = 0.02
 """Computation after which a step ends."""
 FIRES_MAX = 3
 """Full Fires in flight, unless the load allows fewer. A renewal may wait for those of all nodes: 0.15 s of CPU."""
+URGENT_MS = 2_500
+"""Time before the earliest queued tick from which teams take turns: half of the default look-ahead."""
 RUN_COST_S = 0.000_05
 """Seconds of computation that use up as much of a team's turn as creating one run."""
 RECHECK_EACH_MS = 2
@@ -121,7 +124,7 @@ class Ticker:
         self._on_deferred = on_deferred
         self._has_backlog = False
         self._monotonic = monotonic
-        self._queue = DueQueue[DueTick]()
+        self._queue = TickQueue()
         self.scheduling = Scheduling()
         """The cluster-wide pause state, which the caller sets before each step."""
         self.load = Load()
@@ -336,7 +339,7 @@ class Ticker:
                 continue
             # A burst that has just opened may be due before those in the queue. Reading stops before any overflows.
             if is_low or read_for_ms is None or (was_reading and len(self._queue) + SCAN_ROWS_MAX < TEAM_TICKS_MAX):
-                ticks = self._queue_rows(view, second_ms + 999, place or (second_ms - 1, BUCKETS, ""), owned)
+                ticks = self._queue_rows(view, second_ms + 999, place or end_of(second_ms - 1), owned)
                 cursors[second_ms] = (ticks[-1][:3] if len(ticks) == SCAN_ROWS_MAX else None, probed_ms)
                 self._is_reading_burst = True
             return
@@ -362,13 +365,14 @@ class Ticker:
             started_s = self._monotonic()
             if started_s >= deadline_s:
                 break
-            tick = self._queue.pop()
+            tick = self._queue.take(now_ms + URGENT_MS)
             if (
                 tick.bucket not in owned
                 or not self._look_ahead.covers(tick.due_ms)
                 or (tick.job_id, tick.version, tick.due_ms) in self._pending
             ):
                 continue  # changed while it was queued; a later scan finds it again
+            self._look_ahead.begin(tick.due_ms)
             item = self._maybe_item(now_ms, horizon_ms, view, tick, owned[tick.bucket], memo)
             size = 1 if item is None else len(item.runs) + len(item.skips)
             self._queue.charge(tick.team, size + (self._monotonic() - started_s) / RUN_COST_S)

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from functools import lru_cache
+from dataclasses import dataclass
 from heapq import nsmallest
 from itertools import islice
 from typing import Literal
 
 from node.archive.selection import bound_at
 from node.base.clock import rfc3339
-from node.interface.jobs import FORECAST_STEP_MS, Forecast, JobView
+from node.interface.jobs import Forecast, JobView
 from node.interface.paging import Consistency, Read
 from node.interface.responses import IntervalResponse, UnavailableDestinationResponse
 from node.policy.pending_reasons import unavailable_destinations
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import in_turns
 from node.service.notifications import failures_of
-from node.service.search.forecast import forecast_of
+from node.service.search.forecast_cache import Forecasts
 from statemachine.history.activity import LAST_DAY, LAST_HOUR, Interval, combined, percentile_ms
 from statemachine.model.health import Health
 from statemachine.model.records import UNAVAILABLE, Destination, Job, NotificationFailure, Run, RunState
@@ -30,11 +28,6 @@ RESOLUTIONS = {"1h": LAST_HOUR, "24h": LAST_DAY}
 RUNNING_ROWS_MAX = 100_000
 RUNNING_LOADED_MAX = 20_000
 """Claims and timers, and due runs among them, that are read to count the running runs."""
-FORECAST_MINUTES = 24 * 60
-FORECASTS_KEPT_MAX = 256
-REUSE_FACTOR = 50
-"""A forecast is reused for this many times as long as it took, so refreshing it costs at most 2% of a core."""
-REUSE_MINUTES_MAX = 10
 
 Period = Literal["1h", "24h"]
 OVERVIEW_LISTED_MAX = 10
@@ -68,22 +61,12 @@ class OverviewView:
         return is_waiting and (item.job.team, destination_name(item.job)) in listed
 
 
-@dataclass
-class _Cached:
-    """The latest forecast for a team. Requests that arrive while it is computed wait for the lock."""
-
-    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    forecast: Forecast | None = None
-    reuse: range = range(0)
-    """The wall times, in milliseconds, at which it can be reused."""
-
-
 class Overview(BaseService):
     """Summaries of one team or, for a `team` of None, of the whole cluster."""
 
     def __init__(self, deps: Dependencies) -> None:
         super().__init__(deps)
-        self._cached = lru_cache(FORECASTS_KEPT_MAX)(lambda team: _Cached())
+        self._forecasts = Forecasts(deps)
 
     async def get(
         self, *, team: str | None = None, period: Period = "1h", consistency: Consistency = "linearizable"
@@ -115,17 +98,7 @@ class Overview(BaseService):
         self, *, team: str | None = None, consistency: Consistency = "linearizable"
     ) -> tuple[Forecast, Read]:
         """Return the scheduled starts of the next 24 hours. One that was expensive is reused for some minutes."""
-        index, cached = await self._reads.read_index(consistency), self._cached(team)
-        async with cached.lock, self._reads.scan_at(index) as (view, read):
-            now_ms = self._clock.wall_ms()
-            start_ms = now_ms - now_ms % FORECAST_STEP_MS + FORECAST_STEP_MS
-            if cached.forecast is None or now_ms not in cached.reuse:
-                cached.forecast = await forecast_of(view, team, start_ms, FORECAST_MINUTES + REUSE_MINUTES_MAX)
-                reuse_ms = min((self._clock.wall_ms() - now_ms) * REUSE_FACTOR, REUSE_MINUTES_MAX * FORECAST_STEP_MS)
-                cached.reuse = range(now_ms, now_ms + reuse_ms)
-            forecast = cached.forecast
-        passed = (start_ms - forecast.start_ms) // FORECAST_STEP_MS
-        return replace(forecast, start_ms=start_ms, runs=forecast.runs[passed : passed + FORECAST_MINUTES]), read
+        return await self._forecasts.get(team, consistency)
 
 
 def _outage(known: Destination) -> UnavailableDestinationResponse:

@@ -23,7 +23,8 @@ from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, Ru
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode
 from statemachine.runs.lifecycle import rows_of
-from statemachine.store.keys import dead_key, pack_row, run_id_of, tick_row_key
+from statemachine.store.job_rows import JobRows, pack_row
+from statemachine.store.keys import dead_key, run_id_of
 from statemachine.store.run_filters import index_runs
 from statemachine.store.tables import DATABASES_MAX, MAP_SIZE_BYTES
 from tests.support.httpapi.backend import NOW_MS, Backend, ManualClock
@@ -89,7 +90,7 @@ def fill(backend: Backend, directory: Path, jobs: int) -> None:
             for number in range(jobs):
                 run = run_of(number, jobs, until_ms, states.get(number % 1000, RunState.SUCCEEDED))
                 rows = [*rows_of(run), ("runs", run.run_id.encode(), encode(run))]
-                rows.append(("job_runs", tick_row_key(run.job_id, run.due_ms), pack_row(1, None)))
+                JobRows(state, state.tables, run.job_id).put_tick(run.due_ms, pack_row(1, None))
                 if run.state is RunState.DEAD:
                     rows.append(("dead_runs", dead_key(run.team, run.run_id), b""))
                 index_runs(state, state.tables, [run])

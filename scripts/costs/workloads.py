@@ -9,12 +9,14 @@ import tempfile
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import msgspec
 
 import node.archive.parquet.files  # noqa: F401 - preloaded, see `metered`
 from bench.harness.jobs import REALISTIC_SECRETS, realistic_fields, yearly_schedule
+from bench.large_table.generate import write_cluster
+from bench.mission.generate import DailyJobs, add_earlier_tick
 from chaos.sim.hosts.node import ARCHIVE
 from node.base.clock import rfc3339
 from node.base.config import ArchiveSettings
@@ -29,6 +31,9 @@ URL = "https://shop.example/callbacks"
 READY_S = 10
 """Virtual time by which the cluster has a leader, sessions and buckets."""
 CONNECTIONS = 32
+FIRST_TICK_S = EPOCH_MS // 1000 + 16
+SPARSE_MINUTES = 144
+SPARSE_JOBS = 400 * SPARSE_MINUTES
 
 
 def bulk_create(cluster: Cluster) -> Cost:
@@ -59,6 +64,25 @@ def burst_run(cluster: Cluster) -> Cost:
         cluster.run_until(52)
     _assert_archived(cluster, len(jobs))
     return cost
+
+
+def sparse_run(cluster: Cluster) -> Cost:
+    """Measure a run of the mission's table, in which one job in 144 is due, until it is archived.
+
+    Where all jobs are due, rows that are keyed by job share their pages, and cost next to nothing.
+    """
+    runs = cluster.nodes[0].read(lambda view: len(list(view.due_until(FIRST_TICK_S * 1000))))
+    with metered(cluster, runs) as cost:
+        cluster.run_until(52)
+    _assert_archived(cluster, runs)
+    return cost
+
+
+def _write_sparse_table(root: Path) -> None:
+    ticks_s = range(FIRST_TICK_S, FIRST_TICK_S + SPARSE_MINUTES * 60, 60)
+    table = DailyJobs(ticks_s=ticks_s, measured_ticks_s=ticks_s[:1], teams=200, target={"type": "http", "url": URL})
+    clock = Mock(wall_ms=lambda: EPOCH_MS)
+    write_cluster(root, SPARSE_JOBS, table.generate(SPARSE_JOBS, clock, print), add_earlier_tick)
 
 
 def steady_run(cluster: Cluster) -> Cost:
@@ -98,9 +122,9 @@ def idle_minute(cluster: Cluster) -> Cost:
 
 WORKLOADS: dict[str, Callable[[Cluster], Cost]] = {
     workload.__name__.replace("_", "-"): workload
-    for workload in (burst_run, one_off, steady_run, idle_minute, bulk_create, single_create)
+    for workload in (sparse_run, burst_run, one_off, steady_run, idle_minute, bulk_create, single_create)
 }
-IDLE, WAITING = "idle-minute", ("burst-run", "one-off", "steady-run")
+IDLE, WAITING = "idle-minute", ("sparse-run", "burst-run", "one-off", "steady-run")
 """The WAITING workloads include idle time. They archive runs as early as possible, to keep it short."""
 
 
@@ -119,7 +143,9 @@ def _measure(name: str) -> Cost:
     gc.disable()  # A collection would call finalizers at an arbitrary time.
     # The paths are relative, because pathlib's calls depend on a path's length.
     with tempfile.TemporaryDirectory() as root, contextlib.chdir(root), counting_rows():
-        cluster = Cluster(Path(), ARCHIVE if name in WAITING else ArchiveSettings())
+        if name == "sparse-run":
+            _write_sparse_table(Path("cluster"))
+        cluster = Cluster(Path("cluster"), ARCHIVE if name in WAITING else ArchiveSettings())
         now_s = cluster.loop.time
         with patch.multiple("time", monotonic=now_s, thread_time=now_s, time=lambda: EPOCH_MS / 1000 + now_s()):
             cluster.run_until(READY_S - 1)

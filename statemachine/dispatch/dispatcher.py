@@ -43,12 +43,9 @@ from statemachine.store.keys import (
     U64,
     need_of,
     queue_of,
-    row_prefix,
-    row_run_id,
     split_waiting_key,
     waiting_key,
 )
-from statemachine.store.schedule_cursor import rows_before
 from statemachine.store.sessions import NodeState
 from statemachine.successes import previous_success_ms
 
@@ -359,8 +356,8 @@ def _recent_run_ids(ctx: ApplyContext, job_id: str) -> Iterator[str]:
     """Yield a job's newest runs, and its older ones while they are queued, so that they change lanes together."""
     for scheduled in (True, False):
         others = 0
-        for key, _ in rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=scheduled), None):
-            if (run := ctx.run(row_run_id(job_id, key))) is not None:
+        for _, run_id, _ in ctx.rows(job_id).newest(scheduled=scheduled):
+            if (run := ctx.run(run_id)) is not None:
                 yield run.run_id
             others += run is None or run.state is not RunState.QUEUED or run.parked or not is_superseded(ctx, run)
             if others == REDEFINED_ROWS_MAX:

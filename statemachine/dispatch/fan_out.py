@@ -39,14 +39,13 @@ from statemachine.runs.redrive import restart
 from statemachine.runs.ticks.misfires import is_missed, misfire_reason
 from statemachine.runs.ticks.overdue import give_way
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.job_rows import row_suffix
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
     SEPARATOR,
     node_run_id,
     node_runs_prefix,
     parse_run_id,
-    row_key,
-    row_run_id,
     split_fan_out_key,
 )
 
@@ -160,8 +159,8 @@ def _node_run_ids(ctx: ApplyContext, parent: Run, after: str) -> Iterator[str]:
     prefix = node_runs_prefix(parent.run_id)
     first = parse_run_id(after or prefix)
     assert first is not None
-    own = ctx.transaction.rows(parent.job_id.encode() + SEPARATOR, row_key(first) + SEPARATOR, db=ctx.tables.job_runs)
-    return takewhile(lambda run_id: run_id.startswith(prefix), (row_run_id(parent.job_id, key) for key, _ in own))
+    rows = ctx.rows(parent.job_id).oldest(scheduled=False, start=row_suffix(first) + SEPARATOR)
+    return takewhile(lambda run_id: run_id.startswith(prefix), (run_id for _, run_id, _ in rows))
 
 
 def _create(ctx: ApplyContext, job: Job, parent: Run, node: str) -> None:
@@ -172,7 +171,7 @@ def _create(ctx: ApplyContext, job: Job, parent: Run, node: str) -> None:
     key = parse_run_id(run_id)
     assert key is not None, "the nonce of a parent must leave room for the node, as a ULID does"
     assert ctx.run(run_id) is None, "a parent visits each node once"
-    ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
+    ctx.rows(key.job_id).add(key)
     run = Run(
         run_id=run_id,
         job_id=job.job_id,

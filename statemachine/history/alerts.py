@@ -294,4 +294,4 @@ def _read_stats(ctx: ApplyContext, job_id: str) -> JobStats:
 
 
 def _store_stats(ctx: ApplyContext, job: Job, stats: JobStats) -> None:
-    ctx.transaction.put(job.job_id.encode(), encode(stats), db=ctx.tables.job_stats)
+    ctx.transaction.put(ctx.rows(job.job_id).shelved_id, encode(stats), db=ctx.tables.job_stats)

@@ -26,18 +26,9 @@ from statemachine.protocol.commands import ArchiveRuns, ChangeHistoryFiles, Plai
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.expired_ticks import add_expired, files_scope
-from statemachine.store.keys import (
-    dead_key,
-    job_id_of,
-    pack_row,
-    parse_run_id,
-    row_key,
-    row_prefix,
-    row_run_id,
-    tick_row_key,
-)
+from statemachine.store.keys import dead_key, job_id_of, parse_run_id
 from statemachine.store.manifest import file_key, read_history_status
-from statemachine.store.schedule_cursor import last_version, rows_before
+from statemachine.store.schedule_cursor import last_version
 from statemachine.store.tables import HISTORY_KEY, Tables
 
 _TICK, _SKIPPED, _DEAD = RunKind.SCHEDULED, RunState.SKIPPED, RunState.DEAD  # see runs/lifecycle.py
@@ -138,7 +129,7 @@ def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run], doubted_ms: in
     for run in runs:
         ctx.drop_run(run)
         if not _is_needed(run, needed_ms):
-            transaction.delete(_row_key(run), db=tables.job_runs)
+            _delete_row(ctx, run)
         if run.state is _DEAD:
             transaction.delete(dead_key(run.team, run.run_id), db=tables.dead_runs)
             compact(ctx, dead_run_of(run))
@@ -147,22 +138,23 @@ def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run], doubted_ms: in
 
 def _delete_stubs(ctx: ApplyContext, job_id: str, before_ms: int) -> None:
     """Delete the stubs that directly precede a tick. Retention deletes any others."""
-    stubs: list[bytes] = []
-    prefix = row_prefix(job_id, scheduled=True)
-    for key, _ in rows_before(ctx.transaction, ctx.tables, prefix, tick_row_key(job_id, before_ms)):
-        if len(stubs) == STUBS_DELETED_MAX or ctx.run(row_run_id(job_id, key)) is not None:
+    rows = ctx.rows(job_id)
+    stubs_ms: list[int] = []
+    for due_ms, run_id, _ in rows.ticks_until(before_ms - 1):
+        if len(stubs_ms) == STUBS_DELETED_MAX or ctx.run(run_id) is not None:
             break
-        stubs.append(key)
-    for key in stubs:
-        ctx.transaction.delete(key, db=ctx.tables.job_runs)
+        stubs_ms.append(due_ms)
+    for due_ms in stubs_ms:
+        rows.delete_tick(due_ms)
 
 
-def _row_key(run: Run) -> bytes:
+def _delete_row(ctx: ApplyContext, run: Run) -> None:
     if run.kind is _TICK:
-        return tick_row_key(run.job_id, run.due_ms)
-    key = parse_run_id(run.run_id)
-    assert key is not None
-    return row_key(key)
+        ctx.rows(run.job_id).delete_tick(run.due_ms)
+    else:
+        key = parse_run_id(run.run_id)
+        assert key is not None
+        ctx.rows(run.job_id).delete(key)
 
 
 def restore_run(ctx: ApplyContext, command: RestoreRun) -> PlainReply:
@@ -183,6 +175,5 @@ def restore_run(ctx: ApplyContext, command: RestoreRun) -> PlainReply:
         return PlainReply(code="unknown_backfill")
     ctx.put_run(run)
     ctx.transaction.put(dead_key(run.team, run.run_id), b"", db=ctx.tables.dead_runs)
-    row = pack_row(0, None) if run.kind is RunKind.SCHEDULED else b""  # no job version takes its next tick from it
-    ctx.transaction.put(row_key(key), row, overwrite=False, db=ctx.tables.job_runs)
+    ctx.rows(run.job_id).add(key)
     return PlainReply()

@@ -7,8 +7,7 @@ from statemachine.model.records import Job, MissedTicks, RollupEntry, RunState, 
 from statemachine.runs.lifecycle import reason_code
 from statemachine.runs.misdated import is_future
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import due_ms_of, is_backfill_id, row_due_ms, row_prefix, tick_row_key
-from statemachine.store.schedule_cursor import rows_before
+from statemachine.store.keys import due_ms_of, is_backfill_id
 
 
 def is_expected_loss(ctx: ApplyContext, job: Job, entry: RollupEntry) -> bool:
@@ -60,7 +59,6 @@ def _follows(ctx: ApplyContext, job: Job, earlier: TickSpan, later: TickSpan) ->
     """
     if later.first_ms <= earlier.last_ms:
         return True
-    prefix = row_prefix(job.job_id, scheduled=True)
-    rows = rows_before(ctx.transaction, ctx.tables, prefix, tick_row_key(job.job_id, later.first_ms))
-    previous_ms = next((row_due_ms(key, prefix) for key, _ in rows), None)
+    rows = ctx.rows(job.job_id).ticks_until(later.first_ms - 1)
+    previous_ms = next((due_ms for due_ms, _, _ in rows), None)
     return previous_ms is not None and earlier.first_ms <= previous_ms <= earlier.last_ms

@@ -41,23 +41,18 @@ from statemachine.protocol.events import RunsPruned
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext, read_clock_ms, read_gaps
 from statemachine.store.checksums import Transaction
 from statemachine.store.expired_ticks import add_expired
+from statemachine.store.job_rows import AFTER_ALL, JobRows, row_suffix, unpack_row
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
-    LANE_END,
     SEPARATOR,
     U64,
     RunKey,
     dead_key,
     job_backfill_key,
     parse_run_id,
-    row_due_ms,
-    row_key,
-    row_prefix,
-    row_run_id,
-    row_suffix,
-    unpack_row,
 )
 from statemachine.store.schedule_cursor import last_version, tick_row
+from statemachine.store.shelves import without_shelf
 from statemachine.store.tables import Tables
 
 
@@ -164,7 +159,7 @@ def _last_kept(
     # Node runs do not count. They sort just above their parent, so they expire with it.
     # Nor do runs from a time that the clock has since gone back from, which would push out every new run.
     end = U64.pack(now_ms + FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS)
-    counted = _newest(transaction, tables, job_id, end, node_runs=False)
+    counted = JobRows(transaction, tables, job_id).run_ids_before(end, node_runs=False)
     return parse_run_id(next(islice(counted, keep.runs - 1, None), ""))
 
 
@@ -172,11 +167,12 @@ def _expiry_candidates(
     transaction: Transaction, tables: Tables, job_id: str, keep: RetentionRule, last_kept: RunKey | None, latest_ms: int
 ) -> Iterator[tuple[str, int]]:
     """Yield (run id, cutoff) for runs beyond the age or count limit. A run expires if it ended before its cutoff."""
-    expired = ((run_id, keep.after_ms) for run_id in _oldest(transaction, tables, job_id, keep.after_ms))
+    rows = JobRows(transaction, tables, job_id)
+    expired = ((run_id, keep.after_ms) for run_id in _oldest(rows, keep.after_ms))
     if last_kept is None and keep.runs != 0:
         return expired
-    end = LANE_END if last_kept is None else row_suffix(last_kept)
-    surplus = _newest(transaction, tables, job_id, end, node_runs=True)
+    end = AFTER_ALL if last_kept is None else row_suffix(last_kept)
+    surplus = rows.run_ids_before(end)
     return chain(expired, ((run_id, latest_ms) for run_id in surplus))
 
 
@@ -194,66 +190,51 @@ def _expired_backfills(
     ][:PRUNED_BACKFILLS_MAX]
 
 
-def _oldest(transaction: Transaction, tables: Tables, job_id: str, before_ms: int) -> Iterator[str]:
+def _oldest(rows: JobRows, before_ms: int) -> Iterator[str]:
     """Yield the runs due before `before_ms`, oldest first: scheduled runs, then the others."""
     for scheduled in (True, False):
-        prefix = row_prefix(job_id, scheduled=scheduled)
-        for key, _ in transaction.rows(prefix, db=tables.job_runs):
-            if row_due_ms(key, prefix) >= before_ms:
+        for due_ms, run_id, _ in rows.oldest(scheduled=scheduled):
+            if due_ms >= before_ms:
                 break
-            yield row_run_id(job_id, key)
-
-
-def _newest(transaction: Transaction, tables: Tables, job_id: str, before: bytes, *, node_runs: bool) -> Iterator[str]:
-    """Yield the job's runs whose `row_suffix` precedes `before`, newest first."""
-
-    def rows(scheduled: bool) -> Iterator[str]:
-        prefix, cursor = row_prefix(job_id, scheduled=scheduled), transaction.cursor(db=tables.job_runs)
-        found, kind_end = cursor.set_before(prefix + before), len(prefix) + U64.size + 1
-        while found and (key := cursor.key()).startswith(prefix):
-            if node_runs or key[kind_end - 1 : kind_end] != b"n":
-                yield row_run_id(job_id, key)
-                found = cursor.prev()
-            else:
-                found = cursor.set_before(key[:kind_end])
-
-    return merge(rows(True), rows(False), reverse=True)
+            yield run_id
 
 
 def jobs_to_check(
-    transaction: Transaction, tables: Tables, after_id: str, *, only_deleted: bool
+    transaction: Transaction, tables: Tables, after: str, *, only_deleted: bool
 ) -> Iterator[tuple[str, Job | None]]:
-    """Yield (id, last version) for the jobs that may have expired records, in order of id.
+    """Yield (place, last version) for the jobs that may have expired records, from the place that follows `after`.
 
-    Jobs without history are never read. Others that need no check are yielded as None, so the caller can pause.
+    A place is a job's ID, or its shelf and ID, so a job can have two. Jobs without history are never read. Others that
+    need no check are yielded as None, so the caller can pause.
     """
     others = (tables.job_backfills, tables.job_runs, tables.dead_slices, tables.dismissed_runs, tables.redriven_runs)
     sources = (tables.job_archive,) if only_deleted else (tables.job_archive, *others)
-    rows = merge(*(_jobs_in(transaction, tables, table, after_id) for table in sources))
-    for key, group in groupby(rows, itemgetter(0)):
-        job_id, job = key.decode(), None
+    rows = merge(*(_jobs_in(transaction, tables, table, after) for table in sources))
+    for place, group in groupby(rows, itemgetter(0)):
+        job = None
         if any(may_expire for _, may_expire in group):
+            key = without_shelf(place)
             if (value := transaction.get(key, db=tables.jobs)) is None:
-                job = last_version(transaction, tables, job_id)
+                job = last_version(transaction, tables, key.decode())
             elif not only_deleted:
                 job = decode_job(value)
-        yield job_id, job
+        yield place.decode(), job
 
 
-def _jobs_in(transaction: Transaction, tables: Tables, table: Any, after_id: str) -> Iterator[tuple[bytes, bool]]:
-    """Yield the id of each job that has rows in the table, and whether they may expire.
+def _jobs_in(transaction: Transaction, tables: Tables, table: Any, after: str) -> Iterator[tuple[bytes, bool]]:
+    """Yield the place of each job that has rows in the table, and whether they may expire.
 
     Most jobs have only the row of their last tick. It can expire only after an update or a delete, and then the job
     is in `job_archive` for as long as the row exists. A restored run's row (version 0) stores no tick.
     """
     cursor = transaction.cursor(db=table)
-    found = cursor.set_range(after_id.encode() + AFTER_SEPARATOR)
+    found = cursor.set_range(after.encode() + AFTER_SEPARATOR)
     while found:
         key, value = cursor.item()
-        job_id, found = key.partition(SEPARATOR)[0], cursor.next()
-        if has_more := cursor.key().startswith(job_id + SEPARATOR):
-            found = cursor.set_range(job_id + AFTER_SEPARATOR)
-        yield job_id, has_more or table is not tables.job_runs or not value or unpack_row(value)[0] == 0
+        place, found = key.partition(SEPARATOR)[0], cursor.next()
+        if has_more := cursor.key().startswith(place + SEPARATOR):
+            found = cursor.set_range(place + AFTER_SEPARATOR)
+        yield place, has_more or table is not tables.job_runs or not value or unpack_row(value)[0] == 0
 
 
 # Checks shared by the scan and apply
@@ -334,13 +315,9 @@ def _archived(transaction: Transaction, tables: Tables, job_id: str) -> Iterator
 
 def _oldest_due_ms(transaction: Transaction, tables: Tables, job_id: str) -> int | None:
     """Return the due time of the job's oldest run, or None if it has no runs."""
-    due_times = []
-    for scheduled in (True, False):
-        prefix = row_prefix(job_id, scheduled=scheduled)
-        cursor = transaction.cursor(db=tables.job_runs)
-        if cursor.set_range(prefix) and cursor.key().startswith(prefix):
-            due_times.append(row_due_ms(cursor.key(), prefix))
-    return min(due_times, default=None)
+    rows = JobRows(transaction, tables, job_id)
+    firsts = chain(islice(rows.oldest(scheduled=True), 1), islice(rows.oldest(scheduled=False), 1))
+    return min((due_ms for due_ms, _, _ in firsts), default=None)
 
 
 def _backfills_of(transaction: Transaction, tables: Tables, job_id: str) -> Iterator[Backfill]:
@@ -365,11 +342,8 @@ def _is_backfill_expired(transaction: Transaction, tables: Tables, backfill: Bac
         return False
     if backfill.args is None:
         return True
-    prefix = row_prefix(backfill.job_id, scheduled=False)
-    cursor = transaction.cursor(db=tables.job_runs)
-    return not cursor.set_range(prefix + U64.pack(backfill.from_ms)) or cursor.key() >= prefix + U64.pack(
-        backfill.to_ms
-    )
+    rows = JobRows(transaction, tables, backfill.job_id).oldest(scheduled=False, start=U64.pack(backfill.from_ms))
+    return all(due_ms >= backfill.to_ms for due_ms, _, _ in islice(rows, 1))
 
 
 def _is_tombstone_expired(transaction: Transaction, tables: Tables, job: Job, before_ms: int) -> bool:
@@ -422,7 +396,7 @@ def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
     if is_removed and not redriven_run_ids(ctx.transaction, ctx.tables, job.job_id, 1):
         for key, _ in list(_archived(ctx.transaction, ctx.tables, job.job_id)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
-        ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.job_stats)
+        ctx.rows(job.job_id).forget_job()
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.expired_ticks)
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.notification_failures)
     return pruned
@@ -449,7 +423,7 @@ def _prune_runs(ctx: ApplyContext, job: Job, item: PruneItem) -> list[Run]:
         key, run = parse_run_id(run_id), ctx.run(run_id)
         if key is None or key.job_id != job.job_id or not _is_prunable(run_id, run, needed_ms, latest_ms):
             continue
-        ctx.transaction.delete(row_key(key), db=ctx.tables.job_runs)
+        ctx.rows(job.job_id).delete(key)
         if run is not None:
             ctx.drop_run(run)
             if run.state is RunState.DEAD:

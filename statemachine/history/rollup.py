@@ -47,6 +47,7 @@ from statemachine.store.job_health import (
 from statemachine.store.keys import U64, due_ms_of, job_id_of, node_run_id, prefixes_in
 from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
+from statemachine.store.shelves import shelved_ids
 
 _NO_STATS = JobStats()
 
@@ -57,10 +58,11 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
     for entry in pop_entries(ctx.transaction, ctx.tables, limit):
         entries[job_id_of(entry.run_id)].append(entry)
     rows, job_ids = [], sorted(entries)
-    stored = ctx.transaction.get_all(map(str.encode, job_ids), db=ctx.tables.job_stats)
+    keys = shelved_ids(ctx.transaction, ctx.tables, job_ids)
+    stored = ctx.transaction.get_all(keys, db=ctx.tables.job_stats)
     health = HealthRollup(ctx, job_ids)
     by_team: defaultdict[str, list[RollupEntry]] = defaultdict(list)
-    for job_id, value in zip(ctx.each(job_ids), stored, strict=True):
+    for job_id, key, value in zip(ctx.each(job_ids), keys, stored, strict=True):
         before, own = _NO_STATS if value is None else decode_stats(value), entries[job_id]
         if ctx.is_quarantined(job_id):  # Its record may be unreadable.
             by_team[NO_TEAM] += own
@@ -71,7 +73,7 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
             by_team[job.team] += own
             stats = _roll_up_job(ctx, job, before, own)
             health.add(job_id, before, stats, own)
-            rows.append((job_id.encode(), encode(stats)))
+            rows.append((key, encode(stats)))
     ctx.transaction.put_all(rows, db=ctx.tables.job_stats)
     health.finish()
     record_activity(ctx, by_team)
@@ -115,7 +117,7 @@ def _update_stats_only(
     """Count the results of a quarantined job, without notifications, automatic pause or automatic deletion."""
     with best_effort():
         stats = reduce(with_rollup_entry, entries, before)
-        ctx.transaction.put(job_id.encode(), encode(stats), db=ctx.tables.job_stats)
+        ctx.transaction.put(ctx.rows(job_id).shelved_id, encode(stats), db=ctx.tables.job_stats)
         health.add(job_id, before, stats, entries)
 
 

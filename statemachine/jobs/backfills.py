@@ -25,7 +25,7 @@ from statemachine.runs.cancel import CANCELLED, stop
 from statemachine.runs.lifecycle import attempt_policy, create
 from statemachine.runs.overlap.admission import apply_overlap_policy
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import NONCE_PATTERN, SEPARATOR, RunKey, job_backfill_key, row_key, run_id_of
+from statemachine.store.keys import NONCE_PATTERN, SEPARATOR, RunKey, job_backfill_key, run_id_of
 
 _ID = re.compile(NONCE_PATTERN, re.ASCII)
 
@@ -159,7 +159,7 @@ def _create_run(ctx: ApplyContext, job: Job, backfill: Backfill, due_ms: int, pr
         run_on=job.run_on,
         previous_success_ms=min(previous_ms, due_ms) if job.uses_previous_success else None,
     )
-    ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
+    ctx.rows(key.job_id).add(key)
     apply_overlap_policy(ctx, create(ctx, run))
 
 

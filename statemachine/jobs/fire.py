@@ -35,9 +35,12 @@ from statemachine.runs.ticks.creation import scheduled_run
 from statemachine.runs.ticks.overdue import clear_overdue_ticks
 from statemachine.runs.ticks.withdrawals import refire
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.due_keys import tick_key
 from statemachine.store.job_health import watch_overdue
-from statemachine.store.keys import SEPARATOR, bucket_of, due_key, pack_row, run_id_of, tick_row_key
+from statemachine.store.job_rows import pack_row
+from statemachine.store.keys import SEPARATOR, run_id_of
 from statemachine.store.schedule_cursor import is_archived_tick, set_next_due
+from statemachine.store.shelves import shelf_of
 
 _QUEUED = RunState.QUEUED  # see runs/lifecycle.py
 _is_catch_up = attrgetter("catch_up")
@@ -54,11 +57,10 @@ def fire(ctx: ApplyContext, command: Fire) -> FireReply:
 def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
     if not _is_wellformed(item):
         return "malformed"
-    bucket = bucket_of(item.job_id)
     if ctx.is_quarantined(item.job_id):
-        ctx.transaction.delete(due_key(item.expected_ms, bucket, item.job_id), db=ctx.tables.due)
+        ctx.transaction.delete(tick_key(item.expected_ms, item.job_id), db=ctx.tables.due)
         return QUARANTINED
-    owner = ctx.bucket(bucket)
+    owner = ctx.owner(item.job_id)
     if owner.epoch != item.epoch or owner.node != command.node:
         return "stale_epoch"
     job = ctx.job(item.job_id)
@@ -70,9 +72,10 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
         return "backlog"
     if item.skips and any(collides(ctx, item.job_id, ticks) for ticks in item.skips):
         return "not_due"
-    if not ctx.transaction.delete(due_key(item.expected_ms, bucket, item.job_id), db=ctx.tables.due):
+    if not ctx.transaction.delete(tick_key(item.expected_ms, item.job_id), db=ctx.tables.due):
         return "not_due"
     assert job is not None, "only live jobs are in the due index"
+    _shelve(ctx, job, item)
     if not _advance(ctx, job, item):
         return "not_due"  # Its proposer must look again, because a refund of `max_runs` may bring the tick back.
     is_first_tick = job.version == 1 and item.expected_ms == job.first_due_ms
@@ -120,6 +123,17 @@ def _is_backlogged(ctx: ApplyContext, job: Job) -> bool:
     return False
 
 
+def _shelve(ctx: ApplyContext, job: Job, item: FireItem) -> None:
+    """Choose the job's shelf at the first tick of each version. With every tick, an irregular job would keep moving."""
+    rows = ctx.rows(job.job_id)
+    is_settled = rows.shelf is not None and item.expected_ms != job.first_due_ms
+    if is_settled or item.next_ms is None:
+        return
+    last_ms = max([run.due_ms for run in item.runs] + [ticks.until_ms for ticks in item.skips])
+    if (shelf := shelf_of(last_ms, item.next_ms)) != rows.shelf:
+        rows.move_to(shelf)
+
+
 def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> bool:
     """Record the item's ticks, and move the job's cursor. Return False if `max_runs` has stopped even the first."""
     if job.max_runs is not None:
@@ -129,7 +143,7 @@ def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> bool:
             _create_run(ctx, job, run, item.expected_ms)
     row = pack_row(job.version, item.next_ms)
     for run in item.runs:
-        ctx.transaction.put(tick_row_key(job.job_id, run.due_ms), row, db=ctx.tables.job_runs)
+        ctx.rows(job.job_id).put_tick(run.due_ms, row)
     for ticks in item.skips:
         record_skip(ctx, job, ticks, row)
     if not item.runs and all(ticks.recorded == ticks.count for ticks in item.skips):

@@ -21,7 +21,7 @@ from statemachine.runs.ticks.withdrawals import withdraw_undue_ticks
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health
-from statemachine.store.keys import pack_row
+from statemachine.store.job_rows import pack_row
 from statemachine.store.schedule_cursor import clear_next_due, next_tick, notify_bucket_owner, set_next_due
 
 

@@ -20,7 +20,7 @@ from statemachine.model.limits import COMPLETED_SCAN_MAX, FEW_RUNS
 from statemachine.model.records import FINAL_STATES, Job, JobStats
 from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import SEPARATOR, job_backfill_key, row_run_id
+from statemachine.store.keys import job_backfill_key
 from statemachine.store.schedule_cursor import (
     is_over_budget,
     load_runs,
@@ -87,10 +87,10 @@ def _has_ended(ctx: ApplyContext, job: Job) -> bool:
 
 def _is_idle(ctx: ApplyContext, job: Job) -> bool:
     """Return whether the job has fewer than FEW_RUNS runs, all finished, as a one-off job has after its run."""
-    rows = list(islice(ctx.transaction.rows(job.job_id.encode() + SEPARATOR, db=ctx.tables.job_runs), FEW_RUNS))
-    if len(rows) == FEW_RUNS or is_over_budget(ctx, job.team):
+    run_ids = list(islice(ctx.rows(job.job_id).run_ids(), FEW_RUNS))
+    if len(run_ids) == FEW_RUNS or is_over_budget(ctx, job.team):
         return False
-    runs = load_runs(ctx, job, [row_run_id(job.job_id, key) for key, _ in rows])
+    runs = load_runs(ctx, job, run_ids)
     return all(run.state in FINAL_STATES for run in runs)
 
 

@@ -23,7 +23,8 @@ from statemachine.runs.misdated import is_future, is_misdated, is_unused_tick, r
 from statemachine.runs.ticks.withdrawals import withdraw, withdraw_undue_ticks
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import clear_late, mark_late, read_error
-from statemachine.store.keys import job_id_of, pack_row, run_id_of, tick_row_key
+from statemachine.store.job_rows import pack_row
+from statemachine.store.keys import job_id_of, run_id_of
 from statemachine.store.schedule_cursor import (
     clear_next_due,
     first_unrecorded,
@@ -100,8 +101,7 @@ def _correct(ctx: ApplyContext, job: Job, item: RescheduleItem) -> Job:
     elif row is None:
         ctx.put_job(job := replace(job, first_due_ms=item.next_ms))
     else:
-        value = pack_row(job.version, item.next_ms)
-        ctx.transaction.put(tick_row_key(job.job_id, row.due_ms), value, db=ctx.tables.job_runs)
+        ctx.rows(job.job_id).put_tick(row.due_ms, pack_row(job.version, item.next_ms))
     if (next_ms := next_tick(ctx.transaction, ctx.tables, job)) is not None:
         set_next_due(ctx, job, next_ms)
         notify_bucket_owner(ctx, job.job_id, next_ms)

@@ -10,7 +10,8 @@ from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import create, reason_code
 from statemachine.runs.ticks.withdrawals import skip_withdrawn_tick
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import pack_row, run_id_of, tick_row_key
+from statemachine.store.job_rows import pack_row
+from statemachine.store.keys import run_id_of
 from statemachine.store.schedule_cursor import first_unrecorded, is_archived_tick, skipped_until
 
 
@@ -67,12 +68,12 @@ def record_skip(ctx: ApplyContext, job: Job, ticks: FireSkip, row: bytes) -> Non
 
 def record_moved_tick(ctx: ApplyContext, job: Job, due_ms: int) -> None:
     """Record the old time of a one-off job that was moved after it had passed, unless it has a record."""
-    if ctx.transaction.get(tick_row_key(job.job_id, due_ms), db=ctx.tables.job_runs) is None:
+    if ctx.rows(job.job_id).tick(due_ms) is None:
         _store(ctx, _skipped_tick(ctx, job, due_ms, SkipReason.SUPERSEDED.value), pack_row(job.version, None))
 
 
 def _store(ctx: ApplyContext, record: Run, row: bytes) -> None:
-    ctx.transaction.put(tick_row_key(record.job_id, record.due_ms), row, db=ctx.tables.job_runs)
+    ctx.rows(record.job_id).put_tick(record.due_ms, row)
     create(ctx, record)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from functools import cache
 from heapq import merge
-from itertools import islice, takewhile
+from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
@@ -82,7 +82,6 @@ from statemachine.protocol.codec import (
     decode_backfill,
     decode_bucket,
     decode_calendar,
-    decode_due,
     decode_job,
     decode_notification,
     decode_replica_check,
@@ -96,9 +95,11 @@ from statemachine.protocol.codec import (
     decode_unreachable,
 )
 from statemachine.protocol.commands import RepairTable
+from statemachine.queries.due_index import DueIndex, DuePlace, DueTick, rows_until
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.renewals import Renewals
-from statemachine.queries.run_index import RunIndex, run_ids_before
+from statemachine.queries.requirements import requirements_after
+from statemachine.queries.run_index import RunIndex
 from statemachine.queries.task_index import TaskIndex
 from statemachine.queries.tick_index import TickIndex
 from statemachine.recovery.snapshot import digest_of
@@ -119,6 +120,7 @@ from statemachine.store.destinations import decode_destination, waited_key
 from statemachine.store.groups import count_due, decode_group
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
 from statemachine.store.job_health import read_error, read_health, read_stats
+from statemachine.store.job_rows import AFTER_ALL, JobRows, row_suffix
 from statemachine.store.keys import (
     KEY_BYTES_MAX,
     LANE_END,
@@ -129,7 +131,6 @@ from statemachine.store.keys import (
     UNMATCHED_START,
     archive_key,
     bounded_team,
-    bucket_of,
     due_key,
     group_key,
     job_backfill_key,
@@ -140,17 +141,12 @@ from statemachine.store.keys import (
     parent_id_of,
     parked_prefix,
     parse_run_id,
-    row_prefix,
-    row_run_id,
-    row_suffix,
     secret_key,
     session_prefix,
-    split_due_key,
     split_fan_out_key,
     split_session_key,
     split_waiting_key,
     team_prefix,
-    tick_row_key,
 )
 from statemachine.store.manifest import history_files, read_history_status
 from statemachine.store.ready_queue import is_recent, read_depth
@@ -160,7 +156,6 @@ from statemachine.store.schedule_cursor import (
     last_version,
     next_tick,
     recorded_ticks,
-    rows_before,
     skipped_until,
     upcoming_ms,
 )
@@ -170,24 +165,8 @@ from statemachine.store.usage import TeamUse, count_of, read_use
 from statemachine.store.version_history import read_version
 
 T = TypeVar("T")
-DuePlace = tuple[int, int, str]
-"""The key of a row in `due`, `timers` or `deadlines`: (at_ms, bucket, job id or run id)."""
 
-SAMPLED_BUCKETS = 16
-"""Number of buckets sampled to estimate the size of a burst. Jobs are hashed to buckets, so any sample works."""
-SAMPLED_INSTANTS = 4
-"""Due times sampled per second. The first is the whole second, at which all ticks of schedules are due."""
 _UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
-
-
-class DueTick(NamedTuple):
-    """A row of the `due` index: a job's next tick. Sorts in index order."""
-
-    due_ms: int
-    bucket: int
-    job_id: str
-    version: int
-    team: str = ""
 
 
 class TimerDue(NamedTuple):
@@ -247,6 +226,13 @@ class ReadView(TableReader):
         for job_id in index.by_id(team, after_id) if name is None else index.named(team, name):
             if job_id > (after_id or ""):
                 yield decode_job(self._transaction.get(job_id.encode(), db=self._tables.jobs))
+
+    def requirements_after(self, after_id: str) -> Iterator[tuple[str, object]]:
+        """Yield the live jobs in order of id, each with a key that is equal if they need the same nodes and grants."""
+        return requirements_after(self._transaction, self._tables, after_id[:JOB_ID_LENGTH_MAX])
+
+    def job_rows(self, job_id: str) -> JobRows:
+        return JobRows(self._transaction, self._tables, job_id)
 
     def job_index(self) -> JobIndex:
         return JobIndex(self._transaction, self._tables)
@@ -378,46 +364,23 @@ class ReadView(TableReader):
 
     def due_until(self, horizon_ms: int, limit: int | None = None, after: DuePlace | None = None) -> Iterator[DueTick]:
         """Yield the ticks up to `horizon_ms` in time order, starting after `after`."""
-        decode = cache(decode_due)  # Every node reads every row, and most rows have the same value.
-        for place, value in self._until(self._tables.due, horizon_ms, limit, after):
-            entry = decode(value)
-            yield DueTick._make((*place, entry.version, entry.team))
+        return self.due_index().until(horizon_ms, limit, after)
 
     def due_tick(self, job_id: str, due_ms: int) -> DueTick | None:
         """Return the job's next tick if it is at `due_ms`, or else None."""
-        bucket = bucket_of(job_id)
-        entry = self._transaction.read(due_key(due_ms, bucket, job_id), self._tables.due, decode_due)
-        return None if entry is None else DueTick(due_ms, bucket, job_id, entry.version, entry.team)
+        return self.due_index().tick(job_id, due_ms)
 
     def due_counts(self, from_ms: int, until_ms: int, owned: Collection[int]) -> tuple[dict[int, int], int]:
-        """Estimate the ticks in each second that has any, keyed by its start, in order. Also return the rows read.
+        """Estimate the ticks in each second. See `DueIndex.counts`."""
+        return self.due_index().counts(from_ms, until_ms, owned)
 
-        Only a few buckets and instants of each second are read, so that a burst of 100,000 costs about 1,600 reads.
-        The sample is the last consecutive `owned` buckets, because a burst looks finished in fired ones:
-        other nodes may fire theirs earlier, and each fires in bucket order.
-        """
-        ordered = sorted(owned, reverse=True)
-        spans = zip(ordered[SAMPLED_BUCKETS - 1 :], ordered, strict=False)
-        start = next((low for low, high in spans if high - low < SAMPLED_BUCKETS), BUCKETS - SAMPLED_BUCKETS)
-        counts: dict[int, int] = {}
-        at_ms, table, rows, instants = from_ms - 1, self._tables.due, 0, 0
-        while (first := next(self._until(table, until_ms, 1, (at_ms, BUCKETS, "")), None)) is not None:
-            at_ms = first[0][0]
-            sample = self._until(table, at_ms, None, (at_ms, start, ""))
-            sampled = sum(1 for _ in takewhile(lambda row: row[0][1] < start + SAMPLED_BUCKETS, sample))
-            second_ms, rows = at_ms - at_ms % 1000, rows + 2 + sampled
-            instants = instants + 1 if second_ms in counts else 1
-            counts[second_ms] = counts.get(second_ms, 0) + max(sampled * BUCKETS // SAMPLED_BUCKETS, 1)
-            if instants == SAMPLED_INSTANTS:  # Assume that the rest of the second has due times as often.
-                counts[second_ms] += instants * (999 - at_ms % 1000) // (1 + at_ms % 1000)
-                at_ms = second_ms + 999
-        return counts, rows
+    def due_index(self) -> DueIndex:
+        return DueIndex(self._transaction, self._tables)
 
     def last_tick_run(self, job_id: str, until_ms: int) -> Run | None:
         """Return the record of the job's last fired tick up to `until_ms`, or None if it has none or was archived."""
-        prefix, end = row_prefix(job_id, scheduled=True), tick_row_key(job_id, max(until_ms + 1, 0))
-        row = next(rows_before(self._transaction, self._tables, prefix, end), None)
-        return None if row is None else self.run(row_run_id(job_id, row[0]))
+        rows = self.job_rows(job_id).ticks_until(until_ms)
+        return next((self.run(run_id) for _, run_id, _ in rows), None)
 
     def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
         """Return whether the run of the job's last tick up to `until_ms` is unstarted and waits only for a node."""
@@ -433,7 +396,7 @@ class ReadView(TableReader):
     ) -> Iterator[TimerDue]:
         """Yield the timers up to `horizon_ms` in time order, starting after `after`."""
         decode = cache(decode_timer)  # As in `due_until`.
-        for place, value in self._until(self._tables.timers, horizon_ms, limit, after):
+        for place, value in rows_until(self._transaction, self._tables.timers, horizon_ms, limit, after):
             entry = decode(value)
             yield TimerDue._make((*place, entry.token, entry.team, entry.kind))
 
@@ -444,7 +407,7 @@ class ReadView(TableReader):
 
     def deadlines_until(self, horizon_ms: int) -> Iterator[DuePlace]:
         """Yield (at_ms, bucket, run id) for deadlines up to `horizon_ms` in time order."""
-        for place, _ in self._until(self._tables.deadlines, horizon_ms, None, None):
+        for place, _ in rows_until(self._transaction, self._tables.deadlines, horizon_ms, None, None):
             yield place
 
     # Runs
@@ -872,9 +835,9 @@ class ReadView(TableReader):
         """Return the number of pending notifications."""
         return read_outbox(self._transaction, self._tables)[1]
 
-    def jobs_to_check(self, after_id: str = "", *, only_deleted: bool = False) -> Iterator[tuple[str, Job | None]]:
-        """Yield the jobs after `after_id` that have history, in order of id. A job is None if nothing can expire."""
-        return jobs_to_check(self._transaction, self._tables, after_id, only_deleted=only_deleted)
+    def jobs_to_check(self, after: str = "", *, only_deleted: bool = False) -> Iterator[tuple[str, Job | None]]:
+        """Yield the jobs that have history, each with its place in the scan. A job is None if nothing can expire."""
+        return jobs_to_check(self._transaction, self._tables, after, only_deleted=only_deleted)
 
     def find_expired(
         self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int = PRUNED_RUNS_MAX
@@ -920,18 +883,6 @@ class ReadView(TableReader):
         for key, value in self._transaction.rows(prefix, db=table):
             yield key[len(prefix) :].decode(), int.from_bytes(value)
 
-    def _until(
-        self, table: Any, horizon_ms: int, limit: int | None, after: DuePlace | None
-    ) -> Iterator[tuple[DuePlace, bytes]]:
-        cursor = self._transaction.cursor(db=table)
-        if not cursor.set_range(b"" if after is None else due_key(*after) + SEPARATOR):
-            return
-        for key, value in islice(cursor, limit):
-            place = split_due_key(key)
-            if place[0] > horizon_ms:
-                return
-            yield place, value
-
     def _run_ids(self, job_id: str, to_ms: int | None, before_key: str | None) -> Iterator[str]:
         """Yield the ids of the job's runs of all kinds, newest first."""
         if not 1 <= len(job_id) <= JOB_ID_LENGTH_MAX:
@@ -940,4 +891,4 @@ class ReadView(TableReader):
         before = None if before_key is None else parse_run_id(before_key)
         if before is not None:
             ends.append(row_suffix(before))
-        return run_ids_before(self._transaction, self._tables, job_id, min(ends, default=LANE_END))
+        return self.job_rows(job_id).run_ids_before(min(ends, default=AFTER_ALL))

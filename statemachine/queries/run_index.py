@@ -7,7 +7,6 @@ which lets the caller pause or give up.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from heapq import merge
 
 from statemachine.dead.index import dead_run_ids
 from statemachine.model.records import RunState
@@ -15,17 +14,9 @@ from statemachine.protocol.codec import decode_job, decode_timer
 from statemachine.runs.lifecycle import RUN_ID_AT, TIMER_KINDS
 from statemachine.runs.node_runs import has_unfinished_node_runs
 from statemachine.store import run_filters
-from statemachine.store.checksums import Transaction
-from statemachine.store.keys import (
-    U64,
-    parent_id_of,
-    row_prefix,
-    row_run_id,
-    split_fan_out_key,
-    split_waiting_key,
-)
-from statemachine.store.schedule_cursor import rows_before
-from statemachine.store.tables import TableReader, Tables
+from statemachine.store.job_rows import JobRows
+from statemachine.store.keys import U64, parent_id_of, split_fan_out_key, split_waiting_key
+from statemachine.store.tables import TableReader
 
 _TABLES_OF = {
     RunState.SCHEDULED: ("timers",),
@@ -35,13 +26,6 @@ _TABLES_OF = {
     RunState.RETRYING: ("timers",),
 }
 RUN_ID_IN = RUN_ID_AT | {"waiting": lambda key: split_waiting_key(key)[3], "fan_outs": split_fan_out_key}
-
-
-def run_ids_before(transaction: Transaction, tables: Tables, job_id: str, end: bytes) -> Iterator[str]:
-    """Yield the ids of a job's runs of all kinds whose `row_suffix` precedes `end`, newest first."""
-    prefixes = (row_prefix(job_id, scheduled=scheduled) for scheduled in (True, False))
-    rows = (rows_before(transaction, tables, prefix, prefix + end) for prefix in prefixes)
-    return merge(*((row_run_id(job_id, key) for key, _ in of_kind) for of_kind in rows), reverse=True)
 
 
 class RunIndex(TableReader):
@@ -61,7 +45,7 @@ class RunIndex(TableReader):
         other_id, _, suffix = rest.partition("-")
         # Among the runs that are due at that same time, the job id decides, and then the suffix.
         end = U64.pack(int(due, 16)) + (suffix.encode() if job_id == other_id else b"\xff" * (job_id < other_id))
-        return run_ids_before(self._transaction, self._tables, job_id, end)
+        return JobRows(self._transaction, self._tables, job_id).run_ids_before(end)
 
     def finished(self, state: RunState, team: str | None, before_id: str) -> Iterator[str]:
         """Yield, newest first, ids that include those of the team's dead, cancelled or skipped runs."""

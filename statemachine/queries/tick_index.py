@@ -16,19 +16,9 @@ from statemachine.queries.run_index import RUN_ID_IN
 from statemachine.runs.max_runs import runs_used
 from statemachine.store.expired_ticks import Span, read_expired
 from statemachine.store.job_health import read_error
-from statemachine.store.keys import (
-    AFTER_SEPARATOR,
-    SEPARATOR,
-    U64,
-    is_backfill_id,
-    row_due_ms,
-    row_prefix,
-    row_run_id,
-    split_due_key,
-    tick_row_key,
-    unpack_row,
-)
-from statemachine.store.schedule_cursor import first_unrecorded, rows_before
+from statemachine.store.job_rows import JobRows, Row, unpack_row
+from statemachine.store.keys import AFTER_SEPARATOR, SEPARATOR, U64, is_backfill_id, split_due_key
+from statemachine.store.schedule_cursor import first_unrecorded
 from statemachine.store.tables import TICK_CHECK_KEY, TableReader
 
 ScannedTable = Literal[
@@ -81,21 +71,17 @@ class TickIndex(TableReader):
 
     def records_until(self, job_id: str, until_ms: int) -> Iterator[TickRecord]:
         """Yield the job's ticks that are due up to `until_ms`, newest first."""
-        prefix, end = row_prefix(job_id, scheduled=True), tick_row_key(job_id, until_ms + 1)
-        return self._records(job_id, rows_before(self._transaction, self._tables, prefix, end))
+        return self._records(self._rows(job_id).ticks_until(until_ms))
 
     def records_after(self, job_id: str, after_ms: int) -> Iterator[TickRecord]:
         """Yield the job's ticks that are due after `after_ms`, oldest first."""
-        prefix, start = row_prefix(job_id, scheduled=True), tick_row_key(job_id, after_ms + 1)
-        return self._records(job_id, self._transaction.rows(prefix, start, db=self._tables.job_runs))
+        return self._records(self._rows(job_id).ticks_after(after_ms))
 
     def backfill_successes(self, job_id: str, first_ms: int, last_ms: int) -> Iterator[Run | None]:
         """Yield the job's stored backfill runs that succeeded, and None for each other row that it reads."""
-        prefix = row_prefix(job_id, scheduled=False)
-        for key, _ in self._transaction.rows(prefix, prefix + U64.pack(max(first_ms, 0)), db=self._tables.job_runs):
-            if row_due_ms(key, prefix) > last_ms:
+        for due_ms, run_id, _ in self._rows(job_id).oldest(scheduled=False, start=U64.pack(max(first_ms, 0))):
+            if due_ms > last_ms:
                 return
-            run_id = row_run_id(job_id, key)
             run = None
             if is_backfill_id(run_id):
                 run = self._transaction.read(run_id.encode(), self._tables.runs, decode_run)
@@ -125,8 +111,10 @@ class TickIndex(TableReader):
         rows = islice(self._transaction.cursor(db=self._tables.late_jobs), LATE_JOBS_READ_MAX)
         return sum(_decode_error(value).reason == WRONG_NEXT_TICK for _, value in rows)
 
-    def _records(self, job_id: str, rows: Iterator[tuple[bytes, bytes]]) -> Iterator[TickRecord]:
-        prefix = row_prefix(job_id, scheduled=True)
-        for key, value in rows:
-            run = self._transaction.read(row_run_id(job_id, key).encode(), self._tables.runs, decode_run)
-            yield TickRecord(row_due_ms(key, prefix), unpack_row(value)[0], run)
+    def _rows(self, job_id: str) -> JobRows:
+        return JobRows(self._transaction, self._tables, job_id)
+
+    def _records(self, rows: Iterator[Row]) -> Iterator[TickRecord]:
+        for due_ms, run_id, value in rows:
+            run = self._transaction.read(run_id.encode(), self._tables.runs, decode_run)
+            yield TickRecord(due_ms, unpack_row(value)[0], run)

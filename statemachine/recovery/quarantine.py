@@ -12,10 +12,11 @@ from statemachine.model.records import Job, Quarantine
 from statemachine.protocol.commands import JobReply, PlainReply, ReleaseQuarantine, ReportStall
 from statemachine.runs.overlap.promotion import abort_parked
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.due_keys import tick_key
 from statemachine.store.errors import best_effort
 from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health
-from statemachine.store.keys import bucket_of, due_key, job_id_of
+from statemachine.store.keys import job_id_of
 from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, set_next_due
 
 
@@ -38,7 +39,7 @@ def unschedule(ctx: ApplyContext, job_id: str) -> None:
     job = ctx.job(job_id)
     due_ms = None if job is None else next_tick(ctx.transaction, ctx.tables, job)
     if due_ms is not None:
-        ctx.transaction.delete(due_key(due_ms, bucket_of(job_id), job_id), db=ctx.tables.due)
+        ctx.transaction.delete(tick_key(due_ms, job_id), db=ctx.tables.due)
 
 
 def report_stall(ctx: ApplyContext, command: ReportStall) -> PlainReply:

@@ -33,12 +33,11 @@ from statemachine.protocol.commands import RepairTable
 from statemachine.repair.lost_waits import has_lost_wait
 from statemachine.runs.lifecycle import RUN_ID_AT, deadline_ms, rows_of, timer_ms
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.due_keys import tick_key
 from statemachine.store.errors import is_local_error
 from statemachine.store.keys import (
     U64,
     archive_key,
-    bucket_of,
-    due_key,
     job_id_of,
     overlap_scope,
     parked_prefix,
@@ -183,11 +182,11 @@ def _check_ended_session(ctx: ApplyContext, key: bytes) -> Defect | None:
 
 
 def _check_tick(ctx: ApplyContext, key: bytes) -> Defect | None:
-    due_ms, bucket, job_id = split_due_key(key)
+    due_ms, _, job_id = split_due_key(key)
     job = _job(ctx, job_id)
-    if job is None or tick_key(ctx, job) != key:
+    if job is None or next_tick_key(ctx, job) != key:
         return Defect.STRAY
-    is_served = _is_live(ctx, ctx.bucket(bucket).node)
+    is_served = _is_live(ctx, ctx.owner_of(job_id))
     threshold_ms = REPAIR_UNFIRED_AFTER_MS if is_served else REPAIR_AFTER_MS
     if not _is_past(ctx, due_ms, threshold_ms) or not _is_past(ctx, _last_progress_ms(ctx, job), threshold_ms):
         return None
@@ -205,7 +204,7 @@ def _last_progress_ms(ctx: ApplyContext, job: Job) -> int:
 
 def _check_job(ctx: ApplyContext, key: bytes) -> Defect | None:
     job = _job(ctx, key.decode())
-    due = None if job is None else tick_key(ctx, job)
+    due = None if job is None else next_tick_key(ctx, job)
     return None if due is None or has_row(ctx, "due", due) else Defect.MISSING
 
 
@@ -234,10 +233,10 @@ def subject_of(table: str, key: bytes) -> str:
     return split_due_key(key)[2] if table == "due" else key.decode()
 
 
-def tick_key(ctx: ApplyContext, job: Job) -> bytes | None:
+def next_tick_key(ctx: ApplyContext, job: Job) -> bytes | None:
     """Return the key that the job should have in `due`, or None if it has no next tick."""
     due_ms = next_tick(ctx.transaction, ctx.tables, job)
-    return None if due_ms is None else due_key(due_ms, bucket_of(job.job_id), job.job_id)
+    return None if due_ms is None else tick_key(due_ms, job.job_id)
 
 
 # Scanning, outside apply

@@ -21,7 +21,7 @@ from statemachine.runs.lifecycle import count_detached, hold, is_held, rows_of
 from statemachine.runs.overlap.promotion import promote_freed
 from statemachine.runs.release import release_run
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
-from statemachine.store.keys import overlap_scope, session_prefix, split_due_key, split_session_key
+from statemachine.store.keys import bucket_of, overlap_scope, session_prefix, split_due_key, split_session_key
 from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, set_next_due
 
 
@@ -77,7 +77,8 @@ def _repair_run(ctx: ApplyContext, run_id: str, defect: Defect) -> None:
 
 def _reassign_bucket(ctx: ApplyContext, item: RepairItem) -> bool:
     """Move the bucket to the next eligible node, or return False. If that is its owner, the epoch forces a reload."""
-    _, bucket, _ = split_due_key(item.key)
+    _, _, job_id = split_due_key(item.key)
+    bucket = bucket_of(job_id)
     owner = ctx.bucket(bucket)
     eligible = [
         node for node, node_state in ctx.nodes.items() if node_state.takes_claims and node_state.session.takes_buckets

@@ -15,7 +15,6 @@ from statemachine.protocol.events import WithdrawRequested
 from statemachine.runs.finished_queue import record_removal
 from statemachine.runs.lifecycle import has_timer, move_times, timer_ms
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import tick_row_key
 from statemachine.store.schedule_cursor import notify_bucket_owner
 
 _STAMPS = ("created_ms", "claimed_ms", "started_ms", "finished_ms", "grace_from_ms")
@@ -63,7 +62,7 @@ def redate(ctx: ApplyContext, run: Run) -> None:
     """
     stamps: dict[str, Any] = {name: ctx.now_ms for name in _STAMPS if (getattr(run, name) or 0) > ctx.now_ms}
     if run.state is RunState.SKIPPED and not run.token:
-        ctx.transaction.delete(tick_row_key(run.job_id, run.due_ms), db=ctx.tables.job_runs)
+        ctx.rows(run.job_id).delete_tick(run.due_ms)
         ctx.drop_run(run)
         record_removal(ctx, replace(run, **stamps))
     elif run.state is RunState.SKIPPED:

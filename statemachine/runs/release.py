@@ -19,7 +19,7 @@ from statemachine.runs.overlap.early_release import is_out_of_order
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import watch_overdue
-from statemachine.store.keys import NONCE_PATTERN, RunKey, row_key, run_id_of
+from statemachine.store.keys import NONCE_PATTERN, RunKey, run_id_of
 from statemachine.store.schedule_cursor import is_over_budget, newest_runs
 
 _NONCE = re.compile(NONCE_PATTERN, re.ASCII)
@@ -111,7 +111,7 @@ def run_now(ctx: ApplyContext, command: RunNow) -> Reply:
         if command.overlap_policy == "replace" and not ctx.has_bulk_budget(job.team):
             return RunReply(code="backlog")  # It may end every parked run, which cannot be postponed.
         key = RunKey(command.now_ms, job.job_id, RunKind.MANUAL, command.nonce)
-        ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
+        ctx.rows(key.job_id).add(key)
         apply_overlap_policy(ctx, create(ctx, _manual_run(job, run_id, command)))
         watch_overdue(ctx, job, run_id, command.now_ms)
         _store_key(ctx, job, run_id, command)

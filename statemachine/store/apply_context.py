@@ -48,6 +48,7 @@ from statemachine.store.checksums import Transaction
 from statemachine.store.destinations import Destinations
 from statemachine.store.groups import Groups
 from statemachine.store.interruptions import note_clock_step
+from statemachine.store.job_rows import JobRows
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
 from statemachine.store.ready_queue import Reachability, Targets, Topology, WaitingQueue
 from statemachine.store.rollup_queue import push_entries
@@ -80,6 +81,14 @@ class Event(NamedTuple):
 
     topic: str
     body: bytes
+
+
+class _Counts(msgspec.Struct):
+    """The changes of one apply to `Counters`."""
+
+    by_field: dict[str, int] = {}
+    ticks_skipped: dict[str, int] = {}
+    repairs: dict[str, int] = {}
 
 
 class ApplyContext:
@@ -124,6 +133,7 @@ class ApplyContext:
         self._bulk_runs: dict[str, int] = {}
         self._stopping: dict[str, bool] = {}
         self._jobs: dict[str, Job | None] = {}
+        self._rows: dict[str, JobRows] = {}
         self._runs: dict[str, Run] = {}
         self._last_read: dict[str, Run] = {}  # The checks of one command often read a run again.
         self._changed_runs: dict[str, None] = {}
@@ -133,9 +143,7 @@ class ApplyContext:
         self._stored_sessions: dict[str, Session] = {}
         self._topology: Topology | None = None
         self._rollup_entries: list[RollupEntry] = []
-        self._counts: dict[str, int] = {}
-        self._ticks_skipped: dict[str, int] = {}
-        self._repairs: dict[str, int] = {}
+        self._counts = _Counts()
 
     # Failure isolation
 
@@ -313,6 +321,13 @@ class ApplyContext:
             self.destinations.note_job_change(job_id)
         self._jobs[job_id] = None
 
+    def rows(self, job_id: str) -> JobRows:
+        """Return the rows that list the runs of a live or deleted job."""
+        rows = self._rows.get(job_id)
+        if rows is None:
+            rows = self._rows[job_id] = JobRows(self.transaction, self.tables, job_id)
+        return rows
+
     def run(self, run_id: str) -> Run | None:
         run = self._runs.get(run_id) or self._last_read.get(run_id)
         if run is None and (value := self.transaction.get(run_id.encode(), db=self.tables.runs)) is not None:
@@ -472,7 +487,8 @@ class ApplyContext:
 
     def count(self, name: str, change: int = 1) -> None:
         """Add `change` to a field of `Counters`."""
-        self._counts[name] = self._counts.get(name, 0) + change
+        counts = self._counts.by_field
+        counts[name] = counts.get(name, 0) + change
 
     def count_dead(self, team: str) -> None:
         """Increment the team's dead-run count. It is kept out of `Counters`, which nearly every apply rewrites."""
@@ -481,10 +497,12 @@ class ApplyContext:
 
     def count_skip(self, reason: str, ticks: int) -> None:
         self.count("runs_skipped")
-        self._ticks_skipped[reason] = self._ticks_skipped.get(reason, 0) + ticks
+        skipped = self._counts.ticks_skipped
+        skipped[reason] = skipped.get(reason, 0) + ticks
 
     def count_repair(self, defect: str) -> None:
-        self._repairs[defect] = self._repairs.get(defect, 0) + 1
+        repairs = self._counts.repairs
+        repairs[defect] = repairs.get(defect, 0) + 1
 
     def add_rollup_entry(self, entry: RollupEntry) -> None:
         """Queue an entry for a later rollup."""
@@ -548,12 +566,13 @@ class ApplyContext:
                 note_clock_step(self.transaction, self.tables, self._stored_clock_ms, clock_ms)
 
     def _flush_counters(self) -> None:
-        if not (self._counts or self._repairs):
+        counts = self._counts
+        if not (counts.by_field or counts.repairs):
             return
         counters = read_counters(self.transaction, self.tables)
-        sums: dict[str, Any] = {name: getattr(counters, name) + change for name, change in self._counts.items()}
-        sums["ticks_skipped"] = _sum(counters.ticks_skipped, self._ticks_skipped)
-        sums["healed"] = _sum(counters.healed, self._repairs)
+        sums: dict[str, Any] = {name: getattr(counters, name) + change for name, change in counts.by_field.items()}
+        sums["ticks_skipped"] = _sum(counters.ticks_skipped, counts.ticks_skipped)
+        sums["healed"] = _sum(counters.healed, counts.repairs)
         counters = msgspec.structs.replace(counters, **sums)
         self.transaction.put(COUNTERS_KEY, encode(counters), db=self.tables.meta)
 

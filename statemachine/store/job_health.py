@@ -21,6 +21,7 @@ from statemachine.protocol.codec import decode_stats, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Table, Transaction
 from statemachine.store.keys import alert_key, health_prefix, team_prefix
+from statemachine.store.shelves import shelved_id
 from statemachine.store.tables import Tables
 
 INDEXED_HEALTHS: tuple[Health, ...] = ("quarantined", "paused", "failing", "late")
@@ -37,7 +38,7 @@ HealthChange = tuple[Job, Health, Health]
 
 def read_stats(transaction: Transaction, tables: Tables, job_id: str) -> JobStats:
     """Return the job's statistics as of the last rollup."""
-    value = transaction.get(job_id.encode(), db=tables.job_stats)
+    value = transaction.get(shelved_id(transaction, tables, job_id), db=tables.job_stats)
     return JobStats() if value is None else decode_stats(value)
 
 

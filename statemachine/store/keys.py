@@ -34,7 +34,6 @@ U16 = Struct(">H")
 _DUE = Struct(">QH")
 _ROW = Struct(">QQ")
 _CLASS_AND_TIME = Struct(">xBQ")  # the pad byte is the separator
-_NEVER = 2**64 - 1
 SEPARATOR = b"\0"
 AFTER_SEPARATOR = b"\x01"
 
@@ -140,61 +139,14 @@ def split_fan_out_key(key: bytes) -> str:
     return key.partition(SEPARATOR)[2][1:].rpartition(SEPARATOR)[2].decode()
 
 
-def due_key(due_ms: int, bucket: int, job_id: str) -> bytes:
-    """Return a key of `due`, or of `timers` and `deadlines` if given a run id."""
-    return _DUE.pack(due_ms, bucket) + job_id.encode()
-
-
-def due_keys(ticks: Iterable[tuple[int, bytes]]) -> list[bytes]:
-    """Return the `due_key` of each (due time, encoded job id), without filling the cache of `bucket_of`."""
-    return [_DUE.pack(due_ms, crc32(job_id) % BUCKETS) + job_id for due_ms, job_id in ticks]
+def due_key(due_ms: int, bucket: int, run_id: str) -> bytes:
+    """Return a key of `timers` or `deadlines`. Those of `due` have the same form (due_keys.py)."""
+    return _DUE.pack(due_ms, bucket) + run_id.encode()
 
 
 def split_due_key(key: bytes) -> tuple[int, int, str]:
     due_ms, bucket = _DUE.unpack_from(key)
     return due_ms, bucket, key[_DUE.size :].decode()
-
-
-def row_prefix(job_id: str, *, scheduled: bool) -> bytes:
-    """Return a job's key prefix in `job_runs`. Scheduled runs are kept apart, so one seek finds the last tick."""
-    return job_id.encode() + (b"\0s" if scheduled else b"\0x")
-
-
-def row_suffix(key: RunKey) -> bytes:
-    """Return the suffix of a `job_runs` key, which orders a job's runs of all kinds."""
-    suffix = "" if key.kind is RunKind.SCHEDULED else key.kind.value[0] + key.nonce
-    return U64.pack(key.due_ms) + suffix.encode()
-
-
-def row_key(key: RunKey) -> bytes:
-    return row_prefix(key.job_id, scheduled=key.kind is RunKind.SCHEDULED) + row_suffix(key)
-
-
-def tick_row_key(job_id: str, due_ms: int) -> bytes:
-    """Return `row_key` for a scheduled run, without building a RunKey on the hot path."""
-    return job_id.encode() + b"\0s" + U64.pack(due_ms)
-
-
-def row_run_id(job_id: str, key: bytes) -> str:
-    """Return the run id for a key of `job_runs`."""
-    start = len(job_id.encode()) + 2
-    (due_ms,) = U64.unpack_from(key, start)
-    suffix = key[start + 8 :].decode()
-    return f"{due_ms:012x}-{job_id}-{suffix}" if suffix else f"{due_ms:012x}-{job_id}"
-
-
-def row_due_ms(key: bytes, prefix: bytes) -> int:
-    return int(U64.unpack_from(key, len(prefix))[0])
-
-
-def pack_row(version: int, next_ms: int | None) -> bytes:
-    """Encode the value of a scheduled run's row: the job version that fired it, and the next tick."""
-    return _ROW.pack(version, _NEVER if next_ms is None else next_ms)
-
-
-def unpack_row(value: bytes) -> tuple[int, int | None]:
-    version, next_ms = _ROW.unpack(value)
-    return version, None if next_ms == _NEVER else next_ms
 
 
 def waiting_key(lane: bytes, team: str, release_ms: int, run_id: str) -> bytes:

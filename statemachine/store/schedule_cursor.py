@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import islice, takewhile
+from itertools import islice
 from typing import NamedTuple
 
 from statemachine.model.limits import BURST_AHEAD_MAX_MS, FIRE_AHEAD_MAX_MS, HISTORY_READS_MAX
@@ -17,18 +17,9 @@ from statemachine.protocol.codec import decode_job, decode_run, encode
 from statemachine.protocol.events import DueChanged
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
-from statemachine.store.keys import (
-    SEPARATOR,
-    bucket_of,
-    due_key,
-    due_keys,
-    row_due_ms,
-    row_prefix,
-    row_run_id,
-    run_id_of,
-    tick_row_key,
-    unpack_row,
-)
+from statemachine.store.due_keys import tick_key
+from statemachine.store.job_rows import JobRows, unpack_row
+from statemachine.store.keys import SEPARATOR, run_id_of
 from statemachine.store.tables import Tables
 
 RunOf = Callable[[str], Run | None]
@@ -60,22 +51,13 @@ def tick_row(transaction: Transaction, tables: Tables, job: Job) -> TickRow | No
     """
     if job.first_due_ms is None:
         return None
-    prefix = row_prefix(job.job_id, scheduled=True)
-    for key, value in rows_before(transaction, tables, prefix, None):
-        due_ms = row_due_ms(key, prefix)
+    for due_ms, _, value in JobRows(transaction, tables, job.job_id).newest(scheduled=True):
         if due_ms < job.first_due_ms:
             break
         version, next_ms = unpack_row(value)
         if version == job.version:
             return TickRow(due_ms, next_ms)
     return None
-
-
-def rows_before(
-    transaction: Transaction, tables: Tables, prefix: bytes, before: bytes | None
-) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the `job_runs` rows under a prefix, newest first, below the key `before`."""
-    return transaction.rows_before(prefix, prefix + b"\xff" if before is None else before, db=tables.job_runs)
 
 
 def first_unrecorded(transaction: Transaction, tables: Tables, job: Job) -> int | None:
@@ -93,16 +75,14 @@ def is_range(run: Run) -> bool:
 
 def is_archived_tick(ctx: ApplyContext, job_id: str, due_ms: int) -> bool:
     """Return whether a tick without a run has a stub, which means that its run was archived (history/archive.py)."""
-    return ctx.transaction.get(tick_row_key(job_id, due_ms), db=ctx.tables.job_runs) is not None
+    return ctx.rows(job_id).tick(due_ms) is not None
 
 
 def skipped_until(transaction: Transaction, tables: Tables, run_of: RunOf, job_id: str, from_ms: int) -> int | None:
     """Return the end of the job's last skipped range, or None if it ends before `from_ms`."""
     newest_ms, rows = 0, 0
-    prefix = row_prefix(job_id, scheduled=True)
-    for key, _ in rows_before(transaction, tables, prefix, None):
-        due_ms = row_due_ms(key, prefix)
-        run = run_of(run_id_of(job_id, due_ms))
+    for due_ms, run_id, _ in JobRows(transaction, tables, job_id).newest(scheduled=True):
+        run = run_of(run_id)
         if run is not None and run.until_ms is not None and run.until_ms >= from_ms and is_range(run):
             return run.until_ms
         if due_ms < from_ms:
@@ -115,9 +95,7 @@ def skipped_until(transaction: Transaction, tables: Tables, run_of: RunOf, job_i
 
 def recorded_ticks(transaction: Transaction, tables: Tables, job_id: str, from_ms: int) -> frozenset[int]:
     """Return the due times of the job's scheduled records from `from_ms` on, of any version."""
-    prefix = row_prefix(job_id, scheduled=True)
-    newest_first = (row_due_ms(key, prefix) for key, _ in rows_before(transaction, tables, prefix, None))
-    return frozenset(takewhile(lambda due_ms: due_ms >= from_ms, newest_first))
+    return frozenset(due_ms for due_ms, _, _ in JobRows(transaction, tables, job_id).ticks_after(from_ms - 1))
 
 
 def last_version(transaction: Transaction, tables: Tables, job_id: str) -> Job | None:
@@ -130,7 +108,7 @@ def last_version(transaction: Transaction, tables: Tables, job_id: str) -> Job |
 
 def set_next_due(ctx: ApplyContext, job: Job, due_ms: int) -> None:
     """Add the job's next tick to the `due` index."""
-    key = due_key(due_ms, bucket_of(job.job_id), job.job_id)
+    key = tick_key(due_ms, job.job_id)
     ctx.transaction.put(key, _due_value(job.version, job.team, ctx.version), db=ctx.tables.due)
 
 
@@ -141,7 +119,7 @@ def _due_value(job_version: int, team: str, _cluster_version: int) -> bytes:
 
 def set_first_ticks(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
     """Add the first tick of each new job to the `due` index."""
-    keys = due_keys([(job.first_due_ms, job.job_id.encode()) for job in jobs if job.first_due_ms is not None])
+    keys = [tick_key(job.first_due_ms, job.job_id) for job in jobs if job.first_due_ms is not None]
     teams = [job.team for job in jobs if job.first_due_ms is not None]
     values = {team: _due_value(1, team, ctx.version) for team in dict.fromkeys(teams)}
     ctx.transaction.insert_all(keys, list(map(values.__getitem__, teams)), db=ctx.tables.due)
@@ -151,7 +129,7 @@ def clear_next_due(ctx: ApplyContext, job: Job) -> None:
     """Remove the job's next tick from the `due` index."""
     due_ms = next_tick(ctx.transaction, ctx.tables, job)
     if due_ms is not None:
-        key = due_key(due_ms, bucket_of(job.job_id), job.job_id)
+        key = tick_key(due_ms, job.job_id)
         found = ctx.transaction.delete(key, db=ctx.tables.due)
         assert found, "a job's next tick must be in the due index"
 
@@ -172,9 +150,7 @@ def request_completion_check(ctx: ApplyContext, job_id: str) -> None:
 def _newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
     """Yield up to `limit` scheduled runs, then up to `limit` other runs, newest first."""
     for scheduled in (True, False):
-        rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=scheduled), None)
-        for key, _ in islice(rows, limit):
-            run_id = row_run_id(job_id, key)
+        for _, run_id, _ in islice(ctx.rows(job_id).newest(scheduled=scheduled), limit):
             if ctx.run(run_id) is not None:  # otherwise it was archived
                 yield run_id
 
@@ -204,10 +180,9 @@ def upcoming_ms(transaction: Transaction, tables: Tables, job: Job, after_ms: in
     """Return the first tick after a time whose run has not started, or else the job's next tick, if it has one."""
     if job.paused_ms is not None or job.quarantine is not None:
         return None
-    prefix = row_prefix(job.job_id, scheduled=True)
-    rows = transaction.rows(prefix, tick_row_key(job.job_id, after_ms + 1), db=tables.job_runs)
-    for key, _ in islice(rows, RUNS_AHEAD_MAX):
-        run = transaction.read(row_run_id(job.job_id, key).encode(), tables.runs, decode_run)
+    rows = JobRows(transaction, tables, job.job_id).ticks_after(after_ms)
+    for _, run_id, _ in islice(rows, RUNS_AHEAD_MAX):
+        run = transaction.read(run_id.encode(), tables.runs, decode_run)
         if run is not None and run.state in _UNSTARTED and not run.is_withdrawn:
             return run.due_ms
     return next_tick(transaction, tables, job)

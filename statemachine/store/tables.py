@@ -116,13 +116,14 @@ class Tables:
     tasks: Any  # key of applications, name \0 → Task
     task_queue: Any  # key of tasks, class release_ms run_id → nothing: runs that wait for a worker
     task_workers: Any  # key of applications, name → TaskWorker
-    due: Any  # due_ms, bucket, job_id → DueEntry
+    due: Any  # due_ms, stripe, job_id → DueEntry (due_keys.py)
     timers: Any  # at_ms, bucket, run_id → TimerEntry
     deadlines: Any  # at_ms, bucket, run_id → nothing
     runs: Any  # run_id → Run
     runs_by_state: Any  # state \0 run_id → nothing: cancelled and skipped runs (run_filters.py)
     run_nodes: Any  # start of a run_id → checksums of the nodes that these runs have had
-    job_runs: Any  # job_id \0 class due_ms suffix → (job version, next tick) for ticks
+    shelves: Any  # job_id → shelf (shelves.py)
+    job_runs: Any  # shelf job_id \0 class due_ms suffix → (job version, next tick) for ticks
     waiting: Any  # need, team \0 class release_ms run_id → nothing
     claims: Any  # node \0 incarnation run_id → token
     stops: Any  # like claims: the claims that must be stopped
@@ -132,7 +133,7 @@ class Tables:
     activity: Any  # step_ms, start_ms, team or nothing for the total → Activity (history/activity.py)
     history_files: Any  # day, sequence number → HistoryFile: the manifest of the archive
     expired_ticks: Any  # job_id or another scope → spans of due times whose runs were deleted (expired_ticks.py)
-    job_stats: Any  # job_id → JobStats
+    job_stats: Any  # shelf job_id → JobStats
     dead_runs: Any  # team \0 run_id → nothing
     dead_counts: Any  # team → total number of runs that ended dead
     dead_slices: Any  # job_id \0 cause \0 last stamp → DeadSlice: the dead list (statemachine/dead)

@@ -20,7 +20,7 @@ from statemachine.store.tables import (
     slot_prefix,
 )
 from statemachine.store.version_history import read_history, write_version
-from statemachine.upgrade import unversioned, version_3, version_4, version_5, version_6, version_6_runs
+from statemachine.upgrade import unversioned, version_3, version_4, version_5, version_6, version_6_due, version_6_runs
 from statemachine.upgrade.formats import UNVERSIONED
 from statemachine.upgrade.old_tables import OldTables
 
@@ -59,6 +59,7 @@ def convert(environment: Any, raw: Any, version: int) -> Transaction:
     else:
         state = tables.active(raw)
         version_6_runs.rekey_waiting_runs(state)
+        version_6_due.rekey_ticks(state)
         oldest_version = min((past for past, _ in read_history(state, state.tables)), default=version)
     for step_version, step in STEPS.items():
         if oldest_version <= step_version:

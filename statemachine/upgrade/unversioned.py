@@ -53,7 +53,8 @@ from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.job_health import HealthChange, index_health, read_error, read_stats
-from statemachine.store.keys import U64, dead_key, is_tick, pair_key, tick_row_key, unpack_row
+from statemachine.store.job_rows import unpack_row
+from statemachine.store.keys import U64, dead_key, is_tick, pair_key
 from statemachine.store.schedule_cursor import next_tick, set_next_due
 from statemachine.store.tables import APPLIED_KEY, CLOCK_KEY, COUNTERS_KEY, DEAD_LIST_KEY, OUTBOX_KEY
 from statemachine.store.usage import add_to_count
@@ -232,7 +233,7 @@ def _with_withdrawal(ctx: ApplyContext, run: Run) -> Run:
     job = ctx.job(run.job_id)
     if job is None or job.version == run.job_version or run.retries or not is_tick(run):
         return run
-    row = ctx.transaction.get(tick_row_key(run.job_id, run.due_ms), db=ctx.tables.job_runs)
+    row = ctx.rows(run.job_id).tick(run.due_ms)
     is_refired = row is not None and unpack_row(row)[0] == job.version
     reason = SkipReason.SUPERSEDED if job.paused_ms is None else SkipReason.PAUSED
     return replace(run, withdrawal=Withdrawal(reason, run.release_ms if is_refired else None))

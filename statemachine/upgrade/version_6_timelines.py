@@ -29,7 +29,8 @@ from statemachine.queries.run_index import RunIndex
 from statemachine.queries.tick_index import TickIndex
 from statemachine.store.apply_context import read_clock_ms
 from statemachine.store.checksums import Transaction
-from statemachine.store.keys import archive_key, is_tick, job_id_of, split_due_key, tick_row_key, unpack_row
+from statemachine.store.job_rows import JobRows, unpack_row
+from statemachine.store.keys import archive_key, is_tick, job_id_of, split_due_key
 from statemachine.upgrade.batches import batches
 
 _OLD_BUDGET = Struct(">QQQQ")
@@ -120,7 +121,7 @@ def _withdrawal(state: Transaction, cutoffs: tuple[_Cutoff, ...], run: Run) -> W
 
 def _fired_by(state: Transaction, run: Run) -> int:
     """Return the last job version that has fired the run's tick."""
-    row = state.get(tick_row_key(run.job_id, run.due_ms), db=state.tables.job_runs)
+    row = JobRows(state, state.tables, run.job_id).tick(run.due_ms)
     return run.job_version if row is None else max(run.job_version, unpack_row(row)[0])
 
 

@@ -29,7 +29,8 @@ from node.telemetry.applications import application_loads
 from node.telemetry.metrics import OVERDUE_AFTER_MS, findings_text
 from raftlog.base.errors import LogError
 from statemachine.model.records import Job
-from statemachine.queries.read_view import DueTick, ReadView
+from statemachine.queries.due_index import DueTick
+from statemachine.queries.read_view import ReadView
 
 CONFIRM_TIMEOUT_S = 0.5
 MEASURE_EVERY_S = 60

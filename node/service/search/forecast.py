@@ -21,16 +21,18 @@ from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of
 from node.policy.timeline import due_ms_of, spec_of
 from node.service.core.paging import in_turns
-from statemachine.model.records import BUCKETS
-from statemachine.queries.read_view import DueTick, ReadView
+from statemachine.queries.due_index import DueIndex, DueTick
+from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import bucket_of
 
 SAMPLE_JOBS = 10_000
 """Jobs whose schedules are evaluated. Up to this number, the forecast is exact."""
 EXACT_ROWS = 200_000
 """Rows of the `due` index that are read before any are skipped. One due time may use an eighth of those left."""
-SAMPLE_BUCKETS, SAMPLE_ROWS = 32, 8
-"""The least that is read of a due time. Its rows are ordered by bucket, which is a hash, so the first are a sample."""
+SAMPLE_ROWS = 1_000
+"""The rows from which a larger burst is estimated, to about 3%."""
+FEW_ROWS = 8
+"""Rows of one due time that are always counted exactly."""
 WORK_MAX = 400_000
 """Minutes with a start, summed over the distinct schedules: about a second."""
 WORK_S_MAX = 5.0
@@ -118,25 +120,24 @@ async def _strata(view: ReadView, team: str | None, start_ms: int, minutes: int)
 
 
 def _due_rows(view: ReadView, until_ms: int) -> Iterator[tuple[DueTick, float]]:
-    """Yield rows of the `due` index, each with the number of rows that it stands for.
+    """Yield rows of the `due` index, each with the number of rows that it stands for."""
+    index = view.due_index()
+    rows_left = EXACT_ROWS
+    at_ms = index.next_instant_ms(-1, until_ms)
+    while at_ms is not None:
+        sample = index.sample(at_ms, SAMPLE_ROWS)
+        estimate = len(sample.ticks) * sample.weight
+        if estimate < rows_left // 8 or _has_few_ticks(index, at_ms):
+            for tick in index.until(at_ms, after=(at_ms, 0, "")):
+                rows_left -= 1
+                yield tick, 1.0
+        else:
+            yield from zip(sample.ticks, repeat(sample.weight))
+        at_ms = index.next_instant_ms(at_ms, until_ms)
 
-    Of a due time with many rows, the first buckets are read in full, and then one more stretch of buckets that stands
-    for all the remaining ones.
-    """
-    rows, rows_left = view.due_until(until_ms), EXACT_ROWS
-    row = next(rows, None)
-    while row is not None:
-        due_ms, bucket, wanted = row.due_ms, row.bucket, max(rows_left // 8, SAMPLE_ROWS)
-        while row is not None and row.due_ms == due_ms and (wanted > 0 or row.bucket == bucket):
-            yield row, 1.0
-            bucket, wanted, rows_left, row = row.bucket, wanted - 1, rows_left - 1, next(rows, None)
-        stretch = min(max(bucket, SAMPLE_BUCKETS), BUCKETS - 1 - bucket)
-        while row is not None and row.due_ms == due_ms and row.bucket <= bucket + stretch:
-            yield row, (BUCKETS - 1 - bucket) / stretch
-            row = next(rows, None)
-        if row is not None and row.due_ms == due_ms:
-            rows = view.due_until(until_ms, after=(due_ms, BUCKETS, ""))
-            row = next(rows, None)
+
+def _has_few_ticks(index: DueIndex, at_ms: int) -> bool:
+    return len(list(index.until(at_ms, FEW_ROWS + 1, (at_ms, 0, "")))) <= FEW_ROWS
 
 
 async def _sample(strata: Sequence[_Stratum]) -> list[tuple[int, int, str]]:

@@ -15,10 +15,12 @@ from node.interface.jobs import JobFilter, JobSort
 from node.interface.responses import LabelListResponse, LabelResponse
 from node.service.core.paging import PAGE_BYTES_MAX, in_turns, invalid_cursor, stored_bytes
 from statemachine.model.limits import JOB_ID_LENGTH_MAX, NAME_SORTED_BYTES_MAX, TIME_MS_MAX
-from statemachine.model.records import BUCKETS, Job
+from statemachine.model.records import Job
+from statemachine.queries.due_index import DuePlace
 from statemachine.queries.job_index import NameEntry
-from statemachine.queries.read_view import DuePlace, ReadView
-from statemachine.store.keys import bucket_of, folded_name, name_key
+from statemachine.queries.read_view import ReadView
+from statemachine.store.due_keys import AFTER_STRIPES, stripe_of
+from statemachine.store.keys import folded_name, name_key
 
 JOBS_SCAN_MAX = 10_000
 """Jobs scanned per page. At this limit, the page ends early with a cursor."""
@@ -217,8 +219,8 @@ def _scan_ticks(view: ReadView, where: JobFilter, after: DuePlace | None) -> Ite
     """Yield the jobs in the tick index, then those without a next tick."""
     after_id = after[2] if after is not None and after[0] == NO_TICK_MS else None
     if after_id is None and where.state in (None, "active") and not where.finished:
-        for due_ms, bucket, job_id, _, team in view.due_until(TIME_MS_MAX, after=after):
-            yield _tick_text((due_ms, bucket, job_id)), view.job(job_id) if where.team in (None, team) else None
+        for tick in view.due_until(TIME_MS_MAX, after=after):
+            yield _tick_text(tick[:3]), view.job(tick.job_id) if where.team in (None, tick.team) else None
     for job_id in _by_id(view, where, after_id):
         yield _tick_text(_place_of(job_id, None)), view.job(job_id) if view.next_run_ms(job_id) is None else None
 
@@ -244,7 +246,7 @@ def _name_prefix(where: JobFilter) -> bytes:
 
 
 def _place_of(job_id: str, next_ms: int | None) -> DuePlace:
-    return (NO_TICK_MS, 0, job_id) if next_ms is None else (next_ms, bucket_of(job_id), job_id)
+    return (NO_TICK_MS, 0, job_id) if next_ms is None else (next_ms, stripe_of(job_id), job_id)
 
 
 def _tick_text(place: DuePlace) -> str:
@@ -255,9 +257,9 @@ def _tick_place(text: str | None) -> DuePlace | None:
     if text is None:
         return None
     try:
-        due_ms, bucket, job_id = text.split(":", 2)
-        if 0 <= int(due_ms) <= NO_TICK_MS and 0 <= int(bucket) < BUCKETS and len(job_id) <= JOB_ID_LENGTH_MAX:
-            return int(due_ms), int(bucket), job_id
+        due_ms, stripe, job_id = text.split(":", 2)
+        if 0 <= int(due_ms) <= NO_TICK_MS and 0 <= int(stripe) < AFTER_STRIPES and len(job_id) <= JOB_ID_LENGTH_MAX:
+            return int(due_ms), int(stripe), job_id
     except ValueError:
         pass
     raise invalid_cursor()

@@ -106,13 +106,13 @@ async def _jobs(view: ReadView, until_ms: int, team: str | None) -> AsyncIterato
     """Yield (next tick, job) in tick order."""
     if team is None or view.team_use(team).jobs > JOBS_MAX:
         scanned = 0
-        async for due_ms, _, job_id, _, job_team in in_turns(view.due_until(until_ms)):
+        async for tick in in_turns(view.due_until(until_ms)):
             if (scanned := scanned + 1) > TICKS_MAX:
                 raise _too_many(TICKS_MAX)
-            if team in (None, job_team):
-                job = view.job(job_id)
+            if team in (None, tick.team):
+                job = view.job(tick.job_id)
                 assert job is not None, "a job that is due must exist"
-                yield due_ms, job
+                yield tick.due_ms, job
         return
     due: list[tuple[int, str]] = []
     async for job in in_turns(view.jobs_after(team)):

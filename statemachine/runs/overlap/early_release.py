@@ -10,15 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from statemachine.model.limits import EARLY_RELEASE_SCAN_MAX
+from statemachine.model.limits import EARLY_RELEASE_SCAN_MAX, TIME_MS_MAX
 from statemachine.model.records import Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.events import WithdrawRequested
 from statemachine.runs.lifecycle import activate, change, is_released_early, reschedule
 from statemachine.runs.ticks.creation import has_long_jitter
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import parked_prefix, row_prefix, row_run_id, tick_row_key
-from statemachine.store.schedule_cursor import rows_before
+from statemachine.store.keys import parked_prefix
 
 
 def may_release_early(ctx: ApplyContext, job: Job, run: Run) -> bool:
@@ -55,15 +54,15 @@ def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
     return not ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)
 
 
-def _newest_ticks(ctx: ApplyContext, job_id: str, before: bytes | None = None) -> Iterator[Run | None]:
-    """Yield the runs of the job's ticks below the row `before`, newest first, or None for one that is not stored."""
-    rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job_id, scheduled=True), before)
-    return (ctx.run(row_run_id(job_id, key)) for key, _ in islice(rows, EARLY_RELEASE_SCAN_MAX))
+def _newest_ticks(ctx: ApplyContext, job_id: str, until_ms: int = TIME_MS_MAX) -> Iterator[Run | None]:
+    """Yield the runs of the job's ticks up to `until_ms`, newest first, or None for one that is not stored."""
+    rows = ctx.rows(job_id).ticks_until(until_ms)
+    return (ctx.run(run_id) for _, run_id, _ in islice(rows, EARLY_RELEASE_SCAN_MAX))
 
 
-def _last_scheduled_tick(ctx: ApplyContext, job_id: str, before: bytes | None = None) -> Run | None:
+def _last_scheduled_tick(ctx: ApplyContext, job_id: str, until_ms: int = TIME_MS_MAX) -> Run | None:
     """Return the last tick that waits for its release. Ticks are released in order, so none precedes a claimed one."""
-    for run in _newest_ticks(ctx, job_id, before):
+    for run in _newest_ticks(ctx, job_id, until_ms):
         if run is None or run.token or run.state is RunState.SCHEDULED:
             return run if run is not None and run.state is RunState.SCHEDULED else None
     return None
@@ -73,7 +72,7 @@ def is_out_of_order(ctx: ApplyContext, run: Run) -> bool:
     """Return whether a scheduled tick must wait for the Release of an earlier one, which was lost or overtaken."""
     if run.kind is not RunKind.SCHEDULED or run.state is not RunState.SCHEDULED:
         return False
-    earlier = _last_scheduled_tick(ctx, run.job_id, tick_row_key(run.job_id, run.due_ms))
+    earlier = _last_scheduled_tick(ctx, run.job_id, run.due_ms - 1)
     return earlier is not None and earlier.release_ms <= run.release_ms
 
 

@@ -6,11 +6,10 @@ The ticks of an `all_nodes` job are followed on one node, so their runs are that
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import takewhile
 
 from statemachine.model.records import Run, RunKind
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import node_run_id, row_prefix, row_run_id, tick_row_key
+from statemachine.store.keys import node_run_id
 
 
 def pinned_node(run: Run) -> str | None:
@@ -20,21 +19,17 @@ def pinned_node(run: Run) -> str | None:
 
 def runs_after(ctx: ApplyContext, run: Run) -> Iterator[Run | None]:
     """Yield the runs of the ticks after that of `run`, oldest first."""
-    prefix = row_prefix(run.job_id, scheduled=True)
-    start = tick_row_key(run.job_id, run.due_ms + 1)
-    for key, _ in ctx.transaction.rows(prefix, start, db=ctx.tables.job_runs):
-        yield _run_at(ctx, run.job_id, key, pinned_node(run))
+    for _, run_id, _ in ctx.rows(run.job_id).ticks_after(run.due_ms):
+        yield _run_on(ctx, run_id, pinned_node(run))
 
 
 def runs_between(ctx: ApplyContext, job_id: str, node: str | None, from_ms: int, until_ms: int) -> Iterator[Run | None]:
     """Yield the runs of the ticks from `from_ms` to `until_ms`, both inclusive, newest first."""
-    prefix = row_prefix(job_id, scheduled=True)
-    end = tick_row_key(job_id, max(until_ms + 1, 0))
-    keys = (key for key, _ in ctx.transaction.rows_before(prefix, end, db=ctx.tables.job_runs))
-    for key in takewhile(tick_row_key(job_id, from_ms).__le__, keys):
-        yield _run_at(ctx, job_id, key, node)
+    for due_ms, run_id, _ in ctx.rows(job_id).ticks_until(until_ms):
+        if due_ms < from_ms:
+            return
+        yield _run_on(ctx, run_id, node)
 
 
-def _run_at(ctx: ApplyContext, job_id: str, key: bytes, node: str | None) -> Run | None:
-    run_id = row_run_id(job_id, key)
+def _run_on(ctx: ApplyContext, run_id: str, node: str | None) -> Run | None:
     return ctx.run(run_id if node is None else node_run_id(run_id, node))

@@ -61,5 +61,16 @@ def test_a_burst_allows_for_the_ticks_before_it() -> None:
 def test_an_open_burst_stays_open_if_it_looks_fired_and_opens_no_other_second() -> None:
     counts, look_ahead = {BEGIN_MS + 30_000: 100_000}, LookAhead(CLUSTER)
     look_ahead.advance(BEGIN_MS, view_of(counts), ())
+    look_ahead.begin(BEGIN_MS + 30_000)
     look_ahead.advance(BEGIN_MS + 10_000, view_of({}), ())
     assert [look_ahead.covers(BEGIN_MS + ms) for ms in (29_999, 30_000, 30_999, 31_000)] == [False, True, True, False]
+
+
+def test_a_burst_that_was_opened_before_the_rate_was_measured_closes_again() -> None:
+    view, look_ahead = view_of({BEGIN_MS + 60_000: 70_000, BEGIN_MS + 120_000: 70_000}), LookAhead(CLUSTER)
+    look_ahead.advance(BEGIN_MS, view, ())
+    assert len(look_ahead.bursts) == 2
+    look_ahead.begin(BEGIN_MS + 60_000)
+    look_ahead.rate.observe(100_000, 10_000)
+    look_ahead.advance(BEGIN_MS + 10_000, view, ())
+    assert list(look_ahead.bursts) == [BEGIN_MS + 60_000]

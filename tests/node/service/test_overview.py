@@ -12,8 +12,7 @@ import pytest
 
 from node.interface.jobs import Forecast
 from node.policy.resources import CalendarRequest
-from node.service import overview
-from node.service.search import forecast
+from node.service.search import forecast, forecast_cache
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
@@ -113,34 +112,58 @@ async def test_a_minute_is_counted_even_if_none_of_its_jobs_is_examined(
 
 def test_a_burst_is_estimated_from_a_part_of_its_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forecast, "EXACT_ROWS", 0)
-    monkeypatch.setattr(forecast, "SAMPLE_BUCKETS", 256)
-    burst = [put_job(sha256(b"%d" % number).hexdigest()[:20], first_due_ms=NOW_MS + 1000) for number in range(500)]
+    burst = [put_job(sha256(b"%d" % number).hexdigest()[:20], first_due_ms=NOW_MS + 1000) for number in range(3000)]
     with scratch_driver() as driver:
         driver.apply(*burst, put_job("after", first_due_ms=NOW_MS + 2000))
         with driver.read_view() as view:
             *sampled, (last, weight) = forecast._due_rows(view, NOW_MS + 2000)
     assert len(sampled) < 200
-    assert sum(weight for _, weight in sampled) == pytest.approx(500, rel=0.2)
+    assert sum(weight for _, weight in sampled) == pytest.approx(3000, rel=0.2)
     assert (last.job_id, weight) == ("after", 1)
 
 
 async def test_an_expensive_forecast_is_reused_for_a_while(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     await make(idle, "first")
-    service: Any = idle.service.overview
+    forecasts: Any = idle.service.overview._forecasts
     now_ms = [(await forecast_of(idle, "nobody")).start_ms + 5 * MINUTE_MS]
-
     compute = forecast.forecast_of
 
     async def slow(*arguments: Any) -> Forecast:
         now_ms[0] += 4000
         return await compute(*arguments)
 
-    monkeypatch.setattr(overview, "forecast_of", slow)
-    monkeypatch.setattr(service, "_clock", type("Clock", (), {"wall_ms": lambda _: now_ms[0]})())
+    monkeypatch.setattr(forecast_cache, "forecast_of", slow)
+    monkeypatch.setattr(forecasts, "_clock", type("Clock", (), {"wall_ms": lambda _: now_ms[0]})())
     before = await forecast_of(idle)
     await make(idle, "second")
     now_ms[0] += 2 * MINUTE_MS
     reused = await forecast_of(idle)
     assert (reused.start_ms, reused.runs[:-2]) == (before.start_ms + 2 * MINUTE_MS, before.runs[2:])
     now_ms[0] += 2 * MINUTE_MS
+    assert max((await forecast_of(idle)).runs) == 1, "nobody waits for the refresh"
+    await forecasts._tasks.wait_idle()
     assert max((await forecast_of(idle)).runs) == 2
+    await make(idle, "third")
+    now_ms[0] += 11 * MINUTE_MS
+    assert max((await forecast_of(idle)).runs) == 3
+
+
+async def test_a_forecast_is_completed_although_its_request_gives_up(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started, may_finish, finished = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+    async def slow(*arguments: Any) -> Forecast:
+        started.set()
+        await may_finish.wait()
+        finished.set()
+        return await forecast.forecast_of(*arguments)
+
+    monkeypatch.setattr(forecast_cache, "forecast_of", slow)
+    request = asyncio.create_task(forecast_of(idle))
+    await started.wait()
+    request.cancel()
+    await asyncio.wait([request])
+    may_finish.set()
+    await idle.service.overview._forecasts._tasks.wait_idle()
+    assert finished.is_set()

@@ -29,7 +29,8 @@ from statemachine.model.records import Run, RunState
 from statemachine.protocol.codec import encode
 from statemachine.queries.read_view import ReadView
 from statemachine.store.expired_ticks import UNTRACKED
-from statemachine.store.keys import pack_row, run_id_of, tick_row_key
+from statemachine.store.job_rows import JobRows
+from statemachine.store.keys import parse_run_id, run_id_of
 from tests.support.node.explanations import SlowTarget
 
 pytestmark = pytest.mark.slow
@@ -106,7 +107,7 @@ class Cluster(MemoryCluster):
         with self.machine.begin(write=True) as transaction:
             tables = transaction.tables
             transaction.put(run.run_id.encode(), encode(run), db=tables.runs)
-            transaction.put(tick_row_key(run.job_id, due_ms), pack_row(0, None), overwrite=False, db=tables.job_runs)
+            JobRows(transaction, tables, run.job_id).add(parse_run_id(run_id_of(run.job_id, due_ms)))
 
 
 @pytest.fixture

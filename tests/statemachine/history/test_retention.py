@@ -14,6 +14,7 @@ from statemachine.model.limits import PRUNE_AFTER_MS
 from statemachine.model.records import AttemptOutcome, RunState, SkipReason
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
+from statemachine.store.shelves import without_shelf
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, skipped, tick
 from tests.support.statemachine.runs import die
 
@@ -187,7 +188,7 @@ def test_a_deleted_job_expires_after_its_history(owned: Driver) -> None:
         assert not any(job for _, job in view.jobs_to_check(only_deleted=True))
         assert view.job_stats("foo_bar").succeeded == len(DUES)
     assert kept(owned, "foo_bar") == DUES
-    assert b"foo" not in owned.table("job_stats")
+    assert not [key for table in ("job_stats", "shelves") for key in owned.table(table) if key.endswith(b"foo")]
 
 
 def test_only_jobs_whose_records_can_expire_are_checked(owned: Driver) -> None:
@@ -204,10 +205,11 @@ def test_only_jobs_whose_records_can_expire_are_checked(owned: Driver) -> None:
         c.DeleteJob(now_ms=NOW_MS, job_id="deleted"),
     )
     with owned.read_view() as view:
-        checked = [(job_id, job is not None) for job_id, job in view.jobs_to_check()]
-        assert [job_id for job_id, _ in view.jobs_to_check("once")] == ["once_more", "restored", "updated"]
+        places = list(view.jobs_to_check())
+        assert list(view.jobs_to_check(places[2][0])) == places[3:]
+    checked = {without_shelf(place.encode()).decode(): job is not None for place, job in places}
     names = ("backfill", "deleted", "manual", "once", "once_more", "restored", "updated")
-    assert checked == [(job_id, job_id != "once") for job_id in names]
+    assert checked == {job_id: job_id != "once" for job_id in names}
     assert expired(owned, EVERYTHING, "once") is None
 
 

@@ -14,7 +14,7 @@ from statemachine.model.records import AttemptOutcome, Job, Team
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode, encode_command
 from statemachine.protocol.commands import RepairTable
-from statemachine.store.keys import bucket_of, due_key
+from statemachine.store.due_keys import tick_key
 from tests.support.marks import example_count
 from tests.support.statemachine.driver import VERSION, Driver, Proposal, scratch_driver
 from tests.support.statemachine.random_histories import SLOW
@@ -129,7 +129,7 @@ ITEMS = st.builds(
     ).map(tuple),
     next_ms=st.one_of(st.none(), ANY_INT),
 )
-KEYS = st.sampled_from([b"A", b"000000001388-A", due_key(5000, bucket_of("A"), "A")])
+KEYS = st.sampled_from([b"A", b"000000001388-A", tick_key(5000, "A")])
 RUN_IDS = st.one_of(st.just("000000001388-A"), TEXTS)
 BOUNDARY_COMMANDS: st.SearchStrategy[c.Command] = st.one_of(
     st.builds(c.PutJob, now_ms=TIMES, job=JOBS, expected_version=st.integers(0, 2), idempotency_key=TEXTS),

@@ -24,7 +24,7 @@ def test_due_ticks_are_ordered_and_resume_after_a_cursor(driver: Driver) -> None
 
 
 @pytest.mark.slow
-def test_burst_size_is_estimated_from_a_sample_of_buckets(driver: Driver) -> None:
+def test_burst_size_is_estimated_from_a_sample(driver: Driver) -> None:
     driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS) for number in range(6000)])
     driver.apply(put_job("later", first_due_ms=DUE_MS + 1500), put_job("toolate", first_due_ms=DUE_MS + 10_000))
     with driver.read_view() as view:
@@ -32,7 +32,7 @@ def test_burst_size_is_estimated_from_a_sample_of_buckets(driver: Driver) -> Non
         assert set(counts) == {DUE_MS, DUE_MS + 1000}
         assert 3000 < counts[DUE_MS] < 12_000
         assert counts[DUE_MS + 1000] >= 1
-        assert rows < 200
+        assert rows < 300
         assert view.due_counts(DUE_MS + 1, DUE_MS + 1400, ()) == ({}, 0)
 
 
@@ -47,12 +47,12 @@ def test_many_distinct_due_times_are_estimated_and_do_not_hide_a_later_burst(dri
 
 @pytest.mark.slow
 def test_partly_fired_burst_is_still_detected(driver: Driver) -> None:
-    """Ticks fire in bucket order, and the first half of this burst has already fired."""
+    """Ticks fire in order of job ID, and the first half of this burst has already fired."""
     names = [f"J{number}" for number in range(6000)]
-    driver.apply(*[put_job(name, first_due_ms=DUE_MS) for name in names if bucket_of(name) >= BUCKETS // 2])
+    driver.apply(*[put_job(name, first_due_ms=DUE_MS) for name in sorted(names)[3000:]])
     with driver.read_view() as view:
         counts, _ = view.due_counts(DUE_MS, DUE_MS + 9_000, range(BUCKETS))
-        assert counts[DUE_MS] > 3000
+        assert 2000 < counts[DUE_MS] < 4000
 
 
 def test_tick_is_waiting_once_it_has_an_unstarted_run(owned: Driver) -> None:
@@ -71,10 +71,25 @@ def test_owned_buckets_are_listed_with_their_epochs(owned: Driver) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("owned", [range(342), range(342, 683), [*range(5, 300), 1023], [*range(40), *range(600, 610)]])
+@pytest.mark.parametrize("owned", [range(342), range(342, 683), [*range(5, 300), 1023], range(2, 1024, 5)])
 def test_burst_is_detected_after_the_other_nodes_have_fired_their_ticks(driver: Driver, owned: Sequence[int]) -> None:
     names = [f"J{number}" for number in range(6000)]
     driver.apply(*[put_job(name, first_due_ms=DUE_MS) for name in names if bucket_of(name) in owned])
     with driver.read_view() as view:
         counts, _ = view.due_counts(DUE_MS, DUE_MS + 9_000, owned)
         assert 4000 < counts[DUE_MS] < 8000
+
+
+@pytest.mark.slow
+def test_a_sample_ends_with_the_stripe_that_makes_it_large_enough(driver: Driver) -> None:
+    driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS) for number in range(6000)])
+    with driver.read_view() as view:
+        ticks, weight = view.due_index().sample(DUE_MS, 60)
+    assert 60 <= len(ticks) < 80
+    assert len(ticks) * weight == pytest.approx(6000, rel=0.3)
+
+
+def test_an_instant_without_ticks_has_an_empty_sample(driver: Driver) -> None:
+    driver.put("A", first_due_ms=DUE_MS + 1)
+    with driver.read_view() as view:
+        assert view.due_index().sample(DUE_MS, 60).ticks == []

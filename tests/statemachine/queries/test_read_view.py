@@ -17,6 +17,7 @@ from statemachine.protocol.commands import (
     RunNow,
 )
 from statemachine.queries.read_view import ReadView
+from statemachine.store.due_keys import stripe_of
 from statemachine.store.keys import bucket_of, run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, missed, put_job, skipped, tick
 from tests.support.statemachine.runs import finish
@@ -207,7 +208,7 @@ def test_due_ticks_are_paged_in_time_order(driver: Driver) -> None:
     with driver.read_view() as view:
         found = list(view.due_until(2000))
         assert [(row.due_ms, row.job_id, row.version) for row in found] == [
-            *sorted([(1000, "B", 1), (1000, "D", 1)], key=lambda place: bucket_of(place[1])),
+            *sorted([(1000, "B", 1), (1000, "D", 1)], key=lambda place: stripe_of(place[1])),
             (2000, "C", 1),
         ]
         assert [row.bucket for row in found] == [bucket_of(row.job_id) for row in found]

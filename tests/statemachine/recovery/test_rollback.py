@@ -210,11 +210,11 @@ def test_repair_quarantines_a_job_that_it_cannot_check(machine: Driver, plant: P
         with machine.read_view() as view:
             return view.find_stuck("jobs", None, rows_max=10, keys_max=10).keys
 
-    plant("repair.defects.tick_key")
+    plant("repair.defects.next_tick_key")
     assert suspects() == [b"BAD"]
     machine.apply(c.Repair(now_ms=NOW_MS, items=(c.RepairItem(table="jobs", key=b"BAD"),)))
     assert (quarantined(machine), suspects()) == (["BAD"], [])
-    plant("repair.defects.tick_key", "Z", error=MemoryError)
+    plant("repair.defects.next_tick_key", "Z", error=MemoryError)
     with pytest.raises(MemoryError):
         suspects()
 

@@ -18,8 +18,6 @@ from statemachine.store.keys import (
     bucket_of,
     due_key,
     parse_run_id,
-    row_key,
-    row_run_id,
     run_id_of,
     session_prefix,
     split_due_key,
@@ -97,12 +95,6 @@ def test_an_invalid_run_id_parses_to_none(text: str) -> None:
 def test_any_text_parses_to_none_or_to_itself(text: str) -> None:
     key = parse_run_id(text)
     assert key is None or text_of(key) == text
-
-
-@pytest.mark.slow
-@given(run_keys)
-def test_a_row_key_yields_its_run_id(key: RunKey) -> None:
-    assert row_run_id(key.job_id, row_key(key)) == text_of(key)
 
 
 @given(times, st.integers(0, 1023), job_ids)

@@ -19,7 +19,8 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_job, decode_run, encode_command
 from statemachine.store.errors import CorruptState
 from statemachine.store.expired_ticks import UNTRACKED
-from statemachine.store.keys import U64, pack_row, pair_key, run_id_of, tick_row_key
+from statemachine.store.job_rows import pack_row
+from statemachine.store.keys import U64, pair_key, run_id_of
 from statemachine.upgrade import unversioned
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, scratch_driver, tick
 from tests.support.statemachine.unversioned import Rows, Successor, check_state, convert_rows, unfinished_runs
@@ -61,6 +62,8 @@ def test_every_record_and_index_row_is_kept(converted: Driver, stored: Rows) -> 
     for name, rows in stored.items():
         if name in rekeyed:
             assert len(converted.table(rekeyed[name])) == len(rows), name
+        elif name == "due":  # The middle of a key was the job's bucket.
+            assert {key[:8] + key[10:] for key in converted.table(name)} == {key[:8] + key[10:] for key in rows}
         elif name not in ("meta", "ended", "results", "rotation", "targets", "teams"):
             assert converted.table(name).keys() == rows.keys(), name
     for key, value in stored["runs"].items():
@@ -231,7 +234,7 @@ def old_state(job: bytes, *runs: bytes, **tables: dict[bytes, bytes]) -> Rows:
         "jobs": {b"A": job},
         "job_stats": {b"A": row(0, dead)},
         "runs": {run[0].encode(): value for run, value in zip(fields, runs, strict=True)},
-        "job_runs": {tick_row_key("A", run[5]): pack_row(run[2], run[5] + 1000) for run in fields},
+        "job_runs": {b"A\0s" + U64.pack(run[5]): pack_row(run[2], run[5] + 1000) for run in fields},
         **tables,
     }
 

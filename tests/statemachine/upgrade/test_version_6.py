@@ -12,10 +12,10 @@ from statemachine.model.targets import HttpTarget, TaskTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run, encode
 from statemachine.store.groups import CHANGED_JOBS
-from statemachine.store.keys import U64, archive_key, bucket_of, due_key, pair_prefix, team_prefix
+from statemachine.store.keys import U64, archive_key, bucket_of, due_key, pair_prefix, split_due_key, team_prefix
 from statemachine.store.tables import DEAD_LIST_KEY, TABLE_NAMES, VERSIONS_KEY
 from statemachine.upgrade.version_3 import UNINDEXED_RUN_KEY
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick
 from tests.support.statemachine.old_rows import clear_tables, convert_from, put_rows, set_fields
 from tests.support.statemachine.runs import finish, manual, run_now
 from tests.support.statemachine.timeline import Timeline
@@ -143,3 +143,14 @@ def test_orphaned_index_row_does_not_stop_the_conversion(owned: Driver) -> None:
     clear_tables(owned, "runs")
     convert_from(owned, 6)
     assert len(owned.table("claims")) == 1
+
+
+def test_next_ticks_move_from_their_buckets_to_their_stripes(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.upgrade.batches.BATCH_ROWS", 7)
+    owned.apply(*[put_job(f"J{number}", first_due_ms=NOW_MS + 1000 * (number % 3)) for number in range(300)])
+    expected = owned.table("due")
+    places = {split_due_key(key): value for key, value in expected.items()}
+    clear_tables(owned, "due")
+    put_rows(owned, "due", {due_key(at_ms, bucket_of(job), job): value for (at_ms, _, job), value in places.items()})
+    convert_from(owned, 6)
+    assert owned.table("due") == expected

@@ -15,11 +15,12 @@ from msgspec.structs import replace
 from chaos.fuzz import invariants
 from node.policy.resume_point import resume_point
 from node.policy.timeline import spec_of, timeline_of
-from statemachine.model.records import Job, Run, RunState, SkipReason, Withdrawal
+from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, Withdrawal
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_job, decode_run, encode
 from statemachine.runs.lifecycle import skip
-from statemachine.store.keys import archive_key, pack_row, run_id_of, tick_row_key
+from statemachine.store.job_rows import pack_row
+from statemachine.store.keys import RunKey, archive_key, run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, tick
 from tests.support.statemachine.old_rows import clear_tables, convert_from, put_rows, set_fields
 from tests.support.statemachine.timeline import Timeline
@@ -159,7 +160,9 @@ def test_job_that_was_created_paused_has_no_cutoff(owned: Driver) -> None:
 def fire_again(driver: Driver) -> None:
     """Let version 2 fire the held tick with a later release."""
     set_fields(driver, "runs", decode_run, rearm_release_ms=DUE_MS + 500)
-    put_rows(driver, "job_runs", {tick_row_key("A", TICK_MS): pack_row(2, NEXT_MS)})
+    with driver.read_view() as view:
+        row_key = view.job_rows("A").key_of(RunKey(TICK_MS, "A", RunKind.SCHEDULED, ""))
+    put_rows(driver, "job_runs", {row_key: pack_row(2, NEXT_MS)})
 
 
 def hand_back(driver: Driver) -> Run:

@@ -12,7 +12,9 @@ from node.policy.plans import PlanCache
 from node.scheduling.ticker import Ticker
 from statemachine.model.records import Calendar, Interruption, Job
 from statemachine.protocol.commands import Fire, FireRun, FireSkip
-from statemachine.queries.read_view import DuePlace, DueTick, TimerDue
+from statemachine.queries.due_index import DuePlace, DueTick
+from statemachine.queries.read_view import TimerDue
+from statemachine.store.due_keys import stripe_of
 
 CLUSTER = ClusterSettings()
 BEGIN_MS = 1_796_004_000_000
@@ -64,7 +66,7 @@ class State:
 
     def add(self, job: Job, first_ms: int, bucket: int = 0) -> None:
         self.jobs[job.job_id] = job
-        self.due[job.job_id] = DueTick(first_ms, bucket, job.job_id, job.version, job.team)
+        self.due[job.job_id] = DueTick(first_ms, stripe_of(job.job_id), job.job_id, job.version, job.team, bucket)
 
     def job(self, job_id: str) -> Job | None:
         return self.jobs.get(job_id)

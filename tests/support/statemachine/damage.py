@@ -11,6 +11,7 @@ from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import Repair, RepairItem, RepairTable
 from statemachine.queries.read_view import ReadView
 from statemachine.repair.defects import subject_of
+from statemachine.store.due_keys import tick_key
 from statemachine.store.keys import U64, bucket_of, due_key, parked_key, parked_prefix, parse_run_id, session_prefix
 from tests.support.statemachine.driver import Driver
 
@@ -56,7 +57,7 @@ def _row(table: str, name: str, at: str) -> tuple[bytes, bytes]:
     job_id = name if parsed is None else parsed.job_id
     match table:
         case "due":
-            return encode(DueEntry(version=1)), due_key(int(at), bucket_of(job_id), job_id)
+            return encode(DueEntry(version=1)), tick_key(int(at), job_id)
         case "timers":
             return encode(TimerEntry(token=0, kind="retry")), due_key(int(at), bucket_of(job_id), name)
         case "deadlines":

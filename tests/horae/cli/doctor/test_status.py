@@ -52,7 +52,7 @@ def test_a_slow_or_failed_forecast_does_not_fail_the_command(
         await asyncio.sleep(0.3 if is_slow else 0)
         raise Unavailable
 
-    monkeypatch.setattr("node.service.overview.forecast_of", forecast_of)
+    monkeypatch.setattr("node.service.search.forecast_cache.forecast_of", forecast_of)
     monkeypatch.setattr("horae.cli.support.api.OPTIONAL_S", 0.01 if is_slow else 60)
     text = horae("status", "-o", "table").stdout
     assert "not known yet" in text
