@@ -10,7 +10,9 @@ from node.base.clock import rfc3339
 from node.interface.responses import UnreachableResponse, UnrunnableJobResponse, UnrunnableJobsResponse
 from node.policy.pending_reasons import describe_wait, obstacles_in, unplaceable
 from node.service.core.paging import decode_cursor, encode_cursor, in_turns
-from node.service.core.reads import Reads
+from node.service.core.reads import Reads, stored_job
+from statemachine.dispatch.obstacles import Obstacles
+from statemachine.model.records import Job
 from statemachine.queries.read_view import ReadView
 
 LISTING = "unrunnable jobs"
@@ -22,16 +24,21 @@ UNREACHABLE_TEAMS_MAX = 1000
 async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobsResponse:
     """Check the jobs after `cursor`, ignoring paused ones and those with no further tick. There is no index."""
     after = decode_cursor(LISTING, cursor)
-    checked, found = 0, []
+    checked = 0
+    found = []
+    reasons: dict[object, str | None] = {}
     async with reads.scan_at(await reads.read_index()) as (view, _):
         obstacles = obstacles_in(view)
-        async for job in in_turns(islice(view.jobs_after(after_id=after), JOBS_CHECKED_MAX)):
-            checked, after = checked + 1, job.job_id
-            unmet = obstacles.unmet_requirement(job.team, job.run_on, job.target_type)
-            reason = view.missing_grant(job) if unmet is None else describe_wait(unmet, job.team)
-            if reason is not None and job.paused_ms is None and view.next_run_ms(job.job_id) is not None:
-                found.append(UnrunnableJobResponse(job_id=job.job_id, team=job.team, name=job.name, reason=reason))
-        has_more = next(view.jobs_after(after_id=after), None) is not None
+        jobs = view.requirements_after(after or "")
+        async for job_id, requirements in in_turns(islice(jobs, JOBS_CHECKED_MAX)):
+            checked += 1
+            after = job_id
+            if requirements not in reasons:
+                reasons[requirements] = _why_unrunnable(view, obstacles, stored_job(view, job_id))
+            if (reason := reasons[requirements]) is not None and view.next_run_ms(job_id) is not None:
+                job = stored_job(view, job_id)
+                found.append(UnrunnableJobResponse(job_id=job_id, team=job.team, name=job.name, reason=reason))
+        has_more = next(jobs, None) is not None
         return UnrunnableJobsResponse(
             checked=checked,
             total=view.counters().jobs,
@@ -41,6 +48,11 @@ async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobsRes
             queued_runs=unplaceable(view),
             next_cursor=encode_cursor(LISTING, after) if has_more else None,
         )
+
+
+def _why_unrunnable(view: ReadView, obstacles: Obstacles, job: Job) -> str | None:
+    unmet = obstacles.unmet_requirement(job.team, job.run_on, job.target_type)
+    return view.missing_grant(job) if unmet is None else describe_wait(unmet, job.team)
 
 
 def find_unreachable(view: ReadView, now_ms: int) -> Iterator[UnreachableResponse]:
