@@ -66,14 +66,20 @@ class DiskBytes(NamedTuple):
 
 
 def disk_bytes(cluster: LocalCluster) -> DiskBytes:
-    """Return what the running nodes have read from the disk and written to it since their start."""
+    """Return what the running nodes have read from the disk since their start, and written to their databases.
+
+    The kernel's `write_bytes` would be several times too high: it counts a whole folio of up to 2 MB for each page that
+    is written. `wchar` is exact for a Raft process, whose socket calls it does not count.
+    """
     groups = {cluster.pid(name) for name in cluster.running}
-    totals = Counter[bytes]()
+    read = written = 0
     for process in running_processes():
         if process.group in groups:
-            lines = (line.split() for line in _read(process.pid, "io").splitlines())
-            totals.update({name: int(value) for name, value in lines})
-    return DiskBytes(totals[b"read_bytes:"], totals[b"write_bytes:"])
+            counts = dict(line.split() for line in _read(process.pid, "io").splitlines())
+            read += int(counts.get(b"read_bytes:", 0))
+            if b"raft_process" in _read(process.pid, "cmdline"):
+                written += int(counts.get(b"wchar:", 0))
+    return DiskBytes(read, written)
 
 
 def _read(pid: int, name: str) -> bytes:
