@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import secrets
 import shutil
 from collections import defaultdict
 from dataclasses import dataclass
@@ -11,9 +12,11 @@ from itertools import pairwise
 from pathlib import Path
 from statistics import median
 
+from bench.harness.api import Api
 from bench.harness.benchmark import Environment
 from bench.harness.cpu import disk_bytes
 from bench.harness.errors import BenchFailed
+from bench.harness.jobs import create_jobs, distant_schedule
 from bench.harness.receiver import Deliveries
 from bench.harness.stats import Round, percentile
 from bench.large_table.generate import write_cluster
@@ -29,9 +32,13 @@ SLOWDOWN = 2.0
 """A large table takes up to this many times as long per job as the probe, including its copies."""
 START_S = 30
 """Time for the nodes to start, and to prepare the first burst."""
+SETTLE_S = 20
+"""Time for the results of the last burst to be recorded."""
 START_TIMEOUT_S = 600.0
 FIRST_P99, WORST_P99 = "start delay p99, first minute (s)", "start delay p99, worst minute (s)"
 MEDIAN_P99 = "start delay p99, median minute (s)"
+EMPTY_CREATES = "creates per second, empty table"
+FULL_CREATES = "creates per second, full table"
 WRITTEN, READ = "written per run and member (KB)", "read per run and member (KB)"
 
 
@@ -40,7 +47,7 @@ class Mission:
     """`jobs` daily jobs that have run before, of which about `per_minute` are due at the start of each minute.
 
     Meanwhile the dashboard is open, and commands run every minute. A backup starts after a third of the time, and the
-    leader is killed in a burst after two thirds.
+    leader is killed in a burst after two thirds. Before and afterwards, `creates` jobs are created in batches.
     """
 
     jobs: int = 10_000_000
@@ -48,6 +55,7 @@ class Mission:
     """The default is 100 million runs a day."""
     minutes: int = 30
     teams: int = 200
+    creates: int = 100_000
 
     @property
     def description(self) -> str:
@@ -64,6 +72,8 @@ class Mission:
         return round(self.jobs / self._period)
 
     async def measure(self, env: Environment) -> Round:
+        async with env.cluster("empty") as (_, api):
+            creates = {EMPTY_CREATES: await self._measure_creates(env, api)}
         lead_s = await self._estimate_generation_s(env) + START_S
         first_s = math.ceil((env.clock.wall_ms() / 1000 + lead_s) / MINUTE_S) * MINUTE_S
         env.progress(f"the first jobs are due in {first_s - env.clock.wall_ms() / 1000:.0f} s")
@@ -82,8 +92,20 @@ class Mission:
                 kill_s = ticks_s[2 * self.minutes // 3] + 0.5
                 group.create_task(operators.back_up_and_kill(back_up_s, kill_s))
             await env.receiver.wait_for(table.measured_ids, None)
+            await api.call("POST", "/v1/cluster:pause", json={})
+            creates[FULL_CREATES] = await self._measure_creates(env, api)
         deliveries = await env.receiver.deliveries(table.measured_ids, None)
-        return {**_delays_by_minute(deliveries), **deliveries.figures(), **disk.result(), **operators.figures()}
+        delays = _delays_by_minute(deliveries)
+        return {**delays, **deliveries.figures(), **disk.result(), **operators.figures(), **creates}
+
+    async def _measure_creates(self, env: Environment, api: Api) -> float:
+        """Return the rate at which the largest team creates jobs with random names."""
+        names = [f"customer-{secrets.token_hex(8)}" for _ in range(self.creates)]
+        schedule = distant_schedule(env.clock)
+        await asyncio.sleep(SETTLE_S)
+        started_s = env.clock.monotonic()
+        await create_jobs(api, names, team="team-0", schedule=schedule, target=env.receiver.target())
+        return self.creates / (env.clock.monotonic() - started_s)
 
     async def _generate(self, env: Environment, directory: Path, count: int, first_s: int) -> DailyJobs:
         ticks_s = range(first_s, first_s + self._period * MINUTE_S, MINUTE_S)

@@ -61,7 +61,7 @@ async def test_large_table_reuses_its_directory(tmp_path: Path) -> None:
 @pytest.mark.long
 async def test_mission_misses_no_tick_through_a_backup_and_a_leader_kill(tmp_path: Path) -> None:
     program("nginx")
-    benchmark = Mission(jobs=3_000, per_minute=200, minutes=2)
+    benchmark = Mission(jobs=3_000, per_minute=200, minutes=2, creates=100)
     result = await run_benchmark(benchmark, print, directory=tmp_path, bare_requests=50)
     assert (result.error, result.median(MISSING), result.median(DUPLICATED)) == (None, 0, 0)
     assert (result.median(NO_FORECAST), BACKUP in result.figures) == (0, True)
