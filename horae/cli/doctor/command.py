@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from horae_sdk import AsyncClient, ClientError
 
 REQUEST_TIMEOUT_S = 20.0
-JOBS_DEFAULT = 100_000
-"""Jobs that are checked by default: ten requests."""
+ALL_JOBS_MAX = 100_000
+"""Up to this many jobs are all checked by default, in ten requests. Of more, one request checks a sample."""
 EXAMPLES_MAX = 3
 STRAGGLERS_S = 2.0
 """Time that the other addresses get after the first has responded."""
@@ -43,12 +43,11 @@ NO_QUORUM_HINT = (
 @click.option(
     "--jobs-max",
     type=click.IntRange(1),
-    default=JOBS_DEFAULT,
-    show_default=True,
-    help="Stop looking for jobs that no node can run after about this many jobs.",
+    help="Stop looking for jobs that no node can run after about this many jobs. By default, all are checked if there "
+    f"are at most {ALL_JOBS_MAX:,}, and otherwise 10,000.",
 )
 @client_options
-def doctor(server: str, output: str | None, jobs_max: int) -> None:
+def doctor(server: str, output: str | None, jobs_max: int | None) -> None:
     """Check the cluster's health and suggest remedies.
 
     Every --server address is asked for its findings, so that both sides of a partition are heard. The command changes
@@ -82,7 +81,7 @@ def doctor(server: str, output: str | None, jobs_max: int) -> None:
     raise SystemExit({"ok": 0, "warning": EXIT_WARNING, "error": CommandFailed.exit_code}[worst])
 
 
-async def _collect(server: str, jobs_max: int) -> tuple[list[Json], bool]:
+async def _collect(server: str, jobs_max: int | None) -> tuple[list[Json], bool]:
     """Return the findings, and False if the cluster is unreachable or has no quorum."""
     import asyncio
 
@@ -158,9 +157,11 @@ def _merged(verdicts: Sequence[Json]) -> list[Json]:
     return [one for one in merged if one["code"] not in READINESS or key(one) in own.get(one["node"], {key(one)})]
 
 
-async def _unrunnable_jobs(client: AsyncClient, jobs_max: int) -> list[Finding]:
+async def _unrunnable_jobs(client: AsyncClient, jobs_max: int | None) -> list[Finding]:
     """List jobs that no node can run. That takes a scan, so the node reports them only once their runs are due."""
     total: Json = await client.unrunnable_jobs()
+    if jobs_max is None:
+        jobs_max = ALL_JOBS_MAX if total["total"] <= ALL_JOBS_MAX else total["checked"]
     while total["next_cursor"] is not None and total["checked"] < jobs_max:
         page: Json = await client.unrunnable_jobs(cursor=total["next_cursor"])
         total = dict(page) | {name: total[name] + page[name] for name in ("checked", "unrunnable", "examples")}

@@ -101,6 +101,9 @@ def test_jobs_are_checked_in_pages_up_to_a_limit(horae: Horae, server: Server, m
     assert not findings(horae, "doctor", "--jobs-max", "3", exit_code=0)
     message = findings(horae, "doctor", exit_code=0)["no_matching_node"]["message"]
     assert "1 of 5" in message and "default/train: no live node has the tags gpu=yes" in message
+    monkeypatch.setattr("horae.cli.doctor.command.ALL_JOBS_MAX", 4)
+    assert not findings(horae, "doctor", exit_code=0)
+    assert "no_matching_node" in findings(horae, "doctor", "--jobs-max", "5", exit_code=0)
     backend.fire(job_id)
     assert "runs_unplaceable" in findings(horae, "doctor", exit_code=4)
 
