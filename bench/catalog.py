@@ -28,6 +28,7 @@ MAIN: dict[str, Benchmark] = {
 BENCHMARKS: dict[str, Benchmark] = {
     **MAIN,
     "mission": Mission(),
+    "ceiling": Sustained(rate=10_000, seconds=300, members=1),
     "overload": Overload(),
     "large-table": LargeTable(),
     "history": HistoryGrowth(),

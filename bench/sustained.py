@@ -34,14 +34,17 @@ class Sustained:
     seconds: int = 30
     every_s: int = 10
     """The jobs' interval. Above 1, jitter spreads their runs over it, and only the timed jobs have a start delay."""
+    members: int = 3
 
     @property
     def description(self) -> str:
-        return f"{self.rate:,} callbacks/s for {self.seconds} s{', spread by jitter' if self.every_s > 1 else ''}"
+        spread = ", spread by jitter" if self.every_s > 1 else ""
+        size = " on one node" if self.members == 1 else ""
+        return f"{self.rate:,} callbacks/s for {self.seconds} s{size}{spread}"
 
     async def measure(self, env: Environment) -> Round:
         receiver, jobs, jitter_s = env.receiver, self.rate * self.every_s, self.every_s if self.every_s > 1 else 0
-        async with env.cluster() as (cluster, api):
+        async with env.cluster(size=self.members) as (cluster, api):
             ready_s = env.clock.wall_ms() / 1000 + jobs / CREATES_PER_S + 1 + START_AFTER_S
             first_s = math.ceil(ready_s / self.every_s) * self.every_s
             each_s = range(first_s, first_s + self.seconds)

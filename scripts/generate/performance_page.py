@@ -28,6 +28,7 @@ WORKLOADS = {
     "realistic-teams": P99,
     "burst-100k": P99,
     "sustained": P99,
+    "ceiling": f"{{callbacks per s}} per second, {P99}",
     "failover": "The latest call is {start delay max (s)} s late",
     "one-offs": "{jobs per s} per second",
     "large-table": f"A burst of 10,000 has {P99}. A list takes {{slowest list (ms)}} ms, a restart {{restart (s)}} s, "
