@@ -137,7 +137,9 @@ class _Ending:
     def _has_failed(self, attempt: Attempt) -> bool:
         """Return whether the attempt counts against `max_retries`. attempts.py checks asynchronous results."""
         call, end, report = attempt.call, attempt.call_end, attempt.report
-        if report is None or getattr(report, "outcome", None) == "lost":
+        if report is None:  # A fault can lose the report of a timeout, which the cluster then finds for itself.
+            return end is not None and end.outcome == "timed_out"
+        if getattr(report, "outcome", None) == "lost":
             return False
         if isinstance(report, Finished) and report.outcome == "timed_out" and self._was_suspended(attempt):
             return True

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from math import inf, nextafter
 
 from chaos.history.lifetimes import Lifetime
 from chaos.model import missed, overdue, overlap
@@ -64,10 +65,11 @@ def _misfire(job: Job, life: Lifetime) -> bool:
 def _overlap(job: Job, life: Lifetime) -> bool:
     """A tick skips an overdue run "before its own overlap policy applies"."""
     due_s = job.due(life).earliest_s
+    judged_s = nextafter(life.end_s, inf)  # A claim in the same commit may have come first.
     rivals = [
         one
         for one in overlap.unfinished_at_end(job, life)
-        if not (life.is_tick and overdue.was_overdue(job, one, due_s, life.end_s))
+        if not (life.is_tick and overdue.was_overdue(job, one, due_s, judged_s))
     ]
     is_justified = overlap.may_have_overlapped(job, life, rivals) or overlap.may_be_replaced(job, life)
     names_a_rival = any(((life.end and life.end.reason) or "").endswith(one.run.run_id) for one in job.rivals(life))

@@ -51,7 +51,17 @@ EDGES = [
     needs("failed tick gives way", 69.995, lambda s: dead("502", "unavailable", 80, outage_retries=1).due(s)),
     needs("retries", 2.5, lambda n: dead("500 " * int(n), max_retries=2), step=0.5),
 ]
+
+
+def unreported(outcome: str) -> Timeline:
+    """Return a timeline in which no report of a call arrives, and the run then times out."""
+    timeline = Timeline(max_retries=0).due(10).claim(10).call(10, 20, outcome)
+    timeline._truth.pop()
+    return timeline.becomes("dead", 30, "timed_out")
+
+
 WITHOUT_CAUSE = {
+    "unreported success": unreported("succeeded"),
     "dead without an attempt": dead(""),
     "timed out without an attempt": dead("", "timed_out", run_timeout_s=9.0),
     "timed out between attempts": Timeline(run_timeout_s=9.0, max_retries=1)
@@ -74,6 +84,7 @@ WITHOUT_CAUSE = {
     "lost before its start": dead("lost", "lost", **ONCE).fault("kill", 5, 30),
 }
 WITH_CAUSE = {
+    "unreported timeout": unreported("timed_out"),
     "could not connect by its deadline": dead("unsent", "unavailable", start_deadline_s=6.0).fault(
         "no-egress n1", 5, 90
     ),

@@ -166,6 +166,11 @@ WITH_CAUSE = {
     .due(69)
     .becomes("skipped", 69, "overlap: a0"),
     "overlap with a held tick that a manual run has passed": behind_a_manual_run(is_paused=True),
+    "overlap with a run that was taken in the same commit": Timeline(overlap_policy="skip")
+    .due(10)
+    .runs(80, 5)
+    .due(80)
+    .becomes("skipped", 80, "overlap: a0"),
     "full queue_one": overlapped("queue_one").due(6),
     "cancel": cancelled().request("cancel", 19, subject="a0"),
     "replaced": cancelled("replaced: a1", overlap_policy="replace").due(19),
