@@ -1,13 +1,13 @@
 """The look-ahead: how long before their due time ticks become runs.
 
 Every tick passes through the single Raft log. An ordinary tick is fired 5 s ahead. A *burst*, a second with many ticks,
-is opened as much earlier as it takes this cluster to fire it and everything that is due before it.
+is opened twice as much earlier as it takes this cluster to fire it, and whatever follows too closely to wait for it.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from node.base.config import WARM_UP_MS, ClusterSettings
 from statemachine.model.limits import BURST_AHEAD_MAX_MS
@@ -104,11 +104,21 @@ class LookAhead:
         # have been opened minutes too early, before the rate was measured.
         self._begun &= self.bursts.keys() & self._opens_ms.keys()
         opens_ms = {at_ms: self._opens_ms[at_ms] for at_ms in self._begun}
-        ticks = 0
-        for second_ms, count in counts.items():
-            ticks += count
-            if count >= BURST_TICKS_MIN:
-                ready_ms = max(reach_ms, min(count * WARM_UP_EACH_MS, WARM_UP_MS))
-                lead_ms = int(ready_ms + MARGIN * self.rate.duration_ms(ticks)) // 1000 * 1000 + MID_SECOND_MS
-                opens_ms.setdefault(second_ms, second_ms - min(lead_ms, reach_max_ms))
+        for second_ms, lead_ms in self._leads_ms(counts, reach_ms):
+            opens_ms.setdefault(second_ms, second_ms - min(lead_ms, reach_max_ms))
         self._opens_ms, self._is_busy = dict(sorted(opens_ms.items())), bool(opens_ms)
+
+    def _leads_ms(self, counts: Mapping[int, int], reach_ms: int) -> Iterator[tuple[int, int]]:
+        """Yield the second of each burst, and how long before it the burst must open.
+
+        This plans backwards from the last second, without the margin. If each burst passed its margin on, a cluster
+        that is half busy with a burst in every minute would fire ten minutes of them at once, at full speed.
+        """
+        next_start_ms = math.inf
+        for second_ms, count in reversed(list(counts.items())):
+            ready_ms = max(reach_ms, min(count * WARM_UP_EACH_MS, WARM_UP_MS))
+            fired_by_ms = second_ms - ready_ms
+            next_start_ms = min(fired_by_ms, next_start_ms) - self.rate.duration_ms(count)
+            if count >= BURST_TICKS_MIN:
+                lead_ms = ready_ms + MARGIN * (fired_by_ms - next_start_ms)
+                yield second_ms, int(lead_ms) // 1000 * 1000 + MID_SECOND_MS

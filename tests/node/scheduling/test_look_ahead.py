@@ -54,8 +54,14 @@ def test_no_burst_opens_earlier_than_the_state_machine_accepts() -> None:
     assert 598 <= lead_s(LookAhead(CLUSTER), view_of({DUE_MS: 10_000_000})) <= 600
 
 
-def test_a_burst_allows_for_the_ticks_before_it() -> None:
-    assert lead_s(LookAhead(CLUSTER), view_of({DUE_MS - 1000: 50_000, DUE_MS: 1000})) == 107.5
+def test_a_burst_allows_for_the_ticks_just_after_it() -> None:
+    assert lead_s(LookAhead(CLUSTER), view_of({DUE_MS: 1000, DUE_MS + 1000: 50_000})) == 125.5
+
+
+def test_a_burst_in_every_minute_opens_as_if_it_were_alone() -> None:
+    """Firing takes 40 s of each minute."""
+    counts = dict.fromkeys(range(DUE_MS - 600_000, DUE_MS + 600_000, 60_000), 40_000)
+    assert lead_s(LookAhead(CLUSTER), view_of(counts)) == 95.5
 
 
 def test_an_open_burst_stays_open_if_it_looks_fired_and_opens_no_other_second() -> None:
